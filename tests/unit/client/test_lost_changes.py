@@ -1,5 +1,7 @@
 """Lost changes are reported for each inode once, and never for what was made after the loss."""
 
+import pickle
+
 import pytest
 
 from wormfs.client.leases import lost_changes
@@ -27,3 +29,16 @@ def test_losses_of_many_inodes_take_little_memory(monkeypatch: pytest.MonkeyPatc
     losses.add(frozenset({1, 2}))
     losses.add(frozenset({3}))
     assert [losses.take(inode) for inode in (1, 4, 1)] == [True, True, False]
+
+
+def test_many_new_inodes_hide_no_loss_and_take_no_more_memory() -> None:
+    losses, sizes_bytes = LostChanges(), []
+    losses.add(None)
+    for first in (100_000, 120_000):
+        for inode in range(first, first + 20_000):
+            losses.made(inode)
+        sizes_bytes.append(len(pickle.dumps(losses)))
+    assert [losses.take(inode) for inode in (2, 3, 100_000, 139_999)] == [True, True, False, False]
+    assert sizes_bytes[0] == sizes_bytes[1]
+    losses.add(None)
+    assert [losses.take(inode) for inode in (100_000, 139_999)] == [True, True]

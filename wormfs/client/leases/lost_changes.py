@@ -1,5 +1,7 @@
 """Remembers changes that a failed master had answered and lost, until an fsync reports the loss."""
 
+from math import inf
+
 LOST = "changes that a failed master had answered are lost; the log says how many"
 LOST_MAX = 10_000
 """Beyond so many inodes, the client remembers instead which ones it has reported."""
@@ -12,6 +14,8 @@ class LostChanges:
         self._any = False  # since the last sync of everything
         self._inodes: set[int] = set()
         self._reported: set[int] | None = None  # if it is not known which inodes lost changes
+        self._made: set[int] = set()  # the first inodes that were made after such a loss
+        self._new_from = inf  # all inodes from this number on were made after it
 
     def add(self, inodes: frozenset[int] | None) -> None:
         """Changes of these inodes are lost. None: it is not known of which."""
@@ -19,19 +23,27 @@ class LostChanges:
         if inodes is None or len(self._inodes) + len(inodes) > LOST_MAX:
             self._reported = set()
             self._inodes.clear()
+            self._made.clear()
+            self._new_from = inf
         else:
             self._inodes |= inodes
 
     def made(self, inode: int) -> None:
         """The inode was made after the losses: its fsync must not report any."""
-        if self._reported is not None:
-            self._reported.add(inode)
+        if self._reported is None:
+            return
+        # Inode numbers only grow. But the first replies may be late ones, with numbers from before the loss.
+        if len(self._made) < LOST_MAX:
+            self._made.add(inode)
+        else:
+            self._new_from = min(self._new_from, inode)
 
     def take(self, inode: int) -> bool:
         """Whether changes of an inode are lost, or may be. True only once: the caller reports it."""
         lost = inode in self._inodes
         self._inodes.discard(inode)
-        if self._reported is not None and inode not in self._reported:
+        is_new = inode in self._made or inode >= self._new_from
+        if self._reported is not None and not is_new and inode not in self._reported:
             lost = True
             self._reported.add(inode)
             if len(self._reported) > LOST_MAX:
