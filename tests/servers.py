@@ -1,5 +1,6 @@
 """Servers and client machines as processes and folders, without `wormfs dev`."""
 
+import signal
 import subprocess
 import sys
 from collections.abc import Mapping
@@ -65,10 +66,10 @@ class Server:
         """Whether it has ended by itself."""
         return self._process is not None and self._process.poll() is not None
 
-    def stop(self) -> None:
+    def stop(self, *, kill: bool = False) -> None:
         """End it."""
         if self._process is not None:
-            self._process.terminate()
+            self._process.send_signal(signal.SIGKILL if kill else signal.SIGTERM)
             self._process.wait(30)
             self._process = None
 
@@ -78,3 +79,8 @@ def machine(folder: Path, name: str, address: str) -> Path:
     file = folder / f"{name}.yaml"
     file.write_text(yaml.safe_dump({"cluster": [address], "identity": str(folder / name)}), encoding="utf-8")
     return file
+
+
+def as_server(server: Server) -> Path:
+    """A client.yaml for commands that show the server's own identity."""
+    return machine(server.security.parent, server.security.name, server.address)

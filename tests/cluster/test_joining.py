@@ -12,7 +12,7 @@ import pytest
 
 from tests.etcd_members import free_ports
 from tests.harness import run, run_well, wait_until
-from tests.servers import NODE, Server, machine
+from tests.servers import NODE, Server, as_server, machine
 
 
 @pytest.fixture
@@ -26,11 +26,6 @@ def servers(tmp_path: Path) -> Iterator[list[Server]]:
     finally:
         for server in reversed(made):
             server.stop()
-
-
-def as_server(server: Server) -> Path:
-    """A client.yaml for commands that show the server's own identity."""
-    return machine(server.security.parent, server.security.name, server.address)
 
 
 def test_machines_join_with_tokens_and_no_others_get_in(servers: list[Server], tmp_path: Path) -> None:

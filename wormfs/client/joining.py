@@ -19,6 +19,7 @@ from wormfs.security.authority import Authority, PrivateKey, identity_in, key_pe
 from wormfs.security.credentials import (
     Credentials,
     joining_key,
+    note_authority,
     save_identity,
     stranger_context,
 )
@@ -57,6 +58,7 @@ async def join(joiner: Joiner, addresses: Sequence[str], folder: Path) -> Creden
             raise WrongClusterError(
                 f"the disks here belong to cluster {joiner.cluster_id}, and the join token is of {found}"
             )
+        note_authority(folder, unknown=reply.authority_unknown)
         save_identity(
             folder, trusted_pem=reply.trusted, certificate_pem=reply.certificate, private_key_pem=key_pem(key)
         )

@@ -2,6 +2,7 @@
 
 import logging
 import random
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -50,14 +51,17 @@ class MasterRole:
         machine: Machine,
         seen: cluster_pb2.ClusterMap | None = None,
         replication: ReplicationStatus | None = None,
+        *,
+        resign: Callable[[str], None] | None = None,
     ) -> None:
         """`seen`: an earlier master's map, whose nodes count as online until they are silent for too long.
 
-        `replication`: for `status`, of an engine with replicas on other nodes.
+        `replication`: for `status`, of an engine with replicas on other nodes. `resign`: as in Cluster.
         """
         self._parts = parts
         self._machine = machine
         self._replication = replication
+        self._resign = resign
         self.nodes = Nodes(machine, silent_after_s=parts.config.silent_after_s)
         if seen is not None:
             self.nodes.adopt(seen)
@@ -153,6 +157,7 @@ class MasterRole:
                 access=parts.access,
                 past=parts.past,
                 form_authority=partial(form_authority, parts.config, machine.cluster.id),
+                resign=self._resign,
             )
             register_operations(registry, cluster)
             LoginService(cluster).register(registry)

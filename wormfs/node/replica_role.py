@@ -40,6 +40,7 @@ from wormfs.node.replica.follower import Follower
 from wormfs.node.replica.followers import Followers
 from wormfs.node.replica.service import ReplicaService
 from wormfs.node.replica.status import ReplicationStatus
+from wormfs.node.trust.first_servers import enrolls_alone
 from wormfs.node.trust.first_start import was_formed
 from wormfs.node.trust.lost_authority import refuse_lost_identity
 from wormfs.rpc.registry import Registry
@@ -50,6 +51,8 @@ from wormfs.settings.node import NodeConfig
 
 PAUSE_S = 0.3
 _NEW_WAIT_S = 1.0
+_HEAD_START_S = 2.0
+"""While a cluster is being closed, nodes without an identity run for master so much later."""
 LEADER_CHECK_S = 2.0
 """The leader's key is read this often, even if the watch reports no change."""
 NOBODY = "none is known here now: one is elected within seconds when most of etcd's members are up"
@@ -259,6 +262,8 @@ class ReplicaRole:
         self._check_cluster()
         if not await self._may_begin():
             return
+        if own() is None and parts.access.table.closing:
+            await trio.sleep(_HEAD_START_S)  # only a master with the authority can finish the closing
         await self._name_replica()
         candidate = replication_pb2.LeaderRecord(
             name=parts.config.name, addresses=parts.info.addresses, machine_id=parts.info.machine_id
@@ -358,7 +363,7 @@ class ReplicaRole:
                     enforced=parts.credentials is not None,
                 )
             status = ReplicationStatus(table, trimmer, lambda: entries.durable_sequence)
-            role = MasterRole(parts, machine, self._seen, status)
+            role = MasterRole(parts, machine, self._seen, status, resign=mastership.end)
             await role.register_self()
             await parts.start_store(self._nursery, machine.cluster.id)
             registry = Registry()
@@ -398,8 +403,8 @@ def etcd_member(config: NodeConfig, *, has_run: bool) -> ManagedMember | None:
     if not config.metadata.managed:
         return None
     credentials = own()
-    # Servers of a new cluster join this one before there is a quorum of members: do not let them wait.
-    wait_s = START_WAIT_S if has_run or credentials is None or was_formed(credentials.folder) else _NEW_WAIT_S
+    # Servers may join this one before there is a quorum of members: do not let them wait.
+    wait_s = _NEW_WAIT_S if credentials is not None and enrolls_alone(credentials) else START_WAIT_S
     return ManagedMember(
         config.metadata, cluster_name=config.cluster.name, has_run=has_run, start_wait_s=wait_s
     )

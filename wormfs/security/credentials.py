@@ -7,6 +7,7 @@
 | `authority.pem` | only on nodes that may be master: private key and certificate of the cluster's authority |
 | `open` | exists while the cluster is open: it may have nodes without an identity, which speak no TLS |
 | `joining.pem` | only while the machine joins: its private key |
+| `unknown-to-cluster` | exists while the authority replaces a lost one, and the metadata do not name it yet |
 
 Only their owner may read the files with private keys. The folder is on no disk of a node, and in no backup.
 """
@@ -30,6 +31,7 @@ _IDENTITY = "identity.pem"
 _AUTHORITY = "authority.pem"
 _OPEN = "open"
 _JOINING = "joining.pem"
+_UNKNOWN = "unknown-to-cluster"
 
 
 class Credentials:
@@ -205,6 +207,20 @@ def note_open(folder: Path) -> None:
     """Call it before a machine of an open cluster gets its identity: see Credentials.allow_plain."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     write_file(folder / _OPEN, b"")
+
+
+def note_authority(folder: Path, *, unknown: bool) -> None:
+    """Set what is_authority_unknown() returns. Call it before the identity is saved."""
+    if unknown:
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        write_file(folder / _UNKNOWN, b"")
+    else:
+        (folder / _UNKNOWN).unlink(missing_ok=True)
+
+
+def is_authority_unknown(folder: Path) -> bool:
+    """Whether this node's authority replaces a lost one, and the metadata may still name the lost one."""
+    return (folder / _UNKNOWN).exists()
 
 
 def has_identity(folder: Path) -> bool:

@@ -178,7 +178,7 @@ async def test_an_open_cluster_names_who_would_be_shut_out(tmp_path: Path) -> No
             served.nodes.identities[own.number] = "node/one"  # an earlier master certified it
             reply = (await plain.call(m.ACCESS_ENFORCE, request, timeout_s=CALL_S)).message
             assert [each.partition(",")[0] for each in reply.left] == [
-                "one: it formed an authority that nobody else knows: stop the node"
+                "one: it has an identity of an authority that the master does not know: stop the node"
             ]
             assert not served.machine.cluster.access.closing
             await report()

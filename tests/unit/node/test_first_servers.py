@@ -10,12 +10,13 @@ from wormfs.core.access import Link, Principal
 from wormfs.core.errors import RefusedError
 from wormfs.core.identities import Identity, Kind
 from wormfs.node.trust.first_servers import serve_first
+from wormfs.node.trust.first_start import note_formed
 from wormfs.node.trust.going_over import form_authority
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import Registry, RequestContext
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 from wormfs.security.authority import Authority, PrivateKey, new_key, signing_request
-from wormfs.security.credentials import use
+from wormfs.security.credentials import note_authority, use
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import NodeConfig
 
@@ -83,3 +84,13 @@ def test_an_older_cluster_that_gets_an_authority_admits_nobody_by_address(tmp_pa
     finally:
         use(None)
     assert registry.named(m.ENROLLMENT_JOIN.name) is None
+
+
+@pytest.mark.usefixtures("registry")
+async def test_a_cluster_that_replaced_a_lost_authority_admits_nobody_by_address(tmp_path: Path) -> None:
+    note_formed(tmp_path)
+    note_authority(tmp_path, unknown=True)
+    again = Registry()
+    serve_first(again, ENDPOINTS)
+    with pytest.raises(RefusedError, match="this server needs a token"):
+        await ask(again, "10.0.0.2", "server-2", new_key())

@@ -73,12 +73,10 @@ async def enforce(cluster: Cluster, _: Principal, request: pb.EnforceRequest) ->
     unready = _nodes_left(cluster, may_begin=True)
     if unready and not request.anyway:  # an older program could not read the metadata after the next step
         return pb.EnforceReply(left=unready)
-    if elsewhere := _authority_elsewhere(cluster):
-        return pb.EnforceReply(left=[elsewhere])
+    if holder := _authority_elsewhere(cluster):
+        return pb.EnforceReply(left=[await _make_way(cluster, holder)])
     await trio.to_thread.run_sync(cluster.form_authority)
-    if not table.closing:
-        await _change_access(cluster, AccessEnforced(enforced=False, closing=True))
-        cluster.nodes.touch()  # the cluster map tells the mounts
+    await _begin_closing(cluster)
     left = machines_left(cluster)
     if left and not request.anyway:
         return pb.EnforceReply(left=left)
@@ -121,23 +119,35 @@ def _last_made_s(cluster: Cluster, rights: Rights) -> int:
     return max(cluster.machine.now_ns() // 10**9, made_ns // 10**9, rights.revoked_s)
 
 
+async def _begin_closing(cluster: Cluster) -> None:
+    table = cluster.machine.cluster.access
+    if not table.closing and not table.enforced:
+        await _change_access(cluster, AccessEnforced(enforced=False, closing=True))
+        cluster.nodes.touch()  # the cluster map tells the mounts
+
+
 def _authority_elsewhere(cluster: Cluster) -> str:
-    """What to do when an earlier master formed the authority, and this one has not joined it.
+    """The name of a node with an identity, if the master has none: an earlier master formed the authority.
 
     A second authority would shut out all that have joined the first one.
     """
     if cluster.access.identity:
         return ""
     nodes = cluster.nodes
-    names = [each.name for each in nodes.map().nodes if each.online and nodes.identities.get(each.number)]
-    if not names:
-        return ""
-    if cluster.machine.cluster.access.closing:  # others may have joined it
-        return f"the master: it has no identity, but {names[0]} has one: restart the master's node"
-    return (
-        f"{names[0]}: it formed an authority that nobody else knows: stop the node, move its security folder "
-        "away, and start the node again"
-    )
+    online = (each for each in nodes.map().nodes if each.online)
+    return next((each.name for each in online if nodes.identities.get(each.number)), "")
+
+
+async def _make_way(cluster: Cluster, holder: str) -> str:
+    """Let node `holder`, which has the authority, become master. Returns what the closing waits for."""
+    if cluster.resign is None:
+        return (
+            f"{holder}: it has an identity of an authority that the master does not know: stop the node, "
+            "move its security folder away, and start the node again"
+        )
+    await _begin_closing(cluster)  # now nodes with an identity win elections
+    cluster.resign(f"{holder} has the cluster's authority, and must finish the closing")
+    return f"{holder}: it has the cluster's authority, and becomes master"
 
 
 def _is_known(cluster: Cluster, identity: str) -> bool:

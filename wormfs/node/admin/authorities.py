@@ -11,7 +11,7 @@ from wormfs.core.tokens import Certificate
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.trust.enroller import trusted_authority
-from wormfs.node.trust.lost_authority import is_unknown, note_known
+from wormfs.node.trust.lost_authority import is_newer_than
 from wormfs.rpc import methods as m
 from wormfs.rpc.enrollment_messages import certificate_message
 from wormfs.rpc.v1 import enrollment_pb2 as pb
@@ -68,12 +68,11 @@ def _nodes_behind(cluster: Cluster, authority: str) -> list[str]:
 async def mind_authorities(machine: Machine) -> None:
     """Trust the old authority no more once all that it issued has expired. Raises WormError.
 
-    If this node replaced a lost authority while it was stopped, only the new one is trusted.
+    If this node's authority replaces a lost one, only the new one is trusted.
     """
     credentials = own()
-    if credentials is not None and is_unknown(credentials):
+    if credentials is not None and is_newer_than(credentials, machine.cluster.access.trusted):
         await _trust(machine, [credentials.trusted_pem])
-        note_known(credentials)
     trusted = _trusted(machine)
     if len(trusted) > 1 and machine.now_ns() > (made_at(trusted[0]) + VALID_DAYS * 86400) * 10**9:
         await _trust(machine, trusted[:1])

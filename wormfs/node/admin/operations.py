@@ -81,6 +81,8 @@ class Cluster:
     """None: the master's node keeps no history of changes."""
     form_authority: Callable[[], None] = no_authority
     """Gives an older cluster an authority, and the master's node an identity. Blocks."""
+    resign: Callable[[str], None] | None = None
+    """Ends the mastership, for the reason given. None: no other node can be master."""
 
 
 Function = Callable[[Cluster, Principal, Request], Coroutine[Any, Any, Reply]]

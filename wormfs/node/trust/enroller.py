@@ -24,7 +24,7 @@ from wormfs.core.tokens import (
 from wormfs.rpc.enrollment_messages import kind_of, token_message
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 from wormfs.security.authority import VALID_DAYS, Authority, fingerprint, issued_s, public_key_hash
-from wormfs.security.credentials import Credentials, own, split_pem
+from wormfs.security.credentials import Credentials, is_authority_unknown, own, split_pem
 from wormfs.security.renewal import verify_renewal
 from wormfs.settings.clocks import wall_time_ns
 
@@ -206,7 +206,11 @@ class Enroller:
         record = Certificate(identity.short, public_key_hash(signing_request), made_s * _S_NS, until_ns)
         tokens = [token] if token is not None else []
         await self._records.keep(tokens, [record])
-        return pb.IdentityReply(certificate=certificate, trusted=self._trusted(credentials))
+        return pb.IdentityReply(
+            certificate=certificate,
+            trusted=self._trusted(credentials),
+            authority_unknown=identity.kind is Kind.NODE and is_authority_unknown(credentials.folder),
+        )
 
 
 def _shown(token: Token) -> pb.Token:

@@ -6,6 +6,8 @@ The servers that `metadata.endpoints` names need no token then: each of their ad
 which must call from a port that only root may use. Otherwise every user of these machines could join.
 Whoever takes such an address first keeps the right server out, which an admin notices. When the admin makes a
 token, no address counts any more.
+
+Servers whose authority was lost and replaced join without a master, too. They always need a token.
 """
 
 from collections.abc import Sequence
@@ -22,17 +24,22 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.sockets import is_roots_port
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.credentials import own
+from wormfs.security.credentials import Credentials, is_authority_unknown, own
 from wormfs.settings.node import host_of
 
 
+def enrolls_alone(credentials: Credentials) -> bool:
+    """Whether other servers may have to join this one before their etcd members can elect a master."""
+    return not was_formed(credentials.folder) or is_authority_unknown(credentials.folder)
+
+
 def serve_first(registry: Registry, endpoints: Sequence[str]) -> None:
-    """Serve tokens without a master, if this server has the authority and its cluster was not formed yet.
+    """Serve tokens without a master, if this server has the authority and enrolls alone.
 
     `endpoints`: of etcd's members; their servers need no token.
     """
     credentials = own()
-    if credentials is None or credentials.authority() is None or was_formed(credentials.folder):
+    if credentials is None or credentials.authority() is None or not enrolls_alone(credentials):
         return
     records = FileRecords(credentials.folder)
     enroller = Enroller(records)
@@ -51,9 +58,9 @@ def serve_first(registry: Registry, endpoints: Sequence[str]) -> None:
     async def join(
         context: RequestContext, request: pb.JoinRequest, __: DataBuffer | None
     ) -> pb.IdentityReply:
-        if not request.number:
+        if not request.number and not was_formed(credentials.folder):
             return await enroller.join_by_address(await _server_of(context, endpoints, records), request)
-        if records.token(request.number) is None:
+        if request.number and records.token(request.number) is None:
             raise UnavailableError("the cluster has no master yet, and another server made this join token")
         return await enroller.join(request)
 

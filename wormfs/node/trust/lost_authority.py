@@ -1,7 +1,8 @@
 """A server of a closed cluster that lost its security folder, for example with its system disk.
 
 Another server that may be master has the authority's key, too: then a join token is enough. If nobody has the
-key, this server makes a new authority for its cluster, and all other machines join again.
+key, this server makes a new authority for its cluster, and all other machines join again. With etcd,
+most servers must join before a master can be elected: see first_servers.py.
 """
 
 import datetime
@@ -14,14 +15,18 @@ from wormfs.core.rights import AccessTable
 from wormfs.node.trust.file_records import note_certificate
 from wormfs.node.trust.first_start import note_formed
 from wormfs.security.authority import Authority
-from wormfs.security.credentials import Credentials, has_identity, own
+from wormfs.security.credentials import (
+    Credentials,
+    has_identity,
+    is_authority_unknown,
+    note_authority,
+    own,
+    split_pem,
+)
 from wormfs.security.offline import give_identity
-from wormfs.settings.durable import write_file
 from wormfs.settings.node import NodeConfig
 from wormfs.store.disk import read_identity
 
-_UNKNOWN = "unknown-to-cluster"
-"""This file is in the security folder until the metadata name the new authority."""
 log = logging.getLogger(__name__)
 
 
@@ -51,10 +56,10 @@ def replace_lost_authority(config: NodeConfig, now: datetime.datetime) -> Creden
     if not cluster_id:
         raise InvalidError("the disks belong to no cluster yet: the node's first start makes the authority")
     identity = Identity(cluster_id, Kind.NODE, proper_name(config.name))
+    note_authority(folder, unknown=True)
+    note_formed(folder)
     made = give_identity(folder, Authority.form(cluster_id, now), identity, now, may_be_master=True)
     note_certificate(made)
-    note_formed(folder)
-    write_file(folder / _UNKNOWN, b"")
     return made
 
 
@@ -70,11 +75,14 @@ def _cluster_of(disks: tuple[Path, ...]) -> str:
     return ""
 
 
-def is_unknown(credentials: Credentials) -> bool:
-    """Whether this node made a new authority that the metadata do not name yet."""
-    return (credentials.folder / _UNKNOWN).exists()
+def is_newer_than(credentials: Credentials, trusted: str) -> bool:
+    """Whether this node's authority replaces the lost ones in `trusted` (PEM, of the access table).
 
-
-def note_known(credentials: Credentials) -> None:
-    """The metadata name the new authority now."""
-    (credentials.folder / _UNKNOWN).unlink(missing_ok=True)
+    Once a table names the new authority, the node follows the tables again, also after a restart.
+    """
+    if not is_authority_unknown(credentials.folder):
+        return False
+    if credentials.trusted()[0] not in split_pem(trusted.encode("ascii")):
+        return True
+    note_authority(credentials.folder, unknown=False)
+    return False

@@ -17,7 +17,7 @@ from wormfs.core.errors import WormError
 from wormfs.core.lasting import Lasting
 from wormfs.node.trust.file_records import note_certificate
 from wormfs.node.trust.joining import enrollment_addresses
-from wormfs.node.trust.lost_authority import is_unknown
+from wormfs.node.trust.lost_authority import is_newer_than
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import cluster_pb2
@@ -91,8 +91,8 @@ class IdentityUpkeep:
         return list(dict.fromkeys(chain(configured, *map(usable_addresses, nodes))))
 
     async def _mend(self, credentials: Credentials, trusted: str) -> None:
-        if is_unknown(credentials):
-            return  # its authority is newer than those of the access table
+        if is_newer_than(credentials, trusted):
+            trusted = ""
         if trusted and trusted.encode("ascii") != credentials.trusted_pem:
             credentials.trust(trusted.encode("ascii"))
         issuer = credentials.trusted()[0]

@@ -90,12 +90,14 @@ class RenewRequest(_message.Message):
     def __init__(self, certificate: _Optional[bytes] = ..., signing_request: _Optional[bytes] = ..., signature: _Optional[bytes] = ...) -> None: ...
 
 class IdentityReply(_message.Message):
-    __slots__ = ("certificate", "trusted")
+    __slots__ = ("certificate", "trusted", "authority_unknown")
     CERTIFICATE_FIELD_NUMBER: _ClassVar[int]
     TRUSTED_FIELD_NUMBER: _ClassVar[int]
+    AUTHORITY_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
     certificate: bytes
     trusted: bytes
-    def __init__(self, certificate: _Optional[bytes] = ..., trusted: _Optional[bytes] = ...) -> None: ...
+    authority_unknown: bool
+    def __init__(self, certificate: _Optional[bytes] = ..., trusted: _Optional[bytes] = ..., authority_unknown: _Optional[bool] = ...) -> None: ...
 
 class GetAuthorityRequest(_message.Message):
     __slots__ = ()
