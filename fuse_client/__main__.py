@@ -13,16 +13,19 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-import trio
+from wormfs.cli.importing import importing
 
-from fuse_client.raw_requests import find_missing
-from fuse_client.serving import MountSettings, serve_mount
-from wormfs.cli.mounts import own_record, remove_record
-from wormfs.client.renewal import show_identity
-from wormfs.core.errors import WormError
-from wormfs.rpc.memory import collect_rarely, raise_mmap_threshold
-from wormfs.settings.client import identity_folders, load_client_config
-from wormfs.settings.service_manager import tell_ready
+with importing():
+    import trio
+
+    from fuse_client.raw_requests import find_missing
+    from fuse_client.serving import MountSettings, serve_mount
+    from wormfs.cli.mounts import own_record, remove_record
+    from wormfs.client.renewal import show_identity
+    from wormfs.core.errors import WormError
+    from wormfs.rpc.memory import collect_rarely, raise_mmap_threshold
+    from wormfs.settings.client import identity_folders, load_client_config
+    from wormfs.settings.service_manager import tell_ready
 
 _log = logging.getLogger("fuse_client")
 

@@ -13,6 +13,7 @@ try:  # Ctrl-C may come before main() is there to answer it
     from typing import NoReturn
 
     from wormfs.cli.commands import COMMANDS, GROUPS, module_of
+    from wormfs.cli.importing import importing
     from wormfs.cli.parsing import Parser, Subparsers, Version
     from wormfs.core.errors import WormError
 except KeyboardInterrupt:
@@ -83,7 +84,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         with _process_set_up():
             try:
-                parsed = _parse(sys.argv[1:] if arguments is None else arguments)
+                with importing():
+                    parsed = _parse(sys.argv[1:] if arguments is None else arguments)
                 code: int = parsed.run(parsed)
             finally:
                 sys.stdout.flush()  # here, where a reader that went away is no traceback

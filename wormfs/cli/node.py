@@ -7,6 +7,7 @@ try:  # Ctrl-C may come before main() is there to answer it
     from collections.abc import Sequence
     from pathlib import Path
 
+    from wormfs.cli.importing import importing
     from wormfs.cli.parsing import Parser, Version
 except KeyboardInterrupt:
     sys.exit(130)
@@ -79,7 +80,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run a node until SIGTERM or SIGINT; its exit code. Failures are lines on standard error."""
     parsed = build_parser().parse_args(arguments)
     try:
-        from wormfs.cli.node_process import run  # noqa: PLC0415 - a slow import
+        with importing():
+            from wormfs.cli.node_process import run  # noqa: PLC0415 - a slow import
     except KeyboardInterrupt:
         return 130
     return run(parsed, {flag: path for flag, path, _ in FLAGS})
