@@ -33,7 +33,7 @@ demo-cluster: setup
 	@$(python) scripts/demo.py --engine etcd $(DEMO)
 
 test: setup
-	@$(python) scripts/run_tests.py --limit 1500 -- -n 2 --dist loadfile --no-loadscope-reorder $(PYTEST)
+	@$(python) scripts/run_tests.py --limit 1500 -- -n 4 --dist loadfile --no-loadscope-reorder $(PYTEST)
 
 test-all: setup
 	@WORMFS_ROUNDS=all $(python) scripts/run_tests.py --limit 21600 -- $(PYTEST)

@@ -1,23 +1,37 @@
 """Fixtures every test may use, and the guard that no run leaves anything behind."""
 
+import gc
 import os
+import re
 import shutil
 import uuid
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import hypothesis
 import pytest
 
 from tests import own_namespaces, sampling
-from tests.harness import Cluster
+from tests.harness import FORKED, Cluster
 from tests.leftovers import TOKEN_VARIABLE, Leftovers, run_folder, worker_token
 
 ClusterFactory = Callable[..., Cluster]
 _RUN = pytest.StashKey[Leftovers]()
+_LAST = ("tests/unit/codec/", "tests/unit/core/", "tests/unit/settings/", "tests/unit/store/")
+"""Short tests that never wait: they keep all workers busy to the end."""
+_NOT_TRACED = re.compile(r"tests/(cluster|fuse|property|unit/(client|etcd|fuse_client|rpc|store))/")
+"""These tests do not count for the coverage of core and codec: tracing doubles their processor time."""
+
+# On a busy machine the time of an example says nothing.
+hypothesis.settings.register_profile(
+    "busy", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+)
+hypothesis.settings.load_profile("busy")
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    gc.disable()  # until the tests are collected
     token = os.environ.setdefault(TOKEN_VARIABLE, uuid.uuid4().hex)
     worker = _worker(config)
     if worker is not None:
@@ -40,12 +54,19 @@ def _worker(config: pytest.Config) -> dict[str, Any] | None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Skip what `make test` leaves out, before any fixture of it is made."""
-    if sampling.runs_unsampled():
-        return
+    """Order the tests. Skip what `make test` leaves out, before any fixture of it is made."""
+    items.sort(key=lambda item: item.nodeid.startswith(_LAST))
     for item in items:
-        if item.get_closest_marker("unsampled"):
+        if _NOT_TRACED.match(item.nodeid):
+            item.add_marker(pytest.mark.no_cover)
+        if item.get_closest_marker("unsampled") and not sampling.runs_unsampled():
             item.add_marker(pytest.mark.skip(reason="a long one: WORMFS_ROUNDS=1, or make test-all"))
+
+
+def pytest_collection_finish() -> None:
+    """Keep the garbage collector away from modules and tests: each look would pause a test for long."""
+    gc.freeze()
+    gc.enable()
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -57,6 +78,7 @@ def pytest_testnodedown(node: Any) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_sessionfinish(session: pytest.Session) -> None:
     leftovers = session.config.stash[_RUN]
+    FORKED.close()
     if not session.config.pluginmanager.hasplugin("dsession"):  # with xdist each worker does this
         leftovers.sweep()
     for folder in leftovers.folders:

@@ -10,17 +10,22 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from tests import sampling
+from tests.forked_commands import ForkedCommands
 from wormfs.cli.processes import find_process
 
 WORMFS = str(Path(sys.executable).parent / "wormfs")
 COMMAND_TIMEOUT_S = 90
 STATUS_CODES = (0, 4, 5)
 """`wormfs status` of a cluster that is healthy, degraded or failed; it has a master."""
+FORKED = ForkedCommands()
 
 
 def run(*arguments: str | Path, timeout_s: float = COMMAND_TIMEOUT_S) -> subprocess.CompletedProcess[str]:
     """A `wormfs` command to its end, whatever its exit code, its output captured."""
     command = [WORMFS, *map(str, arguments)]
+    if not sampling.runs_whole():
+        return FORKED.run(command, timeout_s)
     return subprocess.run(
         command, capture_output=True, text=True, timeout=timeout_s, check=False, stdin=subprocess.DEVNULL
     )
@@ -149,7 +154,6 @@ class Cluster:
     def remount(self, point: Path) -> Path:
         """Unmount and mount again: every cache of the client is cold."""
         self.unmount(point)
-        drop_caches()
         return self.mount(point.name.removeprefix(f"{self.folder.name}-"))
 
     def fsck(self) -> None:

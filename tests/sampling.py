@@ -16,3 +16,8 @@ def rounds(sample: int, whole: int) -> int:
 def runs_unsampled() -> bool:
     """Whether tests marked `unsampled` run."""
     return bool(rounds(0, 1))
+
+
+def runs_whole() -> bool:
+    """Whether this is `make test-all`."""
+    return os.environ.get("WORMFS_ROUNDS") == WHOLE

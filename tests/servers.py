@@ -83,4 +83,5 @@ def machine(folder: Path, name: str, address: str) -> Path:
 
 def as_server(server: Server) -> Path:
     """A client.yaml for commands that show the server's own identity."""
+    server.security.parent.mkdir(exist_ok=True)
     return machine(server.security.parent, server.security.name, server.address)

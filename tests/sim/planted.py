@@ -191,6 +191,7 @@ PLANTED: dict[str, Bug] = {
         "compare_value",
         _compare_no(b"/head"),
         _under(NAMES, "flap_etcd", "cut_etcd_one_way", "usurp"),
+        4,
     ),
     "answers before the commit": Bug(EtcdLog, "confirm", _confirm_uncommitted),
     "reads after the lease": Bug(
@@ -199,12 +200,12 @@ PLANTED: dict[str, Bug] = {
         lambda mastership: not mastership.ended,
         _under(NAMES, "usurp", "freeze", "cut_etcd"),
     ),
-    "answers do not wait at all": Bug(EtcdLog, "confirm", _at_once),
+    "answers do not wait at all": Bug(EtcdLog, "confirm", _at_once, NAMES, 3),
     "replies forgotten": Bug(Sessions, "put_reply", _forget, NAMES, 1),
     "replicas apply a change twice": Bug(replica, "apply_record", _apply_attributes_twice),
-    "a deposed master keeps its state": Bug(Replica, "follow", _keep_what_was_not_committed),
+    "a deposed master keeps its state": Bug(Replica, "follow", _keep_what_was_not_committed, NAMES, 10),
     "late attempts are done": Bug(
-        admission, "check_connection", _forget, Size(files=0, operations=40, faults=("cut_client",))
+        admission, "check_connection", _forget, Size(files=0, operations=40, faults=("cut_client",)), 55
     ),
     "a failed commit changes nothing": Bug(StateKeeper, "commit", _commit_or_not, _under(NAMES, "full_disk")),
     "a lost state stays lost": Bug(StateKeeper, "_make_again", _forget, _under(NAMES, "full_disk")),

@@ -337,6 +337,7 @@ async def test_opens_that_nobody_told_of_are_told_on_the_next_connection(tmp_pat
             scanner.fs.session.give_up_connection()
         assert bytes(await scanner.fs.read(handles[0], 0, 1000)) == content_of(7)
         await until(lambda: scanner.fs.inodes.reports.idle, "the master was told of all opens")
+        await scanner.fs.session.sync()  # the list of opens may still be on its way: this request follows it
         opens = made.service.leases.sessions[scanner.fs.session.session_id].opens
         assert opens == {inodes[7]: 2, inodes[8]: 1}
         for handle in handles:

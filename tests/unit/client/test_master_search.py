@@ -100,13 +100,17 @@ async def test_a_silent_node_holds_nobody_up() -> None:
         nursery.cancel_scope.cancel()
 
 
-async def test_the_master_that_the_map_names_is_asked_first_and_alone() -> None:
+async def test_the_master_that_the_map_names_is_asked_first_and_alone(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    for pause in ("STAGGER_S", "AGAIN_S"):  # however slowly the master answers
+        monkeypatch.setattr(f"wormfs.client.master.search.{pause}", 60.0)
     async with trio.open_nursery() as nursery:
         nodes = Nodes(nursery)
         for name in ("one", "two", "three"):
             await nodes.add(name)
             nodes.names(name, "three")
-        table = nodes.table("one", "two")
+        table = nodes.table("one", connect_s=60.0)  # a question to a second node could arrive after clear()
         (await table.reach_master()).close()
         nodes.asked.clear()
         (await table.reach_master()).close()
