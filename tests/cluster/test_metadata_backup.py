@@ -132,6 +132,27 @@ class Story:
         self.known.check()
 
 
+@pytest.mark.unsampled
+def test_chunks_that_moved_after_the_backup_are_adopted(cluster: ClusterFactory, tmp_path: Path) -> None:
+    made = cluster(nodes=1, disks=5, policy="2+1")
+    mount = made.mount()
+    known = KnownFiles.write(mount, Random(9), {SHORT_BYTES: 12, LONG_BYTES: 1})
+    made.unmount(mount)
+    backup(made, tmp_path / "backup")
+    for disk in ("4", "5"):
+        run_well("disk", "drain", disk, "--watch", "--cluster", made.addresses)
+    wait_until(lambda: no_garbage(made), "the old chunks are deleted")
+    made.stop(1)
+    lose(made, "disk-*/metadata")
+    assert restore(made, tmp_path / "backup").returncode == 0
+    made.up()
+    assert json.loads(made.wormfs("fsck", "--collect-unknown", "--json"))["adopted"]
+    wait_until(lambda: no_garbage(made), "the collector has run")
+    made.mount()
+    known.check()
+    assert problems(made, "--verify-data") == []
+
+
 def test_an_embedded_cluster_comes_back_from_a_backup(cluster: ClusterFactory, tmp_path: Path) -> None:
     made = cluster(nodes=1, disks=3, policy="2+1")
     file = tmp_path / "b"

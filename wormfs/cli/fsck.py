@@ -40,7 +40,7 @@ def add_parsers(subparsers: Subparsers) -> None:
 
 def _fsck(arguments: argparse.Namespace) -> int:
     problems: list[dict[str, str]] = []
-    collected: list[str] = []
+    done: dict[str, list[str]] = {"collected": [], "adopted": []}
     checked = 0
     ended = False
     request = cluster_pb2.FsckRequest(
@@ -52,8 +52,8 @@ def _fsck(arguments: argparse.Namespace) -> int:
             progress.update(report.checked, report.total or None)
             ended = ended or report.end
             if report.problem:
-                if report.kind == "collected":
-                    collected.append(report.problem)
+                if report.kind in done:
+                    done[report.kind].append(report.problem)
                 else:
                     problems.append({"kind": report.kind, "problem": report.problem})
                 if not arguments.json:
@@ -61,7 +61,7 @@ def _fsck(arguments: argparse.Namespace) -> int:
     if not ended:
         raise UnavailableError("the check ended before it was through; run it again")
     if arguments.json:
-        print_json({"clean": not problems, "checked": checked, "problems": problems, "collected": collected})
+        print_json({"clean": not problems, "checked": checked, "problems": problems, **done})
     elif problems:
         print(f"{counted(len(problems), 'problem')}, {counted(checked, 'chunk')} checked", file=sys.stderr)
     else:

@@ -70,10 +70,29 @@ def decide_move_chunks(
     stripe = _current(view, inode, index, stripe_id, moves)
     if stripe is None:
         return Decision(())
-    disks = list(stripe.disks)
     for move in moves:
         if not view.garbage.has(move.new_disk, stripe_id):
             raise InvalidError(f"stripe {stripe_id}: its copy on disk {move.new_disk} was not announced")
+    return _moved(view, inode, stripe, moves)
+
+
+def decide_adopt_chunks(
+    view: StateView, *, inode: int, index: int, stripe_id: int, moves: Sequence[Move]
+) -> Decision:
+    """Use chunks that are on their new disks already. Checks and errors are those of decide_begin_copies.
+
+    The chunks are never announced as garbage: they may be the only copies.
+    """
+    if not decide_begin_copies(view, inode=inode, index=index, stripe_id=stripe_id, moves=moves).events:
+        return Decision(())
+    stripe = view.content.stripe(inode, index)
+    assert stripe is not None
+    return _moved(view, inode, stripe, moves)
+
+
+def _moved(view: StateView, inode: int, stripe: Stripe, moves: Sequence[Move]) -> Decision:
+    disks = list(stripe.disks)
+    for move in moves:
         disks[move.index] = move.new_disk
-    event = ChunksMoved(inode, index, stripe_id, tuple(disks))
+    event = ChunksMoved(inode, stripe.index, stripe.stripe_id, tuple(disks))
     return Decision((event,), touched=tell_owners(view, inode, stripe))

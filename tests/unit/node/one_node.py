@@ -19,6 +19,7 @@ from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.master.service import MasterService
 from wormfs.node.upkeep.fsck import Fsck
+from wormfs.node.upkeep.moved_chunks import MovedChunks
 from wormfs.node.upkeep.repair import Repair
 from wormfs.node.upkeep.stripe_copier import StripeCopier
 from wormfs.rpc.registry import Registry
@@ -137,6 +138,7 @@ class OneNode:
             found_damaged=lambda disk, key: found((disk, key)),
             verify_data=verify_data,
             collect_unknown=collect_unknown,
+            moved=MovedChunks(self.machine, self.master, self.links),
         )
         return [each async for each in check.run() if each.problem]
 

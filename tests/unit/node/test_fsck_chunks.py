@@ -5,9 +5,10 @@ from random import Random
 
 import pytest
 
-from tests.unit.node.one_node import CHUNK_BYTES, OneNode, one_node
+from tests.unit.node.one_node import CHUNK_BYTES, ROOMY, OneNode, one_node
 from wormfs.codec.chunk_format import HEADER_BYTES
 from wormfs.core.errors import NotFoundError
+from wormfs.core.records import Restored
 from wormfs.core.types import ChunkKey
 from wormfs.node.chunks.service import id_from
 from wormfs.rpc import methods as m
@@ -149,3 +150,37 @@ async def test_a_node_reports_chunks_that_its_own_disks_lack(tmp_path: Path) -> 
         with pytest.raises(NotFoundError):
             await ask(world, 4, key)
         assert world.damaged == [(4, key)]
+
+
+async def moved_after_a_backup(world: OneNode) -> tuple[int, list[Path]]:
+    """A file of restored metadata, and two chunks of its first stripe that lie on disks 4 and 5 now."""
+    inode = await world.write_file(CONTENT, [1, 2, 3])
+    restored = Restored(world.machine.sequence, world.machine.content.next_stripe_id)
+    world.machine.keeper.identity.head.set_restored(restored)
+    stripe_id = world.stripes(inode)[0].stripe_id
+    paths = [world.store.chunk_path(4 + index, ChunkKey(inode, stripe_id, index)) for index in (0, 1)]
+    for index, path in enumerate(paths):
+        path.parent.mkdir(parents=True)
+        chunk(world, inode, 0, index).rename(path)
+    return inode, paths
+
+
+async def test_chunks_that_moved_after_a_backup_are_adopted_and_not_collected(tmp_path: Path) -> None:
+    async with one_node(tmp_path, (ROOMY,) * 5) as world:
+        inode, _ = await moved_after_a_backup(world)
+        assert await world.fsck(collect_unknown=True) == ["adopted"]
+        assert world.stripes(inode)[0].disks == (4, 5, 3)
+        assert sorted(world.machine.garbage.disks()) == [1, 2]
+        assert await world.read(inode) == CONTENT
+        assert await world.fsck(verify_data=True) == []
+
+
+async def test_damaged_chunks_are_not_adopted_but_stay_while_their_file_is_lost(tmp_path: Path) -> None:
+    async with one_node(tmp_path, (ROOMY,) * 5) as world:
+        inode, paths = await moved_after_a_backup(world)
+        for path in paths:
+            path.write_bytes(path.read_bytes()[:-8] + bytes(8))
+        found = await world.fsck(collect_unknown=True)
+        assert found == ["missing-chunk", "missing-chunk", "lost-file", "unknown-chunks"]
+        assert world.stripes(inode)[0].disks == (1, 2, 3)
+        assert all(path.exists() for path in paths)

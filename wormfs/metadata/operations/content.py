@@ -8,7 +8,7 @@ from wormfs.core.copying import decide_copy
 from wormfs.core.events import RangeCopied
 from wormfs.core.inode_flags import check_writable
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
-from wormfs.core.moving import Move, decide_move_chunks
+from wormfs.core.moving import Move, decide_adopt_chunks, decide_move_chunks
 from wormfs.core.namespace import check_content, existing_inode
 from wormfs.core.owners import owners_of
 from wormfs.core.state import At, Decision
@@ -242,7 +242,8 @@ REPLACE_STRIPE = Operation(
 
 
 def _move_chunks(state: "SqliteState", _: At, request: md.MoveChunksRequest) -> Decision:
-    return decide_move_chunks(
+    decide = decide_adopt_chunks if request.found else decide_move_chunks
+    return decide(
         state,
         inode=request.inode,
         index=request.index,

@@ -9,6 +9,7 @@ from wormfs.core.types import ChunkKey
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.admin.operations import Cluster, operation, stream_operation
 from wormfs.node.upkeep.fsck import Fsck
+from wormfs.node.upkeep.moved_chunks import MovedChunks
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
@@ -82,6 +83,7 @@ async def fsck(cluster: Cluster, _: Principal, request: pb.FsckRequest) -> Async
         found_damaged=cluster.repair.note_damaged,
         verify_data=request.verify_data,
         collect_unknown=request.collect_unknown,
+        moved=MovedChunks(cluster.machine, cluster.master, cluster.links),
     )
     async for reply in check.run():
         yield reply

@@ -7,7 +7,7 @@ reported.
 
 Chunks that no file has are only reported: the collector deletes known garbage, and nothing else. After a
 restore these chunks are all that is left of the data written since the backup, so only an administrator can
-have them deleted (`collect_unknown`).
+have them deleted (`collect_unknown`). Chunks that only moved since the backup are adopted (`moved`).
 """
 
 import logging
@@ -28,6 +28,7 @@ from wormfs.node.chunks.service import id_from, key_from
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.upkeep.fsck_names import paths_of, shown
+from wormfs.node.upkeep.moved_chunks import MovedChunks
 from wormfs.node.upkeep.walk import StripeWalk
 from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS, CHUNKS_GET_CHUNK, CHUNKS_LIST_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2, cluster_pb2
@@ -74,7 +75,9 @@ class Fsck:
         found_damaged: Callable[[int, ChunkKey], None],
         verify_data: bool,
         collect_unknown: bool = False,
+        moved: MovedChunks | None = None,
     ) -> None:
+        self._moved = moved
         self._machine = machine
         self._nodes = nodes
         self._links = links
@@ -90,6 +93,8 @@ class Fsck:
             " damaged INTEGER, wanted INTEGER DEFAULT 0, PRIMARY KEY (stripe_id, disk, chunk)) WITHOUT ROWID;"
             # Files with stripes that cannot be read: for good, or until disks are back.
             "CREATE TABLE unreadable (inode INTEGER PRIMARY KEY, lost INTEGER, waiting INTEGER);"
+            # The inodes that name the chunks of these stripes: a copy has the chunks of its original.
+            "CREATE TABLE needed (file INTEGER PRIMARY KEY);"
             # Chunks of files (or versions of files) that this metadata does not know.
             "CREATE TABLE unknown (file INTEGER, stripe_id INTEGER, disk INTEGER, chunk INTEGER,"
             " PRIMARY KEY (file, stripe_id, disk, chunk)) WITHOUT ROWID;"
@@ -112,6 +117,8 @@ class Fsck:
                     listed.add(disk.number)
                 except WormError as error:
                     yield self._problem("unreadable-disk", f"{where} could not be listed: {error.message}")
+            if self._moved is not None and (count := await self._adopt(self._moved)):
+                yield self._problem("adopted", f"{counted(count, 'chunk')} that moved after the backup")
             async for reply in self._compare(listed):
                 yield reply
             async for reply in self._leftovers():
@@ -158,6 +165,20 @@ class Fsck:
             after = reply.message.next
             if not after:
                 return
+
+    async def _adopt(self, moved: MovedChunks) -> int:
+        """Look on other disks for the missing chunks of a restored backup; returns how many were adopted."""
+        count, newest = 0, self._machine.cluster.restored.stripe_id
+        if not newest:
+            return 0
+        query = "SELECT chunk, disk FROM found WHERE stripe_id = ? AND NOT damaged"
+        async for page in StripeWalk(self._machine):
+            for each in (each for each in page if each.stripe.stripe_id <= newest):
+                found = self._scratch.execute(query, (each.stripe.stripe_id,)).fetchall()
+                missing = {index for index, _ in set(enumerate(each.stripe.disks)).difference(found)}
+                for index, disk in found:
+                    count += index in missing and await moved.adopt(each, index, disk)
+        return count
 
     async def _compare(self, listed: set[int]) -> AsyncIterator[cluster_pb2.FsckReply]:
         """Mark the chunks that stripes need; report those that a second look does not find either."""
@@ -220,10 +241,12 @@ class Fsck:
             gone += problem is not None and self._is_committed(place)
         if gone + gaps.unlisted > stripe.m:
             lost = int(gone > stripe.m)
+            owners = [owner.inode for owner in self._machine.content.owners(gaps.inode, stripe)]
+            self._scratch.executemany("INSERT OR IGNORE INTO needed VALUES (?)", zip([stripe.file, *owners]))
             self._scratch.executemany(
                 "INSERT INTO unreadable VALUES (?, ?, ?) ON CONFLICT (inode) DO UPDATE SET "
                 "lost = lost + excluded.lost, waiting = waiting + excluded.waiting",
-                [(owner.inode, lost, 1 - lost) for owner in self._machine.content.owners(gaps.inode, stripe)],
+                [(owner, lost, 1 - lost) for owner in owners],
             )
 
     # Chunks that no file has
@@ -283,6 +306,8 @@ class Fsck:
                 which += f" on {'disk' if len(numbers) == 1 else 'disks'} {', '.join(numbers)}"
                 if newest >= self._machine.content.next_stripe_id:
                     why = "are newer than the metadata: it was not put back by a restore; they stay"
+                elif self._scratch.execute("SELECT 1 FROM needed WHERE file = ?", (file,)).fetchone():
+                    why = "may be the only copy of a file that cannot be read; they stay until it is removed"
                 elif self._collect:
                     async for reply in self._delete(self._places(file), f"of {self._called(file)}"):
                         yield reply

@@ -369,18 +369,20 @@ class ReplaceStripeRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., holder: _Optional[int] = ..., index: _Optional[int] = ..., old_stripe_id: _Optional[int] = ..., new_stripe_id: _Optional[int] = ...) -> None: ...
 
 class MoveChunksRequest(_message.Message):
-    __slots__ = ("caller", "inode", "index", "stripe_id", "moves")
+    __slots__ = ("caller", "inode", "index", "stripe_id", "moves", "found")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     STRIPE_ID_FIELD_NUMBER: _ClassVar[int]
     MOVES_FIELD_NUMBER: _ClassVar[int]
+    FOUND_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     inode: int
     index: int
     stripe_id: int
     moves: _containers.RepeatedCompositeFieldContainer[ChunkMove]
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., index: _Optional[int] = ..., stripe_id: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[ChunkMove, _Mapping]]] = ...) -> None: ...
+    found: bool
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., index: _Optional[int] = ..., stripe_id: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[ChunkMove, _Mapping]]] = ..., found: _Optional[bool] = ...) -> None: ...
 
 class ChunkMove(_message.Message):
     __slots__ = ("index", "old_disk", "new_disk")
