@@ -33,6 +33,7 @@ FOR_OTHERS = {
     "Heartbeat ListJobs ListPolicies ListShares Locate RegisterNode RemoveShare RepairNow "
     "RevokeShare RotateKey SetPolicy StartJob VerifyMetadata",
     "Enrollment": "AddEnrolled CreateToken GetAuthority GetIdentities ListTokens RevokeToken Rotate",
+    "Monitoring": "Deliver GetActivity GetMetrics GetReport ListAlerts NoteBackup ShareLedger TestAlert",
     "Replication": "Acknowledge Digest Follow GetSnapshot",
 }
 """Only machines with a role, administrators or nodes may call these."""

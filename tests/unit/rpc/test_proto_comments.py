@@ -20,6 +20,7 @@ from wormfs.rpc.v1 import (
     filesystem_pb2,
     job_pb2,
     metadata_pb2,
+    monitoring_pb2,
     replication_pb2,
     shares_pb2,
     types_pb2,
@@ -30,6 +31,7 @@ FILES: tuple[FileDescriptor, ...] = tuple(
     module.DESCRIPTOR
     for module in (
         audit_pb2,
+        monitoring_pb2,
         access_pb2,
         accounts_pb2,
         chunk_pb2,

@@ -173,7 +173,7 @@ class GetStatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusReply(_message.Message):
-    __slots__ = ("map", "master", "engine", "sequence", "durable_sequence", "session_count", "inode_count", "stripe_count", "garbage_chunk_count", "missing_chunk_count", "stripes_one_loss_from_loss", "stripes_lost", "metadata_disks", "metadata_copies_wanted", "warnings", "health", "repair", "replicas", "replicas_needed", "replicas_holding", "log_floor", "log_bytes", "write_disks_needed", "write_disks_usable", "survival", "problems", "room_bytes", "log_members", "policies", "jobs")
+    __slots__ = ("map", "master", "engine", "sequence", "durable_sequence", "session_count", "inode_count", "stripe_count", "garbage_chunk_count", "missing_chunk_count", "stripes_one_loss_from_loss", "stripes_lost", "metadata_disks", "metadata_copies_wanted", "warnings", "health", "repair", "replicas", "replicas_needed", "replicas_holding", "log_floor", "log_bytes", "write_disks_needed", "write_disks_usable", "survival", "problems", "room_bytes", "log_members", "policies", "jobs", "growth_bytes_per_day", "full_in_s", "backup_ns")
     MAP_FIELD_NUMBER: _ClassVar[int]
     MASTER_FIELD_NUMBER: _ClassVar[int]
     ENGINE_FIELD_NUMBER: _ClassVar[int]
@@ -204,6 +204,9 @@ class StatusReply(_message.Message):
     LOG_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     POLICIES_FIELD_NUMBER: _ClassVar[int]
     JOBS_FIELD_NUMBER: _ClassVar[int]
+    GROWTH_BYTES_PER_DAY_FIELD_NUMBER: _ClassVar[int]
+    FULL_IN_S_FIELD_NUMBER: _ClassVar[int]
+    BACKUP_NS_FIELD_NUMBER: _ClassVar[int]
     map: ClusterMap
     master: str
     engine: str
@@ -234,7 +237,10 @@ class StatusReply(_message.Message):
     log_members: LogMembersReply
     policies: _containers.RepeatedCompositeFieldContainer[PolicyStatus]
     jobs: _containers.RepeatedCompositeFieldContainer[_job_pb2.JobReport]
-    def __init__(self, map: _Optional[_Union[ClusterMap, _Mapping]] = ..., master: _Optional[str] = ..., engine: _Optional[str] = ..., sequence: _Optional[int] = ..., durable_sequence: _Optional[int] = ..., session_count: _Optional[int] = ..., inode_count: _Optional[int] = ..., stripe_count: _Optional[int] = ..., garbage_chunk_count: _Optional[int] = ..., missing_chunk_count: _Optional[int] = ..., stripes_one_loss_from_loss: _Optional[int] = ..., stripes_lost: _Optional[int] = ..., metadata_disks: _Optional[_Iterable[str]] = ..., metadata_copies_wanted: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., health: _Optional[str] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., replicas: _Optional[_Iterable[_Union[ReplicaStatus, _Mapping]]] = ..., replicas_needed: _Optional[int] = ..., replicas_holding: _Optional[int] = ..., log_floor: _Optional[int] = ..., log_bytes: _Optional[int] = ..., write_disks_needed: _Optional[int] = ..., write_disks_usable: _Optional[int] = ..., survival: _Optional[_Union[Survival, _Mapping]] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., room_bytes: _Optional[int] = ..., log_members: _Optional[_Union[LogMembersReply, _Mapping]] = ..., policies: _Optional[_Iterable[_Union[PolicyStatus, _Mapping]]] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.JobReport, _Mapping]]] = ...) -> None: ...
+    growth_bytes_per_day: int
+    full_in_s: int
+    backup_ns: int
+    def __init__(self, map: _Optional[_Union[ClusterMap, _Mapping]] = ..., master: _Optional[str] = ..., engine: _Optional[str] = ..., sequence: _Optional[int] = ..., durable_sequence: _Optional[int] = ..., session_count: _Optional[int] = ..., inode_count: _Optional[int] = ..., stripe_count: _Optional[int] = ..., garbage_chunk_count: _Optional[int] = ..., missing_chunk_count: _Optional[int] = ..., stripes_one_loss_from_loss: _Optional[int] = ..., stripes_lost: _Optional[int] = ..., metadata_disks: _Optional[_Iterable[str]] = ..., metadata_copies_wanted: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., health: _Optional[str] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., replicas: _Optional[_Iterable[_Union[ReplicaStatus, _Mapping]]] = ..., replicas_needed: _Optional[int] = ..., replicas_holding: _Optional[int] = ..., log_floor: _Optional[int] = ..., log_bytes: _Optional[int] = ..., write_disks_needed: _Optional[int] = ..., write_disks_usable: _Optional[int] = ..., survival: _Optional[_Union[Survival, _Mapping]] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., room_bytes: _Optional[int] = ..., log_members: _Optional[_Union[LogMembersReply, _Mapping]] = ..., policies: _Optional[_Iterable[_Union[PolicyStatus, _Mapping]]] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.JobReport, _Mapping]]] = ..., growth_bytes_per_day: _Optional[int] = ..., full_in_s: _Optional[int] = ..., backup_ns: _Optional[int] = ...) -> None: ...
 
 class PolicyStatus(_message.Message):
     __slots__ = ("policy", "stripe_count", "stripes_one_loss_from_loss", "stripes_lost")
@@ -265,12 +271,18 @@ class Survival(_message.Message):
     def __init__(self, disks: _Optional[int] = ..., servers: _Optional[int] = ..., writable_disks: _Optional[int] = ..., writable_servers: _Optional[int] = ..., disks_reason: _Optional[str] = ..., servers_reason: _Optional[str] = ...) -> None: ...
 
 class Problem(_message.Message):
-    __slots__ = ("text", "remedy")
+    __slots__ = ("text", "remedy", "severity", "alert", "subject")
     TEXT_FIELD_NUMBER: _ClassVar[int]
     REMEDY_FIELD_NUMBER: _ClassVar[int]
+    SEVERITY_FIELD_NUMBER: _ClassVar[int]
+    ALERT_FIELD_NUMBER: _ClassVar[int]
+    SUBJECT_FIELD_NUMBER: _ClassVar[int]
     text: str
     remedy: str
-    def __init__(self, text: _Optional[str] = ..., remedy: _Optional[str] = ...) -> None: ...
+    severity: str
+    alert: str
+    subject: str
+    def __init__(self, text: _Optional[str] = ..., remedy: _Optional[str] = ..., severity: _Optional[str] = ..., alert: _Optional[str] = ..., subject: _Optional[str] = ...) -> None: ...
 
 class GetLogMembersRequest(_message.Message):
     __slots__ = ()

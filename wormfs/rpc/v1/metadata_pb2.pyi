@@ -93,22 +93,26 @@ class MountedShare(_message.Message):
     def __init__(self, name: _Optional[str] = ..., root: _Optional[int] = ..., read_only: _Optional[bool] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ...) -> None: ...
 
 class RenewSessionRequest(_message.Message):
-    __slots__ = ("session_id", "forgotten")
+    __slots__ = ("session_id", "forgotten", "activity")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     FORGOTTEN_FIELD_NUMBER: _ClassVar[int]
+    ACTIVITY_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     forgotten: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, session_id: _Optional[int] = ..., forgotten: _Optional[_Iterable[int]] = ...) -> None: ...
+    activity: bytes
+    def __init__(self, session_id: _Optional[int] = ..., forgotten: _Optional[_Iterable[int]] = ..., activity: _Optional[bytes] = ...) -> None: ...
 
 class RenewSessionReply(_message.Message):
-    __slots__ = ("known", "settled_sequence", "time_ns")
+    __slots__ = ("known", "settled_sequence", "time_ns", "watched")
     KNOWN_FIELD_NUMBER: _ClassVar[int]
     SETTLED_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     TIME_NS_FIELD_NUMBER: _ClassVar[int]
+    WATCHED_FIELD_NUMBER: _ClassVar[int]
     known: bool
     settled_sequence: int
     time_ns: int
-    def __init__(self, known: _Optional[bool] = ..., settled_sequence: _Optional[int] = ..., time_ns: _Optional[int] = ...) -> None: ...
+    watched: bool
+    def __init__(self, known: _Optional[bool] = ..., settled_sequence: _Optional[int] = ..., time_ns: _Optional[int] = ..., watched: _Optional[bool] = ...) -> None: ...
 
 class CloseSessionRequest(_message.Message):
     __slots__ = ("session_id",)

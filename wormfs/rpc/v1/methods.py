@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, replication_pb2, shares_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, replication_pb2, shares_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -125,6 +125,14 @@ METADATA_CHANGE_LOCKS = Method("wormfs.v1.Metadata/ChangeLocks", metadata_pb2.Ch
 METADATA_GET_SHARE_KEYS = Method("wormfs.v1.Metadata/GetShareKeys", metadata_pb2.GetShareKeysRequest, metadata_pb2.GetShareKeysReply)
 METADATA_TELL_READS = Method("wormfs.v1.Metadata/TellReads", metadata_pb2.TellReadsRequest, types_pb2.Empty)
 METADATA_SYNC = Method("wormfs.v1.Metadata/Sync", metadata_pb2.SyncRequest, types_pb2.Empty)
+MONITORING_GET_METRICS = Method("wormfs.v1.Monitoring/GetMetrics", monitoring_pb2.GetMetricsRequest, monitoring_pb2.MetricsReply)
+MONITORING_GET_ACTIVITY = Method("wormfs.v1.Monitoring/GetActivity", monitoring_pb2.GetActivityRequest, monitoring_pb2.ActivityReply)
+MONITORING_LIST_ALERTS = Method("wormfs.v1.Monitoring/ListAlerts", monitoring_pb2.ListAlertsRequest, monitoring_pb2.AlertsReply)
+MONITORING_TEST_ALERT = Method("wormfs.v1.Monitoring/TestAlert", monitoring_pb2.TestAlertRequest, monitoring_pb2.TestAlertReply)
+MONITORING_NOTE_BACKUP = Method("wormfs.v1.Monitoring/NoteBackup", monitoring_pb2.NoteBackupRequest, types_pb2.Empty)
+MONITORING_GET_REPORT = Method("wormfs.v1.Monitoring/GetReport", monitoring_pb2.GetReportRequest, monitoring_pb2.ReportReply)
+MONITORING_SHARE_LEDGER = Method("wormfs.v1.Monitoring/ShareLedger", monitoring_pb2.LedgerCopy, monitoring_pb2.LedgerCopy)
+MONITORING_DELIVER = Method("wormfs.v1.Monitoring/Deliver", monitoring_pb2.DeliverRequest, types_pb2.Empty)
 REPLICATION_FOLLOW = Method("wormfs.v1.Replication/Follow", replication_pb2.FollowRequest, replication_pb2.FollowReply)
 REPLICATION_ACKNOWLEDGE = Method("wormfs.v1.Replication/Acknowledge", replication_pb2.AcknowledgeRequest, replication_pb2.AcknowledgeReply)
 REPLICATION_GET_SNAPSHOT = Method("wormfs.v1.Replication/GetSnapshot", replication_pb2.GetSnapshotRequest, replication_pb2.GetSnapshotReply)
