@@ -14,6 +14,11 @@ cluster:
 # The share that mounts show as their root, if this machine may use several, or all files.
 # share: photos
 
+# A port where a mount serves /metrics for Prometheus; `wormfs mount --metrics HOST:PORT` gives each mount its own.
+# The keys are those of `metrics:` in node.yaml: listen, cert_file, key_file, token_file, public.
+# metrics:
+#   listen: 127.0.0.1:7491
+
 # Every option may be left out; the values are the defaults.
 options:
   deadline: 30s          # an operation that had no answer by then fails with an error

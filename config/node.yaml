@@ -99,6 +99,40 @@ security:
   # Default: the folder `security` in `home`.
   # folder: /var/lib/wormfs/security
 
+# A port for Prometheus, with /metrics (docs/monitoring/README.md). Without `listen` there is none.
+metrics:
+  # listen: 127.0.0.1:7490
+  # An address that other machines reach needs HTTPS and a token, which Prometheus sends as a bearer token ...
+  # cert_file: /etc/wormfs/metrics.pem
+  # key_file: /etc/wormfs/metrics-key.pem
+  # token_file: /etc/wormfs/metrics-token
+  # ... or `true` here: then everybody who reaches the port may read the metrics.
+  public: false
+
+# Who is told when something is wrong. Give all nodes the same settings: each message is sent only once.
+# `wormfs alerts test` tries the receivers.
+alerts:
+  email:
+    # to: [anna@example.org]
+    # sender: wormfs@example.org     # default: wormfs@HOSTNAME
+    server: localhost:25
+    security: auto       # starttls, tls or plain. auto: tls for port 465, plain on this machine, else starttls
+    # ca_file: /etc/wormfs/mail-ca.pem   # default: the authorities that the system trusts
+    # user: wormfs
+    # password_file: /etc/wormfs/mail-password
+  # URLs that get a POST with JSON. Keep this file for root only if a URL is secret.
+  # webhook: [https://chat.example.org/hooks/KEY]
+  # A program with its arguments. It gets the same JSON on its standard input.
+  # command: /usr/local/bin/page-admin --loud
+  # Alerts that are listed, but not sent.
+  # mute: [SpaceRunsOut]
+  interval: 5s           # between two looks for problems
+  after: 30s             # a problem lasts so long before its alert fires, and is gone so long before it ends
+  repeat: 1d             # reminders of an alert that still fires; 0: none
+  free_percent: 10       # SpaceLow: less of the disks is free; 0: never
+  full_within: 7d        # SpaceRunsOut: the disks are full sooner; 0: never
+  backup_age: 8d         # BackupOld: the last backup of the metadata is older; 0: never
+
 log:
   level: info            # debug, info, warning, error
   json: false            # true: a JSON object a line

@@ -23,6 +23,7 @@ with importing():
     from wormfs.cli.mounts import own_record, remove_record
     from wormfs.client.renewal import show_identity
     from wormfs.core.errors import WormError
+    from wormfs.metrics.report import LogTail
     from wormfs.rpc.memory import collect_rarely, raise_mmap_threshold
     from wormfs.settings.client import identity_folders, load_client_config
     from wormfs.settings.service_manager import tell_ready
@@ -38,9 +39,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     logging.basicConfig(
         level=parsed.log_level.upper(), format="%(asctime)s %(levelname)s %(name)s: %(message)s"
     )
+    logging.getLogger().addHandler(LogTail())
     point = Path(parsed.mountpoint)
     try:
-        config = load_client_config(cluster=parsed.cluster, config=parsed.config)
+        config = load_client_config(cluster=parsed.cluster, config=parsed.config, metrics=parsed.metrics)
         trio.run(show_identity, config)
         options, flags = config.options, {*parsed.flag}
         if not options.access_times:
@@ -55,6 +57,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             parsed.share or config.share,
             tuple(flags),
             tuple(identity_folders(config)),
+            config.metrics,
         )
         record = own_record(point, ",".join(config.cluster), parsed.log_file)
     except WormError as error:
@@ -121,6 +124,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--cluster", metavar="ADDR[,ADDR]")
     parser.add_argument("--config", metavar="FILE", type=Path)
     parser.add_argument("--share", default="")
+    parser.add_argument("--metrics", metavar="HOST:PORT")
     parser.add_argument("--read-only", action="store_true")
     parser.add_argument("--flag", action="append", default=[])
     parser.add_argument("--log-level", default="info")

@@ -9,13 +9,15 @@ import functools
 import logging
 import time
 from collections.abc import Callable, Coroutine
+from time import perf_counter
 from typing import Any, ParamSpec, TypeVar
 
 from pyfuse3 import FUSEError
 
-from fuse_client import interrupts
+from fuse_client import counters, interrupts
 from wormfs.core.errors import WormError
 from wormfs.core.lasting import Lasting
+from wormfs.rpc import hops
 
 _Args = ParamSpec("_Args")
 _Result = TypeVar("_Result")
@@ -44,19 +46,28 @@ _recent = _Recent()
 def answers_errno(
     handler: Callable[_Args, Coroutine[Any, Any, _Result]],
 ) -> Callable[_Args, Coroutine[Any, Any, _Result]]:
-    """Make a pyfuse3 handler raise only `FUSEError`. The cause of an EIO goes to the log."""
+    """Make a pyfuse3 handler raise only `FUSEError`, and count it. The cause of an EIO goes to the log."""
     name = handler.__name__
+    timing = counters.timings[name]
 
     @functools.wraps(handler)
     async def answer(*args: _Args.args, **kwargs: _Args.kwargs) -> _Result:
         task = interrupts.begin()
+        trace = counters.profile.begin() if hops.listener else None
+        began_s = perf_counter()
         try:
             result = await handler(*args, **kwargs)
             interrupts.check_heard()
         except Exception as error:
-            raise as_fuse_error(error, name, args[1:]) from None
+            number = as_fuse_error(error, name, args[1:]).errno
+            timing.note_error(number)
+            raise FUSEError(number) from None
         finally:
             interrupts.end(task)
+            took_s = perf_counter() - began_s
+            timing.add(took_s)
+            if trace:
+                counters.profile.end(trace, name, took_s)
         return result
 
     return answer

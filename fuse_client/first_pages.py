@@ -8,6 +8,7 @@ kernel learned of the inode. Later, a READ may hold the lock of a page, and stor
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
+from fuse_client.counters import traffic
 from wormfs.core.limits import INLINE_MAX_BYTES
 
 if TYPE_CHECKING:
@@ -33,7 +34,10 @@ class FirstPages:
         if handle.state.leases.open_count > 1:  # an O_TMPFILE file, open since it was made
             return False
         content = self._filesystem.known_read(handle, 0, INLINE_MAX_BYTES)
-        return content is not None and self._store(inode, content)
+        if content is None or not self._store(inode, content):
+            return False
+        traffic.read_bytes += len(content)
+        return True
 
     def forget(self, inodes: Iterable[int]) -> None:
         """The kernel forgot these inodes and dropped their pages."""

@@ -18,6 +18,7 @@ from pyfuse3 import EntryAttributes, FileInfo, FUSEError, ReaddirToken, RequestC
 
 from fuse_client import interrupts
 from fuse_client.attributes import mode_without_set_id, take_set_id, to_statvfs
+from fuse_client.counters import traffic
 from fuse_client.errno_map import answers_errno
 from fuse_client.first_pages import FirstPages
 from fuse_client.raw_requests import flags_of_write, times_set_to_now
@@ -299,7 +300,9 @@ class MountOperations(pyfuse3.Operations):
         handle = opened.handle
         self.reads.note(opened)
         with self._pages.hold(handle.inode):
-            return await self._filesystem.read(handle, off, size)  # type: ignore[return-value]
+            content = await self._filesystem.read(handle, off, size)
+        traffic.read_bytes += len(content)
+        return content  # type: ignore[return-value]
 
     @answers_errno
     async def write(self, fh: int, off: int, buf: bytes) -> int:
@@ -311,7 +314,9 @@ class MountOperations(pyfuse3.Operations):
             await take_set_id(self._filesystem, inode)
             opened.take_set_id = False
         with self._pages.hold(inode), self._changing(inode):
-            return await self._filesystem.write(opened.handle, off, buf, flags)
+            written_bytes = await self._filesystem.write(opened.handle, off, buf, flags)
+        traffic.written_bytes += written_bytes
+        return written_bytes
 
     @answers_errno
     async def flush(self, fh: int) -> None:

@@ -9,6 +9,7 @@ import struct
 from typing import TYPE_CHECKING
 
 from fuse_client.attributes import pack_attributes, pack_entry, split_time
+from fuse_client.counters import traffic
 from fuse_client.handlers import CAPABILITY, KernelTables, MountOperations
 from fuse_client.raw_requests import Opcode, answers_at_once, flags_of_write
 from fuse_client.tables import Listing, OpenFile
@@ -89,6 +90,7 @@ class QuickAnswers:
         content = self._filesystem.known_read(opened.handle, offset_bytes, length_bytes)
         if content is not None:
             self._reads.note(opened)
+            traffic.read_bytes += len(content)
         return content
 
     @answers_at_once(Opcode.WRITE)
@@ -103,6 +105,7 @@ class QuickAnswers:
         if not self._filesystem.known_write(opened.handle, offset_bytes, data, flags):
             return None
         self._changed((inode,))
+        traffic.written_bytes += len(data)
         return _WRITE_OUT.pack(len(data), 0)
 
     @answers_at_once(Opcode.GETXATTR)

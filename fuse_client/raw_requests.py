@@ -13,13 +13,15 @@ import logging
 import struct
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
+from time import perf_counter
 from typing import Any, TypeVar
 
 import trio
 
-from fuse_client import interrupts, native
+from fuse_client import counters, interrupts, native
 from fuse_client.errno_map import as_fuse_error
 from fuse_client.opcodes import Opcode as Opcode  # noqa: PLC0414 - handlers import it from here
+from wormfs.rpc import hops
 
 _log = logging.getLogger(__name__)
 _OPCODES = "_raw_opcodes"
@@ -99,7 +101,8 @@ def install(handlers: Sequence[object], nursery: trio.Nursery) -> None:
         return
     receiver = _Receiver(_marked(handlers, _OPCODES), _marked(handlers, _WATCHED), nursery)
     opcodes = {*receiver.handlers, *receiver.watchers, Opcode.INTERRUPT}
-    native.requests.take(bytes(opcodes), receiver.receive, _marked(handlers, _AT_ONCE))
+    quick = {code: counters.timed(_name_of(code), each) for code, each in _marked(handlers, _AT_ONCE).items()}
+    native.requests.take(bytes(opcodes), receiver.receive, quick)
 
 
 def times_set_to_now() -> tuple[bool, bool]:
@@ -128,6 +131,11 @@ def find_missing() -> str:
     else:
         return ""
     return f"no locks between mounts, no fallocate, no ^C for calls that wait, no mmap with O_APPEND: {cause}"
+
+
+def _name_of(opcode: int) -> str:
+    """The name in metrics: that of pyfuse3's handler, if there is one."""
+    return Opcode(opcode).name.lower().removeprefix("batch_").removesuffix("plus")
 
 
 def _marked(handlers: Sequence[object], mark: str = _OPCODES) -> dict[int, Any]:
@@ -192,6 +200,8 @@ class _Receiver:
 
     async def _answer(self, handler: Handler, request: RawRequest, scope: trio.CancelScope) -> None:
         body, error = b"", errno.EINTR
+        trace = counters.profile.begin() if hops.listener else None
+        began_s = perf_counter()
         try:
             with scope:
                 body, error = await handler(request), 0
@@ -199,6 +209,11 @@ class _Receiver:
             error = as_fuse_error(raised, Opcode(request.opcode).name, (request,)).errno
         finally:
             del self._running[request.unique]
+        name, took_s = _name_of(request.opcode), perf_counter() - began_s
+        counters.timings[name].add(took_s)
+        counters.timings[name].note_error(error)
+        if trace:
+            counters.profile.end(trace, name, took_s)
         try:
             native.requests.answer(request.unique, error, body)
         except OSError as refused:

@@ -12,7 +12,7 @@ import os
 import signal
 import threading
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
@@ -24,6 +24,7 @@ from fuse_client.first_pages import FirstPages
 from fuse_client.handlers import KernelTables, MountOperations
 from fuse_client.hole_handlers import HoleHandlers
 from fuse_client.inode_handlers import InodeHandlers
+from fuse_client.insight import Insight
 from fuse_client.kernel_cache import MountKernelCache
 from fuse_client.lock_handlers import LockHandlers
 from fuse_client.notify import KernelNotifier, find_fuse_descriptor
@@ -37,6 +38,7 @@ from wormfs.client.options import ClientOptions
 from wormfs.client.renewal import keep_renewed
 from wormfs.core.errors import DeadlineError, UnavailableError, WormError
 from wormfs.core.limits import ROOT_INODE
+from wormfs.settings.monitoring import MetricsConfig
 from wormfs.settings.service_manager import tell_stopping
 
 _log = logging.getLogger(__name__)
@@ -62,6 +64,7 @@ class MountSettings:
     """Options of mount(8) that the kernel enforces, such as nosuid."""
     identity_folders: tuple[Path, ...] = ()
     """Where this machine's identity may be."""
+    metrics: MetricsConfig = field(default_factory=MetricsConfig)
     connect_s: float = 20.0
     stop_s: float = 30.0
     """The limit for writing back after the unmount. Then the process ends in any case."""
@@ -100,7 +103,7 @@ async def serve_mount(settings: MountSettings, on_ready: Callable[[], None]) -> 
             )
             try:
                 handlers = _raw_handlers(filesystem, tables, kernel, operations)
-                upkeep = partial(_mind_identity, filesystem, settings.identity_folders)
+                upkeep = partial(_upkeep, filesystem, settings)
                 await _serve(settings.point, kernel, on_ready, handlers, upkeep)
                 failure: Exception | None = None
             except Exception as error:  # written bytes are saved below all the same
@@ -134,11 +137,12 @@ def _raw_handlers(
     )
 
 
-async def _mind_identity(filesystem: FileSystem, folders: Sequence[Path]) -> None:
-    """Get an identity when the cluster is about to be closed, and keep it valid, until cancelled."""
+async def _upkeep(filesystem: FileSystem, settings: MountSettings) -> None:
+    """Until cancelled: get an identity when the cluster is about to be closed, renew it, serve metrics."""
     peers = filesystem.peers
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(follow_closing, peers, folders)
+        nursery.start_soon(follow_closing, peers, settings.identity_folders)
+        nursery.start_soon(Insight(filesystem, settings.point, settings.metrics, settings).run)
         nursery.start_soon(keep_renewed, peers.addresses)
 
 

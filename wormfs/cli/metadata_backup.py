@@ -11,6 +11,7 @@ from typing import IO, NamedTuple
 import trio
 
 from wormfs.cli.connection import (
+    Target,
     add_cluster_options,
     call_master,
     master_of,
@@ -23,7 +24,15 @@ from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.progress import Progress
 from wormfs.client.checkpoint_download import download_checkpoint, find_checkpoint
 from wormfs.client.master.search import usable_addresses
-from wormfs.core.errors import DataLossError, DiskError, ExistsError, InvalidError, NotFoundError
+from wormfs.core.errors import (
+    DataLossError,
+    DiskError,
+    ExistsError,
+    InvalidError,
+    NotFoundError,
+    ProtocolError,
+    WormError,
+)
 from wormfs.core.wording import counted, human_bytes
 from wormfs.metadata.log.checkpoints import CheckpointInfo, verify
 from wormfs.metadata.state.restored import Backup, check_backup
@@ -31,7 +40,7 @@ from wormfs.node.offline.migration import start_member
 from wormfs.node.offline.restore import restore_metadata
 from wormfs.rpc import methods
 from wormfs.rpc.stream_client import open_connection
-from wormfs.rpc.v1 import cluster_pb2, replication_pb2
+from wormfs.rpc.v1 import cluster_pb2, monitoring_pb2, replication_pb2
 from wormfs.settings.durable import fsync_folder
 
 CONNECT_S = 5.0
@@ -160,10 +169,12 @@ def _backup(arguments: argparse.Namespace) -> int:
         with Progress("backing up") as progress:
             found = trio.run(_fetch, source, sys.stdout.buffer, progress, 1)
         sys.stdout.buffer.flush()
+        _note_backup(target)
         print(f"entry {found.sequence}, {found.file_bytes} bytes", file=sys.stderr)
         return 0
     path = Path(arguments.file).absolute()
     info = write_backup(path, source, force=arguments.force)
+    _note_backup(target)
     file_bytes = path.stat().st_size
     if arguments.json:
         print_json(
@@ -182,6 +193,18 @@ def _backup(arguments: argparse.Namespace) -> int:
             f"checksum {info.checksum.hex()}"
         )
     return 0
+
+
+def _note_backup(target: Target) -> None:
+    """For `wormfs status` and the alert BackupOld."""
+    try:
+        with suppress(ProtocolError):  # the master's program is older
+            call_master(target, methods.MONITORING_NOTE_BACKUP, monitoring_pb2.NoteBackupRequest())
+    except WormError as error:
+        print(
+            f"wormfs: the backup is whole, but the cluster has not noted its time: {error.message}",
+            file=sys.stderr,
+        )
 
 
 def _refuse_existing(path: Path, *, force: bool) -> None:

@@ -86,6 +86,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         help="for a cluster that is not there yet (0)",
     )
     mounting.add_argument("--share", default="", metavar="SHARE", help="show this share as the root")
+    mounting.add_argument("--metrics", metavar="HOST:PORT", help="serve /metrics for Prometheus there")
     mounting.add_argument("--read-only", action="store_true", help="refuse every change")
     mounting.add_argument("--log-file", type=Path, metavar="FILE", help="else in /var/log/wormfs (root)")
     mounting.add_argument("--log-level", choices=LOG_LEVELS, default="info", help="what is logged (info)")
@@ -239,6 +240,8 @@ def _process_command(arguments: argparse.Namespace, point: Path) -> list[str]:
         made.append("--read-only")
     if arguments.share:
         made += ["--share", arguments.share]
+    if arguments.metrics is not None:
+        made += ["--metrics", arguments.metrics]
     for flag in arguments.flag:
         made += ["--flag", flag]
     return made

@@ -71,7 +71,7 @@ def mount(arguments: Sequence[str] | None = None) -> int:
             command.append("--read-only")
         elif name in KERNEL_FLAGS:
             command += ["--flag", name]
-        elif name in ("config", "log-file", "log-level") and value:
+        elif name in ("config", "log-file", "log-level", "metrics") and value:
             command += [f"--{name}", value]
         elif name == "wait" and value:
             wait = value

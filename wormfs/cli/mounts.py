@@ -159,6 +159,13 @@ def lacking_mounts() -> list[str]:
 def remove_record(point: Path) -> None:
     """The mount ended well, or its error was reported."""
     _record_path(point).unlink(missing_ok=True)
+    if find_kernel_mount(point) is None:  # a killed process leaves its socket; a new mount may have one
+        socket_path(point).unlink(missing_ok=True)
+
+
+def socket_path(point: Path) -> Path:
+    """Where the mount's process answers HTTP requests about itself (fuse_client/insight.py)."""
+    return _record_path(point).with_suffix(".sock")
 
 
 def runtime_folder() -> Path:

@@ -4,10 +4,10 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 
 from wormfs.cli.job_text import job_text
-from wormfs.cli.output import table
+from wormfs.cli.output import table, time_text
 from wormfs.cli.terminal import PLAIN, Paint, wrapped
 from wormfs.core.room import space_of
-from wormfs.core.wording import counted, human_bytes
+from wormfs.core.wording import counted, human_bytes, human_time
 from wormfs.rpc.v1 import cluster_pb2, job_pb2
 
 _LABEL_WIDTH = 11
@@ -81,17 +81,28 @@ def _figures(reply: cluster_pb2.StatusReply, say: Callable[[str, str], None]) ->
         f"{room}"
         f" (policy {policy.k}+{policy.m}; {human_bytes(free)} of {human_bytes(total)} on disks are free)",
     )
+    if reply.growth_bytes_per_day:
+        say("growth", _growth_text(reply))
     files = counted(reply.inode_count, "file or directory", "files and directories")
     say("files", f"{files}, {counted(reply.session_count, 'client')} connected")
     if len(reply.policies) > 1:
         say("policies", "; ".join(map(_policy_text, reply.policies)))
     say("metadata", _metadata_text(reply))
+    if reply.backup_ns:
+        say("backup", f"of the metadata, last on {time_text(reply.backup_ns)}")
     for report in reply.jobs:
         if report.job.state == job_pb2.JOB_STATE_RUNNING:
             say("job", job_text(report))
     repair = _repair_text(reply)
     if repair:
         say("repair", repair)
+
+
+def _growth_text(reply: cluster_pb2.StatusReply) -> str:
+    """Such as `2.0 GiB more a day: full in 40 days`."""
+    growth = reply.growth_bytes_per_day
+    text = f"{human_bytes(abs(growth))} {'more' if growth > 0 else 'less'} a day"
+    return f"{text}: full in {human_time(reply.full_in_s)}" if reply.full_in_s else text
 
 
 def _policy_text(found: cluster_pb2.PolicyStatus) -> str:

@@ -6,6 +6,8 @@ import sys
 import time
 from typing import IO
 
+from wormfs.metrics.report import LogTail
+
 _NEEDS_QUOTES = frozenset(' "=\n\t')
 
 
@@ -61,5 +63,5 @@ def set_up_logging(level: str, *, as_json: bool, node: str, stream: IO[str] | No
     handler = logging.StreamHandler(stream or sys.stderr)
     handler.setFormatter(JsonFormatter(node) if as_json else TextFormatter(node))
     root = logging.getLogger()
-    root.handlers[:] = [handler]
+    root.handlers[:] = [handler, LogTail()]
     root.setLevel(level.upper())

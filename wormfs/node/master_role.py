@@ -156,6 +156,7 @@ class MasterRole:
                 trail=parts.trail,
                 access=parts.access,
                 past=parts.past,
+                complete_status=parts.monitoring.complete_status,
                 form_authority=partial(form_authority, parts.config, machine.cluster.id),
                 resign=self._resign,
             )
@@ -165,6 +166,7 @@ class MasterRole:
             await nursery.start(master.run)
             task_status.started()
             nursery.start_soon(health.run)
+            parts.monitoring.lead(master, nursery)
             nursery.start_soon(repair.run)
             nursery.start_soon(jobs.run)
             nursery.start_soon(share_marker.run)

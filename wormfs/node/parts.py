@@ -4,7 +4,6 @@ import logging
 import uuid
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
 import trio
@@ -21,6 +20,7 @@ from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.service import ChunkService
 from wormfs.node.gateways import Gateways
+from wormfs.node.monitoring.service import Monitoring
 from wormfs.node.people import People
 from wormfs.node.trust.first_start import note_formed
 from wormfs.node.trust.service import register_trust
@@ -30,20 +30,12 @@ from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.security.credentials import Credentials
-from wormfs.settings.machine import machine_id
+from wormfs.settings.machine import machine_id, package_version
 from wormfs.settings.node import NodeConfig
 from wormfs.store.buffer_pool import BufferPool
 from wormfs.store.chunk_store import ChunkStore
 
 log = logging.getLogger(__name__)
-
-
-def package_version() -> str:
-    """The installed version of WormFS."""
-    try:
-        return version("wormfs")
-    except PackageNotFoundError:
-        return "unknown"
 
 
 class NodeParts:
@@ -79,9 +71,11 @@ class NodeParts:
             machine_id=machine_id(config.unix_socket and config.unix_socket.absolute()),
         )
         self.found_damaged: Callable[[int, ChunkKey], None] = lambda _disk, _key: None
-        ChunkService(
+        chunks = ChunkService(
             lambda: self.store, self.pool, self.drain, self._note_damaged, lambda: self.access.table.keys
-        ).register(self.registry)
+        )
+        chunks.register(self.registry)
+        self.monitoring = Monitoring(config, self.registry, self.access, chunks.counts, self.disks)
         self.gateway_label = f"gateway of {config.name}"
         self.gateway = Gateways(lambda: list(seeds), self.gateway_label)
         self.gateway.register(self.registry)
@@ -124,6 +118,7 @@ class NodeParts:
         """Start the servers. Raises ConfigError for an address that cannot be used."""
         if self.log_members is not None:
             nursery.start_soon(self.log_members.run)
+        await self.monitoring.start(nursery)
         streams = partial(serve_streams, admission=self.admission)
         addresses = await nursery.start(streams, self.registry, self.config.stream_addresses())
         if self.config.grpc_listen:

@@ -19,7 +19,6 @@ import grpc
 import trio
 from google.protobuf.message import DecodeError, Message
 
-from wormfs.audit.trail import Trail
 from wormfs.core.access import Principal, authorize, resolve
 from wormfs.core.errors import (
     ConfigError,
@@ -247,7 +246,7 @@ class _Handlers(_GenericRpcHandler):
         entry = self._registry.named(name)
         if entry is None or entry.method.name != name:
             return None
-        served = _Served(entry, self._bridge, self._registry.trail)
+        served = _Served(entry, self._bridge, self._registry)
         if entry.method.server_streaming:
             return grpc.unary_stream_rpc_method_handler(served.server_stream)
         if entry.method.client_streaming:
@@ -258,10 +257,11 @@ class _Handlers(_GenericRpcHandler):
 class _Served:
     """One method's calls, in gRPC's threads."""
 
-    def __init__(self, entry: Entry, bridge: _Bridge, trail: Trail) -> None:
+    def __init__(self, entry: Entry, bridge: _Bridge, registry: Registry) -> None:
         self._entry = entry
         self._bridge = bridge
-        self._trail = trail
+        self._trail = registry.trail
+        self._timings = registry.timings
 
     def unary(self, raw: bytes, context: grpc.ServicerContext) -> bytes:
         """One request, one reply."""
@@ -269,11 +269,22 @@ class _Served:
             request = self._parse(raw)
             timeout_s = _remaining_s(context, _UNARY_DEFAULT_S)
             principal = self._authorized(context)
-            run = partial(self._run_unary, request, principal)
+            run = partial(self._timed, self._run_unary, request, principal)
             return self._bridge.run(run, context, principal, timeout_s).result()
         except Exception as error:
             self._abort(context, error)
             raise
+
+    async def _timed(self, function: Callable[..., Awaitable[T]], *arguments: object) -> T:
+        """Count a call. Runs in trio's thread."""
+        timing, began_s = self._timings[self._entry.method.short_name], trio.current_time()
+        try:
+            return await function(*arguments)
+        except Exception as error:
+            timing.note_error(error.errno if isinstance(error, WormError) else WormError.errno)
+            raise
+        finally:
+            timing.add(trio.current_time() - began_s)
 
     def _authorized(self, context: grpc.ServicerContext) -> Principal:
         """Who calls. Raises RefusedError."""
@@ -326,7 +337,7 @@ class _Served:
             replies = _Replies(self._bridge)
             principal = self._authorized(context)
             handler = partial(self._entry.handler, RequestContext(None, "grpc", principal), request)
-            produce = partial(replies.produce, handler)
+            produce = partial(self._timed, replies.produce, handler)
             ended = self._bridge.run(produce, context, principal, _remaining_s(context, float("inf")))
             ended.add_done_callback(replies.ended)
             ahead = replies.pull()
@@ -343,7 +354,7 @@ class _Served:
         try:
             requests = _Requests()
             principal = self._authorized(context)
-            run = partial(self._run_client_stream, requests, principal)
+            run = partial(self._timed, self._run_client_stream, requests, principal)
             reply = self._bridge.run(run, context, principal, _remaining_s(context, float("inf")))
             reply.add_done_callback(requests.ended)
             for raw in raws:

@@ -25,11 +25,8 @@ class Method(Generic[Request, Reply]):
     client_streaming: bool = False
     server_streaming: bool = False
     number: int = field(init=False)  # names the method in a stream frame: CRC32 of `name`
+    short_name: str = field(init=False)  # for people: `Cluster/GetStatus`
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "number", number_of(self.name))
-
-    @property
-    def short_name(self) -> str:
-        """For people: `Cluster/GetStatus`."""
-        return self.name.removeprefix("wormfs.v1.")
+        object.__setattr__(self, "short_name", self.name.removeprefix("wormfs.v1."))

@@ -1,6 +1,7 @@
 """Handlers by method: one registry serves streams and gRPC alike."""
 
 import logging
+from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, Literal, Protocol, overload
@@ -11,6 +12,7 @@ from google.protobuf.message import Message
 from wormfs.audit.trail import NO_TRAIL, Trail
 from wormfs.core.access import Permission, Principal
 from wormfs.core.errors import WormError
+from wormfs.core.timings import Timing
 from wormfs.rpc.frames import Buffer
 from wormfs.rpc.methods import Method, Reply, Request, number_of
 
@@ -111,6 +113,8 @@ class Registry:
         """`trail`: where the servers note whom they refuse."""
         self.trail = trail
         self.by_number: dict[int, Entry] = {}
+        self.timings: defaultdict[str, Timing] = defaultdict(Timing)
+        """Of the requests that the servers answered, by the method's short name."""
         self._role: Registry | None = None
 
     def named(self, name: str) -> Entry | None:

@@ -14,6 +14,7 @@ import ssl
 import weakref
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
+from time import perf_counter
 from typing import Any, Generic, NoReturn
 
 import outcome
@@ -21,6 +22,7 @@ import trio
 from google.protobuf.message import DecodeError, Message
 
 from wormfs.core.errors import DeadlineError, ProtocolError, UnavailableError, WormError
+from wormfs.rpc import hops
 from wormfs.rpc.errors_wire import from_reply
 from wormfs.rpc.frames import (
     HELD_BACK,
@@ -63,6 +65,7 @@ class _Call:
         "outgoing",
         "pushes_seen",
         "reply_class",
+        "served_us",
         "sink",
         "task",
         "timeout_s",
@@ -83,6 +86,7 @@ class _Call:
         self.deadline = deadline
         self.pushes_seen = pushes_seen
         self.task = trio.lowlevel.current_task()
+        self.served_us = 0
         self.outgoing: Outgoing | None = None
 
 
@@ -130,6 +134,8 @@ class StreamConnection:
         await trio.lowlevel.checkpoint_if_cancelled()
         if self.closed.is_set():
             raise self._unavailable()
+        listener = hops.listener
+        began_s = perf_counter() if listener else 0.0
         request_id = self._next_id
         timeout_ms = min(int(timeout_s * 1000) + 1, TIMEOUT_MAX_MS)
         frame = pack_frame(
@@ -160,7 +166,11 @@ class StreamConnection:
             self._abandon(request_id)
             return trio.lowlevel.Abort.SUCCEEDED
 
-        reply: CallReply[Reply] = await trio.lowlevel.wait_task_rescheduled(abort)
+        try:
+            reply: CallReply[Reply] = await trio.lowlevel.wait_task_rescheduled(abort)
+        finally:
+            if listener:
+                listener(hops.Hop(method.short_name, began_s, perf_counter(), call.served_us / 1e6))
         return reply
 
     async def aclose(self) -> None:
@@ -262,6 +272,7 @@ class StreamConnection:
             lost = ProtocolError(f"{call.method}: the reply cannot be parsed")
             trio.lowlevel.reschedule(call.task, outcome.Error(lost))
             raise lost from error
+        call.served_us = frame.header.timeout_ms
         if frame.header.method == HELD_BACK:
             pushes_seen = call.pushes_seen
         reply: CallReply[Message] = CallReply(message, data_bytes, pushes_seen)

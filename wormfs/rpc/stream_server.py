@@ -39,6 +39,7 @@ from wormfs.rpc.frames import (
     KIND_REPLY,
     KIND_REQUEST,
     MESSAGE_MAX_BYTES,
+    TIMEOUT_MAX_MS,
     Buffer,
     pack_frame,
 )
@@ -85,19 +86,22 @@ class _Reply:
 
     __slots__ = ("data", "data_bytes", "frame", "release")
 
-    def __init__(self, request_id: int, answer: Message | Answer[Message], held_back: int) -> None:
+    def __init__(
+        self, request_id: int, answer: Message | Answer[Message], held_back: int, took_s: float
+    ) -> None:
+        took_us = int(took_s * 1e6) & TIMEOUT_MAX_MS
         if not isinstance(answer, Answer):
             self.data: Sequence[Buffer] = ()
             self.data_bytes = 0
             self.release: Callable[[], None] | None = None
-            self.frame = pack_frame(KIND_REPLY, held_back, request_id, 0, answer.SerializeToString(), 0)
+            self.frame = pack_frame(KIND_REPLY, held_back, request_id, took_us, answer.SerializeToString(), 0)
             return
         self.data = answer.data
         self.release = answer.release
         try:
             self.data_bytes = sum(memoryview(buffer).nbytes for buffer in answer.data)
             message = answer.message.SerializeToString()
-            self.frame = pack_frame(KIND_REPLY, held_back, request_id, 0, message, self.data_bytes)
+            self.frame = pack_frame(KIND_REPLY, held_back, request_id, took_us, message, self.data_bytes)
         except BaseException:
             if answer.release is not None:
                 answer.release()
@@ -268,16 +272,19 @@ class ServerConnection:
             return False
         self._data_bytes += data_bytes
         reply: _Reply | WormError
-        waited = False
+        timing, began_s = self._registry.timings[entry.method.short_name], perf_counter()
         try:
             coroutine = entry.handler(self._context, request, buffer)
             answer = await self._drive(coroutine, request_id, scope, timeout_ms)
-            reply = _Reply(request_id, answer, HELD_BACK if request_id in self._in_flight else 0)
+            held_back = HELD_BACK if request_id in self._in_flight else 0
+            reply = _Reply(request_id, answer, held_back, perf_counter() - began_s)
         except Exception as error:
             reply = self._reported(error, entry)
+            timing.note_error(reply.errno)
         except BaseExceptionGroup as group:
             raise only_cancelled(group, entry.method.name, self.principal) from None
         finally:
+            timing.add(perf_counter() - began_s)
             waited = self._in_flight.pop(request_id, None) is not None
             self._data_bytes -= data_bytes
             if self._finished is not None:

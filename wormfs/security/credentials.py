@@ -117,6 +117,12 @@ class Credentials:
         """Certificates of the authorities that this machine trusts, PEM; the one that issues comes first."""
         return split_pem(self.trusted_pem)
 
+    def ends_s(self) -> dict[str, int]:
+        """When the `identity` and the newest `authority` expire; seconds since 1970 UTC."""
+        newest = max(each.not_valid_after_utc for each in x509.load_pem_x509_certificates(self.trusted_pem))
+        ends = {"identity": self.certificate.not_valid_after_utc, "authority": newest}
+        return {kind: int(end.timestamp()) for kind, end in ends.items()}
+
     def authority(self) -> Authority | None:
         """The cluster's authority, on nodes that may be master; else None."""
         return _authority_in(self.folder)

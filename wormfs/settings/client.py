@@ -13,6 +13,7 @@ from pathlib import Path
 from wormfs.core.errors import ConfigError
 from wormfs.settings.kinds import ADDRESS, BOOLEAN, PATH, TEXT, duration, integer, list_of, optional, size
 from wormfs.settings.loader import Override, load, section, setting
+from wormfs.settings.monitoring import MetricsConfig
 
 SYSTEM_FILE = Path("/etc/wormfs/client.yaml")
 NODE_IDENTITY = Path("/var/lib/wormfs/security")
@@ -71,6 +72,7 @@ class ClientConfig:
     identity: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
     share: str = setting(TEXT, default="")
     """The share that mounts show as their root; empty: the only one that this machine may use."""
+    metrics: MetricsConfig = section(MetricsConfig)  # noqa: RUF009
     options: ClientOptions = section(ClientOptions)  # noqa: RUF009
 
 
@@ -97,10 +99,11 @@ def load_client_config(
     *,
     cluster: str | None = None,
     config: Path | None = None,
+    metrics: str | None = None,
     environment: Mapping[str, str] | None = None,
     system_file: Path = SYSTEM_FILE,
 ) -> ClientConfig:
-    """The client's configuration; `cluster` and `config` are the flags, None where not given.
+    """The client's configuration; `cluster`, `config` and `metrics` are the flags, None where not given.
 
     Raises ConfigError when a source is wrong or no source names a cluster.
     """
@@ -108,6 +111,8 @@ def load_client_config(
     overrides = []
     if cluster is not None:
         overrides.append(Override(("cluster",), cluster, "--cluster"))
+    if metrics is not None:
+        overrides.append(Override(("metrics", "listen"), metrics, "--metrics"))
     file = config
     if file is None:
         file = next((path for path in (user_file(env), system_file) if path.is_file()), None)

@@ -13,6 +13,17 @@ _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 
 @cache
+def package_version() -> str:
+    """The version of WormFS that was installed at the first call."""
+    from importlib import metadata  # noqa: PLC0415 - a slow import
+
+    try:
+        return metadata.version("wormfs")
+    except metadata.PackageNotFoundError:
+        return "unknown"
+
+
+@cache
 def kernel_id() -> str:
     """The running kernel's boot id; empty when /proc does not show it."""
     try:

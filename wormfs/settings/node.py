@@ -32,6 +32,7 @@ from wormfs.settings.kinds import (
     size,
 )
 from wormfs.settings.loader import Override, load, section, setting
+from wormfs.settings.monitoring import AlertsConfig, MetricsConfig, read_secret
 
 ENVIRONMENT_PREFIX = "WORMFS_NODE_"
 _UNIX_PATH_MAX_BYTES = 107  # sun_path of unix(7), without its NUL
@@ -114,19 +115,7 @@ class MetadataConfig:
 
     def password(self) -> str:
         """What `password_file` holds, '' without one; never kept here. Raises ConfigError."""
-        if self.password_file is None:
-            return ""
-        try:
-            text = self.password_file.read_text(encoding="utf-8").rstrip("\r\n")
-        except OSError as error:
-            raise ConfigError(
-                f"metadata.password_file {self.password_file} cannot be read: {error.strerror}"
-            ) from None
-        except UnicodeDecodeError:
-            raise ConfigError(f"metadata.password_file {self.password_file} is not UTF-8 text") from None
-        if not text:
-            raise ConfigError(f"metadata.password_file {self.password_file} is empty; it holds the password")
-        return text
+        return read_secret(self.password_file, "metadata.password_file") if self.password_file else ""
 
     def _embedded_problem(self) -> str:
         given = [item.name for item in fields(self) if item.name != "engine" and getattr(self, item.name)]
@@ -244,6 +233,8 @@ class NodeConfig:
     policy: PolicyConfig = section(PolicyConfig)  # noqa: RUF009
     metadata: MetadataConfig = section(MetadataConfig)  # noqa: RUF009
     security: SecurityConfig = section(SecurityConfig)  # noqa: RUF009
+    metrics: MetricsConfig = section(MetricsConfig)  # noqa: RUF009
+    alerts: AlertsConfig = section(AlertsConfig)  # noqa: RUF009
     log: LogConfig = section(LogConfig)  # noqa: RUF009
     audit: AuditConfig = section(AuditConfig)  # noqa: RUF009
     lease_s: float = setting(duration(1, 60), default=6.0)

@@ -19,6 +19,7 @@ from wormfs.node import replica_role, standing_role
 from wormfs.node.admin import log_members
 from wormfs.node.master import early_answers
 from wormfs.node.master import service as master_service
+from wormfs.node.monitoring.service import Monitoring
 from wormfs.node.node import run_node
 from wormfs.rpc.v1 import replication_pb2
 from wormfs.settings.node import ClusterConfig, MetadataConfig, NodeConfig, PolicyConfig, SecurityConfig
@@ -226,10 +227,15 @@ def faked_surroundings(etcd: SimEtcd, answered: Callable[[str, int], None]) -> I
 
         return answer
 
+    async def unmonitored(*_: object) -> None:
+        """Monitoring reads real clocks, and no promise depends on it."""
+
     fakes: tuple[tuple[Any, str, Any], ...] = (
         (replica_role, "EtcdClient", lambda _: SimEtcdClient(etcd, current_process())),
         (standing_role, "EtcdClient", lambda _: SimEtcdClient(etcd, current_process())),
         (log_members, "member_states", member_states),
+        (Monitoring, "start", unmonitored),
+        (Monitoring, "lead", lambda *_: None),
         (Replica, "open", open_noted),
         (Replica, "lead", lead_noted),
         (Replica, "follow", follow_noted),

@@ -105,6 +105,11 @@ class WriteBack:
             with trio.move_on_after(LOOK_AGAIN_S):
                 await self._turn_ended.wait()
 
+    @property
+    def unsaved_bytes(self) -> int:
+        """The memory that all unsaved bytes take."""
+        return sum(state.scattered_bytes + state.filling_bytes for state in self._writer.held())
+
     def _weigh(self) -> "_Memory":
         files = self._writer.held()
         limit_bytes = self._options.dirty_bytes

@@ -60,6 +60,8 @@ TRY_S = 10.0
 """For one attempt at a call. Recalls and restarts of the master may delay a reply for a lease's length."""
 RESUME_S = 3.0
 """For one attempt to resume. Only the log in etcd can delay the reply."""
+WATCHED_PAUSE_S = 1.0
+"""Between the renewals of a mount while somebody looks at its activity."""
 RETRY_PAUSE_MAX_S = 0.2
 """The longest pause between attempts while there is no master: about a tenth of an election."""
 
@@ -101,6 +103,10 @@ class Session:
         self._operations = Operations()
         self._kept = KeptEntries()
         self.recalls = RecallOrder()
+        self.recall_count = 0
+        self.report_activity: Callable[[], bytes] = bytes
+        """Makes RenewSessionRequest.activity."""
+        self._is_watched = False
         self.cluster_id = ""
         self.master_is_older = False  # than the client: see `check_master`
 
@@ -428,6 +434,7 @@ class Session:
         elif isinstance(message, metadata_pb2.Recall):
             self._root.inward(message)
             self.recalls.recalled(message.inode, pushes_before + connection.pushes_seen)
+            self.recall_count += 1
             self.lease.owe(message.recall_id, connection)
             self.owner.on_recall(message)
             self._nursery.start_soon(self._answer_recall, message)
@@ -476,7 +483,8 @@ class Session:
             else:
                 if unrenewed.ends():
                     log.warning("the master answers again")
-                with trio.move_on_after(self.lease.length_s / 3):
+                pause_s = self.lease.length_s / 3
+                with trio.move_on_after(min(pause_s, WATCHED_PAUSE_S) if self._is_watched else pause_s):
                     await self._linked.wait()  # a new master waits for this renewal before it serves others
 
     async def _renew(self) -> None:
@@ -486,7 +494,9 @@ class Session:
             link = await self._relink(trio.current_time() + self.lease.length_s)
         self._linked = trio.Event()
         sent_s = trio.current_time()
-        request = metadata_pb2.RenewSessionRequest(session_id=self._session_id)
+        request = metadata_pb2.RenewSessionRequest(
+            session_id=self._session_id, activity=self.report_activity()
+        )
         try:
             reply = await self._ask(link, METADATA_RENEW_SESSION, request, sent_s + patience_s)
         except DeadlineError:
@@ -494,6 +504,7 @@ class Session:
         except UnavailableError:
             self._unlink(link)
             raise
+        self._is_watched = reply.message.watched and bool(request.activity)
         if reply.message.known:
             self.clock.synchronize(reply.message.time_ns)
             self.lease.renewed(sent_s, link.connection)

@@ -46,6 +46,7 @@ from wormfs.node.upkeep.share_marker import ShareMarker
 from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.summary import summary_of
+from wormfs.rpc.v1.cluster_pb2 import StatusReply
 
 log = logging.getLogger(__name__)
 
@@ -79,6 +80,8 @@ class Cluster:
     """Of the master's node."""
     past: PastKeeper | None = None
     """None: the master's node keeps no history of changes."""
+    complete_status: Callable[[StatusReply], None] = lambda _: None
+    """Adds what the node's monitoring knows to a status."""
     form_authority: Callable[[], None] = no_authority
     """Gives an older cluster an authority, and the master's node an identity. Blocks."""
     resign: Callable[[str], None] | None = None

@@ -29,6 +29,15 @@ class Problem:
     grade: Grade
     text: str
     remedy: str = ""
+    alert: str = ""
+    """The alert that fires if the problem lasts; empty: none does."""
+    subject: str = ""
+    """Tells problems with the same alert apart. Unlike the text, the subject never changes."""
+
+    @property
+    def severity(self) -> str:
+        """The grade in the words of alerts."""
+        return {Grade.FAILED: "critical", Grade.DEGRADED: "warning", Grade.NOTE: "note"}[self.grade]
 
 
 def judge(problems: Sequence[Problem]) -> str:
@@ -47,7 +56,10 @@ def find_problems(
         *_log_members(reply),
         *_away(reply),
         *_copies(reply, disk_count),
-        *(Problem(Grade.DEGRADED, *each) for each in (replication.problems(reply) if replication else ())),
+        *(
+            Problem(Grade.DEGRADED, *each, "ReplicaBehind")
+            for each in (replication.problems(reply) if replication else ())
+        ),
         *_repair(reply),
         *_open(reply),
     ]
@@ -75,10 +87,12 @@ def _online(reply: pb.StatusReply) -> list[pb.DiskInfo]:
 def _lost(reply: pb.StatusReply) -> Iterator[Problem]:
     if reply.stripes_lost:
         text = f"{counted(reply.stripes_lost, 'stripe')} of files cannot be read: too many disks are offline"
-        yield Problem(Grade.FAILED, text, "bring disks back")
+        yield Problem(Grade.FAILED, text, "bring disks back", "DataUnreadable")
     if not reply.metadata_disks:
         text = f"no disk of {reply.master} takes the metadata"
-        yield Problem(Grade.FAILED, text, "bring its disks back, and start wormfs-node there again")
+        yield Problem(
+            Grade.FAILED, text, "bring its disks back, and start wormfs-node there again", "CannotWrite"
+        )
 
 
 def _space(reply: pb.StatusReply, metadata_full: str) -> Iterator[Problem]:
@@ -89,23 +103,23 @@ def _space(reply: pb.StatusReply, metadata_full: str) -> Iterator[Problem]:
     full = [disk for disk in online if disk.free_bytes < needed]
     if metadata_full:
         what, _, remedy = metadata_full.partition(": ")
-        yield Problem(Grade.FAILED, f"{what}, and nothing new can be written", remedy)
+        yield Problem(Grade.FAILED, f"{what}, and nothing new can be written", remedy, "CannotWrite")
     if len(online) < least:
         text = f"{len(online)} of {len(reply.map.disks)} disks are online, and writing needs {least}"
-        yield Problem(Grade.FAILED, text, "bring disks back, or add some")
+        yield Problem(Grade.FAILED, text, "bring disks back, or add some", "CannotWrite")
     elif len(online) - len(full) < least:
         roomy = len(online) - len(full)
         text = (
             f"the disks are full: {roomy} of {len(online)} have more than the {needed >> 20} MiB that are "
             f"kept free, and writing needs {least}"
         )
-        yield Problem(Grade.FAILED, text, "delete files, or add disks")
+        yield Problem(Grade.FAILED, text, "delete files, or add disks", "CannotWrite")
     elif full:
         names = ", ".join(str(disk.number) for disk in full)
         text = (
             f"disk {names} is full" if len(full) == 1 else f"disks {names} are full"
         ) + f": what is written goes to the other {len(online) - len(full)}"
-        yield Problem(Grade.DEGRADED, text, "add disks, or delete files")
+        yield Problem(Grade.DEGRADED, text, "add disks, or delete files", "DiskFull")
     if least <= len(online) == len(reply.map.disks) < width:
         text = f"policy {policy.k}+{policy.m} is made for {width} disks, and there are {len(online)}"
         yield Problem(Grade.NOTE, f"{text}: files take more space", "add disks")
@@ -119,7 +133,9 @@ def _log_members(reply: pb.StatusReply) -> Iterator[Problem]:
             text = f"the etcd member {member.address} {state}{_last_reserve(reply)}"
             remove = f"wormfs members remove {member.address}"
             remedy = f"start wormfs-node there; if its server is lost, `{remove}`"
-            yield Problem(Grade.DEGRADED, text, "" if member.answers else remedy)
+            yield Problem(
+                Grade.DEGRADED, text, "" if member.answers else remedy, "EtcdMemberDown", member.address
+            )
 
 
 def _last_reserve(reply: pb.StatusReply) -> str:
@@ -150,18 +166,24 @@ def _away(reply: pb.StatusReply) -> Iterator[Problem]:
             if member:
                 text += f" and an etcd member{_last_reserve(reply)}"
                 remedy += f"; if it is lost, `wormfs members remove {member}`"
-            yield Problem(Grade.DEGRADED, text + _rebuilding(reply, disks), remedy)
+            yield Problem(Grade.DEGRADED, text + _rebuilding(reply, disks), remedy, "NodeOffline", node.name)
     for disk in reply.map.disks:
         if disk.state == pb.DISK_STATE_ONLINE:
             continue
         if disk.number in empty:
             text = f"disk {disk.number} is lost, and nothing on it is needed any more"
-            yield Problem(Grade.NOTE, text, f"if it will not come back, `wormfs disk forget {disk.number}`")
+            yield Problem(
+                Grade.NOTE,
+                text,
+                f"if it will not come back, `wormfs disk forget {disk.number}`",
+                "DiskLost",
+                f"disk {disk.number}",
+            )
         elif nodes[disk.node].online:
             text = f"disk {disk.number} ({disk.path} of {nodes[disk.node].name}) is offline: {disk.problem}"
             rebuilding = _rebuilding(reply, [disk.number])
             remedy = "bring it back, or start now: `wormfs repair now`" if rebuilding else ""
-            yield Problem(Grade.DEGRADED, text + rebuilding, remedy)
+            yield Problem(Grade.DEGRADED, text + rebuilding, remedy, "DiskOffline", f"disk {disk.number}")
 
 
 def _rebuilding(reply: pb.StatusReply, disks: Sequence[int]) -> str:
@@ -175,7 +197,8 @@ def _copies(reply: pb.StatusReply, disk_count: int) -> Iterator[Problem]:
     if 0 < copies < wanted:
         text = f"{reply.master} keeps the metadata on {counted(copies, 'disk')}, and {wanted} are wanted"
         grade = Grade.DEGRADED if copies < min(wanted, disk_count) else Grade.NOTE
-        yield Problem(grade, text, f"give {reply.master} more disks")
+        alert = "FewMetadataCopies" if grade is Grade.DEGRADED else ""
+        yield Problem(grade, text, f"give {reply.master} more disks", alert)
 
 
 def _repair(reply: pb.StatusReply) -> Iterator[Problem]:
@@ -185,6 +208,6 @@ def _repair(reply: pb.StatusReply) -> Iterator[Problem]:
         yield Problem(Grade.DEGRADED, f"files are being repaired: {left} left")
     if repair.stuck_stripes:
         text = f"{counted(repair.stuck_stripes, 'stripe')} cannot be repaired now: {repair.stuck_reason}"
-        yield Problem(Grade.DEGRADED, text)
+        yield Problem(Grade.DEGRADED, text, alert="RepairStuck")
     elif repair.stuck_reason:
         yield Problem(Grade.NOTE, f"a repair failed, and is tried again: {repair.stuck_reason}")

@@ -68,9 +68,16 @@ async def get_status(cluster: Cluster, _: Principal, __: pb.GetStatusRequest) ->
     problems += _crowded(cluster, reply)
     problems += _without_keys(cluster, reply)
     for problem in problems:
-        reply.problems.add(text=problem.text, remedy=problem.remedy)
+        reply.problems.add(
+            text=problem.text,
+            remedy=problem.remedy,
+            severity=problem.severity,
+            alert=problem.alert,
+            subject=problem.subject,
+        )
         reply.warnings.append(": ".join(filter(None, (problem.text, problem.remedy))))
     reply.health = judge(problems)
+    cluster.complete_status(reply)
     return reply
 
 
@@ -112,11 +119,13 @@ def _without_keys(cluster: Cluster, reply: pb.StatusReply) -> Iterator[Problem]:
     keys = cluster.master.share_keys
     if keys.missing():
         text = f"{reply.master} lacks a cluster key: encrypted files cannot be opened"
-        yield Problem(Grade.FAILED, text, "`wormfs keys import` on its server, with the key from the safe")
+        remedy = "`wormfs keys import` on its server, with the key from the safe"
+        yield Problem(Grade.FAILED, text, remedy, "KeyMissing")
     names = {node.number: node.name for node in reply.map.nodes}
     for node in keys.lacking():
         text = f"{names.get(node, node)} may become master, but lacks a cluster key for encrypted files"
-        yield Problem(Grade.DEGRADED, text, "its log says why it does not take the key")
+        remedy = "its log says why it does not take the key"
+        yield Problem(Grade.DEGRADED, text, remedy, "KeyMissing", names.get(node, str(node)))
 
 
 def _add_policies(cluster: Cluster, reply: pb.StatusReply) -> None:

@@ -2,6 +2,7 @@
 
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 
 from wormfs.codec.chunk_format import ChunkHeader
 from wormfs.core import capabilities
@@ -46,6 +47,17 @@ def _info_message(info: ChunkInfo) -> chunk_pb2.ChunkInfo:
     )
 
 
+@dataclass(slots=True)
+class ChunkCounts:
+    """What a node has done with chunks. Bytes are counted by purpose: [for files, for upkeep]."""
+
+    read_bytes: list[int] = field(default_factory=lambda: [0, 0])
+    written_bytes: list[int] = field(default_factory=lambda: [0, 0])
+    written: int = 0
+    deleted: int = 0
+    damaged: int = 0
+
+
 class ChunkService:
     """Handlers over a ChunkStore.
 
@@ -71,6 +83,7 @@ class ChunkService:
         self._found_damaged = found_damaged  # called with chunks that should be there and cannot be read
         self._keys = keys  # of capabilities, as this node knows them now
         self._users = Meter()
+        self.counts = ChunkCounts()
         self._deleted: OrderedDict[tuple[int, ChunkKey], None] = OrderedDict()
 
     def register(self, registry: Registry) -> None:
@@ -144,6 +157,8 @@ class ChunkService:
                 raise StaleError(f"stripe {header.stripe_id} was given up before its chunk arrived")
         finally:
             buffer.release()
+        self.counts.written += 1
+        self.counts.written_bytes[request.upkeep] += header.chunk_length_bytes
         if request.upkeep:
             return chunk_pb2.PutChunkReply(users_bytes_s=self._users.bytes_s())
         self._users.note(header.chunk_length_bytes)
@@ -170,8 +185,10 @@ class ChunkService:
         except (ChunkError, NotFoundError):
             # A client with an old map may ask for a disk that another node serves now: that is no damage.
             if (request.disk, key) not in self._deleted and store.serves(request.disk):
+                self.counts.damaged += 1
                 self._found_damaged(request.disk, key)
             raise
+        self.counts.read_bytes[request.upkeep] += len(found.data)
         reply = chunk_pb2.GetChunkReply(offset_bytes=found.offset_bytes, checksums=found.checksums)
         if request.upkeep:
             reply.users_bytes_s = self._users.bytes_s()
@@ -190,6 +207,7 @@ class ChunkService:
         while len(self._deleted) > _REMEMBERED_DELETES:
             self._deleted.popitem(last=False)
         failed = await self._store().delete(request.disk, keys)
+        self.counts.deleted += len(keys) - len(failed)
         return chunk_pb2.DeleteChunksReply(failed=[id_from(key) for key in failed])
 
     async def _list(
@@ -207,6 +225,7 @@ class ChunkService:
             raise InvalidError(f"at most {_LIST_MAX} chunks can be checked at once")
         keys = [key_from(chunk) for chunk in request.chunks]
         damaged = await self._store().check(request.disk, keys, verify=request.verify)
+        self.counts.damaged += len(damaged)
         return chunk_pb2.CheckChunksReply(
             damaged=map(_info_message, damaged), users_bytes_s=self._users.bytes_s()
         )

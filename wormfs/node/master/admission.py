@@ -32,6 +32,8 @@ class Notes:
     attempt: int = 0  # number of the last OpenSession
     host: str = ""  # of the client: a name or an IP address
     identity: str = ""  # of the client, as in Rights; empty: it has none
+    label: str = ""  # for people
+    activity: bytes = b""  # of a mount: its last RenewSessionRequest.activity
     reads_holes: bool = True  # False: a mount of an older program, which ignores holes
     reads_shared: bool = True  # False: one that looks for the chunks of shared stripes under a wrong name
     reads_sealed: bool = True  # False: one that takes encrypted bytes for the files' own

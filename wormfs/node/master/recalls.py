@@ -21,6 +21,7 @@ class Recalls:
         self._leases = leases
         self._admission = admission
         self._gates = gates
+        self.sent_count = 0
         self._answered: dict[int, trio.Event] = {}  # recalls that requests wait for
 
     def push(self, recall: Recall) -> None:
@@ -40,6 +41,7 @@ class Recalls:
         )
         try:
             connection.push(message)
+            self.sent_count += 1
         except UnavailableError as error:
             log.debug("recall %d could not be pushed: %s", recall.recall_id, error.message)
 

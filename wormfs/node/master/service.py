@@ -77,7 +77,7 @@ class MasterService:
         self._admission = SessionAdmission(machine, self.leases)
         connections = self._admission.connections
         gates = Gates(self.leases)
-        recalls = Recalls(self.leases, self._admission, gates)
+        self.recalls = recalls = Recalls(self.leases, self._admission, gates)
         self._early = EarlyAnswers(machine, connections)
         self.share_keys = ShareKeyService(machine, nodes, self._admission, cluster_keys or ClusterKeys(None))
         self.removed = RemovedInodes(

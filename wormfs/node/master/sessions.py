@@ -26,6 +26,9 @@ TICK_S = 0.25
 SESSIONS_MAX = 1000
 """Of one client's identity: it must not use up the master's memory."""
 LABEL_MAX = 200
+ACTIVITY_MAX_BYTES = 8 << 10
+WATCHED_S = 30.0
+"""Mounts report every second for this long after somebody asked for their activity."""
 IGNORED_MAX = 3
 IGNORED_S = 600.0
 """A client that is bound to shares gets no session after it ignored so many recalls in this time.
@@ -63,6 +66,7 @@ class SessionService:
         self._gate = gate
         self._unclosed: set[int] = set()  # ended, but not in the log yet
         self._ignored: dict[str, list[float]] = {}  # by identity: when it ignored a recall
+        self._watched_until_s = float("-inf")
         self._nursery: trio.Nursery | None = None
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -212,7 +216,7 @@ class SessionService:
     def _note(self, number: int, request: metadata_pb2.OpenSessionRequest, principal: Principal) -> None:
         notes = self._admission.notes.setdefault(number, Notes())
         notes.identity = principal.short
-        notes.attempt = request.attempt
+        notes.attempt, notes.label = request.attempt, request.label
         notes.reads_holes, notes.reads_shared = request.reads_holes, request.reads_shared
         notes.reads_sealed = request.reads_sealed
         notes.done = set()  # the request lists all open files: an open that is repeated now is a new one
@@ -228,8 +232,14 @@ class SessionService:
         """Prolong the session's lease."""
         self._admission.check_own(request.session_id, context.connection)
         known = self._leases.renew(request.session_id, trio.current_time(), request.forgotten)
+        notes = self._admission.notes.get(request.session_id)
+        if notes is not None and len(request.activity) <= ACTIVITY_MAX_BYTES:
+            notes.activity = request.activity
         return metadata_pb2.RenewSessionReply(
-            known=known, settled_sequence=self._machine.log.settled_sequence, time_ns=self._machine.now_ns()
+            known=known,
+            watched=trio.current_time() < self._watched_until_s,
+            settled_sequence=self._machine.log.settled_sequence,
+            time_ns=self._machine.now_ns(),
         )
 
     async def close(
@@ -258,6 +268,12 @@ class SessionService:
         self._admission.check_own(request.session_id, context.connection)
         self._removed.told(request.session_id, request.question, request.inodes)
         return types_pb2.Empty()
+
+    def watch_mounts(self) -> list[tuple[Notes, bool]]:
+        """The sessions that report their activity, and whether each is silent. They report faster then."""
+        self._watched_until_s = trio.current_time() + WATCHED_S
+        every = self._admission.notes.items()
+        return [(notes, session in self._leases.lapsed) for session, notes in every if notes.activity]
 
     def label_at(self, host: str) -> str:
         """Who has a session from this host, for people; empty: nobody."""

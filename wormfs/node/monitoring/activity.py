@@ -1,0 +1,92 @@
+"""Collects the counters of all nodes and mounts. Mounts send theirs to the master when they renew leases."""
+
+import math
+import re
+from collections.abc import Iterator
+
+import trio
+from google.protobuf.message import DecodeError
+
+from wormfs.core.errors import ProtocolError, WormError
+from wormfs.core.timings import BOUNDS_S
+from wormfs.node.master.sessions import SessionService
+from wormfs.node.monitoring.neighbours import Neighbours
+from wormfs.node.monitoring.shared_ledger import SharedLedger
+from wormfs.rpc import methods as m
+from wormfs.rpc.v1 import monitoring_pb2 as pb
+
+ASK_S = 1.0
+FRESH_S = 0.3
+"""Callers within this time get the same reply: many viewers cost the nodes no more than a few."""
+_OPERATION = re.compile(r"[a-z0-9_]{1,32}")
+_FOR_PROGRAMS = ("Metadata/", "FileSystem/", "Chunks/GetChunk", "Chunks/PutChunk")
+
+
+def is_background(method: str) -> bool:
+    """Whether nodes get this request without any program that uses files."""
+    return not method.startswith(_FOR_PROGRAMS) or method == m.METADATA_RENEW_SESSION.short_name
+
+
+def mount_activity(report: bytes) -> pb.Activity:
+    """Parse what a mount sent. The mount may be hostile, and terminals and web pages show the result."""
+    unusable = pb.Activity(problem="its report cannot be read")
+    try:
+        found = pb.Activity.FromString(report)
+    except DecodeError:
+        return unusable
+    times_s = [found.uptime_s, found.loop_lag_s, found.cpu_s, *(each.total_s for each in found.operations)]
+    is_sound = all(0 <= each < 1e15 for each in times_s) and all(
+        _OPERATION.fullmatch(each.operation) and len(each.buckets) == len(BOUNDS_S) + 1
+        for each in found.operations
+    )
+    found.problem, found.master = "", False
+    return found if is_sound else unusable
+
+
+def mounts_of(sessions: SessionService) -> Iterator[pb.Activity]:
+    """The last report of each mount."""
+    for notes, is_silent in sessions.watch_mounts():
+        found = pb.Activity(problem="silent") if is_silent else mount_activity(notes.activity)
+        found.name, found.identity = notes.label, notes.identity
+        yield found
+
+
+class ClusterActivity:
+    """Asks all nodes for their counters."""
+
+    def __init__(self, neighbours: Neighbours, shared: SharedLedger) -> None:
+        self._neighbours = neighbours
+        self._shared = shared
+        self._asking = trio.Lock()
+        self._reply = pb.ActivityReply()
+        self._replied_s = -math.inf
+
+    async def collected(self) -> pb.ActivityReply:
+        """The counters. A node that does not answer delays them by ASK_S, until it counts as offline."""
+        async with self._asking:
+            if trio.current_time() - self._replied_s > FRESH_S:
+                self._reply = await self._collect()
+                self._replied_s = trio.current_time()
+            return self._reply
+
+    async def _collect(self) -> pb.ActivityReply:
+        found = await self._shared.find_nodes()
+        offline = {node.name for node in (found.nodes if found else ()) if not node.online}
+        own, others = self._neighbours.own, self._neighbours.others
+        asked = [own, *(name for name in others if name not in offline)]
+        request = pb.GetActivityRequest(local=True)
+        replies = await self._neighbours.call_all(asked, m.MONITORING_GET_ACTIVITY, request, ASK_S)
+        whole = pb.ActivityReply(bounds_s=BOUNDS_S)
+        mounts: dict[str, pb.Activity] = {}
+        for name in sorted([own, *others], key=lambda name: (len(name), name)):
+            reply = replies.get(name)
+            if reply is None:
+                whole.nodes.add(name=name, problem="offline")
+            elif isinstance(reply, WormError):
+                is_older = isinstance(reply, ProtocolError)
+                whole.nodes.add(name=name, problem="runs an older program" if is_older else "does not answer")
+            else:
+                whole.nodes.extend(reply.nodes)
+                mounts |= {f"{each.name} {each.identity}": each for each in reply.mounts}
+        whole.mounts.extend(mounts[key] for key in sorted(mounts))
+        return whole

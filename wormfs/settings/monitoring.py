@@ -1,0 +1,140 @@
+"""The settings `metrics:` of nodes and mounts, and `alerts:` of nodes."""
+
+import ipaddress
+import re
+import shlex
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from wormfs.core.errors import ConfigError
+from wormfs.settings.kinds import (
+    ADDRESS,
+    BOOLEAN,
+    FULL_TEXT,
+    PATH,
+    choice,
+    duration,
+    integer,
+    list_of,
+    optional,
+)
+from wormfs.settings.loader import section, setting
+
+_DAY_S = 86400.0
+_MAILBOX = re.compile(r"[^\s@<>,;]+@[^\s@<>,;]+")
+
+
+def is_loopback(address: str) -> bool:
+    """Whether only this machine can reach `host:port`."""
+    host = address.rpartition(":")[0].strip("[]")
+    try:
+        return host == "localhost" or ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
+
+
+def read_secret(file: Path, key: str) -> str:
+    """The password or token in a file. `key`: the setting that names the file. Raises ConfigError."""
+    try:
+        text = file.read_text(encoding="utf-8").rstrip("\r\n")
+    except OSError as error:
+        raise ConfigError(f"{key} {file} cannot be read: {error.strerror}") from None
+    except UnicodeDecodeError:
+        raise ConfigError(f"{key} {file} is not UTF-8 text") from None
+    if not text:
+        raise ConfigError(f"{key} {file} is empty; it holds the password")
+    return text
+
+
+@dataclass(frozen=True, slots=True)
+class MetricsConfig:
+    """`metrics:`, a port for Prometheus. Without `listen` there is none."""
+
+    listen: str = setting(optional(ADDRESS), default="")
+    cert_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
+    key_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
+    token_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
+    public: bool = setting(BOOLEAN, default=False)
+
+    def __post_init__(self) -> None:
+        for name in ("cert_file", "key_file", "token_file"):
+            object.__setattr__(self, name, getattr(self, name) or None)
+        if self.listen.startswith("unix:"):
+            raise ConfigError("listen is host:port")
+        if (self.cert_file is None) != (self.key_file is None):
+            raise ConfigError("cert_file and key_file belong together: give both or none")
+        guarded = self.cert_file is not None and self.token_file is not None
+        if self.listen and not (is_loopback(self.listen) or guarded or self.public):
+            raise ConfigError(
+                f"other machines can reach {self.listen}: set metrics.cert_file, key_file and token_file, "
+                "or `public: true` if everybody there may read the metrics"
+            )
+
+
+@dataclass(frozen=True, slots=True)
+class EmailConfig:
+    """`alerts: email:`."""
+
+    to: tuple[str, ...] = setting(list_of(FULL_TEXT), default=())
+    sender: str = setting(optional(FULL_TEXT), default="")
+    server: str = setting(ADDRESS, default="localhost:25")
+    security: str = setting(choice("auto", "starttls", "tls", "plain"), default="auto")
+    ca_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
+    user: str = setting(optional(FULL_TEXT), default="")
+    password_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
+
+    def __post_init__(self) -> None:
+        for name in ("ca_file", "password_file"):
+            object.__setattr__(self, name, getattr(self, name) or None)
+        for mailbox in filter(None, (*self.to, self.sender)):
+            if not _MAILBOX.fullmatch(mailbox):
+                raise ConfigError(f"{mailbox!r} is no e-mail address such as anna@example.org")
+        if self.server.startswith("unix:"):
+            raise ConfigError("server is host:port")
+        if bool(self.user) != (self.password_file is not None):
+            raise ConfigError("user and password_file belong together: give both or none")
+        if self.user and self.security == "plain" and not is_loopback(self.server):
+            raise ConfigError("`security: plain` would show the password to the network: use starttls or tls")
+
+    @property
+    def chosen_security(self) -> str:
+        """`security`, with `auto` replaced by the choice that fits the server."""
+        if self.security != "auto":
+            return self.security
+        return "tls" if self.server.endswith(":465") else "plain" if is_loopback(self.server) else "starttls"
+
+
+@dataclass(frozen=True, slots=True)
+class AlertsConfig:
+    """`alerts:`."""
+
+    email: EmailConfig = section(EmailConfig)  # noqa: RUF009 - it makes a field
+    webhook: tuple[str, ...] = setting(list_of(FULL_TEXT), default=())
+    command: str = setting(optional(FULL_TEXT), default="")
+    mute: tuple[str, ...] = setting(list_of(FULL_TEXT), default=())
+    interval_s: float = setting(duration(0.1, 600), default=5.0)
+    after_s: float = setting(duration(0, _DAY_S), default=30.0)
+    repeat_s: float = setting(duration(0, 365 * _DAY_S), default=_DAY_S)
+    free_percent: int = setting(integer(0, 100), default=10)
+    full_within_s: float = setting(duration(0, 365 * _DAY_S), default=7 * _DAY_S)
+    backup_age_s: float = setting(duration(0, 3650 * _DAY_S), default=8 * _DAY_S)
+
+    def __post_init__(self) -> None:
+        # The messages do not repeat the values: URLs and arguments are often secret.
+        for number, url in enumerate(self.webhook, 1):
+            if not _is_url(url):
+                raise ConfigError(f"webhook {number} is no URL such as https://chat.example.org/hooks/KEY")
+        try:
+            shlex.split(self.command)
+        except ValueError as error:
+            raise ConfigError(f"command: {str(error).lower()}") from None
+
+
+def _is_url(text: str) -> bool:
+    try:
+        parts = urlsplit(text)
+        has_host = bool(parts.hostname) and parts.port != 0
+    except ValueError:
+        return False
+    return has_host and parts.scheme in ("http", "https") and re.fullmatch("[!-~]+", text) is not None
