@@ -54,7 +54,7 @@ GROUPS = (
             "rebalance": ("jobs", "spread chunks over all servers and fill disks evenly"),
             "scrub": ("jobs", "find and rebuild damaged chunks before they are needed"),
             "disk": ("disk", "drain, replace and forget disks"),
-            "node": ("jobs", "drain a node before it is removed"),
+            "node": ("jobs", "drain a node before it is removed; wait until a node is ready"),
             "members": ("members", "list, add, remove and recover etcd's members"),
             "token": ("token", "let new machines join the cluster"),
             "security": ("security", "decide who may do what in the cluster"),

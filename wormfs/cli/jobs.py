@@ -7,6 +7,7 @@ import time
 
 from wormfs.cli.connection import Target, add_cluster_options, call_master, target_of
 from wormfs.cli.job_text import job_name, job_text
+from wormfs.cli.node_ready import add_ready_parser
 from wormfs.cli.output import print_json, to_plain
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.paths import places_of
@@ -22,7 +23,7 @@ MASTER_S = 60.0
 
 
 def add_parsers(subparsers: Subparsers) -> None:
-    """Add `rebalance`, `scrub` and `node drain`."""
+    """Add `rebalance`, `scrub` and `node`."""
     rebalance = command(
         subparsers,
         "rebalance",
@@ -53,6 +54,7 @@ def add_parsers(subparsers: Subparsers) -> None:
     )
     drain.add_argument("node", metavar="NAME", help="as `wormfs status` shows it")
     add_job_options(drain)
+    add_ready_parser(actions)
 
 
 def add_job_options(parser: argparse.ArgumentParser) -> None:

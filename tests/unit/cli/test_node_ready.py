@@ -1,0 +1,56 @@
+"""When `wormfs node ready` lets an upgrade go on to the next node."""
+
+from pathlib import Path
+
+import pytest
+
+from wormfs.cli.main import main
+from wormfs.cli.node_ready import reasons_to_wait
+from wormfs.rpc.v1.cluster_pb2 import DISK_STATE_OFFLINE, DISK_STATE_ONLINE, StatusReply
+
+
+@pytest.fixture
+def status() -> StatusReply:
+    made = StatusReply(master="a")
+    for number, name in enumerate("abc", 1):
+        made.map.disks.add(node=number, state=DISK_STATE_ONLINE)
+        made.map.nodes.add(
+            number=number, name=name, online=True, addresses=["unix:/run/node.sock", f"{name}.example:7400"]
+        )
+        made.replicas.add(name=name, online=True)
+        made.log_members.members.add(address=f"{name}.example:2379", answers=True)
+    return made
+
+
+def test_a_node_is_ready_when_all_its_parts_are_back(status: StatusReply) -> None:
+    assert reasons_to_wait(status, []) == []
+    status.map.nodes[1].online = status.log_members.members[1].answers = False
+    status.replicas[1].lags = True
+    reasons = [
+        "b is offline",
+        "b does not have the newest metadata",
+        "the etcd member b.example:2379 is not well",
+    ]
+    assert reasons_to_wait(status, []) == reasons_to_wait(status, ["b"]) == reasons
+    assert reasons_to_wait(status, ["a", "c"]) == []
+
+
+def test_a_node_that_has_just_said_goodbye_is_not_ready(status: StatusReply) -> None:
+    status.map.disks[2].state = DISK_STATE_OFFLINE
+    assert reasons_to_wait(status, []) == ["c serves no disk"]
+
+
+def test_a_member_at_an_unknown_address_may_belong_to_any_node(status: StatusReply) -> None:
+    status.log_members.members.add(address="10.1.0.1:2379", answers=True, problem="no leader")
+    assert reasons_to_wait(status, ["a"]) == ["the etcd member 10.1.0.1:2379 is not well"]
+
+
+def test_nothing_is_ready_without_a_master_or_under_a_wrong_name(status: StatusReply) -> None:
+    assert reasons_to_wait(status, ["d"]) == ["the cluster has no node d"]
+    status.master = ""
+    assert reasons_to_wait(status, ["a"]) == ["the cluster has no master"]
+
+
+def test_a_silent_cluster_is_not_ready(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["node", "ready", "--cluster", f"unix:{tmp_path}/none"]) == 1
+    assert capsys.readouterr().out.startswith("not ready: ")

@@ -1,0 +1,86 @@
+"""`wormfs node ready`: whether a restarted node is back, so that the next one may be stopped."""
+
+import argparse
+import time
+from collections.abc import Sequence
+
+import trio
+
+from wormfs.cli.connection import Target, add_cluster_options, target_of
+from wormfs.cli.output import print_json
+from wormfs.cli.parsing import Subparsers, command
+from wormfs.cli.status import STATUS_LIMIT_S, ask_status
+from wormfs.core.errors import UnavailableError
+from wormfs.rpc.v1 import cluster_pb2
+from wormfs.settings.node import host_of
+
+_PAUSE_S = 0.3
+
+
+def add_ready_parser(actions: Subparsers) -> None:
+    """Add `ready` to the actions of `node`."""
+    parser = command(
+        actions,
+        "ready",
+        _ready,
+        "exit with 0 if nodes are online, have the newest metadata, and their etcd members are well; else 1",
+        examples=[
+            "wormfs node ready --wait 300   # all nodes: after one restart, and before the next",
+            "wormfs node ready server-2",
+        ],
+    )
+    parser.add_argument("nodes", nargs="*", metavar="NAME", help="as `wormfs status` shows it (all nodes)")
+    parser.add_argument(
+        "--wait", type=float, default=0.0, metavar="SECONDS", help="ask again for so long (0)"
+    )
+    parser.add_argument("--json", action="store_true", help="for programs: `ready` and `reasons`")
+    add_cluster_options(parser)
+
+
+def reasons_to_wait(status: cluster_pb2.StatusReply, names: Sequence[str]) -> list[str]:
+    """Why these nodes are not ready, a line for each reason. Without `names`: all nodes."""
+    if not status.master:
+        return list(status.warnings) or ["the cluster has no master"]
+    nodes = {node.name: node for node in status.map.nodes if node.name in names or not names}
+    others = [node for node in status.map.nodes if node.name not in nodes]
+    elsewhere = _hosts(others) - _hosts(list(nodes.values()))
+    reasons = [f"the cluster has no node {name}" for name in names if name not in nodes]
+    reasons += [f"{name} is offline" for name, node in nodes.items() if not node.online or node.suspected]
+    serving = {disk.node for disk in status.map.disks if disk.state == cluster_pb2.DISK_STATE_ONLINE}
+    reasons += [
+        f"{name} serves no disk" for name, node in nodes.items() if node.online and node.number not in serving
+    ]
+    reasons += [
+        f"{replica.name} does not have the newest metadata"
+        for replica in status.replicas
+        if replica.name in nodes and (replica.lags or not replica.online)
+    ]
+    reasons += [
+        f"the etcd member {member.address} is not well"
+        for member in status.log_members.members
+        if (member.problem or not member.answers) and host_of(member.address) not in elsewhere
+    ]
+    return reasons
+
+
+def _hosts(nodes: Sequence[cluster_pb2.NodeInfo]) -> set[str]:
+    return {host_of(address) for node in nodes for address in node.addresses}
+
+
+def _ask(target: Target, names: Sequence[str]) -> list[str]:
+    try:
+        return reasons_to_wait(trio.run(ask_status, target.addresses, STATUS_LIMIT_S), names)
+    except UnavailableError as error:
+        return [error.message]
+
+
+def _ready(arguments: argparse.Namespace) -> int:
+    until_s = time.monotonic() + arguments.wait
+    # The target is read again each time: a node that is joining has no identity yet.
+    while (reasons := _ask(target_of(arguments), arguments.nodes)) and time.monotonic() < until_s:
+        time.sleep(_PAUSE_S)
+    if arguments.json:
+        print_json({"ready": not reasons, "reasons": reasons})
+    else:
+        print("\n".join(f"not ready: {reason}" for reason in reasons) or "ready")
+    return 1 if reasons else 0
