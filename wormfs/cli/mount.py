@@ -231,7 +231,8 @@ def _alone_at(point: Path) -> Iterator[int | None]:
 
 
 def _process_command(arguments: argparse.Namespace, point: Path) -> list[str]:
-    made = [sys.executable, "-m", "fuse_client", str(point), "--log-level", arguments.log_level]
+    # -P: without it, Python would import modules from the current folder, where anybody may put some.
+    made = [sys.executable, "-P", "-m", "fuse_client", str(point), "--log-level", arguments.log_level]
     if arguments.cluster is not None:
         made += ["--cluster", arguments.cluster]
     if arguments.config is not None:

@@ -20,6 +20,7 @@ from pathlib import Path
 
 from wormfs.cli.processes import Process, command_line, find_process
 from wormfs.core.errors import InvalidError, WormError
+from wormfs.settings.durable import write_file
 
 FILE_SYSTEM_TYPE = "fuse.wormfs"
 _MOUNT_TABLE = Path("/proc/self/mountinfo")
@@ -118,9 +119,7 @@ class MountRecord:
         """Keep it for `umount`, whole or not at all."""
         path = _record_path(Path(self.point))
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        new = path.with_suffix(f".{os.getpid()}")
-        new.write_text(json.dumps(dataclasses.asdict(self)), encoding="utf-8")
-        new.replace(path)
+        write_file(path, json.dumps(dataclasses.asdict(self)).encode())
 
 
 def own_record(point: Path, cluster: str, log_file: str) -> MountRecord:
@@ -142,7 +141,7 @@ def record_of_process(point: Path) -> MountRecord | None:
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():
             line = command_line(int(entry.name))
-            ours = line[1:4] == ["-m", "fuse_client", str(point)]
+            ours = ["-m", "fuse_client", str(point)] in (line[1:4], line[2:5])  # without and with -P
             process = find_process(int(entry.name)) if ours else None
             if process is not None:
                 log_file = line[line.index("--log-file") + 1] if "--log-file" in line[:-1] else ""

@@ -139,7 +139,7 @@ def _waiting(folders: list[Path]) -> int:
 @asynccontextmanager
 async def _program(task: Task) -> AsyncGenerator[trio.Process, None]:
     """The program at work on a task; it ends with the block."""
-    command = [sys.executable, "-m", "wormfs.metadata.history"]
+    command = [sys.executable, "-P", "-m", "wormfs.metadata.history"]
     process = await trio.lowlevel.open_process(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     try:
         assert process.stdin is not None
