@@ -19,6 +19,7 @@ mounted_disks: true
 
 # The folder where the node records its disks and their cluster; it must not be on one of these disks. When
 # the recorded disks are missing, the node waits for them, and does not form a new cluster. Empty: no records.
+# If this folder belongs to the user wormfs, as with the Debian package, the node runs as this user.
 home: /var/lib/wormfs
 
 # Where mounts and other nodes reach this one (our stream protocol).

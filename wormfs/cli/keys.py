@@ -5,6 +5,7 @@ import sys
 
 from wormfs.cli.connection import add_cluster_options, call_master, target_of
 from wormfs.cli.node_config import add_node_config
+from wormfs.cli.node_user import write_as_node_user
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.core.errors import NotFoundError
 from wormfs.core.wording import counted
@@ -48,7 +49,9 @@ def add_parsers(subparsers: Subparsers) -> None:
 
 
 def _keys(arguments: argparse.Namespace) -> ClusterKeys:
-    return ClusterKeys(load_node_config(arguments.node_config).security_folder)
+    config = load_node_config(arguments.node_config)
+    write_as_node_user(config)
+    return ClusterKeys(config.security_folder)
 
 
 def _print(arguments: argparse.Namespace) -> int:

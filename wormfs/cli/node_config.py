@@ -4,6 +4,7 @@ import argparse
 import os
 from pathlib import Path
 
+from wormfs.cli.node_user import write_as_node_user
 from wormfs.cli.processes import command_line
 from wormfs.security.credentials import Credentials, has_identity, use
 from wormfs.settings.node import NodeConfig, load_node_config
@@ -24,8 +25,9 @@ def add_node_config(parser: argparse.ArgumentParser, text: str) -> None:
 
 
 def load_own_config(arguments: argparse.Namespace) -> NodeConfig:
-    """The configuration that the option names; the command shows that node's identity, if it has one."""
+    """The configuration that the option names; the command acts with that node's user and identity."""
     config = load_node_config(arguments.node_config)
+    write_as_node_user(config)
     if config.security_folder is not None and has_identity(config.security_folder):
         use(Credentials(config.security_folder))
     return config

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 
 import trio
 
+from wormfs.cli.node_user import become_node_user
 from wormfs.cli.secrets import take_secret
 from wormfs.core.errors import ConfigError, WormError
 from wormfs.core.tokens import is_token
@@ -33,6 +34,7 @@ def run(parsed: argparse.Namespace, flags: Mapping[str, str]) -> int:
     """
     try:
         config = _load(parsed, flags)
+        become_node_user(config, take_folders=not parsed.check)
         if parsed.check:
             _check_files(config)
             print("the configuration is right")

@@ -79,7 +79,7 @@ class Credentials:
 
     def trust(self, trusted_pem: bytes) -> None:
         """Trust these authorities from now on, and no others."""
-        write_file(self.folder / _TRUSTED, trusted_pem)
+        write_file(self.folder / _TRUSTED, trusted_pem, keep_owner=True)
         self.reload()
 
     def keep_authority(self, authority: Authority) -> None:
@@ -270,8 +270,9 @@ def save_identity(
 ) -> None:
     """Make or replace a machine's identity. The key of an authority that is not trusted now is removed."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    write_file(folder / _TRUSTED, trusted_pem)
-    write_file(folder / _IDENTITY, private_key_pem + certificate_pem, mode=0o600)
+    # A mount of root may renew the identity of a node that runs as another user.
+    write_file(folder / _TRUSTED, trusted_pem, keep_owner=True)
+    write_file(folder / _IDENTITY, private_key_pem + certificate_pem, mode=0o600, keep_owner=True)
     (folder / _JOINING).unlink(missing_ok=True)
     authority = _authority_in(folder)
     if authority is not None and pinned(split_pem(trusted_pem), authority.fingerprint) is None:

@@ -32,14 +32,17 @@ def new_name(name: str) -> str:
     return f".{name}.new"
 
 
-def write_file(path: Path, data: bytes, *, mode: int = 0o666) -> None:
+def write_file(path: Path, data: bytes, *, mode: int = 0o666, keep_owner: bool = False) -> None:
     """Make or replace a file atomically and durably. OSError when the disk fails.
 
     `mode`: who may read and write the file, less the umask; 0o600 for secrets.
+    `keep_owner`: when root replaces the file of another user, the new file belongs to this user, too.
     """
     temporary = path.with_name(new_name(path.name))
     temporary.unlink(missing_ok=True)  # what a crash left may have another mode
     with open(temporary, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
+        if keep_owner and os.geteuid() == 0 and path.exists() and (old := path.lstat()).st_uid != 0:
+            os.fchown(file.fileno(), old.st_uid, old.st_gid)
         file.write(data)
         file.flush()
         os.fsync(file.fileno())
