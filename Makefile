@@ -19,6 +19,10 @@ help:
 	@echo 'make fuzz      strangers send nonsense to a node for a minute (FUZZ="--seconds 3600"; root)'
 	@echo 'make bench     figures, beside GlusterFS: bench-results/*.json (root)'
 	@echo 'make bench-etcd  metadata of many servers, beside JuiceFS on the same etcd members (root)'
+	@echo 'make wheel     dist/wormfs-*.whl, for pip'
+	@echo 'make deb       dist/wormfs_*.deb, for apt'
+	@echo 'make image     the container image wormfs:VERSION, with docker or podman'
+	@echo 'make test-release  the wheel in a new venv; upgrade from the last release and back (2 minutes)'
 	@echo 'make proto     generate the stubs in wormfs/rpc/v1 from proto/'
 	@echo 'make setup     Debian packages, .venv, locked dependencies'
 	@echo 'make clean     remove what the commands above made, .venv too'
@@ -64,6 +68,20 @@ bench-etcd: setup
 proto: setup
 	@scripts/make_stubs.sh
 
+.PHONY: wheel deb image test-release
+wheel: setup
+	@packaging/build_wheel.sh
+
+deb: setup
+	@packaging/deb/build.sh
+
+image:
+	@packaging/container/build.sh $(IMAGE)
+
+test-release: setup
+	@packaging/install_releases.sh
+	@$(python) scripts/run_tests.py --limit 600 -- -n 2 --dist loadgroup -rfEsPR tests/release/test_*.py
+
 clean:
-	@rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache .coverage* build bench-results *.egg-info fuse_client/native/*.so*
+	@rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache .coverage* build dist bench-results *.egg-info fuse_client/native/*.so*
 	@find . -name __pycache__ -type d -prune -exec rm -rf {} +

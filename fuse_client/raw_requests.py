@@ -125,7 +125,7 @@ def flags_of_write() -> int | None:
 def find_missing() -> str:
     """Say what this mount cannot do, and why; "" if nothing is missing. Call this after the first reply."""
     if native.requests is None:
-        cause = "the compiled extension is missing: install a C compiler, run scripts/setup.sh, mount again"
+        cause = "the compiled extension is missing: install WormFS again, then mount again"
     elif not native.requests.attached():
         cause = "pyfuse3 does not use the compiled extension"
     else:

@@ -78,18 +78,11 @@ get_etcd() {
   [ -n "$unpacked" ] || say "Debian's package etcd-server cannot be had: clusters on etcd cannot be tried here"
 }
 
-# Build the extension for FUSE requests that pyfuse3 does not support (fuse_client/native), if its source is
-# newer. Without the extension the mount works, but lacks some functions, and reports which.
+# Build the extension for FUSE requests that pyfuse3 does not support again, if its source is newer.
 build_extension() {
-  local source=fuse_client/native/requests.c built=fuse_client/native/requests.so flags
-  [ "$source" -nt "$built" ] || return 0
-  if flags=$(pkg-config --cflags fuse3) &&
-     cc -O2 -Wall -fPIC -shared $flags -I"$(.venv/bin/python -c 'import sysconfig; print(sysconfig.get_path("include"))')" \
-       -o "$built.new" "$source"; then
-    mv -f "$built.new" "$built"
-  else
-    say "cannot build $source: mounts do without it"
-  fi
+  local built=(fuse_client/native/requests.*.so)
+  [ fuse_client/native/requests.c -nt "${built[0]}" ] || return 0
+  quietly .venv/bin/python setup.py build_ext --inplace --force
 }
 
 new_enough() { "$1" -c 'import sys; raise SystemExit(sys.version_info < (3, 11))' 2>/dev/null; }
@@ -98,7 +91,7 @@ python=/usr/bin/python3
 [ -n "$python" ] && new_enough "$python" || fail "Python 3.11 or newer is needed, and python3 is not"
 
 # The stamp names all that the environment was made from, the folder too: a venv cannot be moved.
-wanted=$( { pwd -P; "$python" -c 'import sys; print(sys.version)'; cat requirements.lock pyproject.toml "$0"; } | sha256sum)
+wanted=$( { pwd -P; "$python" -c 'import sys; print(sys.version)'; cat requirements.lock pyproject.toml setup.py "$0"; } | sha256sum)
 if [ "$(cat $stamp 2>/dev/null)" = "$wanted" ] && .venv/bin/python -c 'import wormfs' 2>/dev/null; then
   [ -x .venv/bin/etcd ] || get_etcd
   build_extension
@@ -116,9 +109,8 @@ if ! { [ -x .venv/bin/python ] && new_enough .venv/bin/python; }; then
 fi
 say "installing the locked dependencies"
 quietly .venv/bin/python -m pip install -r requirements.lock
+rm -f fuse_client/native/requests*.so  # it may be built for another Python
 quietly .venv/bin/python -m pip install --no-deps --no-build-isolation -e .
 get_etcd update
-rm -f fuse_client/native/requests.so  # it may be built for another Python
-build_extension
 printf '%s\n' "$wanted" >$stamp
 say "done"

@@ -1,6 +1,6 @@
 """Loads the compiled extension globally, so that pyfuse3, imported later, calls its functions.
 
-scripts/setup.sh builds it from requests.c. Without it `requests` is None.
+setup.py builds it from requests.c. Without it `requests` is None.
 """
 
 import os

@@ -54,7 +54,7 @@ class _TopParser(Parser):
 
 def build_parser(called: str = "") -> argparse.ArgumentParser:
     """The parser with all options of command `called`, and only the names of the others. "": all options."""
-    parser: argparse.ArgumentParser = _TopParser(prog="wormfs", allow_abbrev=False)
+    parser: argparse.ArgumentParser = _TopParser(prog="wormfs", epilog=_EXAMPLES, allow_abbrev=False)
     parser.add_argument("--version", action=Version, nargs=0)
     subparsers: Subparsers = parser.add_subparsers(metavar="COMMAND", required=True, parser_class=Parser)
     wanted = [called] if called in COMMANDS else [] if called else list(COMMANDS)

@@ -47,17 +47,35 @@ _OF_OTHERS = frozenset(
 )
 """Options to ignore: they are WormFS's defaults, or meant for mount(8) and systemd."""
 
+_EPILOG = f"""\
+options of -o:
+  ro, {", ".join(KERNEL_FLAGS)}: as in mount(8)
+  wait=SECONDS: how long to wait for a cluster that is not up yet ({WAIT_S})
+  config=FILE, log-file=FILE, log-level=LEVEL: as for `wormfs mount`
+a line of /etc/fstab:
+  10.0.0.1:7400,10.0.0.2:7400 /mnt/wormfs wormfs _netdev,nofail 0 0"""
 
-def mount(arguments: Sequence[str] | None = None) -> int:
-    """Mount with the arguments of mount(8); returns 0 when the mount is usable."""
-    parser = Parser(prog="mount.wormfs", description="Run by `mount -t wormfs` and by lines in /etc/fstab.")
+
+def mount_parser() -> argparse.ArgumentParser:
+    """The command line of `mount.wormfs`."""
+    parser = Parser(
+        prog="mount.wormfs",
+        description="Run by `mount -t wormfs` and by lines in /etc/fstab.",
+        epilog=_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     parser.add_argument("source", help="ADDR[,ADDR] of nodes, or `wormfs`: the cluster of client.yaml")
     parser.add_argument("mountpoint")
     parser.add_argument("-o", dest="options", action="append", default=[], metavar="OPTION[,OPTION]")
     parser.add_argument("-s", dest="sloppy", action="store_true", help="ignore options that are not known")
     parser.add_argument("-f", dest="fake", action="store_true", help="do all but the mount itself")
     _add_hidden(parser, "nv", "tN")
-    parsed = parser.parse_args(arguments)
+    return parser
+
+
+def mount(arguments: Sequence[str] | None = None) -> int:
+    """Mount with the arguments of mount(8); returns 0 when the mount is usable."""
+    parsed = mount_parser().parse_args(arguments)
     if "remount" in ",".join(parsed.options).split(","):  # the kernel alone changes options such as `ro`
         options = ["-o", ",".join(parsed.options)]
         return subprocess.run(["mount", "-i", *options, parsed.mountpoint], check=False).returncode
@@ -86,12 +104,17 @@ def mount(arguments: Sequence[str] | None = None) -> int:
     return 0
 
 
-def unmount(arguments: Sequence[str] | None = None) -> int:
-    """Unmount with the arguments of umount(8); returns when all data is written to the cluster."""
+def unmount_parser() -> argparse.ArgumentParser:
+    """The command line of `umount.fuse.wormfs`."""
     parser = Parser(prog="umount.fuse.wormfs", description="Run by `umount`.")
     parser.add_argument("mountpoint")
     _add_hidden(parser, "nlfvr", "tN")
-    parsed = parser.parse_args(arguments)
+    return parser
+
+
+def unmount(arguments: Sequence[str] | None = None) -> int:
+    """Unmount with the arguments of umount(8); returns when all data is written to the cluster."""
+    parsed = unmount_parser().parse_args(arguments)
     if parsed.l or parsed.f:  # lazy or forced: do not wait until all data is written
         return subprocess.run(["umount", "-i", "-l", parsed.mountpoint], check=False).returncode
     if run_command(["umount", parsed.mountpoint]):

@@ -1,0 +1,82 @@
+#!/usr/bin/env bash
+# Build the Debian package into dist/, and print its path. `make deb` runs this; it needs no root.
+# The package has its own Python libraries in /usr/lib/wormfs: those of Debian are too old, or missing.
+# DEB_REVISION (1) is the number after the version.
+. "$(dirname "$0")/../common.sh"
+
+here=packaging/deb
+root=$PWD/build/deb
+private=/usr/lib/wormfs
+doc=$root/usr/share/doc/wormfs
+minor=$("$python" -c 'import sys; print(sys.version_info.minor)')
+full_version=$version-${DEB_REVISION:-1}
+architecture=$(dpkg --print-architecture)
+export PYTHONDONTWRITEBYTECODE=1  # postinst compiles
+
+add_programs() {
+  local wheel name folder bin=$root$private/bin
+  wheel=$(packaging/build_wheel.sh)
+  install_into "$root$private" requirements.lock "$wheel"
+  rm -r "${root:?}$private"/{include,lib64} "$root$private"/lib/*/site-packages/wormfs-*/direct_url.json
+  printf 'home = /usr/bin\ninclude-system-site-packages = false\n' >"$root$private/pyvenv.cfg"
+  find "$bin" -mindepth 1 ! -name '*wormfs*' -delete
+  for name in "$bin"/*; do
+    name=${name##*/}
+    sed -i "1c#!$private/bin/python" "$bin/$name"
+    case $name in *mount.*) folder=usr/sbin ;; *) folder=usr/bin ;; esac
+    mkdir -p "$root/$folder"
+    ln -sr "$bin/$name" "$root/$folder/"
+  done
+  ln -s "/usr/bin/python3.$minor" "$bin/python"
+  # Debian's package etcd-server would start a service of its own on etcd's ports.
+  install -m 755 .venv/bin/etcd "$bin/"
+}
+
+# put FILE: write the standard input to this file of the package.
+put() { mkdir -p "$root${1%/*}" && cat >"$root$1"; }
+
+add_system_files() {
+  local unit
+  for unit in config/*.service; do
+    sed -n -e 's|/usr/local/bin/|/usr/bin/|' -e '/^\[Unit\]/,$p' -e '/^Description=/aDocumentation=man:wormfs(1)' \
+      "$unit" | put "/lib/systemd/system/${unit##*/}"
+  done
+  put /usr/lib/tmpfiles.d/wormfs.conf <$here/tmpfiles.conf
+  mkdir -p "$root/etc/wormfs"
+}
+
+add_help() {
+  local wormfs=("$root$private/bin/python" "$root$private/bin/wormfs")
+  "${wormfs[@]}" completion bash | put /usr/share/bash-completion/completions/wormfs
+  "${wormfs[@]}" completion zsh | put /usr/share/zsh/vendor-completions/_wormfs
+  "${wormfs[@]}" completion fish | put /usr/share/fish/vendor_completions.d/wormfs.fish
+  "$root$private/bin/python" scripts/make_man_pages.py "$root/usr/share/man"
+  gzip -9nr "$root/usr/share/man"
+  # Not below /usr/share/doc, which small systems leave out.
+  install -D -m 644 -t "$root/usr/share/wormfs" config/*.yaml
+  mkdir -p "$doc"
+  cp -r README.md docs "$doc"
+  gzip -9n <CHANGELOG.md >"$doc/changelog.gz"
+  cat LICENSE $here/other-licenses >"$doc/copyright"
+}
+
+add_control() {
+  install -D -m 755 -t "$root/DEBIAN" $here/{postinst,prerm,postrm}
+  sed -e "s/@VERSION@/$full_version/; s/@ARCHITECTURE@/$architecture/; s/@PYTHON@/python3.$minor/" \
+    -e "s/@LIBC@/$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)/; s/@SIZE_KIB@/$(du -sk "$root" | cut -f1)/" \
+    $here/control >"$root/DEBIAN/control"
+  (cd "$root" && find lib usr -type f -print0 | sort -z | xargs -0 md5sum) >"$root/DEBIAN/md5sums"
+}
+
+[ "$(readlink -f "$python")" = "/usr/bin/python3.$minor" ] || fail "the package needs Debian's Python, and .venv has another"
+[ -x .venv/bin/etcd ] || fail "the program etcd is missing: run \`apt-get update\` and \`make setup\`"
+rm -rf "$root" dist/wormfs_*.deb
+add_programs
+add_system_files
+add_help
+add_control
+chmod -R u+w,go-w,a+rX "$root"
+package=dist/wormfs_${full_version}_$architecture.deb
+dpkg-deb --root-owner-group -Zxz -z2 --build "$root" "$package" >/dev/null
+rm -rf "$root"
+echo "$package"
