@@ -1,0 +1,38 @@
+#!/usr/bin/env bash
+# Install two versions side by side, for tests/release. `make test-release` runs this.
+#   build/releases/new   the wheel of this working copy
+#   build/releases/old   the release that packaging/last-release names, with the dependencies of its lock file
+. "$(dirname "$0")/common.sh"
+
+read -r old_version commit <packaging/last-release
+releases=$PWD/build/releases
+has_commit() { git cat-file -e "$commit^{commit}" 2>/dev/null; }
+
+install_old() {
+  local source=$releases/old-source
+  [ "$(cat "$releases/old/commit" 2>/dev/null)" != "$commit" ] || return 0
+  rm -rf "$source" "$releases/old"
+  if ! has_commit && [ "$(git rev-parse --is-shallow-repository 2>/dev/null)" != false ]; then
+    GIT_TERMINAL_PROMPT=0 timeout 60 git fetch --quiet --depth 1 origin "$commit" 2>/dev/null || {
+      echo "packaging: THE UPGRADE IS NOT TESTED: this copy lacks the history with release $old_version" \
+        "(commit $commit); use a full clone, or run \`git fetch --unshallow\`" >&2
+      return 0
+    }
+  fi
+  has_commit || fail "packaging/last-release names commit $commit, which this repository does not have"
+  mkdir -p "$source"
+  git archive "$commit" | tar -x -C "$source"
+  [ -f "$source/setup.py" ] || cp setup.py "$source"  # 0.2.0 built its extension with a shell script
+  "$python" -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$source/dist" "$source"
+  install_into "$releases/old" "$source/requirements.lock" "$source"/dist/*.whl
+  ln -s "$PWD/.venv/bin/etcd" "$releases/old/bin/"
+  rm -rf "$source"
+  echo "$commit" >"$releases/old/commit"
+}
+
+trap wait EXIT
+install_old &
+wheel=$(packaging/build_wheel.sh)
+install_into "$releases/new" requirements.lock "$wheel"
+ln -s "$PWD/.venv/bin/etcd" "$releases/new/bin/"
+wait $!

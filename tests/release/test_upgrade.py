@@ -1,0 +1,69 @@
+"""A cluster of the last release is upgraded and downgraded node by node, under mounts of both versions."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from tests.harness import Cluster
+from tests.release.installed import NEW, OLD, Release, cluster_in
+from tests.release.load import Load
+
+pytestmark = [
+    pytest.mark.timeout(400),
+    pytest.mark.skipif(
+        not OLD.folder.exists(), reason="the last release is missing: `git fetch --unshallow`"
+    ),
+]
+
+
+def restart(cluster: Cluster, node: int, release: Release, load: Load) -> None:
+    cluster.stop(node)
+    release.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", str(node))
+    NEW.ask(cluster, "node", "ready", "--wait", "60")
+    load.goes_on()
+
+
+def master_and_versions(cluster: Cluster, asker: Release) -> tuple[int, dict[int, str]]:
+    status = asker.status(cluster)
+    versions = {int(node["name"][-1]): node["version"] for node in status["nodes"] if node["online"]}
+    return int(status["master"][-1]), versions
+
+
+def roll(cluster: Cluster, before: Release, after: Release, load: Load) -> None:
+    """Replace all three nodes. On the way a master of each version has a node of the other version."""
+    master, _ = master_and_versions(cluster, after)
+    first, last = {1, 2, 3} - {master}
+    restart(cluster, first, after, load)
+    restart(cluster, master, after, load)
+    while (found := master_and_versions(cluster, before))[0] == last:
+        restart(cluster, last, before, load)
+    assert found[1] == {first: after.version, master: after.version, last: before.version}
+    token = after.ask(cluster, "token", "create")  # an administrator's entry in the log, too
+    assert token.split(".")[2] in before.ask(cluster, "token", "list")
+    before.ask(cluster, "metadata", "verify")
+    restart(cluster, last, after, load)
+
+
+@pytest.mark.parametrize("engine", ["etcd", "embedded"])
+def test_upgrade_and_downgrade_under_load(engine: str, short_folder: Callable[[], Path]) -> None:
+    assert OLD.version != NEW.version, "count the version in pyproject.toml up: see docs/releasing.md"
+    size = ("--nodes", "3", "--disks", "2", "--policy", "4+2", "--engine", engine)
+    load = Load()
+    with cluster_in(short_folder()) as cluster:
+        OLD.run("wormfs", "dev", "up", "--dir", cluster.folder, *size)
+        with load.running(OLD.mount(cluster, "old"), NEW.mount(cluster, "new")):
+            load.goes_on()
+            roll(cluster, OLD, NEW, load)
+            roll(cluster, NEW, OLD, load)
+        assert master_and_versions(cluster, OLD)[1] == dict.fromkeys((1, 2, 3), OLD.version)
+        load.check(OLD.mount(cluster, "cold"))
+        OLD.ask(cluster, "metadata", "verify")
+        OLD.ask(cluster, "fsck", "--verify-data")
+        assert not [
+            line for line in cluster.log_tails(100_000) if "Traceback" in line or "newer program" in line
+        ]
+    print(
+        f"{engine}: {OLD.version} to {NEW.version} and back: {len(load.digests)} files, no error, "
+        f"longest wait {load.longest_round_s:.1f} s"
+    )

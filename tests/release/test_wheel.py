@@ -1,0 +1,45 @@
+"""The wheel works in a virtual environment that has only the wheel and its dependencies."""
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+from zipfile import ZipFile
+
+from tests.cluster.files import LONG_BYTES, SMALL_BYTES, KnownFiles, digest
+from tests.harness import mount_pid
+from tests.release.installed import NEW, ROOT, cluster_in
+
+
+def packed_files() -> set[str]:
+    (wheel,) = ROOT.glob("dist/wormfs-*.whl")
+    with ZipFile(wheel) as archive:
+        return {name for name in archive.namelist() if ".dist-info/" not in name}
+
+
+def test_the_wheel_has_every_file_of_the_packages_and_no_other() -> None:
+    sources = {
+        str(path.relative_to(ROOT))
+        for package in ("wormfs", "fuse_client")
+        for path in (ROOT / package).rglob("*")
+        if path.is_file() and "__pycache__" not in path.parts and path.suffix != ".c"
+    }
+    assert packed_files() == sources
+
+
+def test_no_module_needs_a_library_that_only_developers_have() -> None:
+    files = [name for name in packed_files() if name.endswith(".py") and "__" not in name]
+    modules = sorted(name.removesuffix(".py").replace("/", ".") for name in files)
+    NEW.run("python", "-c", f"import {', '.join(modules)}")
+
+
+def test_a_cluster_of_the_wheel_serves_a_mount(short_folder: Callable[[], Path]) -> None:
+    with cluster_in(short_folder()) as cluster:
+        NEW.run("wormfs", "dev", "up", "--dir", cluster.folder, "--nodes", "1", "--disks", "6")
+        one, other = NEW.mount(cluster, "one"), NEW.mount(cluster, "other")
+        known = KnownFiles.write(one, Random(1), {SMALL_BYTES: 2, LONG_BYTES: 1})
+        assert {path: digest(other / path.name) for path in known.digests} == known.digests
+        os.close(os.open(one, os.O_TMPFILE | os.O_RDWR))  # only the compiled extension answers this
+        libraries = Path(f"/proc/{mount_pid(one)}/maps").read_text()
+        assert "site-packages/fuse_client/native/requests" in libraries
+        assert "libisal" in libraries
