@@ -1,0 +1,38 @@
+"""What the packages are made from: one version everywhere, and a man page for everything."""
+
+import re
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from scripts.make_man_pages import pages
+from wormfs.cli.completion import levels
+from wormfs.cli.main import build_parser
+
+ROOT = Path(__file__).parents[3]
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+
+
+@pytest.mark.parametrize(
+    ("file", "before"),
+    [
+        ("CHANGELOG.md", r"## \["),
+        ("packaging/compose.yaml", "wormfs:"),
+        ("packaging/kubernetes/kustomization.yaml", "newTag: "),
+        ("docs/install.md", "wormfs:"),
+    ],
+)
+def test_files_name_the_version_of_the_project(file: str, before: str) -> None:
+    assert re.findall(rf"{before}(\d+\.\d+\.\d+)", (ROOT / file).read_text())[0] == PROJECT["version"]
+
+
+def test_every_program_command_and_option_is_in_a_man_page() -> None:
+    found = {name: content.replace(r"\-", "-") for name, content in pages()}
+    assert all(f"{name}.1" in found or f"{name}.8" in found for name in PROJECT["scripts"])
+    for level in levels(build_parser(), "wormfs"):
+        words = level.at.split("/")
+        page = found["-".join(words[:2]) + ".1"]
+        assert " ".join(words) in page
+        for option in level.options:
+            assert option.flags[-1] in page or "--help" in option.flags or "SUPPRESS" in option.text
