@@ -65,6 +65,16 @@ GROUPS = (
         },
     ),
     Group(
+        "watching and measuring",
+        {
+            "alerts": ("alerts", "show the alerts that fire, and test who is told of them"),
+            "top": ("top", "show live what mounts and nodes do, and how long it takes"),
+            "profile": ("profile", "show where the operations of a mount spend their time"),
+            "bench": ("bench", "measure how fast a mount is"),
+            "debug": ("debug", "write one archive for a bug report, without secrets"),
+        },
+    ),
+    Group(
         "more",
         {
             "dev": ("dev", "run a whole cluster on this machine, to try it"),

@@ -36,7 +36,7 @@ class Timing:
         return sum(self.buckets)
 
 
-def quantile_s(buckets: Sequence[int], share: float) -> float:
+def quantile_s(buckets: Sequence[float], share: float) -> float:
     """Estimate the latency that this share of the operations stayed below, as Prometheus does. 0: none."""
     rank = share * sum(buckets)
     if not rank:

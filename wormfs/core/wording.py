@@ -27,6 +27,16 @@ def human_time(time_s: float) -> str:
     return f"{count} {unit}"
 
 
+def human_latency(time_s: float) -> str:
+    """Such as `85 us`, `1.2 ms` or `30 s`."""
+    value = time_s * 1e6
+    for unit in ("us", "ms", "s"):
+        if value < 999.5 or unit == "s":
+            break
+        value /= 1000
+    return f"{value:.{1 if value < 9.95 else 0}f} {unit}"
+
+
 def one_of(names: Sequence[str], word: str = "or") -> str:
     """`a`, `a or b`, `a, b or c`."""
     return f" {word} ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))

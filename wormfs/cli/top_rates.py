@@ -1,0 +1,161 @@
+"""Turns samples of counters into the rates that `wormfs top` shows, and those into text."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+
+from wormfs.cli.output import table
+from wormfs.core.timings import BOUNDS_S, quantile_s
+from wormfs.core.wording import human_bytes, human_latency
+from wormfs.rpc.v1.monitoring_pb2 import Activity
+
+_FIGURES = ["OPS/S", "MEAN", "P99", "FAIL/S"]
+
+
+@dataclass(slots=True)
+class Load:
+    """Operations of one or more kinds, each second."""
+
+    buckets: list[float] = field(default_factory=lambda: [0.0] * (len(BOUNDS_S) + 1))
+    busy_s: float = 0.0
+    failures: float = 0.0
+
+    def add(self, buckets: Iterable[float], busy_s: float, failures: float) -> None:
+        """Add more operations."""
+        self.buckets = [ours + more for ours, more in zip(self.buckets, buckets, strict=True)]
+        self.busy_s += busy_s
+        self.failures += failures
+
+    def plain(self) -> dict[str, float]:
+        """For JSON."""
+        count = sum(self.buckets)
+        return {
+            "operations_per_s": count,
+            "mean_s": self.busy_s / count if count else 0.0,
+            "p99_s": quantile_s(self.buckets, 0.99),
+            "failures_per_s": self.failures,
+        }
+
+    def cells(self) -> list[str]:
+        """For the columns _FIGURES."""
+        count, mean_s, p99_s, failures = self.plain().values()
+        times = [human_latency(mean_s), human_latency(p99_s)] if count else ["-", "-"]
+        return [_rate(count), *times, _rate(failures)]
+
+
+def _rate(value: float) -> str:
+    return f"{value:.1f}" if 0 < value < 10 else f"{value:,.0f}"
+
+
+@dataclass(slots=True)
+class Rates:
+    """What one process did between its last two samples. `sample`: the later one."""
+
+    sample: Activity
+    is_known: bool = False
+    total: Load = field(default_factory=Load)
+    operations: dict[str, Load] = field(default_factory=dict)
+    read_bytes_s: float = 0.0
+    written_bytes_s: float = 0.0
+    cores: float = 0.0
+
+    @property
+    def problem(self) -> str:
+        """Why there are no rates; empty if there are."""
+        return self.sample.problem or ("" if self.is_known else "no rates yet")
+
+    def plain(self) -> dict[str, object]:
+        """For JSON."""
+        return {
+            "name": self.sample.name,
+            "problem": self.problem,
+            "master": self.sample.master,
+            **self.total.plain(),
+            "read_bytes_per_s": self.read_bytes_s,
+            "written_bytes_per_s": self.written_bytes_s,
+            "cores": self.cores,
+            "memory_bytes": self.sample.memory_bytes,
+            "loop_lag_s": self.sample.loop_lag_s,
+            "operations": {name: load.plain() for name, load in self.operations.items()},
+        }
+
+
+def next_rates(
+    before: Sequence[Rates], samples: Iterable[Activity], *, background: bool = False
+) -> list[Rates]:
+    """The rates of each process, given its new sample. `background`: count heartbeats and the like, too."""
+    known = {each.sample.name: each for each in before}
+    return [_rates(known.get(sample.name), sample, background) for sample in samples]
+
+
+def _rates(last: Rates | None, sample: Activity, background: bool) -> Rates:
+    if last is None or sample.problem or last.sample.problem:
+        return Rates(sample)
+    before = last.sample
+    span_s = sample.uptime_s - before.uptime_s
+    if span_s <= 0:  # the same sample again, or a new process
+        return last if span_s == 0 else Rates(sample)
+
+    def per_s(now: float, then: float) -> float:
+        return max(0, now - then) / span_s
+
+    rates = Rates(sample, is_known=True, cores=per_s(sample.cpu_s, before.cpu_s))
+    rates.read_bytes_s = per_s(sample.read_bytes, before.read_bytes)
+    rates.written_bytes_s = per_s(sample.written_bytes, before.written_bytes)
+    earlier = {each.operation: each for each in before.operations}
+    for now in sample.operations:
+        then = earlier.get(now.operation, type(now)(buckets=[0] * len(now.buckets)))
+        if now.count > then.count and (background or not now.background):
+            buckets = [*map(per_s, now.buckets, then.buckets)]
+            for load in (rates.total, rates.operations.setdefault(now.operation, Load())):
+                load.add(buckets, per_s(now.total_s, then.total_s), per_s(now.failures, then.failures))
+    return rates
+
+
+def tables(mounts: Sequence[Rates], nodes: Sequence[Rates], *, width: int = 0, height: int = 0) -> list[str]:
+    """Four tables, the busiest first in each. Together they fit into the size, where it is not 0."""
+    parts = [
+        _processes("MOUNT", mounts, width),
+        _operations("OPERATION OF MOUNTS", mounts),
+        _processes("NODE", nodes, width),
+        _operations("REQUEST TO NODES", nodes),
+    ]
+    parts = [lines for lines in parts if len(lines) > 1]
+    most = max(map(len, parts), default=0)
+    while height and most > 3 and sum(min(len(lines), most) + 1 for lines in parts) > height:
+        most -= 1
+    cut = [
+        each if len(each) <= most else [*each[: most - 1], f"and {len(each) - most + 1} more"]
+        for each in parts
+    ]
+    return ["\n".join(lines) for lines in cut]
+
+
+def _processes(title: str, every: Sequence[Rates], width: int) -> list[str]:
+    header = [title, *_FIGURES, "READ/S", "WRITE/S", "CPU", "LAG", "MEMORY"]
+    if 0 < width < 100:
+        del header[-2:]
+    room = max(12, width - (60 if width < 100 else 80)) if width else 1000
+    rows = []
+    for each in sorted(every, key=lambda each: -sum(each.total.buckets)):
+        sample = each.sample
+        name = f"{sample.name} (master)" if sample.master else sample.name
+        if len(name) > room:  # the host is at the start, the mount point at the end
+            name = f"{name[: room // 2 - 1]}..{name[1 - room // 2 :]}"
+        moved = [human_bytes(round(each.read_bytes_s)), human_bytes(round(each.written_bytes_s))]
+        used = [f"{each.cores:.0%}", human_latency(sample.loop_lag_s), human_bytes(sample.memory_bytes)]
+        if not each.problem:
+            rows.append([name, *each.total.cells(), *moved, *used][: len(header)])
+    head, *lines = table(header, rows, right=frozenset(range(1, len(header)))).splitlines()
+    return [head, *(f"{each.sample.name}: {each.problem}" for each in every if each.problem), *lines]
+
+
+def _operations(title: str, every: Sequence[Rates]) -> list[str]:
+    loads: defaultdict[str, Load] = defaultdict(Load)
+    for each in every:
+        for name, load in each.operations.items():
+            loads[name].add(load.buckets, load.busy_s, load.failures)
+    busy_s = sum(load.busy_s for load in loads.values()) or 1
+    ordered = sorted(loads.items(), key=lambda item: -item[1].busy_s)
+    rows = [[name, *load.cells(), f"{load.busy_s / busy_s:.0%}"] for name, load in ordered]
+    return table([title, *_FIGURES, "OF TIME"], rows, right=frozenset(range(1, 6))).splitlines()
