@@ -31,9 +31,10 @@ FOR_OTHERS = {
     "Chunks": "CheckChunks DeleteChunks ListChunks",
     "Cluster": "CancelJobs CreateShare ForgetDisk Fsck GetLogMembers GetPolicy GetStatus GrantShare "
     "Heartbeat ListJobs ListPolicies ListShares Locate RegisterNode RemoveShare RepairNow "
-    "RevokeShare RotateKey SetPolicy StartJob VerifyMetadata",
+    "RevokeShare RotateKey SetPolicy StartJob VerifyMetadata AddLogMember RemoveLogMember ListLocks",
     "Enrollment": "AddEnrolled CreateToken GetAuthority GetIdentities ListTokens RevokeToken Rotate",
     "Monitoring": "Deliver GetActivity GetMetrics GetReport ListAlerts NoteBackup ShareLedger TestAlert",
+    "People": "Admit CallFor LogOut",
     "Replication": "Acknowledge Digest Follow GetSnapshot",
 }
 """Only machines with a role, administrators or nodes may call these."""

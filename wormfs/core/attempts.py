@@ -2,7 +2,7 @@
 
 import ipaddress
 
-from wormfs.core.errors import RefusedError
+from wormfs.core.errors import TooManyAttemptsError
 
 PAUSE_S = 300.0
 """The limits are for this time. It begins with the first failed attempt."""
@@ -23,7 +23,7 @@ class Attempts:
         self._counts: dict[_Key, tuple[float, int]] = {}  # when it began, how many; the oldest first
 
     def begin(self, name: str, host: str, now_s: float) -> None:
-        """Count an attempt as failed. Raises RefusedError if it is one too many.
+        """Count an attempt as failed. Raises TooManyAttemptsError if it is one too many.
 
         Call it before the password is checked: nobody gets more attempts by making many at the same time.
         """
@@ -34,7 +34,7 @@ class Attempts:
             if left_s <= 0:
                 del self._counts[key]
             elif count >= limit:
-                raise RefusedError(f"too many failed logins: try again in {round(left_s)} s")
+                raise TooManyAttemptsError(f"too many failed logins: try again in {round(left_s)} s")
         for key in keys:
             began_s, count = self._counts.get(key, (now_s, 0))
             self._counts[key] = began_s, count + 1

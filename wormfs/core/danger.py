@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from wormfs.core.records import Stripe
 from wormfs.core.survival import ANY, servers_outlived
@@ -21,6 +21,8 @@ class Danger:
     lost: int = 0
     disks: int = ANY
     servers: int = ANY
+    needed_disks: Counter[int] = field(default_factory=Counter)  # stripes that each disk's loss would cost
+    needed_servers: Counter[int] = field(default_factory=Counter)  # the same for servers
 
     def add(self, stripe: Stripe, node_of: Mapping[int, int]) -> None:
         """Count a stripe. `node_of`: the server of each disk that is online."""
@@ -31,9 +33,16 @@ class Danger:
         self.at_the_edge += missing == stripe.m
         if missing > stripe.m:
             self.lost += 1
-        else:
-            self.disks = min(self.disks, stripe.m - missing)
-            self.servers = min(self.servers, servers_outlived(on_each.values(), stripe.m - missing))
+            return
+        spare = stripe.m - missing
+        servers = servers_outlived(on_each.values(), spare)
+        self.disks = min(self.disks, spare)
+        self.servers = min(self.servers, servers)
+        if not servers:
+            for node, count in on_each.items():
+                self.needed_servers[node] += count > spare
+        if not spare:
+            self.needed_disks.update(disk for disk in stripe.disks if disk in node_of)
 
 
 def total(parts: Iterable[Danger]) -> Danger:
@@ -46,4 +55,6 @@ def total(parts: Iterable[Danger]) -> Danger:
         whole.lost += part.lost
         whole.disks = min(whole.disks, part.disks)
         whole.servers = min(whole.servers, part.servers)
+        whole.needed_disks += part.needed_disks
+        whole.needed_servers += part.needed_servers
     return whole

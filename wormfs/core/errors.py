@@ -86,6 +86,14 @@ class RefusedError(NotPermittedError):
     """Who asks has no right to this. Servers note each such refusal in the audit trail."""
 
 
+class UnknownCallerError(NotPermittedError):
+    """The caller's password, login or API key is missing or not good."""
+
+
+class TooManyAttemptsError(RefusedError):
+    """Too many logins have failed: the caller must wait."""
+
+
 class CapabilityError(RefusedError):
     """The request for a chunk has no capability that is good for it (core/capabilities.py)."""
 

@@ -86,6 +86,14 @@ class LockTable:
             (held for held in locks.in_the_way(wanted) if held.owner.session not in self._lapsed), None
         )
 
+    def held(self, inode: int) -> list[Lock]:
+        """The locks of an inode that the table knows."""
+        return list(self._inodes.get(inode, ()))
+
+    def is_lapsed(self, session: int) -> bool:
+        """Whether a session loses its locks as soon as another session wants them."""
+        return session in self._lapsed
+
     def ask(self, waiter: Waiter, *, wait: bool) -> Verdict:
         """Grant the request, refuse it or queue it. No other session may have the inode's lock right."""
         inode, lock = waiter.inode, waiter.lock

@@ -22,6 +22,7 @@ from wormfs.node.chunks.service import ChunkService
 from wormfs.node.gateways import Gateways
 from wormfs.node.monitoring.service import Monitoring
 from wormfs.node.people import People
+from wormfs.node.people_service import PeopleService
 from wormfs.node.trust.first_start import note_formed
 from wormfs.node.trust.service import register_trust
 from wormfs.rpc.admission import Admission
@@ -62,6 +63,7 @@ class NodeParts:
         self.admission = Admission()
         self.access = AccessCopy(self.admission)
         self.people = People(self.registry, self.access)
+        PeopleService(self.people, self.registry).register()
         self.info = cluster_pb2.NodeInfo(
             number=next((disk.node for disk in self.disks if disk.node), 0),
             name=config.name,

@@ -50,15 +50,12 @@ class People:
     async def logged_in(self, secret: str, address: str) -> Principal:
         """Who shows the secret of a login. Raises RefusedError when it has ended, UnavailableError."""
         login = await self._find(hash_secret(secret))
-        person = Principal(address, user_uri(login.account), link=Link.TLS, issued_s=login.made_ns / 1e9)
-        return self._admitted(person)
+        return self.named(login.account, login.made_ns / 1e9, address)
 
     def with_key(self, text: str, address: str) -> Principal:
         """Who shows an API key. Raises RefusedError for one that is not good."""
         key = find_key(text, self._access.table, wall_time_ns())
-        return self._admitted(
-            Principal(address, user_uri(key.name), link=Link.TLS, issued_s=key.made_ns / 1e9)
-        )
+        return self.named(key.name, key.made_ns / 1e9, address)
 
     async def log_out(self, secret: str) -> None:
         """End a login. Nothing happens if it has ended. Raises UnavailableError."""
@@ -78,9 +75,12 @@ class People:
         self._found.clear()
         await self._ask(m.ACCOUNTS_END_LOGINS, pb.EndLoginsRequest(account=account, number=number))
 
-    def _admitted(self, person: Principal) -> Principal:
-        found = resolve(person, self._access.table)
-        if found.is_stranger:
+    def named(self, name: str, issued_s: float, address: str) -> Principal:
+        """An account or an API key, whose proof from that time was checked. Raises RefusedError."""
+        table = self._access.table
+        found = resolve(Principal(address, user_uri(name), link=Link.TLS, issued_s=issued_s), table)
+        key = table.api_keys.get(name)
+        if found.is_stranger or (key is not None and wall_time_ns() >= key.until_ns):
             raise RefusedError(f"{found.short} has no access any more")
         return found
 

@@ -28,6 +28,10 @@ _STATUS_NAMES: dict[type[WormError], str] = {
     errors.NotPermittedError: "PERMISSION_DENIED",
     errors.AccessDeniedError: "PERMISSION_DENIED",
     errors.TooManyLinksError: "FAILED_PRECONDITION",
+    errors.BusyError: "FAILED_PRECONDITION",
+    errors.CrossShareError: "FAILED_PRECONDITION",
+    errors.NoKeyError: "FAILED_PRECONDITION",
+    errors.UnknownCallerError: "UNAUTHENTICATED",
     errors.NoXattrError: "NOT_FOUND",
     errors.TooLargeError: "OUT_OF_RANGE",
     errors.RangeError: "OUT_OF_RANGE",
@@ -81,12 +85,13 @@ def status_of(error: WormError) -> "grpc.StatusCode":
     """The gRPC status code of an error."""
     import grpc  # noqa: PLC0415 - see the module's docstring
 
-    for kind in type(error).__mro__:
-        name = _STATUS_NAMES.get(kind)
-        if name is not None:
-            code: grpc.StatusCode = getattr(grpc.StatusCode, name)
-            return code
-    return grpc.StatusCode.INTERNAL
+    code: grpc.StatusCode = getattr(grpc.StatusCode, status_name(error))
+    return code
+
+
+def status_name(error: WormError) -> str:
+    """The name of an error's gRPC status code. HTTP statuses follow from it, too."""
+    return next(_STATUS_NAMES[kind] for kind in type(error).__mro__ if kind in _STATUS_NAMES)
 
 
 def trailing_metadata(error: WormError) -> tuple[tuple[str, str], ...]:

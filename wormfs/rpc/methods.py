@@ -13,7 +13,7 @@ from wormfs.rpc.method import Method as Method
 from wormfs.rpc.method import Reply as Reply
 from wormfs.rpc.method import Request as Request
 from wormfs.rpc.method import number_of as number_of
-from wormfs.rpc.v1 import metadata_pb2, replication_pb2
+from wormfs.rpc.v1 import metadata_pb2, people_pb2, replication_pb2
 from wormfs.rpc.v1.methods import *  # noqa: F403
 
 METHODS: tuple[Method[Any, Any], ...] = tuple(
@@ -25,6 +25,7 @@ PUSHED: Mapping[int, type[Message]] = {
         metadata_pb2.Recall,
         metadata_pb2.KeepEntries,
         metadata_pb2.AskUsed,
+        people_pb2.CallForReply,
         replication_pb2.Events,
     )
 }

@@ -7,7 +7,7 @@ matters. A certificate's URI says who its owner is (core/identities.py).
 import datetime
 import hashlib
 from collections.abc import Iterable, Sequence
-from ipaddress import IPv4Address, IPv6Address
+from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Self
 
 from cryptography import x509
@@ -30,6 +30,7 @@ NODE_DNS_NAME = "node.wormfs"
 """The DNS name in the certificate of every node, and of no client."""
 VALID_DAYS = 90
 AUTHORITY_VALID_DAYS = 3650
+_FOR_BROWSERS = datetime.timedelta(days=365)
 _KEY_BYTES = 32
 _CLOCKS_DIFFER = datetime.timedelta(hours=1)
 
@@ -66,6 +67,13 @@ def _load(certificate_pem: bytes) -> x509.Certificate:
 
 def _name(text: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
+
+
+def _host_name(host: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ip_address(host))
+    except ValueError:
+        return x509.DNSName(host)
 
 
 class Authority:
@@ -164,10 +172,30 @@ class Authority:
             usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
             subject += [x509.DNSName(name) for name in (NODE_DNS_NAME, *names)]
             subject += [x509.IPAddress(address) for address in addresses]
+        return self._certify(key, identity.short, subject, usages, now, valid)
+
+    def issue_for_browsers(self, key: PrivateKey, hosts: Iterable[str], now: datetime.datetime) -> bytes:
+        """A certificate, PEM, for an HTTPS server with these names and IP addresses.
+
+        The certificate names no identity, so its key gives no access to the cluster.
+        """
+        subject = [_host_name(host) for host in hosts if host.lower() != NODE_DNS_NAME]
+        usages = [ExtendedKeyUsageOID.SERVER_AUTH]
+        return self._certify(key.public_key(), "WormFS web page", subject, usages, now, _FOR_BROWSERS)
+
+    def _certify(
+        self,
+        key: ec.EllipticCurvePublicKey,
+        name: str,
+        subject: Sequence[x509.GeneralName],
+        usages: Sequence[x509.ObjectIdentifier],
+        now: datetime.datetime,
+        valid: datetime.timedelta,
+    ) -> bytes:
         issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
         certificate = (
             x509.CertificateBuilder()
-            .subject_name(_name(identity.short))
+            .subject_name(_name(name))
             .issuer_name(self._certificate.subject)
             .public_key(key)
             .serial_number(x509.random_serial_number())

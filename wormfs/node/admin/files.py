@@ -1,10 +1,11 @@
-"""Where the chunks of files are, and whether metadata and disks agree."""
+"""Where the chunks of files are, who locks files, and whether metadata and disks agree."""
 
 from collections.abc import AsyncIterator
 from typing import cast
 
 from wormfs.core.access import Permission, Principal
 from wormfs.core.errors import NotFoundError, RefusedError
+from wormfs.core.locks import LAST_BYTE
 from wormfs.core.types import ChunkKey
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.admin.operations import Cluster, operation, stream_operation
@@ -47,6 +48,29 @@ async def locate(cluster: Cluster, principal: Principal, request: pb.LocateReque
             )
     stripe_size = page.attributes.stripe_size_bytes
     reply.end = not stripe_size or (request.after_index + count) * stripe_size >= page.attributes.size_bytes
+    return reply
+
+
+@operation(m.CLUSTER_LIST_LOCKS, Permission.READ | Permission.OPERATE)
+async def list_locks(
+    cluster: Cluster, principal: Principal, request: pb.ListLocksRequest
+) -> pb.ListLocksReply:
+    """The locks of a file, with their mounts. Raises NotFoundError, RefusedError."""
+    check_all_files(principal)
+    await cluster.master.admit()
+    locks = await cluster.master.locks.held(resolve(cluster.machine, request.path))
+    sessions = {each.session_id: each for each in cluster.machine.sessions.all()}
+    reply = pb.ListLocksReply()
+    for lock in locks:
+        if session := sessions.get(lock.owner.session):
+            reply.locks.add(
+                mount=session.label,
+                identity=session.identity,
+                pid=lock.pid,
+                exclusive=lock.exclusive,
+                start_bytes=lock.start,
+                end_bytes=None if lock.end == LAST_BYTE else lock.end,
+            )
     return reply
 
 

@@ -23,7 +23,7 @@ class LogMembers:
     """Asks etcd's members when a request needs their state; `run` does the work."""
 
     def __init__(self, metadata: MetadataConfig) -> None:
-        self._metadata = metadata
+        self.metadata = metadata
         self._wanted = trio.Event()
         self._looked = trio.Event()
         self._looked_s = float("-inf")
@@ -57,14 +57,14 @@ class LogMembers:
 
     async def _look(self) -> pb.LogMembersReply:
         try:
-            states = await member_states(self._metadata)
+            states = await member_states(self.metadata)
         except UnavailableError as error:
             return pb.LogMembersReply(
                 members=[
                     pb.LogMember(address=address, problem=error.message)
-                    for address in self._metadata.endpoints
+                    for address in self.metadata.endpoints
                 ],
-                needed=quorum(len(self._metadata.endpoints)),
+                needed=quorum(len(self.metadata.endpoints)),
             )
         except WormError as error:  # such as a user without permission
             log.debug("etcd's members are not known: %s", error.message)

@@ -16,6 +16,7 @@ from wormfs.node.admin.jobs import job_reports
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.problems import Grade, Problem, find_problems, judge
+from wormfs.node.admin.weak_points import weak_points
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import job_pb2
@@ -62,6 +63,7 @@ async def get_status(cluster: Cluster, _: Principal, __: pb.GetStatusRequest) ->
     reply.jobs.extend(job_reports(cluster.jobs.shown()))
     _add_policies(cluster, reply)
     _add_survival(cluster, reply, danger, used)
+    reply.weak_points.extend(weak_points(reply, danger))
     problems = find_problems(
         reply, disk_count=cluster.own_disk_count, metadata_full=full, replication=cluster.replication
     )

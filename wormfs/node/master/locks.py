@@ -155,13 +155,24 @@ class LockService:
     async def _have_right_returned(self, session: int, inode: int, connection: Connection) -> None:
         """Recall the inode's lock right until no other session has it."""
         while holder := self.table.foreign_right(session, inode):
-            now_s = trio.current_time()
-            self.table.met(inode, now_s)
-            recall, is_new = self._leases.recall_lock_right(holder, inode, now_s)
-            if is_new:
-                self._recalls.push(recall)
-            await self._recalls.wait_answered((recall.recall_id,))
+            await self._recall_right(holder, inode)
             self._admission.check(session, connection)
+
+    async def _recall_right(self, holder: int, inode: int) -> None:
+        now_s = trio.current_time()
+        self.table.met(inode, now_s)
+        recall, is_new = self._leases.recall_lock_right(holder, inode, now_s)
+        if is_new:
+            self._recalls.push(recall)
+        await self._recalls.wait_answered((recall.recall_id,))
+
+    async def held(self, inode: int) -> list[Lock]:
+        """All locks of an inode. A session with the lock right must return it first, and keeps its locks."""
+        while holder := self.table.rights.get(inode):
+            if self.table.is_lapsed(holder):  # a look must not cost a mount that is cut off its locks
+                break
+            await self._recall_right(holder, inode)
+        return self.table.held(inode)
 
     def wake(self) -> None:
         """Wake the calls whose locks were granted."""

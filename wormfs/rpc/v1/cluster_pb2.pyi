@@ -173,7 +173,7 @@ class GetStatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusReply(_message.Message):
-    __slots__ = ("map", "master", "engine", "sequence", "durable_sequence", "session_count", "inode_count", "stripe_count", "garbage_chunk_count", "missing_chunk_count", "stripes_one_loss_from_loss", "stripes_lost", "metadata_disks", "metadata_copies_wanted", "warnings", "health", "repair", "replicas", "replicas_needed", "replicas_holding", "log_floor", "log_bytes", "write_disks_needed", "write_disks_usable", "survival", "problems", "room_bytes", "log_members", "policies", "jobs", "growth_bytes_per_day", "full_in_s", "backup_ns")
+    __slots__ = ("map", "master", "engine", "sequence", "durable_sequence", "session_count", "inode_count", "stripe_count", "garbage_chunk_count", "missing_chunk_count", "stripes_one_loss_from_loss", "stripes_lost", "metadata_disks", "metadata_copies_wanted", "warnings", "health", "repair", "replicas", "replicas_needed", "replicas_holding", "log_floor", "log_bytes", "write_disks_needed", "write_disks_usable", "survival", "weak_points", "problems", "room_bytes", "log_members", "policies", "jobs", "growth_bytes_per_day", "full_in_s", "backup_ns")
     MAP_FIELD_NUMBER: _ClassVar[int]
     MASTER_FIELD_NUMBER: _ClassVar[int]
     ENGINE_FIELD_NUMBER: _ClassVar[int]
@@ -199,6 +199,7 @@ class StatusReply(_message.Message):
     WRITE_DISKS_NEEDED_FIELD_NUMBER: _ClassVar[int]
     WRITE_DISKS_USABLE_FIELD_NUMBER: _ClassVar[int]
     SURVIVAL_FIELD_NUMBER: _ClassVar[int]
+    WEAK_POINTS_FIELD_NUMBER: _ClassVar[int]
     PROBLEMS_FIELD_NUMBER: _ClassVar[int]
     ROOM_BYTES_FIELD_NUMBER: _ClassVar[int]
     LOG_MEMBERS_FIELD_NUMBER: _ClassVar[int]
@@ -232,6 +233,7 @@ class StatusReply(_message.Message):
     write_disks_needed: int
     write_disks_usable: int
     survival: Survival
+    weak_points: _containers.RepeatedCompositeFieldContainer[WeakPoint]
     problems: _containers.RepeatedCompositeFieldContainer[Problem]
     room_bytes: int
     log_members: LogMembersReply
@@ -240,7 +242,7 @@ class StatusReply(_message.Message):
     growth_bytes_per_day: int
     full_in_s: int
     backup_ns: int
-    def __init__(self, map: _Optional[_Union[ClusterMap, _Mapping]] = ..., master: _Optional[str] = ..., engine: _Optional[str] = ..., sequence: _Optional[int] = ..., durable_sequence: _Optional[int] = ..., session_count: _Optional[int] = ..., inode_count: _Optional[int] = ..., stripe_count: _Optional[int] = ..., garbage_chunk_count: _Optional[int] = ..., missing_chunk_count: _Optional[int] = ..., stripes_one_loss_from_loss: _Optional[int] = ..., stripes_lost: _Optional[int] = ..., metadata_disks: _Optional[_Iterable[str]] = ..., metadata_copies_wanted: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., health: _Optional[str] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., replicas: _Optional[_Iterable[_Union[ReplicaStatus, _Mapping]]] = ..., replicas_needed: _Optional[int] = ..., replicas_holding: _Optional[int] = ..., log_floor: _Optional[int] = ..., log_bytes: _Optional[int] = ..., write_disks_needed: _Optional[int] = ..., write_disks_usable: _Optional[int] = ..., survival: _Optional[_Union[Survival, _Mapping]] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., room_bytes: _Optional[int] = ..., log_members: _Optional[_Union[LogMembersReply, _Mapping]] = ..., policies: _Optional[_Iterable[_Union[PolicyStatus, _Mapping]]] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.JobReport, _Mapping]]] = ..., growth_bytes_per_day: _Optional[int] = ..., full_in_s: _Optional[int] = ..., backup_ns: _Optional[int] = ...) -> None: ...
+    def __init__(self, map: _Optional[_Union[ClusterMap, _Mapping]] = ..., master: _Optional[str] = ..., engine: _Optional[str] = ..., sequence: _Optional[int] = ..., durable_sequence: _Optional[int] = ..., session_count: _Optional[int] = ..., inode_count: _Optional[int] = ..., stripe_count: _Optional[int] = ..., garbage_chunk_count: _Optional[int] = ..., missing_chunk_count: _Optional[int] = ..., stripes_one_loss_from_loss: _Optional[int] = ..., stripes_lost: _Optional[int] = ..., metadata_disks: _Optional[_Iterable[str]] = ..., metadata_copies_wanted: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., health: _Optional[str] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., replicas: _Optional[_Iterable[_Union[ReplicaStatus, _Mapping]]] = ..., replicas_needed: _Optional[int] = ..., replicas_holding: _Optional[int] = ..., log_floor: _Optional[int] = ..., log_bytes: _Optional[int] = ..., write_disks_needed: _Optional[int] = ..., write_disks_usable: _Optional[int] = ..., survival: _Optional[_Union[Survival, _Mapping]] = ..., weak_points: _Optional[_Iterable[_Union[WeakPoint, _Mapping]]] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., room_bytes: _Optional[int] = ..., log_members: _Optional[_Union[LogMembersReply, _Mapping]] = ..., policies: _Optional[_Iterable[_Union[PolicyStatus, _Mapping]]] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.JobReport, _Mapping]]] = ..., growth_bytes_per_day: _Optional[int] = ..., full_in_s: _Optional[int] = ..., backup_ns: _Optional[int] = ...) -> None: ...
 
 class PolicyStatus(_message.Message):
     __slots__ = ("policy", "stripe_count", "stripes_one_loss_from_loss", "stripes_lost")
@@ -270,6 +272,16 @@ class Survival(_message.Message):
     servers_reason: str
     def __init__(self, disks: _Optional[int] = ..., servers: _Optional[int] = ..., writable_disks: _Optional[int] = ..., writable_servers: _Optional[int] = ..., disks_reason: _Optional[str] = ..., servers_reason: _Optional[str] = ...) -> None: ...
 
+class WeakPoint(_message.Message):
+    __slots__ = ("node", "disk", "text")
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    DISK_FIELD_NUMBER: _ClassVar[int]
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    node: int
+    disk: int
+    text: str
+    def __init__(self, node: _Optional[int] = ..., disk: _Optional[int] = ..., text: _Optional[str] = ...) -> None: ...
+
 class Problem(_message.Message):
     __slots__ = ("text", "remedy", "severity", "alert", "subject")
     TEXT_FIELD_NUMBER: _ClassVar[int]
@@ -295,6 +307,12 @@ class LogMembersReply(_message.Message):
     members: _containers.RepeatedCompositeFieldContainer[LogMember]
     needed: int
     def __init__(self, members: _Optional[_Iterable[_Union[LogMember, _Mapping]]] = ..., needed: _Optional[int] = ...) -> None: ...
+
+class LogMemberRequest(_message.Message):
+    __slots__ = ("address",)
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    address: str
+    def __init__(self, address: _Optional[str] = ...) -> None: ...
 
 class LogMember(_message.Message):
     __slots__ = ("address", "answers", "problem")
@@ -513,6 +531,34 @@ class LocateReply(_message.Message):
     inline_bytes: int
     end: bool
     def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., stripes: _Optional[_Iterable[_Union[StripePlace, _Mapping]]] = ..., inline_bytes: _Optional[int] = ..., end: _Optional[bool] = ...) -> None: ...
+
+class ListLocksRequest(_message.Message):
+    __slots__ = ("path",)
+    PATH_FIELD_NUMBER: _ClassVar[int]
+    path: bytes
+    def __init__(self, path: _Optional[bytes] = ...) -> None: ...
+
+class ListLocksReply(_message.Message):
+    __slots__ = ("locks",)
+    LOCKS_FIELD_NUMBER: _ClassVar[int]
+    locks: _containers.RepeatedCompositeFieldContainer[LockHolder]
+    def __init__(self, locks: _Optional[_Iterable[_Union[LockHolder, _Mapping]]] = ...) -> None: ...
+
+class LockHolder(_message.Message):
+    __slots__ = ("mount", "identity", "pid", "exclusive", "start_bytes", "end_bytes")
+    MOUNT_FIELD_NUMBER: _ClassVar[int]
+    IDENTITY_FIELD_NUMBER: _ClassVar[int]
+    PID_FIELD_NUMBER: _ClassVar[int]
+    EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
+    START_BYTES_FIELD_NUMBER: _ClassVar[int]
+    END_BYTES_FIELD_NUMBER: _ClassVar[int]
+    mount: str
+    identity: str
+    pid: int
+    exclusive: bool
+    start_bytes: int
+    end_bytes: int
+    def __init__(self, mount: _Optional[str] = ..., identity: _Optional[str] = ..., pid: _Optional[int] = ..., exclusive: _Optional[bool] = ..., start_bytes: _Optional[int] = ..., end_bytes: _Optional[int] = ...) -> None: ...
 
 class FsckRequest(_message.Message):
     __slots__ = ("verify_data", "collect_unknown")

@@ -88,6 +88,21 @@ class ClusterStub:
                 request_serializer=wormfs_dot_v1_dot_cluster__pb2.GetLogMembersRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_cluster__pb2.LogMembersReply.FromString,
                 _registered_method=True)
+        self.AddLogMember = channel.unary_unary(
+                '/wormfs.v1.Cluster/AddLogMember',
+                request_serializer=wormfs_dot_v1_dot_cluster__pb2.LogMemberRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+                _registered_method=True)
+        self.RemoveLogMember = channel.unary_unary(
+                '/wormfs.v1.Cluster/RemoveLogMember',
+                request_serializer=wormfs_dot_v1_dot_cluster__pb2.LogMemberRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+                _registered_method=True)
+        self.ListLocks = channel.unary_unary(
+                '/wormfs.v1.Cluster/ListLocks',
+                request_serializer=wormfs_dot_v1_dot_cluster__pb2.ListLocksRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_cluster__pb2.ListLocksReply.FromString,
+                _registered_method=True)
         self.ForgetDisk = channel.unary_unary(
                 '/wormfs.v1.Cluster/ForgetDisk',
                 request_serializer=wormfs_dot_v1_dot_cluster__pb2.ForgetDiskRequest.SerializeToString,
@@ -219,6 +234,27 @@ class ClusterServicer:
 
     def GetLogMembers(self, request, context):
         """which etcd members answer
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AddLogMember(self, request, context):
+        """makes room for the etcd member of a new server
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RemoveLogMember(self, request, context):
+        """for good; refused when that would cost the quorum
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListLocks(self, request, context):
+        """who holds locks of a file
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -360,6 +396,21 @@ def add_ClusterServicer_to_server(servicer, server):
                     servicer.GetLogMembers,
                     request_deserializer=wormfs_dot_v1_dot_cluster__pb2.GetLogMembersRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_cluster__pb2.LogMembersReply.SerializeToString,
+            ),
+            'AddLogMember': grpc.unary_unary_rpc_method_handler(
+                    servicer.AddLogMember,
+                    request_deserializer=wormfs_dot_v1_dot_cluster__pb2.LogMemberRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_types__pb2.Empty.SerializeToString,
+            ),
+            'RemoveLogMember': grpc.unary_unary_rpc_method_handler(
+                    servicer.RemoveLogMember,
+                    request_deserializer=wormfs_dot_v1_dot_cluster__pb2.LogMemberRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_types__pb2.Empty.SerializeToString,
+            ),
+            'ListLocks': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListLocks,
+                    request_deserializer=wormfs_dot_v1_dot_cluster__pb2.ListLocksRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_cluster__pb2.ListLocksReply.SerializeToString,
             ),
             'ForgetDisk': grpc.unary_unary_rpc_method_handler(
                     servicer.ForgetDisk,
@@ -693,6 +744,87 @@ class Cluster:
             '/wormfs.v1.Cluster/GetLogMembers',
             wormfs_dot_v1_dot_cluster__pb2.GetLogMembersRequest.SerializeToString,
             wormfs_dot_v1_dot_cluster__pb2.LogMembersReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AddLogMember(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Cluster/AddLogMember',
+            wormfs_dot_v1_dot_cluster__pb2.LogMemberRequest.SerializeToString,
+            wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RemoveLogMember(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Cluster/RemoveLogMember',
+            wormfs_dot_v1_dot_cluster__pb2.LogMemberRequest.SerializeToString,
+            wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListLocks(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Cluster/ListLocks',
+            wormfs_dot_v1_dot_cluster__pb2.ListLocksRequest.SerializeToString,
+            wormfs_dot_v1_dot_cluster__pb2.ListLocksReply.FromString,
             options,
             channel_credentials,
             insecure,

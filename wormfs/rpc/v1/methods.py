@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, replication_pb2, shares_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, replication_pb2, shares_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -50,6 +50,9 @@ CLUSTER_LIST_POLICIES = Method("wormfs.v1.Cluster/ListPolicies", cluster_pb2.Lis
 CLUSTER_LOCATE = Method("wormfs.v1.Cluster/Locate", cluster_pb2.LocateRequest, cluster_pb2.LocateReply)
 CLUSTER_FSCK = Method("wormfs.v1.Cluster/Fsck", cluster_pb2.FsckRequest, cluster_pb2.FsckReply, server_streaming=True)
 CLUSTER_GET_LOG_MEMBERS = Method("wormfs.v1.Cluster/GetLogMembers", cluster_pb2.GetLogMembersRequest, cluster_pb2.LogMembersReply)
+CLUSTER_ADD_LOG_MEMBER = Method("wormfs.v1.Cluster/AddLogMember", cluster_pb2.LogMemberRequest, types_pb2.Empty)
+CLUSTER_REMOVE_LOG_MEMBER = Method("wormfs.v1.Cluster/RemoveLogMember", cluster_pb2.LogMemberRequest, types_pb2.Empty)
+CLUSTER_LIST_LOCKS = Method("wormfs.v1.Cluster/ListLocks", cluster_pb2.ListLocksRequest, cluster_pb2.ListLocksReply)
 CLUSTER_FORGET_DISK = Method("wormfs.v1.Cluster/ForgetDisk", cluster_pb2.ForgetDiskRequest, types_pb2.Empty)
 CLUSTER_VERIFY_METADATA = Method("wormfs.v1.Cluster/VerifyMetadata", cluster_pb2.VerifyMetadataRequest, cluster_pb2.VerifyMetadataReply)
 CLUSTER_REPAIR_NOW = Method("wormfs.v1.Cluster/RepairNow", cluster_pb2.RepairNowRequest, cluster_pb2.RepairNowReply)
@@ -133,6 +136,9 @@ MONITORING_NOTE_BACKUP = Method("wormfs.v1.Monitoring/NoteBackup", monitoring_pb
 MONITORING_GET_REPORT = Method("wormfs.v1.Monitoring/GetReport", monitoring_pb2.GetReportRequest, monitoring_pb2.ReportReply)
 MONITORING_SHARE_LEDGER = Method("wormfs.v1.Monitoring/ShareLedger", monitoring_pb2.LedgerCopy, monitoring_pb2.LedgerCopy)
 MONITORING_DELIVER = Method("wormfs.v1.Monitoring/Deliver", monitoring_pb2.DeliverRequest, types_pb2.Empty)
+PEOPLE_ADMIT = Method("wormfs.v1.People/Admit", people_pb2.AdmitRequest, people_pb2.Person)
+PEOPLE_CALL_FOR = Method("wormfs.v1.People/CallFor", people_pb2.CallForRequest, people_pb2.CallForReply)
+PEOPLE_LOG_OUT = Method("wormfs.v1.People/LogOut", people_pb2.Visitor, types_pb2.Empty)
 REPLICATION_FOLLOW = Method("wormfs.v1.Replication/Follow", replication_pb2.FollowRequest, replication_pb2.FollowReply)
 REPLICATION_ACKNOWLEDGE = Method("wormfs.v1.Replication/Acknowledge", replication_pb2.AcknowledgeRequest, replication_pb2.AcknowledgeReply)
 REPLICATION_GET_SNAPSHOT = Method("wormfs.v1.Replication/GetSnapshot", replication_pb2.GetSnapshotRequest, replication_pb2.GetSnapshotReply)
