@@ -23,6 +23,7 @@ help:
 	@echo 'make deb       dist/wormfs_*.deb, for apt'
 	@echo 'make image     the container image wormfs:VERSION, with docker or podman'
 	@echo 'make test-release  the wheel in a new venv; upgrade from the last release and back (2 minutes)'
+	@echo 'make screenshots  pictures of the web page, into docs/screenshots (root)'
 	@echo 'make proto     generate the stubs in wormfs/rpc/v1 from proto/'
 	@echo 'make setup     Debian packages, .venv, locked dependencies'
 	@echo 'make clean     remove what the commands above made, .venv too'
@@ -36,10 +37,17 @@ demo: setup
 demo-cluster: setup
 	@$(python) scripts/demo.py --engine etcd $(DEMO)
 
-test: setup
+.PHONY: setup-browser screenshots
+setup-browser:
+	@scripts/setup.sh --browser
+
+screenshots: setup-browser
+	@$(python) scripts/run_tests.py --limit 1200 -- tests/web/screenshots.py
+
+test: setup-browser
 	@$(python) scripts/run_tests.py --limit 1500 -- -n 4 --dist loadfile --no-loadscope-reorder $(PYTEST)
 
-test-all: setup
+test-all: setup-browser
 	@WORMFS_ROUNDS=all $(python) scripts/run_tests.py --limit 21600 -- $(PYTEST)
 
 check: setup

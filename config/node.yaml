@@ -138,6 +138,21 @@ log:
   level: info            # debug, info, warning, error
   json: false            # true: a JSON object a line
 
+# The web page and the REST API (docs/rest.md). A process of its own serves both over HTTPS. Turn them on for
+# two servers or more: then the page is there when one server is down.
+admin:
+  # host:port. Without it there is no page.
+  # listen: 0.0.0.0:7443
+  # More host names and IP addresses that browsers use for this server. The cluster's authority certifies them.
+  # names: [wormfs.example.org]
+  # Or a certificate of your own, with its chain, and its key; PEM. New files count within ten seconds.
+  # certificate: /etc/letsencrypt/live/wormfs.example.org/fullchain.pem
+  # key: /etc/letsencrypt/live/wormfs.example.org/privkey.pem
+  # true: /metrics answers without an API key.
+  public_metrics: false
+  # false: the node does not start the process; you run `python -m wormfs.admin --config node.yaml` yourself.
+  start: true
+
 # Who logged in, who was refused, who changed the cluster: `wormfs audit` shows it.
 audit:
   # Where this node keeps its part. Default: `audit-NAME` in the folder `home`. Without `home` nothing is kept.

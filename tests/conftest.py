@@ -20,7 +20,7 @@ ClusterFactory = Callable[..., Cluster]
 _RUN = pytest.StashKey[Leftovers]()
 _LAST = ("tests/unit/codec/", "tests/unit/core/", "tests/unit/settings/", "tests/unit/store/")
 """Short tests that never wait: they keep all workers busy to the end."""
-_NOT_TRACED = re.compile(r"tests/(cluster|fuse|property|unit/(client|etcd|fuse_client|rpc|store))/")
+_NOT_TRACED = re.compile(r"tests/(admin|web|cluster|fuse|property|unit/(client|etcd|fuse_client|rpc|store))/")
 """These tests do not count for the coverage of core and codec: tracing doubles their processor time."""
 
 # On a busy machine the time of an example says nothing.

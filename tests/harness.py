@@ -89,13 +89,20 @@ class Cluster:
         return self.folder / "client.yaml"
 
     def up(
-        self, *, nodes: int = 6, disks: int = 1, policy: str = "4+2", engine: str = "embedded"
+        self,
+        *,
+        nodes: int = 6,
+        disks: int = 1,
+        policy: str = "4+2",
+        engine: str = "embedded",
+        admin: bool = False,
     ) -> "Cluster":
         """Make the cluster, or start what is down of it."""
         size: tuple[str | Path, ...] = (
             () if self.config.exists() else ("--nodes", str(nodes), "--disks", str(disks))
         )
         size += () if self.config.exists() else ("--policy", policy, "--engine", engine)
+        size += () if self.config.exists() or admin else ("--no-admin",)
         out = run_well("dev", "up", "--dir", self.folder, *size)
         self.addresses = next(
             line.removeprefix("cluster: ") for line in out.splitlines() if line.startswith("cluster: ")

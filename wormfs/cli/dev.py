@@ -13,6 +13,7 @@ from pathlib import Path
 import trio
 
 from wormfs.cli.connection import node_map
+from wormfs.cli.dev_admin import open_admin
 from wormfs.cli.dev_layout import DevFolder, DevNode, DevSize
 from wormfs.cli.parsing import Subparsers, command, command_with_actions, positive_int
 from wormfs.cli.processes import Process, spawn_detached
@@ -56,6 +57,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         action="store_true",
         help="without identities and TLS: everybody who reaches the nodes may do everything",
     )
+    up.add_argument("--no-admin", action="store_true", help="without the web page and the REST API")
     stop = command(
         actions,
         "stop",
@@ -121,7 +123,8 @@ def _up(arguments: argparse.Namespace) -> int:
         except BaseException:
             _end(down, kill=False)  # as it was before: nothing half-started stays behind
             raise
-    print(f"cluster: {','.join(folder.addresses())}", flush=True)
+        lines = [f"cluster: {','.join(folder.addresses())}", *open_admin(folder)]
+    print("\n".join(lines), flush=True)
     return 0
 
 
@@ -134,6 +137,7 @@ def _wanted_size(arguments: argparse.Namespace) -> DevSize:
         m=m,
         engine=arguments.engine or _DEFAULT.engine,
         is_open=arguments.open,
+        admin=not arguments.no_admin,
     )
     have = size.nodes * size.disks
     if have <= m:

@@ -1,6 +1,7 @@
 """The folder of a `wormfs dev` cluster: what lies where, and which of its nodes run.
 
 DIR/client.yaml           for --config
+DIR/admin-password        of the user `admin` of the web page, which node 1 serves
 DIR/node-I/node.yaml      the node's configuration, made once by `dev up`
 DIR/node-I/disk-J/        its disks, from 1
 DIR/node-I/security/      its identity; whoever can read it has all rights in the cluster
@@ -40,11 +41,13 @@ ETCD_MEMBERS = 3
 
 
 class NodeAddresses(NamedTuple):
-    """Where a node's two servers are reached from this machine."""
+    """Where a node's servers are reached from this machine."""
 
     streams: str
     """Its unix socket, if it has one; else `host:port`."""
     grpc: str
+    admin: str = ""
+    """`host:port` of its web page; empty: it has none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +112,7 @@ class DevNode:
             config = yaml.safe_load(self.config.read_text(encoding="utf-8"))
             unix_socket = config.get("unix_socket")
             streams = f"unix:{unix_socket}" if unix_socket else config["listen"]
-            return NodeAddresses(streams, config["grpc_listen"])
+            return NodeAddresses(streams, config["grpc_listen"], config.get("admin", {}).get("listen", ""))
         except (OSError, yaml.YAMLError, KeyError, TypeError) as error:
             raise ConfigError(f"{self.config} cannot be read as a dev node's: {error}") from error
 
@@ -135,6 +138,8 @@ class DevSize:
     engine: str
     is_open: bool = False
     """Without identities, and so without TLS."""
+    admin: bool = False
+    """With the web page and the REST API."""
 
 
 class DevFolder:
@@ -147,6 +152,11 @@ class DevFolder:
     def client_config(self) -> Path:
         """DIR/client.yaml; its presence says that the cluster was made."""
         return self.path / "client.yaml"
+
+    @property
+    def password_file(self) -> Path:
+        """Has the password for the web page; only its owner may read it."""
+        return self.path / "admin-password"
 
     def nodes(self) -> list[DevNode]:
         """Every node, in order. Raises NotFoundError when there is no cluster in DIR."""
@@ -225,7 +235,7 @@ class DevFolder:
 
     def make(self, size: DevSize) -> None:
         """Write the folders and configurations of a new cluster; client.yaml last."""
-        ports = _free_ports(2 * size.nodes)
+        ports = _free_ports(2 * size.nodes + 1)
         addresses = [f"127.0.0.1:{port}" for port in ports[: size.nodes]]
         members = _etcd_endpoints(min(size.nodes, ETCD_MEMBERS), ports) if size.engine == "etcd" else []
         if not size.is_open:
@@ -248,6 +258,8 @@ class DevFolder:
                 },
                 "audit": {"folder": str(folder / "audit")},
             }
+            if size.admin and number == 1:
+                config["admin"] = {"listen": f"127.0.0.1:{ports[-1]}", "public_metrics": True}
             unix_socket = folder / "sock"
             if len(os.fsencode(unix_socket)) <= _SOCKET_PATH_MAX_BYTES:
                 config["unix_socket"] = str(unix_socket)

@@ -32,11 +32,11 @@ def _plain_value(field: Any, value: Any) -> Any:
     if field.message_type is not None:
         return to_plain(value)
     if field.enum_type is not None:
-        return _enum_name(field.enum_type, value)
+        return enum_name(field.enum_type, value)
     return os.fsdecode(value) if isinstance(value, bytes) else value
 
 
-def _enum_name(enum: Any, number: int) -> str:
+def enum_name(enum: Any, number: int) -> str:
     """`DISK_STATE_ONLINE` of enum DiskState is `online`."""
     # Descriptors have two unrelated classes, one of them private: so `Any`.
     known = enum.values_by_number.get(number)

@@ -115,11 +115,11 @@ def status_json(reply: cluster_pb2.StatusReply) -> dict[str, Any]:
     for disk in found["disks"]:
         disk["node_number"] = disk["node"]
         disk["node"] = names.get(disk["node"], "")
-    total, free = _space(reply)
+    total, free = raw_space(reply)
     return found | plain | {"total_bytes": total, "free_bytes": free, "map_is_old": not reply.master}
 
 
-def _space(reply: cluster_pb2.StatusReply) -> tuple[int, int]:
+def raw_space(reply: cluster_pb2.StatusReply) -> tuple[int, int]:
     """Raw total and free bytes of the disks online."""
     disks = [disk for disk in reply.map.disks if disk.state == cluster_pb2.DISK_STATE_ONLINE]
     return space_of(disks)

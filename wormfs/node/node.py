@@ -14,6 +14,7 @@ from wormfs.audit.sending import Sender
 from wormfs.audit.trail import NO_TRAIL, FileTrail, Trail
 from wormfs.core.errors import DataLossError, WrongClusterError
 from wormfs.metadata.master.machine import Machine
+from wormfs.node.admin_process import keep_admin_running
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.master_role import MasterRole
 from wormfs.node.parts import NodeParts
@@ -115,6 +116,7 @@ class _Node:
             upkeep = IdentityUpkeep(self.config, self.config.stream_addresses())
             nursery.start_soon(upkeep.run, lambda: self.parts.access.table.trusted)
             nursery.start_soon(self.watched.watch, lambda: self.parts.store)
+            nursery.start_soon(keep_admin_running, self.config)
             nursery.start_soon(follow_closing, self.config, self.parts.access, self.seeds)
             try:
                 await trio.sleep_forever()

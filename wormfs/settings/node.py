@@ -194,6 +194,28 @@ class SecurityConfig:
 
 
 @dataclass(frozen=True, slots=True)
+class AdminConfig:
+    """`admin:`, the web page and the REST API."""
+
+    listen: str = setting(optional(ADDRESS), default="")
+    start: bool = setting(BOOLEAN, default=True)
+    names: tuple[str, ...] = setting(list_of(FULL_TEXT), default=())
+    certificate: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
+    key: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
+    public_metrics: bool = setting(BOOLEAN, default=False)
+
+    def __post_init__(self) -> None:
+        for name in ("certificate", "key"):
+            object.__setattr__(self, name, getattr(self, name) or None)
+        if (self.certificate is None) != (self.key is None):
+            raise ConfigError("certificate and key belong together: give both or none")
+        if self.listen.startswith("unix:"):
+            raise ConfigError("listen is host:port, such as 0.0.0.0:7443")
+        if not all(name.isascii() for name in self.names):
+            raise ConfigError("names: write names with letters such as ü in their form xn--...")
+
+
+@dataclass(frozen=True, slots=True)
 class LogConfig:
     """`log:`."""
 
@@ -235,6 +257,7 @@ class NodeConfig:
     security: SecurityConfig = section(SecurityConfig)  # noqa: RUF009
     metrics: MetricsConfig = section(MetricsConfig)  # noqa: RUF009
     alerts: AlertsConfig = section(AlertsConfig)  # noqa: RUF009
+    admin: AdminConfig = section(AdminConfig)  # noqa: RUF009
     log: LogConfig = section(LogConfig)  # noqa: RUF009
     audit: AuditConfig = section(AuditConfig)  # noqa: RUF009
     lease_s: float = setting(duration(1, 60), default=6.0)
@@ -272,6 +295,8 @@ class NodeConfig:
             )
         if self.listen.startswith("unix:") or self.grpc_listen.startswith("unix:"):
             raise ConfigError("listen and grpc_listen are host:port; a unix socket goes into unix_socket")
+        if self.admin.listen and self.security_folder is None:
+            raise ConfigError("admin.listen needs `home` or security.folder: its certificate is kept there")
 
     def _check_token(self) -> None:
         try:

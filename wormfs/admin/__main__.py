@@ -1,0 +1,67 @@
+"""Runs the admin process of a node. The node starts it itself, unless `admin.start` is false."""
+
+import argparse
+import os
+import pickle
+import signal
+import sys
+from pathlib import Path
+
+import trio
+
+from wormfs.admin.app import make_app
+from wormfs.admin.http.certificate import WebCertificate
+from wormfs.admin.http.server import serve_https
+from wormfs.admin.services import Services
+from wormfs.core.errors import ConfigError, WormError
+from wormfs.node.logging import set_up_logging
+from wormfs.rpc.memory import raise_mmap_threshold
+from wormfs.rpc.sockets import listen
+from wormfs.settings.node import NodeConfig, load_node_config
+
+_NICENESS = 5
+"""On a busy server the node comes first."""
+
+
+def main() -> int:
+    """Serve until SIGTERM, or until the node ends. Returns the exit code."""
+    parser = argparse.ArgumentParser(prog="python -m wormfs.admin", description=__doc__)
+    parser.add_argument("--config", type=Path, metavar="FILE", help="node.yaml of the node on this server")
+    parser.add_argument("--from-node", action="store_true", help=argparse.SUPPRESS)
+    arguments = parser.parse_args()
+    try:
+        # See node/admin_process.py: only the parent process can write to this pipe.
+        config = pickle.load(sys.stdin.buffer) if arguments.from_node else load_node_config(arguments.config)
+        set_up_logging(config.log.level, as_json=config.log.json, node=config.name)
+        raise_mmap_threshold()
+        trio.run(_run, config, arguments.from_node)
+    except WormError as error:
+        print(f"wormfs admin process: {error.message}", file=sys.stderr)
+        return error.exit_code
+    return 0
+
+
+async def _run(config: NodeConfig, from_node: bool) -> None:
+    if not config.admin.listen:
+        raise ConfigError("admin.listen is not set: give an address, such as 0.0.0.0:7443")
+    certificate = WebCertificate(config)
+    listener = await listen(config.admin.listen)
+    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
+        async with trio.open_nursery() as nursery:
+            app = make_app(Services(config, certificate, nursery))
+            os.nice(_NICENESS)
+            nursery.start_soon(certificate.keep_fresh)
+            nursery.start_soon(serve_https, app, listener, certificate)
+            if from_node:
+                nursery.start_soon(_end_with_node, nursery.cancel_scope)
+            await anext(signals)
+            nursery.cancel_scope.cancel()
+
+
+async def _end_with_node(scope: trio.CancelScope) -> None:
+    await trio.lowlevel.wait_readable(sys.stdin.fileno())
+    scope.cancel()
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,143 @@
+"""Names of files: list, look at, make, move, copy and remove them."""
+
+import os
+import stat
+from dataclasses import replace
+from typing import Annotated
+
+from fastapi import APIRouter, Query
+from pydantic import BaseModel, Field
+
+from wormfs.admin.api.callers import Caller, Parts
+from wormfs.admin.files.entries import FileEntry, entry_of
+from wormfs.admin.files.places import Place, Places, split_path
+from wormfs.admin.files.uploads import Upload
+from wormfs.admin.models import Input, Text, name_bytes, name_text
+from wormfs.core.access import Permission
+from wormfs.core.errors import CrossShareError
+from wormfs.core.limits import LISTING_PAGE_DEFAULT
+from wormfs.core.renaming import RENAME_NOREPLACE
+
+router = APIRouter(tags=["files"])
+PathQuery = Annotated[Text, Query(description="from the root", examples=["/photos/beach.jpg"])]
+DirectoryQuery = Annotated[Text, Query(description="of a directory, from the root", examples=["/photos"])]
+PathField = Annotated[Text, Field(description="from the root", examples=["/photos/beach.jpg"])]
+
+
+class Listing(BaseModel):
+    """A page of a directory, in the byte order of the names."""
+
+    entries: list[FileEntry]
+    next: str | None = Field(description="`after` for the next page; null: this is the last page")
+
+
+class FileDetails(FileEntry):
+    """A name with all its attributes."""
+
+    allocated_bytes: str = Field(description="stored data, without holes and parity", examples=["2483112"])
+    link_count: int = Field(description="how many names the file has")
+    target: str | None = Field(description="of a symbolic link")
+
+
+class NewDirectory(Input):
+    """A directory to make."""
+
+    path: Text = Field(examples=["/photos"])
+    parents: bool = Field(False, description="as `mkdir -p`: make those above, too; it may exist already")
+
+
+class FromTo(Input):
+    """Two paths in one share."""
+
+    path: PathField
+    to: Text = Field(description="the whole new path, with the name", examples=["/archive/beach.jpg"])
+    overwrite: bool = Field(False, description="replace a file that has the new path")
+
+
+@router.get("/files")
+async def list_directory(
+    caller: Caller,
+    services: Parts,
+    path: DirectoryQuery = "/",
+    after: Annotated[Text, Query(description="`next` of the page before")] = "",
+    limit: Annotated[int, Query(ge=1, le=2 * LISTING_PAGE_DEFAULT)] = LISTING_PAGE_DEFAULT,
+) -> Listing:
+    """One page of a directory."""
+    person = await caller.admit(Permission.READ, "list a directory")
+    found, end = await services.places.listing(person, path, name_bytes(after), limit)
+    entries = [entry_of(*each) for each in found]
+    return Listing(entries=entries, next=None if end or not entries else entries[-1].name)
+
+
+@router.get("/files/metadata")
+async def get_metadata(caller: Caller, services: Parts, path: PathQuery) -> FileDetails:
+    """The attributes of a file or directory. Symbolic links are not followed."""
+    person = await caller.admit(Permission.READ, "look at a file")
+    found, target = await services.places.attributes(person, path), None
+    if stat.S_ISLNK(found.mode):
+        async with services.places.at(person, path) as place:
+            target = name_text(await place.checked.readlink((await place.attributes()).inode))
+    entry = dict(entry_of(b"".join(split_path(path)[-1:]), found))
+    return FileDetails(
+        **entry, allocated_bytes=str(found.allocated_bytes), link_count=found.nlink, target=target
+    )
+
+
+@router.post("/files/mkdir", status_code=204)
+async def make_directory(body: NewDirectory, caller: Caller, services: Parts) -> None:
+    """Make a directory, durably."""
+    person = await caller.admit(Permission.WRITE, "make a directory")
+    async with services.places.at(person, body.path) as place:
+        if body.parents:
+            await place.make_directories()
+        else:
+            await place.make(*await place.entry(), stat.S_IFDIR | 0o755)
+        await place.sync()
+
+
+@router.post("/files/move", status_code=204)
+async def move_file(body: FromTo, caller: Caller, services: Parts) -> None:
+    """Move or rename a file or directory, atomically and durably."""
+    person = await caller.admit(Permission.WRITE, "move a file")
+    async with services.places.at(person, body.path, about=f"cannot move {body.path} to {body.to}") as place:
+        target = await _target(services.places, place, body)
+        flags = 0 if body.overwrite else RENAME_NOREPLACE
+        await place.checked.rename(*await place.entry(), *await target.entry(), flags)
+        await place.sync()
+
+
+@router.post("/files/copy", status_code=201)
+async def copy_file(body: FromTo, caller: Caller, services: Parts) -> FileEntry:
+    """Copy a file, as `wormfs cp`: under the same policy the copy shares the data."""
+    person = await caller.admit(Permission.WRITE, "copy a file")
+    async with services.places.at(person, body.path, about=f"cannot copy {body.path} to {body.to}") as place:
+        target, found = await _target(services.places, place, body), await place.attributes()
+        _, name = await target.entry()
+        directory = replace(target, names=target.names[:-1])
+        async with (
+            place.opened(found.inode, os.O_RDONLY) as source,
+            Upload.at_once(directory, name_text(name), 0, overwrite=body.overwrite) as upload,
+        ):
+            await upload.put_copy(source, found)
+            return entry_of(name, await upload.publish())
+
+
+async def _target(places: Places, place: Place, body: FromTo) -> Place:
+    share, names = await places.divide(place.person, body.to)
+    if share != (await places.divide(place.person, body.path))[0]:
+        raise CrossShareError(f"{body.to} is in another share: use a download and an upload")
+    return replace(place, names=names)
+
+
+@router.delete("/files", status_code=204)
+async def delete_file(
+    caller: Caller,
+    services: Parts,
+    path: PathQuery,
+    recursive: Annotated[bool, Query(description="also a directory with all that is in it")] = False,
+) -> None:
+    """Remove a file or directory, durably."""
+    person = await caller.admit(Permission.WRITE, "remove a file")
+    async with services.places.at(person, path) as place:
+        await place.remove(*await place.entry(), recursive=recursive)
+        await place.sync()

@@ -1,0 +1,77 @@
+"""The admin operations (node/admin) that need no code of their own here: one line for each."""
+
+from fastapi import APIRouter
+
+from wormfs.admin.api.operation_routes import Route, add_route
+from wormfs.rpc import methods as m
+
+_DIRECTORY = {"path": "/photos"}
+_FILE = {"path": "/photos/beach.jpg"}
+_POLICY = {**_DIRECTORY, "policy": {"k": 4, "m": 2}}
+_GRANT = {"user": {"identity": "client/laptop", "read_only": True}}
+_KEY = {"name": "anna/backup", "role": "viewer", "valid_s": 31536000}
+_TOKEN = {"kind": "client", "valid_s": 86400}
+_MEMBER = {"address": "10.0.0.4:2379"}
+
+ROUTES = {
+    "cluster": (
+        Route("DELETE /disks/{disk}", m.CLUSTER_FORGET_DISK, "Forget a lost disk"),
+        Route("POST /members", m.CLUSTER_ADD_LOG_MEMBER, "Add an etcd member", _MEMBER, slow=True),
+        Route("DELETE /members/{address}", m.CLUSTER_REMOVE_LOG_MEMBER, "Remove an etcd member", slow=True),
+    ),
+    "integrity": (
+        Route("POST /repair", m.CLUSTER_REPAIR_NOW, "Rebuild offline disks now"),
+        Route("GET /jobs", m.CLUSTER_LIST_JOBS, "List jobs"),
+        Route("POST /jobs/{kind}", m.CLUSTER_START_JOB, "Start a scrub, rebalance, drain or conversion"),
+        Route("DELETE /jobs/{kind}", m.CLUSTER_CANCEL_JOBS, "Cancel jobs"),
+        Route("POST /metadata/verify", m.CLUSTER_VERIFY_METADATA, "Compare the replicas", slow=True),
+    ),
+    "policies": (
+        Route("GET /policies", m.CLUSTER_LIST_POLICIES, "List policies"),
+        Route("PUT /policies", m.CLUSTER_SET_POLICY, "Set a policy", _POLICY),
+        Route("DELETE /policies", m.CLUSTER_SET_POLICY, "Unset a policy", _DIRECTORY),
+    ),
+    "files": (
+        Route("GET /files/chunks", m.CLUSTER_LOCATE, "Locate the chunks of a file", _FILE),
+        Route("GET /files/locks", m.CLUSTER_LIST_LOCKS, "List the locks of a file", _FILE),
+    ),
+    "shares": (
+        Route("GET /shares", m.CLUSTER_LIST_SHARES, "List shares"),
+        Route("POST /shares", m.CLUSTER_CREATE_SHARE, "Create a share", {"name": "photos", **_DIRECTORY}),
+        Route("DELETE /shares/{name}", m.CLUSTER_REMOVE_SHARE, "Remove a share"),
+        Route("POST /shares/{name}/grants", m.CLUSTER_GRANT_SHARE, "Grant a share", _GRANT),
+        Route("DELETE /shares/{name}/grants/{identity:path}", m.CLUSTER_REVOKE_SHARE, "Revoke a grant"),
+        Route("POST /keys/rotate", m.CLUSTER_ROTATE_KEY, "Rotate an encryption key"),
+    ),
+    "machines": (
+        Route("GET /tokens", m.ENROLLMENT_LIST_TOKENS, "List join tokens"),
+        Route("POST /tokens", m.ENROLLMENT_CREATE_TOKEN, "Create a join token", _TOKEN),
+        Route("DELETE /tokens/{number}", m.ENROLLMENT_REVOKE_TOKEN, "Revoke a join token"),
+        Route("GET /identities", m.ENROLLMENT_GET_IDENTITIES, "List machines and authorities"),
+        Route("DELETE /identities/{identity:path}", m.ACCESS_REVOKE, "Revoke a machine"),
+        Route("GET /rights", m.ACCESS_LIST_RIGHTS, "List rights"),
+        Route("PATCH /rights/{identity:path}", m.ACCESS_SET_RIGHTS, "Change rights"),
+        Route("POST /security/rotate", m.ENROLLMENT_ROTATE, "Rotate the authority"),
+        Route("POST /security/enforce", m.ACCESS_ENFORCE, "Close an open cluster"),
+    ),
+    "users": (
+        Route("GET /users", m.ACCOUNTS_LIST_ACCOUNTS, "List users"),
+        Route("DELETE /users/{name}", m.ACCOUNTS_REMOVE_ACCOUNT, "Remove a user"),
+        Route("GET /logins", m.ACCOUNTS_LIST_LOGINS, "List logins"),
+        Route("DELETE /logins/{account}", m.ACCOUNTS_END_LOGINS, "End logins"),
+        Route("GET /api-keys", m.ACCOUNTS_LIST_KEYS, "List API keys"),
+        Route("POST /api-keys", m.ACCOUNTS_CREATE_KEY, "Create an API key", _KEY),
+        Route("DELETE /api-keys/{name:path}", m.ACCOUNTS_REVOKE_KEY, "Revoke an API key"),
+    ),
+    "audit": (Route("POST /audit/verify", m.AUDIT_CHECK, "Verify the audit trails", slow=True),),
+    "monitoring": (
+        Route("GET /activity", m.MONITORING_GET_ACTIVITY, "Get counters of nodes and mounts"),
+        Route("GET /alerts", m.MONITORING_LIST_ALERTS, "List alerts"),
+        Route("POST /alerts/test", m.MONITORING_TEST_ALERT, "Send a test alert"),
+    ),
+}
+
+router = APIRouter()
+for _tag, _routes in ROUTES.items():
+    for _route in _routes:
+        add_route(router, _tag, _route)

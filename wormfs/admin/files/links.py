@@ -1,0 +1,50 @@
+"""Sharing links. A link is an encrypted note that every server of the cluster can read: nothing is stored."""
+
+import base64
+import json
+from collections.abc import Callable
+from typing import NamedTuple
+
+from cryptography.fernet import Fernet, InvalidToken
+
+from wormfs.core.errors import NotFoundError
+
+ENDED = "this link has ended, or its file is gone: ask the sender for a new link"
+
+
+class Link(NamedTuple):
+    """Lets anybody read one file with the maker's rights."""
+
+    maker: str
+    path: str
+    inode: int
+    """Another file at the same path is not shared."""
+    issued_s: float
+    """As in Person. A user or key of the same name that was made later is not the maker."""
+    until_ns: int
+    """Nanoseconds since 1970 UTC."""
+
+
+class Links:
+    """Writes and reads the tokens in links."""
+
+    def __init__(self, secret: Callable[[], bytes]) -> None:
+        """`secret` gives 32 bytes. With another secret all links end."""
+        self._secret = secret
+
+    def _cipher(self) -> Fernet:
+        return Fernet(base64.urlsafe_b64encode(self._secret()))
+
+    def token_of(self, link: Link) -> str:
+        """The text for the URL."""
+        return self._cipher().encrypt(json.dumps(link, ensure_ascii=False).encode()).decode().rstrip("=")
+
+    def read(self, token: str, now_ns: int) -> Link:
+        """The link of a token. Raises NotFoundError for a false token, and after the link's end."""
+        try:
+            link = Link(*json.loads(self._cipher().decrypt(f"{token}==")))
+        except (InvalidToken, ValueError):
+            raise NotFoundError(ENDED) from None
+        if now_ns >= link.until_ns:
+            raise NotFoundError(ENDED)
+        return link

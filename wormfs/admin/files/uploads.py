@@ -1,0 +1,256 @@
+"""Uploads: a file appears under its name only when all its bytes are durable.
+
+The state of an upload is in the cluster, so an upload goes on after any restart, and through any server.
+The state is a hidden directory beside the file's place, with the same policy, share and encryption:
+
+    .wormfs-upload-KEY/plan    JSON: name, size, size of parts
+    .wormfs-upload-KEY/data    the file; each part is written at its place
+    .wormfs-upload-KEY/parts   32 bytes for each part: its SHA-256, or zeros
+
+Invariant: a digest in `parts` is durable only while `data` durably has the bytes with this digest.
+"""
+
+import os
+import secrets
+import stat
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from typing import Self
+from weakref import WeakValueDictionary
+
+import trio
+from pydantic import BaseModel, Field, ValidationError
+
+from wormfs.admin.files.places import Place
+from wormfs.admin.files.transfer import Spool, step_bytes, store
+from wormfs.admin.models import name_bytes
+from wormfs.client.filesystem import Handle
+from wormfs.core import errors
+from wormfs.core.limits import FILE_SIZE_MAX_BYTES
+from wormfs.core.renaming import RENAME_NOREPLACE
+from wormfs.core.wording import human_bytes
+from wormfs.rpc.v1.types_pb2 import Attributes
+
+PREFIX = b".wormfs-upload-"
+PART_DEFAULT_BYTES = 8 << 20
+PART_MAX_BYTES = 64 << 20
+PARTS_PAGE = 4096
+ABANDONED_NS = 7 * 86400 * 10**9
+_DIGEST_BYTES = 32
+_MISSING = bytes(_DIGEST_BYTES)
+_PLAN_MAX_BYTES = 8192
+_LISTED_MAX = 100
+_ABORT_S = 10.0
+_NOT_MINE = (errors.NotFoundError, errors.StaleError, errors.AccessDeniedError, errors.NotDirectoryError)
+_locks: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()
+
+
+class Plan(BaseModel):
+    """What an upload is to make."""
+
+    name: str
+    size_bytes: int = Field(ge=0, le=FILE_SIZE_MAX_BYTES)
+    part_size_bytes: int = Field(gt=0, le=PART_MAX_BYTES)
+    overwrite: bool
+    account: str
+
+    @property
+    def part_count(self) -> int:
+        """Parts have the numbers from 0 up to this one, without it."""
+        return -(-self.size_bytes // self.part_size_bytes)
+
+    def length_bytes(self, number: int) -> int:
+        """Of a part. Raises InvalidError if there is no such part."""
+        if number >= self.part_count:
+            raise errors.InvalidError(f"this upload has {self.part_count} parts, numbered from 0")
+        return min(self.part_size_bytes, self.size_bytes - number * self.part_size_bytes)
+
+
+@dataclass(frozen=True, slots=True)
+class Upload:
+    """One upload into the directory `place`. Methods raise WormError."""
+
+    place: Place
+    key: str
+    inode: int
+    """Of the hidden directory."""
+    plan: Plan
+
+    @classmethod
+    async def begin(
+        cls, place: Place, name: str, size_bytes: int, part_size_bytes: int | None, *, overwrite: bool
+    ) -> Self:
+        """Begin an upload; refuse now what would fail at its end. Removes abandoned uploads beside it."""
+        parent = (await place.attributes()).inode
+        await _replaced(place, parent, name_bytes(name), overwrite=overwrite)
+        await cls._remove_abandoned(place)
+        free_bytes = (await place.content.statfs(parent)).free_bytes
+        if size_bytes > free_bytes:
+            raise errors.TooLargeError(
+                f"the file has {human_bytes(size_bytes)}, and {human_bytes(free_bytes)} are free: "
+                "delete files, or add disks"
+            )
+        key = secrets.token_hex(12)
+        inode = (await place.make(parent, PREFIX + key.encode(), stat.S_IFDIR | 0o700)).inode
+        for each in (b"plan", b"parts", b"data"):
+            made = await place.make(inode, each, stat.S_IFREG | 0o644)
+        plan = Plan(
+            name=name,
+            size_bytes=size_bytes,
+            part_size_bytes=part_size_bytes or step_bytes(made.stripe_size_bytes, PART_DEFAULT_BYTES),
+            overwrite=overwrite,
+            account=place.person.account,
+        )
+        await _write(place, inode, b"plan", 0, plan.model_dump_json().encode())
+        return cls(place, key, inode, plan)
+
+    @classmethod
+    @asynccontextmanager
+    async def at_once(
+        cls, place: Place, name: str, size_bytes: int, *, overwrite: bool
+    ) -> AsyncIterator[Self]:
+        """An upload that nobody resumes: it is removed if the block fails."""
+        upload = await cls.begin(place, name, size_bytes, None, overwrite=overwrite)
+        try:
+            yield upload
+        except BaseException:
+            with trio.move_on_after(_ABORT_S, shield=True), suppress(errors.WormError):
+                await upload.abort()
+            raise
+
+    @classmethod
+    async def find(cls, place: Place, key: str) -> Self:
+        """An upload that the person's account has begun. Raises NotFoundError."""
+        parent, user = (await place.attributes()).inode, place.person.rights.user
+        found = (await place.checked.lookup(parent, PREFIX + key.encode())).attributes
+        owners = {user.uid if user else 0, *(grant.uid for grant in place.person.rights.shares)}
+        if found.uid in owners:  # another user could have made a directory that looks like an upload
+            with suppress(ValidationError):
+                plan = Plan.model_validate_json(await _read(place, found.inode, b"plan", 0, _PLAN_MAX_BYTES))
+                if plan.account == place.person.account:
+                    return cls(place, key, found.inode, plan)
+        raise errors.NotFoundError
+
+    @classmethod
+    async def unfinished(cls, place: Place, older_ns: int | None = None) -> list[Self]:
+        """The account's uploads in a directory. `older_ns`: only those that began before this time."""
+        page = await place.checked.readdir((await place.attributes()).inode, PREFIX, _LISTED_MAX)
+        found = []
+        for name, entry in page.entries:
+            if name.startswith(PREFIX) and (older_ns is None or entry.attributes.mtime_ns < older_ns):
+                with suppress(*_NOT_MINE):
+                    found.append(await cls.find(place, name.removeprefix(PREFIX).decode(errors="replace")))
+        return found
+
+    @classmethod
+    async def _remove_abandoned(cls, place: Place) -> None:
+        limit_ns = place.content.now_ns() - ABANDONED_NS
+        with suppress(*_NOT_MINE):
+            for upload in await cls.unfinished(place, limit_ns):
+                if (await place.checked.lookup(upload.inode, b"parts")).attributes.mtime_ns < limit_ns:
+                    await upload.abort()
+
+    @property
+    def _lock(self) -> trio.Lock:
+        return _locks.setdefault(self.key, trio.Lock())
+
+    async def digests(self, first: int, count: int = PARTS_PAGE) -> dict[int, bytes]:
+        """The SHA-256 of those parts from `first` on that have arrived, by number."""
+        count = min(count, self.plan.part_count - first)
+        if count <= 0:
+            return {}
+        data = await _read(self.place, self.inode, b"parts", first * _DIGEST_BYTES, count * _DIGEST_BYTES)
+        found = [data[start : start + _DIGEST_BYTES] for start in range(0, len(data), _DIGEST_BYTES)]
+        return {number: digest for number, digest in enumerate(found, first) if digest != _MISSING}
+
+    async def put_part(self, number: int, spool: Spool, sha256: bytes) -> None:
+        """Store a part durably. Raises InvalidError, and changes nothing, if length or digest are wrong."""
+        length_bytes = self.plan.length_bytes(number)
+        if spool.size_bytes != length_bytes:
+            raise errors.InvalidError(f"part {number} has another length: send {length_bytes} bytes")
+        if await trio.to_thread.run_sync(spool.sha256) != sha256:
+            raise errors.InvalidError(f"part {number} does not have the given SHA-256: send it again")
+        async with self._lock:
+            if await self.digests(number, 1):
+                await _write(self.place, self.inode, b"parts", number * _DIGEST_BYTES, _MISSING)
+            await self.put_bytes(number * self.plan.part_size_bytes, spool)
+            await _write(self.place, self.inode, b"parts", number * _DIGEST_BYTES, sha256)
+
+    async def put_bytes(self, offset_bytes: int, spool: Spool) -> None:
+        """Store bytes of the file durably, without a digest."""
+        async with _opened(self.place, self.inode, b"data", os.O_WRONLY) as handle:
+            await store(spool, self.place.content, handle, offset_bytes)
+
+    async def put_copy(self, source: Handle, found: Attributes) -> None:
+        """Store the bytes and the mode of an open file, which has these attributes, durably."""
+        content, done_bytes = self.place.content, 0
+        async with _opened(self.place, self.inode, b"data", os.O_WRONLY) as handle:
+            while left_bytes := found.size_bytes - done_bytes:
+                copied_bytes = await content.copy_range(source, done_bytes, handle, done_bytes, left_bytes)
+                if not copied_bytes:
+                    raise errors.StaleError
+                done_bytes += copied_bytes
+            await content.fsync(handle)
+            await self.place.checked.setattr(handle.inode, mode=found.mode & 0o777)
+
+    async def complete(self) -> Attributes:
+        """Give the file its name, durably. Raises BusyError while a part is missing."""
+        async with self._lock:
+            for first in range(0, self.plan.part_count, PARTS_PAGE):
+                wanted = range(first, min(first + PARTS_PAGE, self.plan.part_count))
+                if missing := set(wanted).difference(await self.digests(first)):
+                    raise errors.BusyError(f"part {min(missing)} has not arrived: send all parts first")
+            return await self.publish()
+
+    async def publish(self) -> Attributes:
+        """As `complete`, without a look at the parts. The file gets mode and owner of a file it replaces."""
+        files, name, overwrite = self.place.checked, name_bytes(self.plan.name), self.plan.overwrite
+        parent = (await self.place.attributes()).inode
+        inode = (await files.lookup(self.inode, b"data")).attributes.inode
+        old = await _replaced(self.place, parent, name, overwrite=overwrite)
+        if old is not None and stat.S_ISREG(old.mode):
+            await files.setattr(inode, mode=old.mode & 0o777)
+            with suppress(errors.NotPermittedError):
+                await files.setattr(inode, gid=old.gid)
+                await files.setattr(inode, uid=old.uid)
+        made = (await files.getattr(inode)).attributes
+        await files.rename(self.inode, b"data", parent, name, 0 if overwrite else RENAME_NOREPLACE)
+        await self.abort()
+        return made
+
+    async def abort(self) -> None:
+        """Remove all that is left of the upload."""
+        parent = (await self.place.attributes()).inode
+        await self.place.remove(parent, PREFIX + self.key.encode(), recursive=True)
+        await self.place.sync()
+
+
+async def _replaced(place: Place, parent: int, name: bytes, *, overwrite: bool) -> Attributes | None:
+    """What has the name now. Raises ExistsError or IsADirectoryWormError if it may not be replaced."""
+    try:
+        found = (await place.checked.lookup(parent, name)).attributes
+    except errors.NotFoundError:
+        return None
+    if stat.S_ISDIR(found.mode):
+        raise errors.IsADirectoryWormError
+    if not overwrite:
+        raise errors.ExistsError
+    return found
+
+
+@asynccontextmanager
+async def _opened(place: Place, parent: int, name: bytes, flags: int) -> AsyncIterator[Handle]:
+    async with place.opened((await place.checked.lookup(parent, name)).attributes.inode, flags) as handle:
+        yield handle
+
+
+async def _read(place: Place, parent: int, name: bytes, offset_bytes: int, length_bytes: int) -> bytes:
+    async with _opened(place, parent, name, os.O_RDONLY) as handle:
+        return bytes(await place.content.read(handle, offset_bytes, length_bytes))
+
+
+async def _write(place: Place, parent: int, name: bytes, offset_bytes: int, data: bytes) -> None:
+    async with _opened(place, parent, name, os.O_WRONLY) as handle:
+        await place.content.write(handle, offset_bytes, data)
+        await place.content.fsync(handle)

@@ -1,0 +1,1 @@
+"""HTTPS: certificate, connections, and the checks and errors that all routes share."""

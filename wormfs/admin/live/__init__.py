@@ -1,0 +1,1 @@
+"""Live events: who makes them, and how readers get them."""

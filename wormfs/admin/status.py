@@ -1,0 +1,40 @@
+"""The state of the cluster as JSON, also when there is no master."""
+
+from typing import Any
+
+from pydantic import Field, create_model
+
+from wormfs.admin.models import Int64, reply_model, to_json
+from wormfs.admin.visitors import OwnNode
+from wormfs.cli.status import ask_status, raw_space
+from wormfs.cli.status_text import survival_text
+from wormfs.core.errors import WormError
+from wormfs.rpc import methods as m
+from wormfs.rpc.v1 import cluster_pb2
+
+_ASK_S = 7.0
+_SEARCH_S = 3.0
+
+Status = create_model(
+    "Status",
+    __base__=reply_model(cluster_pb2.StatusReply.DESCRIPTOR),
+    __doc__="How the cluster is. Without a master, `master` is empty, and `map` is as it last was known.",
+    survives=(str, Field(description="`survival` in words", examples=["the loss of any 2 disks"])),
+    total_bytes=(Int64, Field(description="raw size of the disks that are online")),
+    free_bytes=(Int64, Field(description="raw free space of these disks")),
+)
+
+
+async def cluster_status(node: OwnNode) -> dict[str, Any]:
+    """A Status. Raises UnavailableError when the node knows nothing about its cluster."""
+    try:
+        reply = await node.call(m.CLUSTER_GET_STATUS, cluster_pb2.GetStatusRequest(), _ASK_S)
+    except WormError:  # the search explains why there is no master
+        reply = await ask_status(node.addresses, _SEARCH_S)
+    total_bytes, free_bytes = raw_space(reply)
+    survives = survival_text(reply) if reply.HasField("survival") else ""
+    return to_json(reply) | {
+        "survives": survives,
+        "total_bytes": str(total_bytes),
+        "free_bytes": str(free_bytes),
+    }

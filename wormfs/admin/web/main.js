@@ -1,0 +1,133 @@
+// The frame of the page: login, navigation, and the page that the address names.
+import { api, may, NOBODY, noAnswer, session } from "./core/api.js";
+import { connect, live } from "./core/live.js";
+import { html, render, Store, useEffect, useLayoutEffect } from "./core/view.js";
+import { Access } from "./pages/access.js";
+import { Alerts } from "./pages/alerts.js";
+import { Files } from "./pages/files.js";
+import { Integrity } from "./pages/integrity.js";
+import { Nodes } from "./pages/nodes.js";
+import { Overview, verdictOf } from "./pages/overview.js";
+import { Performance } from "./pages/performance.js";
+import { UploadList } from "./pages/upload-list.js";
+import { act, closeDialogs, Form, Overlays } from "./ui/dialogs.js";
+import { Icon } from "./ui/icon.js";
+import { Badge, Button, Empty, Failure, Notice } from "./ui/parts.js";
+
+const PAGES = [
+  { key: "overview", title: "Overview", needs: "view", view: Overview },
+  { key: "nodes", title: "Nodes and disks", needs: "view", view: Nodes },
+  { key: "files", title: "Files", needs: "read", view: Files },
+  { key: "integrity", title: "Integrity", needs: "view", view: Integrity },
+  { key: "performance", title: "Performance", needs: "view", view: Performance },
+  { key: "access", title: "Access", needs: "view", view: Access },
+  { key: "alerts", title: "Alerts", needs: "view", view: Alerts },
+];
+const LOGIN_FIELDS = {
+  name: { label: "User", autocomplete: "username", autocapitalize: "none" },
+  password: { label: "Password", type: "password", autocomplete: "current-password" },
+};
+
+function readAddress() {
+  try {
+    return location.hash.split("/").slice(1).filter(Boolean).map(decodeURIComponent);
+  } catch {
+    return []; // a mistyped address leads to the first page
+  }
+}
+
+const address = new Store(readAddress());
+const focusContent = () => document.querySelector("main").focus({ preventScroll: true });
+addEventListener("hashchange", () => {
+  closeDialogs();
+  address.set(readAddress());
+  scrollTo(0, 0);
+  focusContent();
+});
+
+function switchTheme() {
+  const usual = matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light";
+  localStorage.theme = (localStorage.theme ?? usual) === "dark" ? "light" : "dark";
+  document.documentElement.dataset.theme = localStorage.theme;
+}
+
+const Brand = () => html`<span class="brand"><img src="/web/logo.svg" alt="" />WormFS</span>`;
+
+function Login({ ended, problem }) {
+  useLayoutEffect(() => {
+    closeDialogs();
+    document.title = "Log in · WormFS";
+    document.querySelector("input").focus();
+  }, []);
+  const logIn = async (values) => session.set(await api.post("/session", values));
+  return html`
+    <main class="login" tabindex="-1">
+      <div class="card">
+        <h1><${Brand} /></h1>
+        ${ended && html`<${Notice} tone="info" text="Your login has ended. Log in again to go on." />`}
+        <${Failure} problem=${problem} />
+        <${Form} fields=${LOGIN_FIELDS} verb="Log in" run=${logIn} />
+      </div>
+      <p class="muted">No user yet? On a server, run<br /><code>wormfs user add NAME --role admin --user root</code></p>
+    </main>`;
+}
+
+function Sidebar({ pages, current, state }) {
+  const firing = state.alerts?.firing.length;
+  const verdict = state.status && verdictOf(state);
+  const logOut = () => act(api.delete("/session").then(() => session.set(NOBODY)));
+  return html`
+    <aside class="sidebar" aria-label="Cluster">
+      <button class="button skip" onClick=${focusContent}>Skip to the content</button>
+      <${Brand} />
+      ${verdict && html`
+        <p class="cluster"><b>${state.status.map.name}</b><${Badge} tone=${verdict.tone}>${verdict.word}<//></p>`}
+      <nav aria-label="Pages">
+        ${pages.map((page) => html`
+          <a href="#/${page.key}" aria-current=${page === current ? "page" : undefined}>
+            <${Icon} name=${page.key} /><span class="name">${page.title}</span>
+            ${page.key === "alerts" && firing > 0 && html`<${Badge} tone="bad">${firing}<//>`}
+          </a>`)}
+      </nav>
+      <div class="account">
+        <span class="name">${session.value.name}</span>
+        <${Button} icon="theme" label="Switch between dark and light" onClick=${switchTheme} />
+        <${Button} icon="logout" label="Log out" onClick=${logOut} />
+      </div>
+    </aside>`;
+}
+
+function Content({ page, rest, state }) {
+  if (!page) {
+    return html`<${Notice} tone="info" text="Your user has no role and no files."
+      remedy="Ask an administrator for a role or a share." />`;
+  }
+  if (page.needs === "view" && !state.status) return html`<${Empty}>Asking the cluster…<//>`;
+  return html`<${page.view} state=${state} rest=${rest} />`;
+}
+
+function Frame() {
+  useLayoutEffect(connect, [session.use()]);
+  const state = live.use();
+  const [key, ...rest] = address.use();
+  const pages = PAGES.filter((page) => may(page.needs));
+  const page = pages.find((each) => each.key === key) ?? pages[0];
+  useEffect(() => void (document.title = `${page?.title ?? "No access"} · WormFS`), [page]);
+  return html`
+    <${Sidebar} pages=${pages} current=${page} state=${state} />
+    <main class="content" tabindex="-1">
+      <${Failure} problem=${state.lost ? noAnswer() : state.problem} />
+      <${Content} page=${page} rest=${page?.key === key ? rest : []} state=${state} />
+    </main>
+    <${UploadList} />
+    <${Overlays} />`;
+}
+
+function App() {
+  const { name, ended, problem } = session.use();
+  return name ? html`<${Frame} />` : html`<${Login} ended=${ended} problem=${problem} />`;
+}
+
+document.documentElement.dataset.theme = localStorage.theme ?? "";
+session.set(await api.get("/session").catch((problem) => ({ ...NOBODY, problem })));
+render(html`<${App} />`, document.getElementById("app"));

@@ -1,0 +1,76 @@
+// Machines that have joined, and tokens with which others can join.
+import { api, useGet, useLoaded } from "../core/api.js";
+import { date, isPast } from "../core/format.js";
+import { live } from "../core/live.js";
+import { html } from "../core/view.js";
+import { ask, showToCopy } from "../ui/dialogs.js";
+import { Badge } from "../ui/parts.js";
+import { changeRights, filesText, ListCard, ONE_SHARE, READ_ONLY, Remove, RowButton, VALID } from "./access-parts.js";
+
+const USUAL_RIGHTS = { role: "viewer", all_files: true, shares: [], revoked_s: 0 }; // as access.proto says
+
+function joinCommand(kind, token) {
+  const addresses = live.value.nodes.filter((node) => node.online).slice(0, 3).map((node) => node.addresses.at(-1));
+  if (kind === "node") return `wormfs-node --config /etc/wormfs/node.yaml --join ${addresses},${token}`;
+  return `wormfs mount /mnt/wormfs --cluster ${addresses} --join ${token}`;
+}
+
+/** `kind`: node or client. */
+export function createToken(kind) {
+  const { 31536000: _year, ...options } = VALID.options;
+  const limits = kind === "client" ? { share: ONE_SHARE, read_only: READ_ONLY } : {};
+  ask(kind === "node" ? "Add a server" : "Add a client", {
+    text: "A join token lets one machine into the cluster.",
+    fields: { valid_s: { ...VALID, options, value: 86400 }, ...limits },
+    verb: "Create the token",
+    async run(values) {
+      const { text } = await api.post("/tokens", { kind, ...values });
+      showToCopy("Join token", "Run this on the new machine. Nobody can see the token again.", joinCommand(kind, text));
+    },
+  });
+}
+
+function tokenState(token) {
+  if (token.used_by) return `used by ${token.used_by}`;
+  return token.revoked ? "revoked" : isPast(token.until_ns) ? "expired" : "unused";
+}
+
+async function loadMachines() {
+  const [{ certificates }, { rights }] = await Promise.all([api.get("/identities"), api.get("/rights")]);
+  return certificates.map((each) => ({
+    ...USUAL_RIGHTS,
+    ...rights.find(({ identity }) => identity === each.identity),
+    ...each,
+    isServer: each.identity.startsWith("node/"),
+  }));
+}
+
+const MACHINES = {
+  Identity: (each) => html`<b>${each.identity}</b> ${each.revoked_s > 0 && html`<${Badge} tone="bad">revoked<//>`}`,
+  Role: (each) => (each.isServer ? "server" : each.role),
+  Files: filesText,
+  "Certificate ends": (each) => date(each.until_ns),
+};
+const TOKENS = {
+  Number: (token) => html`<code>${token.number}</code>`,
+  For: (token) => (token.kind === "node" ? "a server" : "a client"),
+  State: (token) => html`<${Badge} tone=${tokenState(token) === "unused" ? "good" : ""}>${tokenState(token)}<//>`,
+  "Good until": (token) => date(token.until_ns),
+};
+
+function machineActions(machine) {
+  const { identity, isServer } = machine;
+  const rotate = isServer ? " A server has the key of the authority: run `wormfs security rotate`, too." : "";
+  return !+machine.revoked_s && html`
+    ${!isServer && html`<${RowButton} verb="Rights" of="of ${identity}" onClick=${() => changeRights(machine)} />`}
+    <${Remove} verb="Revoke" of=${identity} path="/identities/${identity}"
+      text="Its connections end at once, and its unsaved bytes are lost.${rotate}" />`;
+}
+
+export const Machines = () => html`
+  <${ListCard} title="Machines" hint="Certificates renew themselves." loaded=${useLoaded(loadMachines, "machines")}
+    rows=${(machines) => machines} columns=${MACHINES} actions=${machineActions} empty="No machine has joined with a token." />
+  <${ListCard} title="Join tokens" add=${["Add a client", () => createToken("client")]} loaded=${useGet("/tokens")}
+    rows=${(data) => data.tokens} columns=${TOKENS} empty="There are no tokens."
+    actions=${(token) => tokenState(token) === "unused" && html`
+      <${Remove} verb="Revoke" of="token ${token.number}" path="/tokens/${token.number}" text="Nobody can join with it." />`} />`;

@@ -1,0 +1,76 @@
+// The dialogs that change files and folders.
+import { api } from "../core/api.js";
+import { counted, date, joinPath, policyText } from "../core/format.js";
+import { ask, showToCopy } from "../ui/dialogs.js";
+import { VALID } from "./access-parts.js";
+
+const nameOf = (entries) => (entries.length === 1 ? entries[0].name : counted(entries.length, "entry", "entries"));
+
+/** A function that runs `step` for each entry. After a failure it goes on where it stopped. */
+function oneByOne(entries, step) {
+  let done = 0;
+  return async (values) => {
+    for (; done < entries.length; done++) await step(entries[done], values);
+  };
+}
+
+export const makeFolder = (folder) => ask("New folder", {
+  fields: { name: { label: "Name" } },
+  verb: "Create",
+  run: ({ name }) => api.post("/files/mkdir", { path: joinPath(folder, name) }),
+});
+
+export const moveOne = (path) => ask("Move or rename", {
+  fields: { to: { label: "New path", value: path, pattern: "/.+", hint: "The whole path, from / to the name." } },
+  verb: "Move",
+  run: ({ to }) => api.post("/files/move", { path, to }),
+});
+
+export const moveMany = (folder, entries) => ask(`Move ${nameOf(entries)}`, {
+  fields: { to: { label: "To the folder", value: folder, pattern: "/.*" } },
+  verb: "Move",
+  run: oneByOne(entries, ({ name }, { to }) =>
+    api.post("/files/move", { path: joinPath(folder, name), to: joinPath(to, name) })),
+});
+
+export function remove(folder, entries) {
+  const hasFolders = entries.some((entry) => entry.kind === "directory");
+  ask(`Delete ${nameOf(entries)}`, {
+    text: `${hasFolders ? "A folder is deleted with all that is in it. " : ""}You cannot undo this.`,
+    verb: "Delete",
+    danger: true,
+    run: oneByOne(entries, ({ name, kind }) =>
+      api.delete("/files", { path: joinPath(folder, name), recursive: kind === "directory" })),
+  });
+}
+
+export const makeLink = (path) => ask("Share by link", {
+  text: "Whoever has the link can download this file. To end the link early, move or rename the file.",
+  fields: { valid_s: { ...VALID, value: 604800 } },
+  verb: "Create the link",
+  async run(values) {
+    const link = await api.post("/links", { path, ...values });
+    showToCopy("Sharing link", `The link ends on ${date(link.until_ns)}.`, link.url);
+  },
+});
+
+/** `place`: the policy that holds in the folder now, and the folder that hands it down. */
+export function changePolicy(path, place) {
+  const inherit = { inherit: { label: "Use the policy of the folder above instead", type: "checkbox" } };
+  ask(`Policy of ${path}`, {
+    text: `New files get ${policyText(place.policy)} from ${place.path}. They survive the loss of
+      ${counted(place.disks, "disk")}, or of ${counted(place.servers, "server")}.`,
+    fields: {
+      k: { label: "Data chunks", type: "number", min: 1, value: place.policy.k, hint: "More of them save space." },
+      m: { label: "Parity chunks", type: "number", min: 0, value: place.policy.m, hint: "So many disks may fail." },
+      ...(place.path === path && path !== "/" ? inherit : {}),
+      convert: { label: "Convert the files that are there", type: "checkbox" },
+    },
+    verb: "Save",
+    async run({ k, m, inherit, convert }) {
+      await (inherit ? api.delete("/policies", { path }) : api.put("/policies", { path, policy: { ...place.policy, k, m } }));
+      if (convert) await api.post("/jobs/convert", { path });
+      return convert ? "The conversion has begun: the page Integrity shows it." : "New files get this policy.";
+    },
+  });
+}

@@ -1,0 +1,179 @@
+// The map of servers and disks, and where a failure would hurt.
+import { api, may, session } from "../core/api.js";
+import { byName, bytes, duration } from "../core/format.js";
+import { live } from "../core/live.js";
+import { html } from "../core/view.js";
+import { act, ask, show } from "../ui/dialogs.js";
+import { Icon } from "../ui/icon.js";
+import { Badge, Button, Card, Facts, Notice, Page, SpaceMeter, Table } from "../ui/parts.js";
+import { createToken } from "./access-machines.js";
+import { showChunks } from "./file-details.js";
+import { RepairNow } from "./integrity.js";
+
+const DRAINING = "All chunks move to other disks, and new chunks stay away. Files can be used all the time.";
+
+/** The nodes by name, each with its disks. Both get a `tone`, a `word`, and `hurts`: what their loss does. */
+export function serversOf({ status, nodes, disks, jobs, lost, problem }) {
+  const known = status.master && !lost && !problem;
+  const drains = jobs.map(({ job }) => job).filter((job) => job.kind === "drain" && job.state !== "cancelled");
+  const judged = (online, node, disk) => {
+    const hurts = status.weak_points.find((point) => point.node === node && point.disk === disk)?.text;
+    if (!known) return { tone: "info", word: online ? "was online" : "was offline" };
+    if (!online) return { tone: "bad", word: "offline" };
+    return hurts ? { tone: "warn", word: "must not fail", hurts } : { tone: "good", word: "online" };
+  };
+  const diskOf = (disk) => {
+    const drain = drains.find((job) => job.disks.includes(disk.number));
+    const found = { ...disk, drain, ...judged(disk.state === "online", disk.node, disk.number) };
+    if (!drain || found.tone !== "good") return found;
+    return { ...found, tone: "info", word: drain.state === "done" ? "drained" : "draining" };
+  };
+  return nodes.toSorted((a, b) => byName(a.name, b.name)).map((node) => ({
+    ...node,
+    ...judged(node.online, node.number, 0),
+    ...(node.suspected && known ? { tone: "warn", word: "silent" } : {}),
+    address: node.addresses.find((address) => !address.startsWith("unix:")),
+    disks: disks.filter((disk) => disk.node === node.number).map(diskOf),
+  }));
+}
+
+function drain(name, what) {
+  const run = () => api.post("/jobs/drain", what).then(() => `Draining of ${name} has begun.`);
+  ask(`Drain ${name}`, { text: DRAINING, verb: "Drain", run });
+}
+
+const useAgain = (name, what) => act(api.delete("/jobs/drain", what), `New chunks go to ${name} again.`);
+
+function replace(old) {
+  const choices = serversOf(live.value).flatMap((server) =>
+    server.disks
+      .filter((disk) => disk.number !== old.number && disk.state === "online" && !disk.drain)
+      .map((disk) => [disk.number, `Disk ${disk.number} of ${server.name}, ${bytes(disk.free_bytes)} free`]));
+  const newest = Math.max(...choices.map(([number]) => number));
+  ask(`Replace disk ${old.number}`, {
+    text: "First add the new disk to `disks` in node.yaml, and restart its node. The new disk takes the chunks.",
+    fields: { target: { label: "New disk", options: Object.fromEntries(choices), value: newest } },
+    verb: "Replace",
+    run: ({ target }) => api.post("/jobs/drain", { disks: [old.number], target }).then(() => "Chunks are moving."),
+  });
+}
+
+function forget({ number }) {
+  ask(`Forget disk ${number}`, {
+    text: "The disk leaves the cluster for good. The cluster refuses this while a file needs the disk.",
+    verb: "Forget",
+    danger: true,
+    run: () => api.delete(`/disks/${number}`).then(() => `Disk ${number} is forgotten.`),
+  });
+}
+
+function DiskDetails({ server, disk, close }) {
+  const [name, what] = [`disk ${disk.number}`, { disks: [disk.number] }];
+  const pending = live.value.repair?.pending.find((each) => each.disk === disk.number);
+  const action = (label, run) => html`<${Button} needs="operate" onClick=${() => (close(), run())}>${label}<//>`;
+  const facts = {
+    State: html`<${Badge} tone=${disk.tone}>${disk.word}<//>`,
+    Server: `${server.name} (${server.address})`,
+    Folder: html`<code>${disk.path}</code>`,
+    "Find the device": html`<code>findmnt --target ${disk.path}</code>`,
+    Free: `${bytes(disk.free_bytes)} of ${bytes(disk.total_bytes)}`,
+    "If it failed now": disk.hurts,
+    "Rebuilding starts": pending && `in ${duration(pending.starts_in_s)}`,
+  };
+  return html`
+    ${disk.problem && html`<${Notice} tone="bad" text=${disk.problem} remedy="Bring the disk back, or replace it." />`}
+    <${Facts} of=${facts} />
+    <footer>
+      ${disk.state !== "online" && action("Forget", () => forget(disk))}
+      ${action("Replace", () => replace(disk))}
+      ${disk.drain ? action("Use again", () => useAgain(name, what)) : action("Drain", () => drain(name, what))}
+    </footer>`;
+}
+
+function Disk({ server, disk }) {
+  const name = `Disk ${disk.number}`;
+  const open = () => show(name, (close) => html`<${DiskDetails} server=${server} disk=${disk} close=${close} />`);
+  return html`
+    <button class="disk ${disk.tone}" onClick=${open}>
+      <b>${name}</b>
+      <${SpaceMeter} of=${disk} label="Used space" />
+      <small>${disk.tone === "good" ? `${bytes(disk.free_bytes)} free` : disk.word}</small>
+    </button>`;
+}
+
+function Server({ server, hasMetadata }) {
+  const { name, disks, tone } = server;
+  const drained = disks.length > 0 && disks.every((disk) => disk.drain);
+  const [verb, run] = drained ? ["Use again", useAgain] : ["Drain", drain];
+  const outlook = {
+    good: "May fail without harm.",
+    warn: server.hurts ? `If it failed, ${server.hurts}.` : "It has missed heartbeats.",
+    bad: "Start wormfs-node on this server.",
+    info: "Its state now is not known.",
+  };
+  return html`
+    <section class="card server ${tone}" aria-label=${name}>
+      <header>
+        <div class="row">
+          <h2>${name}</h2>
+          ${(server.master || hasMetadata) && html`<${Badge}>${server.master ? "master" : "metadata"}<//>`}
+          <${Badge} tone="${tone} last">${server.word}<//>
+        </div>
+        <small>${server.address} · ${server.version}${server.online && ` · load ${server.load.toFixed(1)}`}</small>
+      </header>
+      <div class="disks">${disks.map((disk) => html`<${Disk} key=${disk.number} server=${server} disk=${disk} />`)}</div>
+      <footer>
+        <${Icon} name=${tone} /><small>${outlook[tone]}</small>
+        <${Button} needs="operate" kind="small" label="${verb} ${name}" onClick=${() => run(name, { node: name })}>
+          ${verb}
+        <//>
+      </footer>
+    </section>`;
+}
+
+function Members({ members, needed }) {
+  const add = () => ask("Add an etcd member", {
+    text: "This makes room for the member of a new server. Then start wormfs-node there.",
+    fields: { address: { label: "Address", hint: "metadata.member of its node.yaml, such as 10.0.0.4:2379" } },
+    verb: "Add",
+    run: (values) => api.post("/members", values).then(() => "Start wormfs-node on the new server now."),
+  });
+  const remove = ({ address }) => ask(`Remove the member ${address}`, {
+    text: "Do this only for a server that is lost for good. The member cannot come back with its old data.",
+    verb: "Remove",
+    danger: true,
+    run: () => api.delete(`/members/${encodeURIComponent(address)}`),
+  });
+  const columns = {
+    Address: (member) => member.address,
+    State: ({ answers, problem }) =>
+      html`<${Badge} tone=${problem ? "bad" : "good"}>${answers ? problem || "healthy" : "does not answer"}<//>`,
+  };
+  return html`
+    <${Card} title="etcd members" hint="They keep the metadata log. ${needed} of ${members.length} must be healthy."
+      actions=${html`<${Button} needs="administer" icon="plus" onClick=${add}>Add a member<//>`}>
+      <${Table} label="Members" rows=${members} columns=${columns} actions=${(member) =>
+        html`<${Button} needs="administer" icon="trash" label="Remove ${member.address}" onClick=${() => remove(member)} />`} />
+    <//>`;
+}
+
+function locate() {
+  const run = async ({ path }) => showChunks(path);
+  ask("Locate a file", { fields: { path: { label: "Path", hint: "Such as /photos/beach.jpg" } }, verb: "Locate", run });
+}
+
+export function Nodes({ state }) {
+  const { replicas, log_members } = state.status;
+  const actions = html`
+    <${RepairNow} repair=${state.repair} />
+    ${may("operate") && session.value.all_files && html`<${Button} onClick=${locate}>Locate a file<//>`}
+    <${Button} needs="administer" icon="plus" onClick=${() => createToken("node")}>Add a server<//>`;
+  return html`
+    <${Page} title="Nodes and disks" actions=${actions}>
+      <div class="servers">
+        ${serversOf(state).map((server) => html`
+          <${Server} key=${server.number} server=${server} hasMetadata=${replicas.some(({ name }) => name === server.name)} />`)}
+      </div>
+      ${log_members?.members.length > 0 && html`<${Members} ...${log_members} />`}
+    <//>`;
+}

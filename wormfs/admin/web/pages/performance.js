@@ -1,0 +1,113 @@
+// Live charts by node and by mount. The cluster has counters; the rates are made here.
+import { api } from "../core/api.js";
+import { byName, bytes, latency, number } from "../core/format.js";
+import { html, useEffect, useState } from "../core/view.js";
+import { BINARY_STEPS, Chart, colorOf } from "../ui/chart.js";
+import { Field } from "../ui/dialogs.js";
+import { Card, Failure, Page, Table, Tabs } from "../ui/parts.js";
+
+const PAUSE_MS = 2000;
+const SAMPLES_MAX = 150;
+const GROUPS = { nodes: "Nodes", mounts: "Mounts" };
+const speed = (value) => `${bytes(value)}/s`;
+const CHARTS = {
+  read: { label: "Read", format: speed, steps: BINARY_STEPS, least: 1024 },
+  written: { label: "Written", format: speed, steps: BINARY_STEPS, least: 1024 },
+  operations: { label: "Operations", format: (value) => `${number(value)}/s`, least: 4 },
+  latency: { label: "Mean latency", format: latency, least: 1e-3 },
+};
+
+/** What a process did between two of its samples; undefined if that is not known. */
+function ratesOf(now, before) {
+  if (!before || now.problem || before.problem || now.uptime_s < before.uptime_s) return undefined;
+  const seconds = now.uptime_s - before.uptime_s;
+  if (!seconds) return before.rates;
+  const total = (sample, key) => sample.operations.reduce((sum, each) => sum + (each.background ? 0 : +each[key]), 0);
+  const count = total(now, "count") - total(before, "count");
+  return {
+    read: (now.read_bytes - before.read_bytes) / seconds,
+    written: (now.written_bytes - before.written_bytes) / seconds,
+    operations: count / seconds,
+    latency: count ? (total(now, "total_s") - total(before, "total_s")) / count : null,
+    processor: (now.cpu_s - before.cpu_s) / seconds,
+    memory: now.memory_bytes,
+    lag: now.loop_lag_s,
+  };
+}
+
+/** The samples of the last minutes. Each has `timeS`, and for each group the rates by name. */
+function useSamples() {
+  const [state, setState] = useState({ samples: [] });
+  useEffect(() => {
+    let [samples, last, timer, ended] = [[]];
+    const look = async () => {
+      try {
+        const now = await api.get("/activity");
+        const sample = { timeS: Date.now() / 1e3 };
+        for (const group in GROUPS) {
+          for (const each of now[group]) each.rates = ratesOf(each, last?.[group].find(({ name }) => name === each.name));
+          sample[group] = new Map(now[group].map((each) => [each.name, each.rates]));
+        }
+        [samples, last] = [[...samples, sample].slice(-SAMPLES_MAX), now];
+        setState({ samples });
+      } catch (problem) {
+        setState({ samples, problem });
+      }
+      if (!ended) timer = setTimeout(look, PAUSE_MS);
+    };
+    look();
+    return () => {
+      ended = true;
+      clearTimeout(timer);
+    };
+  }, []);
+  return state;
+}
+
+function Group({ group, samples }) {
+  const [point, setPoint] = useState(null);
+  const [only, setOnly] = useState("");
+  const names = [...samples.at(-1)[group].keys()].sort(byName);
+  const shown = names.includes(only) ? [only] : names;
+  const color = (name) => colorOf(names.indexOf(name));
+  const dataOf = (key) => [
+    samples.map((sample) => sample.timeS),
+    ...shown.map((name) => samples.map((sample) => sample[group].get(name)?.[key] ?? null)),
+  ];
+  const sample = samples[point] ?? samples.at(-1);
+  const cell = (key, format) => (name) => {
+    const value = sample[group].get(name)?.[key] ?? null;
+    return value === null ? "–" : format(value);
+  };
+  const columns = {
+    Name: (name) => html`<i class="swatch" style=${{ background: color(name) }} />${name}`,
+    ...Object.fromEntries(Object.entries(CHARTS).map(([key, chart]) => [chart.label, cell(key, chart.format)])),
+    Processor: cell("processor", (share) => `${Math.round(share * 100)} %`),
+    Memory: cell("memory", bytes),
+    "Loop lag": cell("lag", latency),
+  };
+  const options = { "": `All ${group}`, ...Object.fromEntries(names.map((name) => [name, name])) };
+  return html`
+    <div class="columns">
+      ${Object.entries(CHARTS).map(([key, chart]) => html`
+        <${Card} title=${chart.label}>
+          <${Chart} ...${chart} colors=${shown.map(color)} data=${dataOf(key)} onPoint=${setPoint} />
+        <//>`)}
+    </div>
+    <${Card} title="At ${new Date(sample.timeS * 1e3).toLocaleTimeString("en-GB")}"
+      hint="Point at a chart to see an earlier moment."
+      actions=${html`<${Field} label="Charts show" options=${options} onChange=${(event) => setOnly(event.target.value)} />`}>
+      <${Table} label=${GROUPS[group]} rows=${names} columns=${columns} empty="No machine has mounted the cluster." />
+    <//>`;
+}
+
+export function Performance({ rest: [tab] }) {
+  const group = tab === "mounts" ? tab : "nodes";
+  const { samples, problem } = useSamples();
+  return html`
+    <${Page} title="Performance">
+      <${Tabs} page="performance" of=${GROUPS} current=${group} />
+      <${Failure} problem=${problem} />
+      ${samples.length > 0 && html`<${Group} key=${group} group=${group} samples=${samples} />`}
+    <//>`;
+}
