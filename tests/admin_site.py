@@ -2,7 +2,9 @@
 
 import hashlib
 import json
+import os
 import re
+import signal
 import socket
 import ssl
 from collections.abc import Callable
@@ -110,6 +112,13 @@ def reconfigure(cluster: Cluster, node: int, **settings: object) -> None:
     file.write_text(yaml.safe_dump(yaml.safe_load(file.read_text()) | settings))
     cluster.stop(node)
     cluster.start(node)
+
+
+def cut_power(cluster: Cluster, node: int) -> None:
+    """Kill a node and its etcd member."""
+    cluster.stop(node, kill=True)
+    member = DevFolder(cluster.folder).node(node).etcd_folder / "pid"
+    os.kill(int(member.read_text().split()[0]), signal.SIGKILL)
 
 
 def cookie_of(client: httpx.Client) -> str:

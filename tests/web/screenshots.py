@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, expect
 
-from tests.admin_site import Site, ok, reconfigure
+from tests.admin_site import Site, cut_power, ok, reconfigure
 from tests.harness import Cluster
 from tests.web.tab import Tab, open_tab
 
@@ -30,7 +30,7 @@ def fill(site: Site, mount: Path) -> None:
         (mount / folder).mkdir(parents=True)
     for name, size_mib in SIZES_MIB.items():
         (mount / "projects" / name).write_bytes(os.urandom(size_mib << 20))
-    (mount / "projects/durability.md").write_bytes((ROOT / "docs/durability.md").read_bytes())
+    (mount / "projects/node.yaml").write_bytes((ROOT / "config/cluster-etcd.yaml").read_bytes())
     site.new_user("anna", "operator", uid=1000)
     site.new_user("ben")
     site.new_key("anna/prometheus", "viewer", read_only=True)
@@ -57,9 +57,9 @@ def while_healthy(tab: Tab, mount: Path) -> None:
     expect(tab.button("overview.png")).to_be_visible()
     shoot(tab, "files")
     tab.button("Clear").click()
-    with (mount / "projects/durability.md").open() as file:
+    with (mount / "projects/node.yaml").open() as file:
         fcntl.flock(file, fcntl.LOCK_SH)
-        tab.button("durability.md").click()
+        tab.button("node.yaml").click()
         tab.shows("whole file")
         shoot(tab, "preview")
     tab.page.emulate_media(color_scheme="dark")
@@ -76,7 +76,7 @@ def while_healthy(tab: Tab, mount: Path) -> None:
 
 
 def while_degraded(tab: Tab) -> None:
-    tab.site.cluster.stop(3 if tab.site.cluster.master() == 2 else 2, kill=True)
+    cut_power(tab.site.cluster, 3 if tab.site.cluster.master() == 2 else 2)
     tab.go("alerts")
     expect(tab.card("Firing")).to_contain_text("is offline", timeout=120_000)
     shoot(tab, "alerts")

@@ -42,7 +42,7 @@ class Links:
     def read(self, token: str, now_ns: int) -> Link:
         """The link of a token. Raises NotFoundError for a false token, and after the link's end."""
         try:
-            link = Link(*json.loads(self._cipher().decrypt(f"{token}==")))
+            link = Link(*json.loads(self._cipher().decrypt(token + "=" * (-len(token) % 4))))
         except (InvalidToken, ValueError):
             raise NotFoundError(ENDED) from None
         if now_ns >= link.until_ns:

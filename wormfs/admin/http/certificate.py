@@ -53,6 +53,7 @@ class WebCertificate:
         admin = self._config.admin
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
+        context.num_tickets = 0  # the next context could not resume a session
         context.set_alpn_protocols(["http/1.1"])
         try:
             credentials = find_identity([self._folder])

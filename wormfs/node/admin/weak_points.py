@@ -24,11 +24,11 @@ def weak_points(reply: pb.StatusReply, danger: Danger) -> Iterator[pb.WeakPoint]
 
 
 def _of_metadata(reply: pb.StatusReply, node: pb.NodeInfo) -> str:
-    if not reply.replicas:
-        return "the cluster would stop, because no other server has the metadata" if node.master else ""
+    if node.master and not any(each.online and each.name != node.name for each in reply.replicas):
+        return "the cluster would stop, because no other server has the metadata"
     healthy = sum(not member.problem for member in reply.log_members.members)
     if 0 < healthy <= reply.log_members.needed and any(each.name == node.name for each in reply.replicas):
-        return "the cluster would stop if an etcd member failed with this server"
+        return "the cluster could stop, because etcd has no member to spare"
     return ""
 
 

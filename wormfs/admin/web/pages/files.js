@@ -30,7 +30,7 @@ function PolicyAndShare({ path }) {
         Policy ${policyText(place.policy)}
       <//>`}
     ${share && html`
-      <${Button} kind="small" icon="access" href="#/access/shares">Share ${share.name}${share.encrypted && ", encrypted"}<//>`}
+      <${Button} kind="small" icon="access" href="#/access/shares">In the share ${share.name}${share.encrypted && ", encrypted"}<//>`}
     ${shares && !share && path !== "/" && html`
       <${Button} needs="administer" kind="small" icon="access" onClick=${() => createShare(path)}>Make it a share<//>`}`;
 }

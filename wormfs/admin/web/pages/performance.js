@@ -3,8 +3,7 @@ import { api } from "../core/api.js";
 import { byName, bytes, latency, number } from "../core/format.js";
 import { html, useEffect, useState } from "../core/view.js";
 import { BINARY_STEPS, Chart, colorOf } from "../ui/chart.js";
-import { Field } from "../ui/dialogs.js";
-import { Card, Failure, Page, Table, Tabs } from "../ui/parts.js";
+import { Button, Card, Failure, Page, Table, Tabs } from "../ui/parts.js";
 
 const PAUSE_MS = 2000;
 const SAMPLES_MAX = 150;
@@ -70,6 +69,7 @@ function Group({ group, samples }) {
   const names = [...samples.at(-1)[group].keys()].sort(byName);
   const shown = names.includes(only) ? [only] : names;
   const color = (name) => colorOf(names.indexOf(name));
+  const labelOf = (name) => html`<i class="swatch" style=${{ background: color(name) }} />${name}`;
   const dataOf = (key) => [
     samples.map((sample) => sample.timeS),
     ...shown.map((name) => samples.map((sample) => sample[group].get(name)?.[key] ?? null)),
@@ -80,23 +80,28 @@ function Group({ group, samples }) {
     return value === null ? "–" : format(value);
   };
   const columns = {
-    Name: (name) => html`<i class="swatch" style=${{ background: color(name) }} />${name}`,
+    Name: labelOf,
     ...Object.fromEntries(Object.entries(CHARTS).map(([key, chart]) => [chart.label, cell(key, chart.format)])),
     Processor: cell("processor", (share) => `${Math.round(share * 100)} %`),
     Memory: cell("memory", bytes),
     "Loop lag": cell("lag", latency),
   };
-  const options = { "": `All ${group}`, ...Object.fromEntries(names.map((name) => [name, name])) };
+  const total = (key) => shown.reduce((sum, name) => sum + (sample[group].get(name)?.[key] ?? 0), 0);
   return html`
+    <div class="row legend" role="group" aria-label="Show only one">
+      ${names.map((name) => html`
+        <${Button} kind="small" aria-pressed=${name === only} onClick=${() => setOnly(name === only ? "" : name)}>
+          ${labelOf(name)}
+        <//>`)}
+    </div>
     <div class="columns">
       ${Object.entries(CHARTS).map(([key, chart]) => html`
-        <${Card} title=${chart.label}>
+        <${Card} title=${chart.label} actions=${key !== "latency" && html`<b>${chart.format(total(key))}</b>`}>
           <${Chart} ...${chart} colors=${shown.map(color)} data=${dataOf(key)} onPoint=${setPoint} />
         <//>`)}
     </div>
     <${Card} title="At ${new Date(sample.timeS * 1e3).toLocaleTimeString("en-GB")}"
-      hint="Point at a chart to see an earlier moment."
-      actions=${html`<${Field} label="Charts show" options=${options} onChange=${(event) => setOnly(event.target.value)} />`}>
+      hint="Point at a chart to see an earlier moment.">
       <${Table} label=${GROUPS[group]} rows=${names} columns=${columns} empty="No machine has mounted the cluster." />
     <//>`;
 }
