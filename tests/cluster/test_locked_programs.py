@@ -84,7 +84,7 @@ def test_who_locks_reads_what_was_written_before(two: tuple[Path, Path], kind: s
         os.truncate(two[0] / "fresh", 4096)
         for number in range(10):
             for writer, reader in ((one, other), (other, one)):
-                text = f"{number}-{writer.pid}"
+                text = f"{number}-{writer.pid:07}"  # of one length: it overwrites the text before
                 orders = (lock.format("w"), f"{kind} x {text}", lock.format("u"))
                 assert [writer.do(order) for order in orders] == ["done"] * 3
                 assert reader.do(lock.format("r")) == "done"

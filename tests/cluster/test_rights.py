@@ -3,6 +3,7 @@
 import os
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -49,6 +50,8 @@ def test_a_mount_of_a_revoked_identity_gets_errors_at_once(server: Server, tmp_p
             with pytest.raises(OSError, match="Errno"):
                 (point / "other").write_bytes(b"more")
             assert time.monotonic() - began_s < 30
+            with suppress(PermissionError):  # unless the bytes were saved before the revocation
+                file.close()
     finally:
         run("umount", point)
 

@@ -226,12 +226,12 @@ PLANTED: dict[str, Bug] = {
     "changes do not wait for recalls": Bug(Requests, "_perform", _owe_nothing),
     "others are told while caches still deny it": Bug(LeaseTable, "untold_to", lambda *_, **__: set()),
     "readers are forgotten as they resume": Bug(
-        LeaseTable, "resume", _forget_readers, _under(NAMES, "forget_connections")
+        LeaseTable, "resume", _forget_readers, _under(NAMES, "forget_connections"), 8
     ),
     "caches are not waited for after an election": Bug(LeaseTable, "resume", _caches_not_told),
     "caches outlive the lease": Bug(session_lease, "LEASE_MARGIN_S", -LEASE_S, _under(NAMES, "cut_client")),
     "what was recalled on its way is cached": Bug(
-        Session, "cacheable_s", lambda session, *_: session.lease_left_s(), NAMES, 7
+        Session, "cacheable_s", lambda session, *_: session.lease_left_s(), NAMES, 20
     ),
     "a punched stripe keeps its bytes": Bug(holes, "punch_stripe", lambda stripe, *_: stripe, CONTENT),
     "a shared stripe is garbage with the first file that lets go": Bug(
@@ -245,16 +245,16 @@ PLANTED: dict[str, Bug] = {
         SessionLease, "left_s", lambda _: 1.0, _under(LOCKS, "lose_client")
     ),
     "late requests are granted locks": Bug(
-        admission, "check_connection", _forget, _under(LOCKS, "cut_client")
+        admission, "check_connection", _forget, _under(LOCKS, "cut_client"), 22
     ),
     "a recall is answered before the bytes are saved": Bug(WriteLeases, "give_back", _at_once, CONTENT),
     "what is recalled is trusted on": Bug(recalls.Recalls, "arrived", _forget),
     "what was cached before a lapse is trusted on": Bug(
-        SessionEvents, "_distrust", _forget, _under(CONTENT, "lose_client")
+        SessionEvents, "_distrust", _forget, _under(CONTENT, "lose_client"), 11
     ),
-    "bytes are saved over others' changes": Bug(InodeLeases, "may_commit_over", lambda *_: True, LAPSES),
+    "bytes are saved over others' changes": Bug(InodeLeases, "may_commit_over", lambda *_: True, LAPSES, 29),
     "fsync saves nothing": Bug(
-        Saving, "_commit_dirty", _at_once, replace(CONTENT, changes=60, faults=("kill_client",))
+        Saving, "_commit_dirty", _at_once, replace(CONTENT, changes=60, faults=("kill_client",)), 11
     ),
     "lost changes are not told": Bug(SessionEvents, "on_lost", _forget, MISSES_A_MASTER),
     "bytes that could not be saved are dropped": Bug(

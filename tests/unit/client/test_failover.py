@@ -235,6 +235,7 @@ async def test_nothing_is_safe_at_a_master_that_was_not_handed_what_is_kept(tmp_
         await one.fs.flush(handle)
         session, before = one.fs.session, -1
         while session.attempts != before or not session.is_connected:  # else it resumed already: lead again
+            await until(lambda: session.is_connected, "the session has found the master")
             before = session.attempts
             await made.lead(0)
         await one.fs.fsync(handle)
