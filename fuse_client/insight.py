@@ -19,7 +19,7 @@ from wormfs.metrics.process import ProcessFigures
 from wormfs.metrics.report import process_report
 from wormfs.rpc import hops
 from wormfs.settings.machine import package_version
-from wormfs.settings.monitoring import MetricsConfig
+from wormfs.settings.metrics import MetricsConfig
 
 _log = logging.getLogger(__name__)
 PROFILE_S = 5.0

@@ -38,7 +38,7 @@ from wormfs.client.options import ClientOptions
 from wormfs.client.renewal import keep_renewed
 from wormfs.core.errors import DeadlineError, UnavailableError, WormError
 from wormfs.core.limits import ROOT_INODE
-from wormfs.settings.monitoring import MetricsConfig
+from wormfs.settings.metrics import MetricsConfig
 from wormfs.settings.service_manager import tell_stopping
 
 _log = logging.getLogger(__name__)

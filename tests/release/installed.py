@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.harness import COMMAND_TIMEOUT_S, STATUS_CODES, Cluster
-from wormfs.node.parts import package_version
+from wormfs.settings.machine import package_version
 
 ROOT = Path(__file__).parents[2]
 

@@ -51,7 +51,7 @@ _EPILOG = f"""\
 options of -o:
   ro, {", ".join(KERNEL_FLAGS)}: as in mount(8)
   wait=SECONDS: how long to wait for a cluster that is not up yet ({WAIT_S})
-  config=FILE, log-file=FILE, log-level=LEVEL: as for `wormfs mount`
+  config=FILE, log-file=FILE, log-level=LEVEL, metrics=HOST:PORT: as for `wormfs mount`
 a line of /etc/fstab:
   10.0.0.1:7400,10.0.0.2:7400 /mnt/wormfs wormfs _netdev,nofail 0 0"""
 

@@ -16,7 +16,8 @@ import trio
 from wormfs.core.errors import ConfigError
 from wormfs.core.lasting import Lasting
 from wormfs.rpc.sockets import listen
-from wormfs.settings.monitoring import MetricsConfig, read_secret
+from wormfs.settings.loader import read_secret
+from wormfs.settings.metrics import MetricsConfig
 
 log = logging.getLogger(__name__)
 

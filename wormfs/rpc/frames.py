@@ -9,7 +9,8 @@ A frame is a header of 32 bytes, then the protobuf message, then the raw data::
          4    4  method: Method.number of a request, number of the message of a push; of a reply or an
                  error 1 (HELD_BACK) when its handler waited, else 0
          8    8  request id: chosen by the client, counts up; 0 for a push
-        16    4  timeout of a request in milliseconds; of a reply the microseconds in its handler, or 0
+        16    4  timeout of a request in milliseconds; of a reply or an error the microseconds in the
+                 handler, 0 from older programs
         20    4  length of the message
         24    4  length of the raw data
         28    4  CRC32 of bytes 0 to 27

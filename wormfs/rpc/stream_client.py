@@ -296,6 +296,8 @@ class StreamConnection:
     def _deliver_error(self, frame: Frame) -> None:
         self._check_issued(frame.header.request_id)
         error = from_reply(types_pb2.ErrorReply.FromString(frame.message))
+        if call := self._pending.get(frame.header.request_id):
+            call.served_us = frame.header.timeout_ms
         self._fail(frame.header.request_id, error)
 
     def _receive_push(self, frame: Frame) -> None:

@@ -87,9 +87,8 @@ class _Reply:
     __slots__ = ("data", "data_bytes", "frame", "release")
 
     def __init__(
-        self, request_id: int, answer: Message | Answer[Message], held_back: int, took_s: float
+        self, request_id: int, answer: Message | Answer[Message], held_back: int, took_us: int
     ) -> None:
-        took_us = int(took_s * 1e6) & TIMEOUT_MAX_MS
         if not isinstance(answer, Answer):
             self.data: Sequence[Buffer] = ()
             self.data_bytes = 0
@@ -108,6 +107,11 @@ class _Reply:
             raise
         if not self.data_bytes and answer.release is not None:
             answer.release()
+
+
+def _since_us(began_s: float) -> int:
+    """A handler's time, for the header of its reply."""
+    return int((perf_counter() - began_s) * 1e6) & TIMEOUT_MAX_MS
 
 
 def _push_frame(message: Message) -> bytes:
@@ -277,7 +281,7 @@ class ServerConnection:
             coroutine = entry.handler(self._context, request, buffer)
             answer = await self._drive(coroutine, request_id, scope, timeout_ms)
             held_back = HELD_BACK if request_id in self._in_flight else 0
-            reply = _Reply(request_id, answer, held_back, perf_counter() - began_s)
+            reply = _Reply(request_id, answer, held_back, _since_us(began_s))
         except Exception as error:
             reply = self._reported(error, entry)
             timing.note_error(reply.errno)
@@ -293,7 +297,7 @@ class ServerConnection:
         # The reader's replies leave together, when nothing more is there to read.
         now = waited and not self._in_flight
         if isinstance(reply, WormError):
-            self._answer_error(request_id, reply, now=now)
+            self._answer_error(request_id, reply, now=now, took_us=_since_us(began_s))
         elif reply.data_bytes:
             self._answer_data(reply)
         elif waited:
@@ -323,9 +327,9 @@ class ServerConnection:
     def _note(self, error: NotPermittedError, entry: Entry) -> None:
         self._registry.trail.refused(self.principal, entry.method.short_name, error.message)
 
-    def _answer_error(self, request_id: int, error: WormError, *, now: bool) -> None:
+    def _answer_error(self, request_id: int, error: WormError, *, now: bool, took_us: int = 0) -> None:
         message = to_reply(error).SerializeToString()
-        self._link.send(pack_frame(KIND_ERROR, 0, request_id, 0, message, 0), now=now)
+        self._link.send(pack_frame(KIND_ERROR, 0, request_id, took_us, message, 0), now=now)
 
     def _answer_data(self, reply: "_Reply") -> None:
         try:

@@ -13,7 +13,7 @@ from pathlib import Path
 from wormfs.core.errors import ConfigError
 from wormfs.settings.kinds import ADDRESS, BOOLEAN, PATH, TEXT, duration, integer, list_of, optional, size
 from wormfs.settings.loader import Override, load, section, setting
-from wormfs.settings.monitoring import MetricsConfig
+from wormfs.settings.metrics import MetricsConfig
 
 SYSTEM_FILE = Path("/etc/wormfs/client.yaml")
 NODE_IDENTITY = Path("/var/lib/wormfs/security")

@@ -3,6 +3,7 @@
 A kind says what it expects in words; `parse` raises ValueError or TypeError, whose text adds the why.
 """
 
+import ipaddress
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -109,6 +110,15 @@ def is_address(text: str) -> bool:
     if host.startswith("["):
         return host.endswith("]")
     return ":" not in host
+
+
+def is_loopback(address: str) -> bool:
+    """Whether only this machine can reach `host:port`."""
+    host = address.rpartition(":")[0].strip("[]")
+    try:
+        return host == "localhost" or ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
 
 
 def _address(value: object) -> str:

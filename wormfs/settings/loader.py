@@ -109,6 +109,19 @@ def load(
     return made
 
 
+def read_secret(file: Path, key: str) -> str:
+    """The password or token in a file. `key`: the setting that names the file. Raises ConfigError."""
+    try:
+        text = file.read_text(encoding="utf-8").rstrip("\r\n")
+    except OSError as error:
+        raise ConfigError(f"{key} {file} cannot be read: {error.strerror}") from None
+    except UnicodeDecodeError:
+        raise ConfigError(f"{key} {file} is not UTF-8 text") from None
+    if not text:
+        raise ConfigError(f"{key} {file} is empty; it holds the password")
+    return text
+
+
 def key_of(name: str) -> str:
     """The key in YAML of a schema's field `name`."""
     return name.removesuffix("_bytes").removesuffix("_s")

@@ -18,6 +18,7 @@ from wormfs.core.limits import (
 )
 from wormfs.core.tokens import parse_token
 from wormfs.core.types import Codec, Policy
+from wormfs.settings.alerts import AlertsConfig
 from wormfs.settings.kinds import (
     ADDRESS,
     BOOLEAN,
@@ -31,8 +32,8 @@ from wormfs.settings.kinds import (
     optional,
     size,
 )
-from wormfs.settings.loader import Override, load, section, setting
-from wormfs.settings.monitoring import AlertsConfig, MetricsConfig, read_secret
+from wormfs.settings.loader import Override, load, read_secret, section, setting
+from wormfs.settings.metrics import MetricsConfig
 
 ENVIRONMENT_PREFIX = "WORMFS_NODE_"
 _UNIX_PATH_MAX_BYTES = 107  # sun_path of unix(7), without its NUL

@@ -172,13 +172,10 @@ def _away(reply: pb.StatusReply) -> Iterator[Problem]:
             continue
         if disk.number in empty:
             text = f"disk {disk.number} is lost, and nothing on it is needed any more"
-            yield Problem(
-                Grade.NOTE,
-                text,
-                f"if it will not come back, `wormfs disk forget {disk.number}`",
-                "DiskLost",
-                f"disk {disk.number}",
-            )
+            node = nodes[disk.node]
+            alert = ("DiskOffline", f"disk {disk.number}") if node.online else ("NodeOffline", node.name)
+            remedy = f"if it will not come back, `wormfs disk forget {disk.number}`"
+            yield Problem(Grade.NOTE, text, remedy, *alert)
         elif nodes[disk.node].online:
             text = f"disk {disk.number} ({disk.path} of {nodes[disk.node].name}) is offline: {disk.problem}"
             rebuilding = _rebuilding(reply, [disk.number])

@@ -23,8 +23,8 @@ from wormfs.node.monitoring.shared_ledger import SharedLedger
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.rpc.v1 import monitoring_pb2 as pb
+from wormfs.settings.alerts import AlertsConfig
 from wormfs.settings.clocks import wall_time_ns
-from wormfs.settings.monitoring import AlertsConfig
 
 log = logging.getLogger(__name__)
 

@@ -8,7 +8,7 @@ from wormfs.node.monitoring.forecast import DAY_S, online_disks
 from wormfs.rpc.v1 import job_pb2
 from wormfs.rpc.v1.cluster_pb2 import StatusReply
 from wormfs.rpc.v1.monitoring_pb2 import Alert, LedgerCopy
-from wormfs.settings.monitoring import AlertsConfig
+from wormfs.settings.alerts import AlertsConfig
 
 CRITICAL = "critical"
 WARNING = "warning"

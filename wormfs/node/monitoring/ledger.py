@@ -1,6 +1,7 @@
 """The rules of the ledger: when alerts fire and end, who must be told, and how two copies merge. Pure.
 
-Every node has a copy. Copies merge in any order to the same result, so nodes need no master to agree.
+Every node has a copy. Nodes merge their copies, so they need no master to agree. After a partition an alert
+that several sides have seen may end too early. If its problem is still there, the alert fires again.
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -13,6 +14,14 @@ RESOLVED_MAX = 50
 RESOLVED_KEPT_NS = 7 * DAY_S * NS
 STALE_NS = HOUR_S * NS
 """The alerts of a copy so much older than another do not count: they may be resolved and forgotten."""
+
+_WORSE = {
+    "SpaceLow": "CannotWrite",
+    "SpaceRunsOut": "CannotWrite",
+    "DiskFull": "CannotWrite",
+    "NoRedundancy": "DataUnreadable",
+}
+"""A problem may vanish because it has become this one. Its alert must not end then."""
 
 Key = tuple[str, str]
 
@@ -103,7 +112,8 @@ class Judge:
         for key in present.keys() & firing.keys():
             firing[key].text, firing[key].remedy = present[key].text, present[key].remedy
         differing = [(key, True) for key in sorted(present) if key not in firing]
-        differing += [(key, False) for key in firing if is_whole and key not in present]
+        gone = [key for key in firing if is_whole and key not in present]
+        differing += [(key, False) for key in gone if (_WORSE.get(key[0]), "") not in present]
         waiting = {each: self._differs_s.get(each, clock_s) for each in differing}
         # A master that answers only now and then must not keep the other alerts from ever firing.
         unseen = {each: since_s for each, since_s in self._differs_s.items() if each[1] and not is_whole}

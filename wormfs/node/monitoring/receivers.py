@@ -9,7 +9,7 @@ import trio
 
 from wormfs.core.errors import InvalidError, NotFoundError, WormError
 from wormfs.rpc.v1.monitoring_pb2 import DeliverRequest, Receiver
-from wormfs.settings.monitoring import AlertsConfig
+from wormfs.settings.alerts import AlertsConfig
 
 SEND_S = 15.0
 

@@ -22,7 +22,8 @@ from urllib.parse import unquote, urlsplit
 from wormfs.core.errors import WormError
 from wormfs.node.monitoring.messages import json_of, status_of, text_of, title_of
 from wormfs.rpc.v1.monitoring_pb2 import DeliverRequest
-from wormfs.settings.monitoring import EmailConfig, read_secret
+from wormfs.settings.alerts import EmailConfig
+from wormfs.settings.loader import read_secret
 from wormfs.settings.node import ENVIRONMENT_PREFIX, host_of
 
 _VARIABLE_MAX = 30_000  # characters; the kernel refuses a variable of more than 128 KiB

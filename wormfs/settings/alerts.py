@@ -1,6 +1,5 @@
-"""The settings `metrics:` of nodes and mounts, and `alerts:` of nodes."""
+"""The settings `alerts:` of nodes."""
 
-import ipaddress
 import re
 import shlex
 from dataclasses import dataclass
@@ -10,12 +9,12 @@ from urllib.parse import urlsplit
 from wormfs.core.errors import ConfigError
 from wormfs.settings.kinds import (
     ADDRESS,
-    BOOLEAN,
     FULL_TEXT,
     PATH,
     choice,
     duration,
     integer,
+    is_loopback,
     list_of,
     optional,
 )
@@ -23,53 +22,6 @@ from wormfs.settings.loader import section, setting
 
 _DAY_S = 86400.0
 _MAILBOX = re.compile(r"[^\s@<>,;]+@[^\s@<>,;]+")
-
-
-def is_loopback(address: str) -> bool:
-    """Whether only this machine can reach `host:port`."""
-    host = address.rpartition(":")[0].strip("[]")
-    try:
-        return host == "localhost" or ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False
-
-
-def read_secret(file: Path, key: str) -> str:
-    """The password or token in a file. `key`: the setting that names the file. Raises ConfigError."""
-    try:
-        text = file.read_text(encoding="utf-8").rstrip("\r\n")
-    except OSError as error:
-        raise ConfigError(f"{key} {file} cannot be read: {error.strerror}") from None
-    except UnicodeDecodeError:
-        raise ConfigError(f"{key} {file} is not UTF-8 text") from None
-    if not text:
-        raise ConfigError(f"{key} {file} is empty; it holds the password")
-    return text
-
-
-@dataclass(frozen=True, slots=True)
-class MetricsConfig:
-    """`metrics:`, a port for Prometheus. Without `listen` there is none."""
-
-    listen: str = setting(optional(ADDRESS), default="")
-    cert_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
-    key_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
-    token_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
-    public: bool = setting(BOOLEAN, default=False)
-
-    def __post_init__(self) -> None:
-        for name in ("cert_file", "key_file", "token_file"):
-            object.__setattr__(self, name, getattr(self, name) or None)
-        if self.listen.startswith("unix:"):
-            raise ConfigError("listen is host:port")
-        if (self.cert_file is None) != (self.key_file is None):
-            raise ConfigError("cert_file and key_file belong together: give both or none")
-        guarded = self.cert_file is not None and self.token_file is not None
-        if self.listen and not (is_loopback(self.listen) or guarded or self.public):
-            raise ConfigError(
-                f"other machines can reach {self.listen}: set metrics.cert_file, key_file and token_file, "
-                "or `public: true` if everybody there may read the metrics"
-            )
 
 
 @dataclass(frozen=True, slots=True)

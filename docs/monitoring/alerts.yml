@@ -1,0 +1,173 @@
+# Alert rules for Prometheus. They expect one job for the nodes of each cluster, whose name begins with `wormfs`,
+# and mounts in jobs whose names also end with `-mounts` (see prometheus.yml).
+# Only the master has the metrics of the cluster. `by (job)` drops its address, so a new master changes no label.
+groups:
+  - name: wormfs
+    rules:
+      - alert: WormFSNoMaster
+        expr: count by (job) (up{job=~"wormfs.*", job!~".*-mounts"}) unless on (job) wormfs_node_master == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has no metadata master, so files cannot be used"
+          description: "`wormfs status` says which servers to start."
+
+      - alert: WormFSDataUnreadable
+        expr: max by (job) (wormfs_cluster_unreadable_stripes) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} stripes of files in {{ $labels.job }} cannot be read"
+          description: "Bring the disks back that are offline."
+
+      - alert: WormFSCannotWrite
+        expr: max by (job) (wormfs_cluster_problems{problem="CannotWrite"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Nothing can be written to {{ $labels.job }}"
+          description: "Too few disks are online or have room. `wormfs status` says which."
+
+      - alert: WormFSNoRedundancy
+        expr: max by (job) (wormfs_cluster_endangered_stripes) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The loss of one more disk can make files of {{ $labels.job }} unreadable"
+          description: "Bring disks back, or start the repair with `wormfs repair now`."
+
+      - alert: WormFSNodeOffline
+        expr: max by (job, name) (wormfs_cluster_node_online) == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.name }} is offline"
+          description: "Start wormfs-node there. If the server is lost, `wormfs status` says what to do."
+
+      - alert: WormFSDiskOffline
+        expr: max by (job, name, disk) (wormfs_cluster_disk_online) == 0 and on (job, name) wormfs_cluster_node_online == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Disk {{ $labels.disk }} of {{ $labels.name }} is offline"
+          description: "`wormfs status` says why. Bring the disk back, or `wormfs disk forget` it after the repair."
+
+      - alert: WormFSEtcdMemberDown
+        expr: max by (job, member) (wormfs_etcd_member_healthy) == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The etcd member {{ $labels.member }} does not work"
+          description: "Start wormfs-node there. If its server is lost, use `wormfs members remove`."
+
+      - alert: WormFSMetadataProblem
+        expr: max by (job, problem) (wormfs_cluster_problems{problem=~"FewMetadataCopies|ReplicaBehind|KeyMissing"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The metadata of {{ $labels.job }} has the problem {{ $labels.problem }}"
+          description: "`wormfs status` says where, and what to do."
+
+      - alert: WormFSRepairStuck
+        expr: max by (job) (wormfs_repair_stuck_stripes) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} stripes of {{ $labels.job }} cannot be repaired"
+          description: "`wormfs status` says why. Repair needs enough disks with room."
+
+      - alert: WormFSJobStuck
+        expr: max by (job, kind) (wormfs_jobs_stuck) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A {{ $labels.kind }} in {{ $labels.job }} cannot go on"
+          description: "`wormfs status` says why."
+
+      - alert: WormFSScrubFoundDamage
+        expr: max by (job) (wormfs_scrub_last_problems > 0 and time() - wormfs_scrub_last_timestamp_seconds < 86400)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last scrub of {{ $labels.job }} found {{ $value }} problems"
+          description: "The master's log names the disks. Replace a disk that keeps failing."
+
+      - alert: WormFSDiskFull
+        expr: max by (job) (wormfs_cluster_problems{problem="DiskFull"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A disk of {{ $labels.job }} is full"
+          description: "Add disks, or delete files."
+
+      - alert: WormFSSpaceLow
+        expr: min by (job) (wormfs_cluster_free_bytes / wormfs_cluster_size_bytes) < 0.1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Only {{ $value | humanizePercentage }} of the disks of {{ $labels.job }} is free"
+          description: "Add disks, or delete files."
+
+      - alert: WormFSSpaceRunsOut
+        expr: min by (job) (wormfs_cluster_until_full_seconds) < 7 * 86400
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disks of {{ $labels.job }} are full in {{ $value | humanizeDuration }}"
+          description: "Add disks, or delete files."
+
+      - alert: WormFSBackupOld
+        expr: time() - max by (job) (wormfs_metadata_backup_timestamp_seconds) > 8 * 86400
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last metadata backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old"
+          description: "Run `wormfs metadata backup FILE`."
+
+      - alert: WormFSCertificateExpires
+        expr: wormfs_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within two weeks"
+          description: "The log of the process says why a renewal fails. `wormfs security rotate` replaces the authority."
+
+      - alert: WormFSReceiverFailing
+        expr: max by (job) (wormfs_alert_receivers_failing) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Built-in alerts of {{ $labels.job }} do not reach a receiver"
+          description: "`wormfs alerts test` says why."
+
+      - alert: WormFSTargetDown
+        expr: up{job=~"wormfs.*"} == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus gets no metrics from {{ $labels.instance }}"
+          description: "Start the node or the mount, or check its settings `metrics`."
+
+      - alert: WormFSProcessStalls
+        expr: rate(wormfs_event_loop_lag_seconds_sum[1m]) > 0.5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} stands still for more than half of the time"
+          description: "Its machine is overloaded or swaps. `wormfs top` shows what the process does."
+
+      - alert: WormFSMountDisconnected
+        expr: wormfs_mount_connected == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The mount {{ $labels.instance }} does not reach the master"
+          description: "The mount's log says why."
+
+      - alert: WormFSMountErrors
+        expr: sum by (job, instance) (increase(wormfs_mount_operation_failures_total[5m])) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Programs on the mount {{ $labels.instance }} get I/O errors, or find no space"
+          description: "The mount's log has the cause."

@@ -1,0 +1,48 @@
+# For `promtool test rules`: timing, and what must stay silent. test_prometheus.py fires each rule by a real fault.
+rule_files: [../../docs/monitoring/alerts.yml]
+evaluation_interval: 15s
+tests:
+  - name: a failover is silent
+    interval: 15s
+    input_series:
+      - {series: 'up{job="wormfs", instance="a"}', values: 1 1 0 0 0 1x8}
+      - {series: 'wormfs_node_master{job="wormfs", instance="a"}', values: 1 1 stale _ _ 0x8}
+      - {series: 'wormfs_node_master{job="wormfs", instance="b"}', values: 0 0 0 1x10}
+      - {series: 'up{job="wormfs-mounts", instance="m"}', values: 1x13}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertstate="firing"}[3m])', eval_time: 3m, exp_samples: []}
+
+  - name: a cluster whose nodes are all down has no master, whatever another cluster has
+    interval: 15s
+    input_series:
+      - {series: 'up{job="wormfs", instance="a"}', values: 0x8}
+      - {series: 'up{job="wormfs-b", instance="b"}', values: 1x8}
+      - {series: 'wormfs_node_master{job="wormfs-b", instance="b"}', values: 1x8}
+    alert_rule_test:
+      - {alertname: WormFSNoMaster, eval_time: 45s, exp_alerts: []}
+      - alertname: WormFSNoMaster
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {job: wormfs, severity: critical}
+            exp_annotations:
+              summary: wormfs has no metadata master, so files cannot be used
+              description: "`wormfs status` says which servers to start."
+
+  - name: a dead node is one alert, not one for each disk, and a new master does not delay it
+    interval: 15s
+    input_series:
+      - {series: 'wormfs_cluster_node_online{job="wormfs", instance="a", name="c"}', values: 0 0 stale}
+      - {series: 'wormfs_cluster_node_online{job="wormfs", instance="b", name="c"}', values: _ _ 0x6}
+      - {series: 'wormfs_cluster_disk_online{job="wormfs", instance="b", name="c", disk="3"}', values: 0x8}
+    promql_expr_test:
+      - expr: 'count by (alertname, name) (ALERTS{alertstate="firing"})'
+        eval_time: 1m
+        exp_samples: [{labels: '{alertname="WormFSNodeOffline", name="c"}', value: 1}]
+
+  - name: errors of a mount end five minutes after the last one
+    interval: 15s
+    input_series:
+      - {series: 'wormfs_mount_operation_failures_total{job="wormfs-mounts", instance="m"}', values: 0 1x30}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 75s, exp_samples: [{labels: "{}", value: 1}]}
+      - {expr: ALERTS, eval_time: 6m, exp_samples: []}
