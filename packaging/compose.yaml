@@ -46,6 +46,7 @@ services:
     ports: ["127.0.0.1:7445:7443"]
 
   # Shows the files at /mnt/wormfs-compose/wormfs on this machine. Only the first start needs a token:
+  #   sudo mkdir -p /mnt/wormfs-compose
   #   WORMFS_JOIN_TOKEN=$(docker compose exec -T node-1 wormfs token create) docker compose up --detach --wait mount
   mount:
     profiles: [mount]

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Build the Debian package into dist/, and print its path. `make deb` runs this; it needs no root.
 # The package has its own Python libraries in /usr/lib/wormfs: those of Debian are too old, or missing.
-# DEB_REVISION (1) is the number after the version.
+# DEB_REVISION (1) is the number after the version; DEB_COMPRESSION (xz) is for dpkg-deb.
 . "$(dirname "$0")/../common.sh"
 
 here=packaging/deb
@@ -77,6 +77,6 @@ add_help
 add_control
 chmod -R u+w,go-w,a+rX "$root"
 package=dist/wormfs_${full_version}_$architecture.deb
-dpkg-deb --root-owner-group -Zxz -z2 --build "$root" "$package" >/dev/null
+dpkg-deb --root-owner-group -Z"${DEB_COMPRESSION:-xz}" -z2 --build "$root" "$package" >/dev/null
 rm -rf "$root"
 echo "$package"
