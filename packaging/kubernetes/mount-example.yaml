@@ -33,6 +33,8 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 10
             failureThreshold: 90
+          resources:  # without a request, the mount gets too little processor time to keep its leases
+            requests: {cpu: 500m, memory: 512Mi}
           securityContext:
             privileged: true  # Kubernetes lets no other container share a mount
           volumeMounts:

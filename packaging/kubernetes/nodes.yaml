@@ -7,7 +7,7 @@ spec:
   replicas: 3
   # No node becomes ready alone, so all start together. Upgrades still replace one pod after the other.
   podManagementPolicy: Parallel
-  minReadySeconds: 10
+  minReadySeconds: 30  # so long, some DNS cache may still have the old address of a pod
   selector:
     matchLabels:
       app.kubernetes.io/name: wormfs
@@ -39,6 +39,7 @@ spec:
             - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             - {name: DOMAIN, value: "wormfs.$(NAMESPACE).svc"}
             - {name: WORMFS_HOST, value: "$(POD).$(DOMAIN)"}
+            - {name: WORMFS_ADDRESS, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: WORMFS_SERVERS, value: "wormfs-0.$(DOMAIN),wormfs-1.$(DOMAIN),wormfs-2.$(DOMAIN)"}
             - {name: WORMFS_JOIN_TOKEN_FILE, value: "/tokens/$(POD)"}
             - {name: WORMFS_NODE_POLICY_K, value: "2"}
@@ -51,8 +52,10 @@ spec:
             - {name: etcd-peers, containerPort: 2380}
           # A node may need an hour to rebuild its copy of much metadata.
           startupProbe:
-            tcpSocket: {port: streams}
+            exec:
+              command: [wormfs-container, alive]
             periodSeconds: 5
+            timeoutSeconds: 5
             failureThreshold: 720
           # Upgrades and the disruption budget wait for this: online, newest metadata, etcd member well.
           readinessProbe:
@@ -63,12 +66,13 @@ spec:
             failureThreshold: 2
           # Asks only this node: a restart does not help when other nodes are missing.
           livenessProbe:
-            tcpSocket: {port: streams}
+            exec:
+              command: [wormfs-container, alive]
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
           resources:
-            requests: {cpu: 250m, memory: 1Gi}
+            requests: {cpu: 500m, memory: 1Gi}
           # Root gives new volumes to the user wormfs (7400), and the node then runs as this user. Do not set
           # fsGroup: Kubernetes would change the mode of every chunk and key.
           securityContext:
@@ -104,7 +108,7 @@ spec:
             periodSeconds: 20
             timeoutSeconds: 10
           resources:
-            requests: {cpu: 50m, memory: 192Mi}
+            requests: {cpu: 100m, memory: 192Mi}
             limits: {memory: 1Gi}
           securityContext:
             runAsUser: 7400

@@ -64,6 +64,7 @@ def test_the_node_gives_up_root_and_owns_all_its_files(server: Path, node: "subp
     assert f"Uid:\t{UID}\t{UID}\t{UID}\t{UID}\n" in status
     assert f"Groups:\t{UID} \n" in status
     assert "CapPrm:\t0000000000000400\n" in status
+    assert "CapAmb:\t0000000000000400\n" in status
     address = f"unix:{server}/home/sock"
     run_well("metadata", "backup", server / "backup", "--cluster", address)
     trio.run(renew, Credentials(server / "home/security"), [address])  # as a mount of root does after 30 days

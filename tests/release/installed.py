@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import httpx
+
 from tests.harness import COMMAND_TIMEOUT_S, STATUS_CODES, Cluster
 from wormfs.settings.machine import package_version
 
@@ -66,3 +68,15 @@ def cluster_in(folder: Path) -> Iterator[Cluster]:
         raise
     finally:
         cluster.tear_down()
+
+
+@contextmanager
+def logged_in(cluster: Cluster) -> Iterator[httpx.Client]:
+    """A client of the web page of node 1, which runs the new version."""
+    printed = NEW.run("wormfs", "dev", "up", "--dir", cluster.folder).split()
+    login = {"name": "admin", "password": (cluster.folder / "admin-password").read_text().strip()}
+    with httpx.Client(
+        base_url=printed[printed.index("admin:") + 1], verify=False, trust_env=False, timeout=60
+    ) as client:
+        client.post("/api/v1/session", json=login).raise_for_status()
+        yield client

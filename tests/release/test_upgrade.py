@@ -4,9 +4,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+import yaml
 
 from tests.harness import Cluster
-from tests.release.installed import NEW, OLD, Release, cluster_in
+from tests.release.installed import NEW, OLD, Release, cluster_in, logged_in
 from tests.release.load import Load
 
 pytestmark = [
@@ -19,6 +20,12 @@ pytestmark = [
 
 def restart(cluster: Cluster, node: int, release: Release, load: Load) -> None:
     cluster.stop(node)
+    file = cluster.folder / f"node-{node}/node.yaml"
+    settings = yaml.safe_load(file.read_text())
+    settings.pop("admin", None)
+    if release is NEW and node == 1:
+        settings["admin"] = {"listen": "127.0.0.1:7443"}  # each worker has a network of its own
+    file.write_text(yaml.safe_dump(settings))
     release.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", str(node))
     NEW.ask(cluster, "node", "ready", "--wait", "60")
     load.goes_on()
@@ -55,6 +62,8 @@ def test_upgrade_and_downgrade_under_load(engine: str, short_folder: Callable[[]
         with load.running(OLD.mount(cluster, "old"), NEW.mount(cluster, "new")):
             load.goes_on()
             roll(cluster, OLD, NEW, load)
+            with logged_in(cluster) as client:  # the way back stays open after the web page was used
+                client.post("/api/v1/links", json={"path": "/old-0"}).raise_for_status()
             roll(cluster, NEW, OLD, load)
         assert master_and_versions(cluster, OLD)[1] == dict.fromkeys((1, 2, 3), OLD.version)
         load.check(OLD.mount(cluster, "cold"))

@@ -1,6 +1,7 @@
 """The wheel works in a virtual environment that has only the wheel and its dependencies."""
 
 import os
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
@@ -8,7 +9,7 @@ from zipfile import ZipFile
 
 from tests.cluster.files import LONG_BYTES, SMALL_BYTES, KnownFiles, digest
 from tests.harness import mount_pid
-from tests.release.installed import NEW, ROOT, cluster_in
+from tests.release.installed import NEW, ROOT, cluster_in, logged_in
 
 
 def packed_files() -> set[str]:
@@ -33,7 +34,7 @@ def test_no_module_needs_a_library_that_only_developers_have() -> None:
     NEW.run("python", "-c", f"import {', '.join(modules)}")
 
 
-def test_a_cluster_of_the_wheel_serves_a_mount(short_folder: Callable[[], Path]) -> None:
+def test_a_cluster_of_the_wheel_serves_mounts_and_the_page(short_folder: Callable[[], Path]) -> None:
     with cluster_in(short_folder()) as cluster:
         NEW.run("wormfs", "dev", "up", "--dir", cluster.folder, "--nodes", "1", "--disks", "6")
         one, other = NEW.mount(cluster, "one"), NEW.mount(cluster, "other")
@@ -43,3 +44,18 @@ def test_a_cluster_of_the_wheel_serves_a_mount(short_folder: Callable[[], Path])
         libraries = Path(f"/proc/{mount_pid(one)}/maps").read_text()
         assert "site-packages/fuse_client/native/requests" in libraries
         assert "libisal" in libraries
+        with logged_in(cluster) as client:
+            assert "<script" in client.get("/").text
+            for script in (ROOT / "wormfs/admin/web").rglob("*.js"):
+                assert (
+                    client.get(f"/{script.relative_to(ROOT / 'wormfs/admin')}").content == script.read_bytes()
+                )
+            client.put("/api/v1/files/content?path=/upload", content=b"by HTTP").raise_for_status()
+        assert (one / "upload").read_bytes() == b"by HTTP"
+
+
+def test_a_mount_imports_nothing_from_the_current_folder(tmp_path: Path) -> None:
+    (tmp_path / "trio.py").write_text("raise SystemExit(99)")
+    command = [f"{NEW.folder}/bin/wormfs", "mount", ".", "--foreground", "--cluster", "unix:/nowhere"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, check=False, timeout=60)
+    assert done.returncode == 3, done.stderr

@@ -13,6 +13,7 @@ from wormfs.admin.app import make_app
 from wormfs.admin.http.certificate import WebCertificate
 from wormfs.admin.http.server import serve_https
 from wormfs.admin.services import Services
+from wormfs.cli.node_user import become_node_user
 from wormfs.core.errors import ConfigError, WormError
 from wormfs.node.logging import set_up_logging
 from wormfs.rpc.memory import raise_mmap_threshold
@@ -32,6 +33,7 @@ def main() -> int:
     try:
         # See node/admin_process.py: only the parent process can write to this pipe.
         config = pickle.load(sys.stdin.buffer) if arguments.from_node else load_node_config(arguments.config)
+        become_node_user(config, take_folders=False)
         set_up_logging(config.log.level, as_json=config.log.json, node=config.name)
         raise_mmap_threshold()
         trio.run(_run, config, arguments.from_node)

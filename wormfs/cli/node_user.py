@@ -17,7 +17,7 @@ from wormfs.settings.node import NodeConfig
 USER_NAME = "wormfs"
 _CAP_DAC_OVERRIDE, _CAP_NET_BIND_SERVICE = 1, 10  # linux/capability.h
 _CAPABILITY_VERSION_3 = 0x20080522
-_PR_SET_DUMPABLE, _PR_SET_KEEPCAPS = 4, 8  # linux/prctl.h
+_PR_SET_DUMPABLE, _PR_SET_KEEPCAPS, _PR_CAP_AMBIENT, _PR_CAP_AMBIENT_RAISE = 4, 8, 47, 2  # linux/prctl.h
 
 
 def become_node_user(config: NodeConfig, *, take_folders: bool) -> None:
@@ -30,7 +30,10 @@ def become_node_user(config: NodeConfig, *, take_folders: bool) -> None:
         if take_folders:
             _give_folders(config, user)
         _change_user(user, _CAP_NET_BIND_SERVICE)
-        ctypes.CDLL(None).prctl(_PR_SET_DUMPABLE, 1, 0, 0, 0)  # else /proc/self belongs to root
+        libc = ctypes.CDLL(None)
+        # Child processes get the capability, too: the web page may be on port 443.
+        libc.prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_RAISE, _CAP_NET_BIND_SERVICE, 0, 0)
+        libc.prctl(_PR_SET_DUMPABLE, 1, 0, 0, 0)  # else /proc/self belongs to root
 
 
 def write_as_node_user(config: NodeConfig) -> None:
@@ -87,7 +90,7 @@ def _give_if_empty(folder: Path, user: pwd.struct_passwd) -> None:
 
 
 def _change_user(user: pwd.struct_passwd, capability: int) -> None:
-    """Keep one capability, if the process has it. Programs that the process starts get none."""
+    """Keep one capability, if the process has it."""
     libc = ctypes.CDLL(None, use_errno=True)
     header = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION_3, 0)
     sets = (ctypes.c_uint32 * 6)()  # effective, permitted, inheritable; twice, for 64 bits
@@ -98,7 +101,7 @@ def _change_user(user: pwd.struct_passwd, capability: int) -> None:
         os.initgroups(user.pw_name, user.pw_gid)
         os.setgid(user.pw_gid)
         os.setuid(user.pw_uid)
-        _check(libc.capset(header, (ctypes.c_uint32 * 6)(kept, kept)))
+        _check(libc.capset(header, (ctypes.c_uint32 * 6)(kept, kept, kept & 1 << _CAP_NET_BIND_SERVICE)))
     except OSError as error:
         raise ConfigError(
             f"cannot change to the user {USER_NAME}: {error.strerror}; start the program as this user, or "
