@@ -34,7 +34,7 @@ spec:
             timeoutSeconds: 10
             failureThreshold: 90
           resources:  # without a request, the mount gets too little processor time to keep its leases
-            requests: {cpu: 500m, memory: 512Mi}
+            requests: {cpu: 250m, memory: 512Mi}
           securityContext:
             privileged: true  # Kubernetes lets no other container share a mount
           volumeMounts:

@@ -72,7 +72,7 @@ spec:
             timeoutSeconds: 10
             failureThreshold: 6
           resources:
-            requests: {cpu: 500m, memory: 1Gi}
+            requests: {cpu: 250m, memory: 1Gi}
           # Root gives new volumes to the user wormfs (7400), and the node then runs as this user. Do not set
           # fsGroup: Kubernetes would change the mode of every chunk and key.
           securityContext:

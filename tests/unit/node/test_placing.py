@@ -65,3 +65,20 @@ async def test_disks_that_are_away_are_waited_for_and_not_for_long(
         nodes.heartbeat(beat_of(nodes, node, least, online=True))
     assert sorted(placed[0].disks) == list(range(1, least + 1))
     machine.close()
+
+
+async def test_a_restarted_master_waits_for_nodes_that_have_not_reported_yet(
+    tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
+    machine = open_machine(tmp_path)
+    own = [f"u{number}" for number in range(POLICY.m)]
+    join(Nodes(machine, silent_after_s=1e9), "b", ["late"])
+    restarted = Nodes(machine, silent_after_s=1e9)
+    join(restarted, "a", own)
+    with trio.move_on_after(PATIENCE_S / 2) as waiting:
+        await place(restarted, POLICY, ONE, Random(1))
+    assert waiting.cancelled_caught
+    join(restarted, "b", ["late"])
+    (stripe,) = await place(restarted, POLICY, ONE, Random(1))
+    assert len(stripe.disks) == POLICY.m + 1
+    machine.close()

@@ -454,6 +454,12 @@ class Nodes:
             )
             for number, life in self._disks.items()
         ]
+        # A master that has just started has not heard of all disks yet: writes must wait for them, not fail.
+        made += [
+            DiskView(number, node, 0, online=False, suspect=number in doubtful)
+            for number, node in self._node_of.items()
+            if number not in self._disks
+        ]
         late = {number for number, life in self._nodes.items() if life.suspected}
         others = [disk for disk in made if disk.node not in late and not disk.suspect]
         if late and _hold_safely(others, self._machine.cluster.policy):
