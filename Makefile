@@ -24,6 +24,7 @@ help:
 	@echo 'make image     the container image wormfs:VERSION, with docker or podman'
 	@echo 'make test-release  the wheel in a new venv; upgrade from the last release and back (2 minutes)'
 	@echo 'make screenshots  pictures of the web page, into docs/screenshots (root)'
+	@echo 'make test-deb  install, use and purge the Debian package, in namespaces (root)'
 	@echo 'make proto     generate the stubs in wormfs/rpc/v1 from proto/'
 	@echo 'make setup     Debian packages, .venv, locked dependencies'
 	@echo 'make clean     remove what the commands above made, .venv too'
@@ -76,7 +77,7 @@ bench-etcd: setup
 proto: setup
 	@scripts/make_stubs.sh
 
-.PHONY: wheel deb image test-release
+.PHONY: wheel deb image test-release test-deb
 wheel: setup
 	@packaging/build_wheel.sh
 
@@ -85,6 +86,9 @@ deb: setup
 
 image:
 	@packaging/container/build.sh $(IMAGE)
+
+test-deb: deb
+	@packaging/deb/try.sh
 
 test-release: setup
 	@packaging/install_releases.sh
