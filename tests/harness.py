@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import shutil
 import subprocess
 import sys
 import time
@@ -142,6 +143,15 @@ class Cluster:
     def disk(self, node: int, disk: int = 1) -> Path:
         """One disk's folder."""
         return self.folder / f"node-{node}" / f"disk-{disk}"
+
+    def lose_disk(self, node: int, disk: int = 1) -> None:
+        """Delete a disk's folder. A running node may make files in it meanwhile."""
+
+        def deleted() -> bool:
+            shutil.rmtree(self.disk(node, disk), ignore_errors=True)
+            return not self.disk(node, disk).exists()
+
+        wait_until(deleted, f"disk {disk} of node {node} is deleted")
 
     def mount(self, name: str = "mnt", *options: str) -> Path:
         """Mount it beside the nodes; the mount point."""

@@ -1,6 +1,5 @@
 """One node with six disks, 4+2: each pair of disk folders deleted, running and down."""
 
-import shutil
 from itertools import combinations, product
 from random import Random
 
@@ -37,7 +36,7 @@ def test_two_disks_lost_lose_nothing(cluster: ClusterFactory, pair: tuple[int, i
     if down:
         one.stop(1, kill=True)
     for disk in pair:
-        shutil.rmtree(one.disk(1, disk))
+        one.lose_disk(1, disk)
     if down:
         one.start(1)
     drop_caches()

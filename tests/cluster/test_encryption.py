@@ -8,6 +8,7 @@ from random import Random
 import pytest
 
 from tests.cluster.files import KnownFiles
+from tests.cluster.test_jobs import online
 from tests.cluster.test_repair import whole
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, run, run_well, wait_until
@@ -77,6 +78,7 @@ def test_nodes_repair_and_convert_without_keys(cluster: ClusterFactory) -> None:
     known = encrypted_files(seven, mount)
     long = mount / "private" / f"f-{SIZES[-1]}"
     seven.stop(7, kill=True)
+    wait_until(lambda: online(seven) == 6, "the master has seen the loss")
     run_well("repair", "now", *at)
     wait_until(whole(seven, 1), "what node 7 held is rebuilt", timeout_s=60)
     run_well("policy", "set", "/private", "2+2", "--convert", "--watch", *at)

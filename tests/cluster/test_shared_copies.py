@@ -1,7 +1,6 @@
 """Copies that share their stripes' chunks with the original, on a mount over real disks."""
 
 import os
-import shutil
 import subprocess
 from random import Random
 
@@ -48,7 +47,7 @@ def test_a_copy_outlives_its_original_and_two_disks(cluster: ClusterFactory) -> 
         os.copy_file_range(changed.fileno(), changed.fileno(), 1 << 22, 0, 1 << 23)
     known.digests[mount / "copy-of-the-copy"] = digest(mount / "copy-of-the-copy")
     for disk in (2, 5):
-        shutil.rmtree(one.disk(1, disk))
+        one.lose_disk(1, disk)
     one.remount(mount)
     known.check()
 

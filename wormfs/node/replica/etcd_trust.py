@@ -45,7 +45,7 @@ async def keep_etcd_trust(
                 if member is not None and member.is_plain:
                     await restart_in_turn(config.metadata, config.cluster.name, member, with_tls=True)
                 elif not any(map(is_plain, await member_states(config.metadata))):
-                    mark.unlink()
+                    mark.unlink(missing_ok=True)
                     log.info("all etcd members talk TLS")
             elif member is not None and member.is_outdated:
                 await restart_in_turn(config.metadata, config.cluster.name, member)
