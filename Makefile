@@ -92,7 +92,7 @@ test-deb: deb
 
 test-release: setup
 	@packaging/install_releases.sh
-	@$(python) scripts/run_tests.py --limit 600 -- -n 2 --dist loadgroup -rfEsPR tests/release/test_*.py
+	@$(python) scripts/run_tests.py --limit 600 -- -n 3 --dist loadgroup -rfEsPR tests/release/test_*.py
 
 clean:
 	@rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache .coverage* build dist bench-results *.egg-info fuse_client/native/*.so*
