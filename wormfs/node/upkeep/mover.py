@@ -15,7 +15,7 @@ from contextlib import suppress
 from random import Random
 
 from wormfs.codec.erasure import codec_for
-from wormfs.core.errors import NoSpaceError, NotFoundError, StaleError, UnavailableError
+from wormfs.core.errors import NoSpaceError, NotFoundError, StaleError, TooFewChunksError, UnavailableError
 from wormfs.core.events import PolicyGiven
 from wormfs.core.moving import Move, decide_begin_copies
 from wormfs.core.placement import Placement, place_stripes
@@ -92,7 +92,12 @@ class Mover:
         number = stripe.policy if number is None else number
         self._place(stripe, policy, (), wider=wider)  # before anything is read for nothing
         offline = self._nodes.offline()
-        data = await self._copier.read(inode, stripe, offline, damaged)
+        try:
+            data = await self._copier.read(inode, stripe, offline, damaged)
+        except TooFewChunksError:
+            if self._machine.content.is_owned(each):
+                raise
+            return False  # a program overwrote or removed it, and the collector deleted its chunks
         stripe_size_bytes = self._stripe_size_bytes(inode)
         suspects: set[int] = set()
         while True:
