@@ -1,12 +1,14 @@
 """A tree gets another policy while it is read and written, and nodes die. WORMFS_CONVERT_MIB: its size."""
 
 import os
+import re
 from pathlib import Path
 from random import Random
 
 import pytest
 
 from tests.cluster.test_jobs import jobs_of, kill_master
+from tests.cluster.test_node import status_of
 from tests.conftest import ClusterFactory
 from tests.harness import drop_caches, run_well, wait_until
 
@@ -74,6 +76,16 @@ def test_a_tree_is_converted_while_it_is_used_and_two_nodes_are_killed(cluster: 
     # Repair widens the stripes that were written while the nodes were down. A larger tree takes longer.
     widened_s = 120 + COUNT * FILE_BYTES / (4 << 20)
     wait_until(lambda: "healthy" in twelve.wormfs("status").splitlines()[0], "all are back", widened_s)
-    found = run_well("locate", "/tree/file-0", *at)
-    assert "8+3" in found, found
+    narrow = list(range(COUNT))
+
+    def widened() -> bool:
+        """A cluster with narrow stripes is healthy, too."""
+        while narrow and not status_of(twelve).repair.waiting_stripes:
+            found = run_well("locate", f"/tree/file-{narrow[-1]}", *at)
+            if set(re.findall(r"\(id \d+, (\d+\+\d+),", found)) != {"8+3"}:
+                break
+            narrow.pop()
+        return not narrow
+
+    wait_until(widened, "every stripe is 8+3", widened_s)
     twelve.fsck()
