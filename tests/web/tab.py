@@ -114,4 +114,4 @@ def open_tab(browser: Browser, site: Site) -> Iterator[Tab]:
             expect(tab.card("Safety")).to_be_visible()
             yield tab
         finally:
-            assert tab.errors == []
+            assert not tab.errors, tab.errors

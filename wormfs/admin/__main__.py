@@ -20,6 +20,8 @@ from wormfs.rpc.memory import raise_mmap_threshold
 from wormfs.rpc.sockets import listen
 from wormfs.settings.node import NodeConfig, load_node_config
 
+_REUSED_MAX_BYTES = 12 << 20
+"""Memory of stripes is used again; the 19 MiB that a password's hash takes go back to the system."""
 _NICENESS = 5
 """On a busy server the node comes first."""
 
@@ -35,7 +37,7 @@ def main() -> int:
         config = pickle.load(sys.stdin.buffer) if arguments.from_node else load_node_config(arguments.config)
         become_node_user(config, take_folders=False)
         set_up_logging(config.log.level, as_json=config.log.json, node=config.name)
-        raise_mmap_threshold()
+        raise_mmap_threshold(_REUSED_MAX_BYTES)
         trio.run(_run, config, arguments.from_node)
     except WormError as error:
         print(f"wormfs admin process: {error.message}", file=sys.stderr)

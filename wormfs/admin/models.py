@@ -113,9 +113,9 @@ def _type(field: Any, *, asked: bool) -> Any:
     if field.message_type is not None:
         kind = request_model(field.message_type) if asked else reply_model(field.message_type)
     elif field.enum_type is not None:
-        kind = Literal[
-            tuple(name for name, number in _numbers(field.enum_type).items() if number or not asked)
-        ]
+        # No request has the value 0, but that of a codec: it means the fastest one.
+        first = int(asked and field.enum_type.name != "Codec")
+        kind = Literal[tuple(_numbers(field.enum_type))[first:]]
     elif field.cpp_type in _WIDE:
         kind = Count if asked else Int64
     else:

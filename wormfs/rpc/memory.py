@@ -8,7 +8,7 @@ _M_MMAP_THRESHOLD = -3
 _THRESHOLD_BYTES = 32 << 20  # glibc's HEAP_MAX / 2: the largest that mallopt takes on 64 bits
 
 
-def raise_mmap_threshold() -> bool:
+def raise_mmap_threshold(threshold_bytes: int = _THRESHOLD_BYTES) -> bool:
     """Keep freed megabytes for reuse instead of unmapping them; every process calls this at start.
 
     The first touch of a fresh page costs far more than a copy on most virtual machines, so a
@@ -21,8 +21,8 @@ def raise_mmap_threshold() -> bool:
         return False
     mallopt.argtypes = (ctypes.c_int, ctypes.c_int)
     mallopt.restype = ctypes.c_int
-    raised = bool(mallopt(_M_MMAP_THRESHOLD, _THRESHOLD_BYTES))
-    return bool(mallopt(_M_TRIM_THRESHOLD, _THRESHOLD_BYTES)) and raised
+    raised = bool(mallopt(_M_MMAP_THRESHOLD, threshold_bytes))
+    return bool(mallopt(_M_TRIM_THRESHOLD, threshold_bytes)) and raised
 
 
 def collect_rarely() -> None:

@@ -106,6 +106,7 @@ class _Body:
         allow_long_body(request.scope)
         self._pieces = request.stream()
         self._rest = b""
+        self._digest = hashlib.sha256()
 
     async def fill(self, spool: Spool, size_bytes: int) -> None:
         """Read until the spool has this size, or the body ends. Raises ClientDisconnect."""
@@ -114,7 +115,14 @@ class _Body:
             if not piece:
                 return
             spool.write(piece[:room_bytes])
+            self._digest.update(piece[:room_bytes])
             self._rest = piece[room_bytes:]
+
+    def checked_digest(self, sha256: str) -> bytes:
+        """The SHA-256 of the bytes read. Raises InvalidError if the client has given another one."""
+        if self._digest.hexdigest() != sha256.lower():
+            raise InvalidError("the body does not have the given SHA-256, or is too long: send it again")
+        return self._digest.digest()
 
 
 @router.put("/files/content", status_code=201, openapi_extra=_RAW_BODY)
@@ -133,19 +141,17 @@ async def upload_at_once(
         services.places.at(person, directory, about=path) as place,
         Upload.at_once(place, name, size_bytes, overwrite=overwrite) as upload,
     ):
-        body, digest, offset_bytes = _Body(request), hashlib.sha256(), 0
+        body, offset_bytes = _Body(request), 0
         while True:
             with new_spool() as spool:
                 await body.fill(spool, upload.plan.part_size_bytes)
                 await caller.check_still(person)
                 if not spool.size_bytes:
                     break
-                for piece in spool.pieces() if sha256 else ():
-                    digest.update(piece)
                 await upload.put_bytes(offset_bytes, spool)
                 offset_bytes += spool.size_bytes
-        if sha256 and digest.hexdigest() != sha256.lower():
-            raise InvalidError("the body does not have the given SHA-256: send it again")
+        if sha256:
+            body.checked_digest(sha256)
         made = await upload.publish()
     _report(services, upload, _info(directory, upload), "complete")
     return entry_of(name_bytes(name), made)
@@ -189,9 +195,10 @@ async def upload_part(
     """Store one part, durably. Parts may come in any order, at the same time, and more than once."""
     async with _found(caller, services, upload_id) as (upload, info):
         with new_spool() as spool:
-            await _Body(request).fill(spool, upload.plan.length_bytes(number) + 1)  # 1: to see a longer body
+            body = _Body(request)
+            await body.fill(spool, upload.plan.length_bytes(number) + 1)  # 1: to see a longer body
             await caller.check_still(upload.place.person)
-            await upload.put_part(number, spool, bytes.fromhex(sha256))
+            await upload.put_part(number, spool, body.checked_digest(sha256))
     _report(services, upload, info, "part", part=str(number))
 
 

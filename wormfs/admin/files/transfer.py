@@ -4,7 +4,6 @@ The cluster wants whole stripes at once; a client may be slow, and there may be 
 wait in a spool, a temporary file, and only two transfers at a time have stripes in memory.
 """
 
-import hashlib
 import os
 import tempfile
 from collections.abc import Iterator
@@ -17,7 +16,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from wormfs.client.filesystem import FileSystem, Handle
 from wormfs.core.errors import NoSpaceError, StaleError
 
-_PIECE_BYTES = 128 << 10
+_PIECE_BYTES = 64 << 10
 _STEP_BYTES = 4 << 20
 _IN_MEMORY = trio.CapacityLimiter(2)
 
@@ -48,13 +47,6 @@ class Spool:
         decryptor = self._cipher.decryptor()
         while piece := self._file.read(_PIECE_BYTES):
             yield decryptor.update(piece)
-
-    def sha256(self) -> bytes:
-        """The digest of all bytes. Blocks."""
-        digest = hashlib.sha256()
-        for piece in self.pieces():
-            digest.update(piece)
-        return digest.digest()
 
 
 @contextmanager

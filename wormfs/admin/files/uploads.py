@@ -165,12 +165,10 @@ class Upload:
         return {number: digest for number, digest in enumerate(found, first) if digest != _MISSING}
 
     async def put_part(self, number: int, spool: Spool, sha256: bytes) -> None:
-        """Store a part durably. Raises InvalidError, and changes nothing, if length or digest are wrong."""
+        """Store a part, which has this digest, durably. Raises InvalidError if its length is wrong."""
         length_bytes = self.plan.length_bytes(number)
         if spool.size_bytes != length_bytes:
             raise errors.InvalidError(f"part {number} has another length: send {length_bytes} bytes")
-        if await trio.to_thread.run_sync(spool.sha256) != sha256:
-            raise errors.InvalidError(f"part {number} does not have the given SHA-256: send it again")
         async with self._lock:
             if await self.digests(number, 1):
                 await _write(self.place, self.inode, b"parts", number * _DIGEST_BYTES, _MISSING)

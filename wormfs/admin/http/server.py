@@ -56,7 +56,7 @@ def _config() -> anycorn.Config:
     config.errorlog = log
     config.include_server_header = False
     config.keep_alive_timeout = 30
-    config.max_app_queue_size = 4
+    config.max_app_queue_size = 3
     config.h11_max_incomplete_size = 64 << 10
     config.websocket_max_message_size = 16 << 10
     config.websocket_permessage_deflate = False  # it takes some 300 KiB for each reader

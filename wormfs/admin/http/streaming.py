@@ -17,7 +17,7 @@ from wormfs.core.errors import WormError
 
 BYTES: dict[str, Any] = {"description": "The bytes", "content": {"application/octet-stream": {}}}
 """Describes a download in the OpenAPI document."""
-_SEND_BYTES = 128 << 10
+_SEND_BYTES = 64 << 10
 """TLS keeps a buffer as large as the longest write, for each connection."""
 log = logging.getLogger(__name__)
 
