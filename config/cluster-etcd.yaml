@@ -21,3 +21,4 @@ metadata:
   managed: true
   member: 10.0.0.1:2379
   folder: /var/lib/wormfs/etcd
+# admin: {listen: "0.0.0.0:7443"}   # the web page and the REST API

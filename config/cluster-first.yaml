@@ -13,3 +13,4 @@ cluster:
 policy:
   k: 4
   m: 2
+# admin: {listen: "0.0.0.0:7443"}   # the web page and the REST API

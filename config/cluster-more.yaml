@@ -10,3 +10,4 @@ unix_socket: /run/wormfs/node.sock
 grpc_listen: 10.0.0.2:7401
 join:
   - 10.0.0.1:7400
+# admin: {listen: "0.0.0.0:7443"}   # the web page and the REST API

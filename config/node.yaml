@@ -146,8 +146,8 @@ admin:
   # More host names and IP addresses that browsers use for this server. The cluster's authority certifies them.
   # names: [wormfs.example.org]
   # Or a certificate of your own, with its chain, and its key; PEM. New files count within ten seconds.
-  # certificate: /etc/letsencrypt/live/wormfs.example.org/fullchain.pem
-  # key: /etc/letsencrypt/live/wormfs.example.org/privkey.pem
+  # cert_file: /etc/letsencrypt/live/wormfs.example.org/fullchain.pem
+  # key_file: /etc/letsencrypt/live/wormfs.example.org/privkey.pem
   # true: /metrics answers without an API key.
   public_metrics: false
   # false: the node does not start the process; you run `python -m wormfs.admin --config node.yaml` yourself.

@@ -6,6 +6,7 @@ import json
 import os
 import random
 import signal
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -254,3 +255,14 @@ def test_a_watched_folder_reports_what_a_mount_does(site: Site, mount: Path) -> 
     nothing = [{}, None, {"path": "/watched", "reload": True, "changed": [], "removed": []}]
     assert heard
     assert [text for text in heard if json.loads(text)["data"] not in nothing] == []
+
+
+def test_the_example_of_the_documentation_works(site: Site, mount: Path, tmp_path: Path) -> None:
+    script = (Path(__file__).parents[2] / "docs/rest.md").read_text().split("```bash")[1].split("```")[0]
+    film = random.randbytes(9 << 20)
+    (tmp_path / "film.mp4").write_bytes(film)
+    (tmp_path / "copy.mp4").write_bytes(film[:1000])
+    key = site.new_key("admin/scripts")
+    environment = {"URL": site.url, "KEY": key, "CA": str(site.authority), "PATH": os.defpath}
+    subprocess.run(["bash", "-ec", script], cwd=tmp_path, env=environment, check=True, timeout=100)
+    assert (tmp_path / "copy.mp4").read_bytes() == (mount / "films/b.mp4").read_bytes() == film

@@ -17,6 +17,20 @@ from tests.sampling import rounds
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.timeout(3000)]
 UPLOADS = 50
+SETTINGS = """
+# Names from answers are not used again: the fuzzer would revoke its own key.
+phases.examples.extra-data-sources.responses = false
+phases.coverage.extra-data-sources.responses = false
+phases.fuzzing.extra-data-sources.responses = false
+
+[[operations]]
+include-name-regex = "^(GET|PUT|POST) /api/v1/uploads/"
+parameters = { upload_id = "UPLOAD" }
+
+[[operations]]
+include-path = "/api/v1/security/rotate"  # right after a rotation the answer is "try again in a minute"
+checks.not_a_server_error.expected-statuses = ["2xx", "4xx", "503"]
+"""
 
 
 def test_200_readers_and_50_uploads_fit_into_150_mib(site: Site) -> None:
@@ -61,21 +75,16 @@ def test_a_reader_that_falls_behind_is_cut_off_and_others_go_on(site: Site) -> N
 
 @pytest.mark.unsampled
 def test_generated_requests_get_no_500_and_answers_fit_the_schema(site: Site, tmp_path: Path) -> None:
-    site.new_user("fuzzer", "admin", uid=0)
+    fuzzer = site.new_user("fuzzer", "admin", uid=0)
     mkdir(site.admin, "/photos")
     ok(put(site.admin, "/photos/beach.jpg", bytes(100_000)))
     header = f"Authorization: Bearer {site.new_key('fuzzer/key')}"
-    # Names from answers are not used again: the fuzzer would revoke its own key. Without the check of the
-    # certificate, because it replaces the authority.
-    (tmp_path / "schemathesis.toml").write_text(
-        "".join(
-            f"[phases.{phase}.extra-data-sources]\nresponses = false\n"
-            for phase in ("examples", "coverage", "fuzzing")
-        )
-    )
+    upload = begin(fuzzer, "/photos/new", b"x")
+    (tmp_path / "schemathesis.toml").write_text(SETTINGS.replace("UPLOAD", upload["id"]))
+    # Without the check of the certificate, because the requests replace the authority.
     options = (
         f"run {site.url}/api/v1/openapi.json --tls-verify false --phases examples,coverage,fuzzing "
-        f"--max-examples {rounds(5, 250)} --checks not_a_server_error,response_schema_conformance "
+        f"--max-examples {rounds(5, 300)} --checks not_a_server_error,response_schema_conformance "
         "--suppress-health-check all --request-timeout 120 --no-shrink"
     )
     command = [str(Path(sys.executable).parent / "schemathesis"), *options.split(), "--header", header]

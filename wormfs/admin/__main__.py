@@ -1,7 +1,6 @@
 """Runs the admin process of a node. The node starts it itself, unless `admin.start` is false."""
 
 import argparse
-import os
 import pickle
 import signal
 import sys
@@ -22,8 +21,6 @@ from wormfs.settings.node import NodeConfig, load_node_config
 
 _REUSED_MAX_BYTES = 12 << 20
 """Memory of stripes is used again; the 19 MiB that a password's hash takes go back to the system."""
-_NICENESS = 5
-"""On a busy server the node comes first."""
 
 
 def main() -> int:
@@ -53,7 +50,6 @@ async def _run(config: NodeConfig, from_node: bool) -> None:
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async with trio.open_nursery() as nursery:
             app = make_app(Services(config, certificate, nursery))
-            os.nice(_NICENESS)
             nursery.start_soon(certificate.keep_fresh)
             nursery.start_soon(serve_https, app, listener, certificate)
             if from_node:

@@ -201,15 +201,15 @@ class AdminConfig:
     listen: str = setting(optional(ADDRESS), default="")
     start: bool = setting(BOOLEAN, default=True)
     names: tuple[str, ...] = setting(list_of(FULL_TEXT), default=())
-    certificate: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
-    key: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
+    cert_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
+    key_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
     public_metrics: bool = setting(BOOLEAN, default=False)
 
     def __post_init__(self) -> None:
-        for name in ("certificate", "key"):
+        for name in ("cert_file", "key_file"):
             object.__setattr__(self, name, getattr(self, name) or None)
-        if (self.certificate is None) != (self.key is None):
-            raise ConfigError("certificate and key belong together: give both or none")
+        if (self.cert_file is None) != (self.key_file is None):
+            raise ConfigError("cert_file and key_file belong together: give both or none")
         if self.listen.startswith("unix:"):
             raise ConfigError("listen is host:port, such as 0.0.0.0:7443")
         if not all(name.isascii() for name in self.names):

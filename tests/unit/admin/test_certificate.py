@@ -18,7 +18,7 @@ NOW = datetime.datetime.now(datetime.UTC)
 
 
 def begun(home: Path, *names: str, file: Path | None = None) -> WebCertificate:
-    admin = AdminConfig("0.0.0.0:7443", names=names, certificate=file, key=file)
+    admin = AdminConfig("0.0.0.0:7443", names=names, cert_file=file, key_file=file)
     return WebCertificate(NodeConfig(disks=(), home=home, admin=admin))
 
 

@@ -37,7 +37,11 @@ async def events(
     """Serve one reader. `since`: the number of the last message that it got."""
     person = await caller.admit()
     await socket.accept()
-    await _Reader(socket, caller, person, services).run(since, watch)
+    services.journal.reader_count += 1
+    try:
+        await _Reader(socket, caller, person, services).run(since, watch)
+    finally:
+        services.journal.reader_count -= 1
 
 
 class _Reader:

@@ -59,10 +59,10 @@ class WebCertificate:
             credentials = find_identity([self._folder])
             use(credentials)  # the node renews its identity, and this process shows the same one
             self.authority = (credentials.authority() if credentials else None) or self._own_authority(now)
-            context.load_cert_chain(admin.certificate or self._issued(now), admin.key, password="")
+            context.load_cert_chain(admin.cert_file or self._issued(now), admin.key_file, password="")
         except (OSError, ValueError) as error:
             files = (
-                f"{admin.certificate} and {admin.key}" if admin.certificate else f"{self._folder}/web*.pem"
+                f"{admin.cert_file} and {admin.key_file}" if admin.cert_file else f"{self._folder}/web*.pem"
             )
             raise ConfigError(f"the certificate for HTTPS cannot be used ({error}): check {files}") from None
         self.context = context

@@ -17,7 +17,6 @@ from wormfs.rpc.v1.monitoring_pb2 import ListAlertsRequest
 
 VIEWERS = "viewers"
 """The audience of these events."""
-_LOOK_S = 1.0
 _WANTED_S = 5.0
 _ALERTS_S = 0.2
 _TOPICS = ("status", "nodes", "disks", "repair", "jobs", "alerts", "problem")
@@ -53,7 +52,7 @@ class ClusterWatch:
         while not self._looked[look].is_set() or trio.current_time() < self._until_s:
             await look()
             self._looked[look].set()
-            await trio.sleep(_LOOK_S)
+            await trio.sleep(self._journal.pause_s)
         del self._looked[look]
 
     async def _look_at_status(self) -> None:

@@ -17,7 +17,7 @@ from wormfs.core.errors import WormError
 
 ENTRIES_MAX = 1000
 """For a larger folder, events only say that its names have changed."""
-_LOOK_S = 1.0
+_BEGIN_S = 0.1
 _LIST_S = 5.0
 _WANTED_S = 5.0
 
@@ -50,7 +50,7 @@ class FolderWatches:
         self._until_s[watched] = trio.current_time() + _WANTED_S
         if is_new:
             self._nursery.start_soon(self._watch, watched)
-            await trio.sleep(_LOOK_S / 10)  # so one reader cannot begin thousands of watches
+            await trio.sleep(_BEGIN_S)  # so one reader cannot begin thousands of watches
 
     async def _watch(self, watched: Watched) -> None:
         seen = _Seen(change=-2)
@@ -61,7 +61,7 @@ class FolderWatches:
                 if seen != _Seen():
                     self._report(watched, reload=True)  # the reader's own listing gets the error
                 seen = _Seen()
-            await trio.sleep(_LOOK_S)
+            await trio.sleep(self._journal.pause_s)
         del self._until_s[watched]
 
     async def _look(self, watched: Watched, seen: _Seen) -> _Seen:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 import trio
 
 KEPT_BYTES = 4 << 20
+_READERS_A_SECOND = 50
 
 
 class Event(NamedTuple):
@@ -33,8 +34,14 @@ class Journal:
         """The newest event's number. The random start keeps numbers of other processes from being taken."""
         self.grown = trio.Event()
         """Set, and replaced, at each new event."""
+        self.reader_count = 0
         self._events: deque[Event] = deque()
         self._room_bytes = kept_bytes
+
+    @property
+    def pause_s(self) -> float:
+        """Between two looks for changes: a second, but longer for many readers, so that uploads get time."""
+        return max(1.0, self.reader_count / _READERS_A_SECOND)
 
     def add(self, audience: Hashable, topic: str, data: object) -> None:
         """Add an event, and forget the oldest ones."""

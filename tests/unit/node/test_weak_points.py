@@ -1,0 +1,33 @@
+"""Which servers and disks must not fail."""
+
+from wormfs.core.danger import Danger, total
+from wormfs.core.records import Stripe
+from wormfs.node.admin.weak_points import weak_points
+from wormfs.rpc.v1 import cluster_pb2 as pb
+
+
+def found(node_of: dict[int, int], *stripes: tuple[int, ...]) -> dict[tuple[int, int], str]:
+    """For stripes of 2+1 on these disks. `node_of`: the disks that are online. Node 9 has the metadata."""
+    reply, danger = pb.StatusReply(write_disks_needed=2, write_disks_usable=len(node_of)), Danger()
+    for node in {9, *node_of.values()}:
+        reply.map.nodes.add(number=node, online=True, master=node == 9)
+    for disk, node in node_of.items():
+        reply.map.disks.add(number=disk, node=node, state=pb.DISK_STATE_ONLINE)
+    for disks in stripes:
+        danger.add(Stripe(0, 1, 1, 2, 1, 64, 128, 128, disks), node_of)
+    points = {(each.node, each.disk): each.text for each in weak_points(reply, total([danger]))}
+    assert "no other server has the metadata" in points.pop((9, 0))
+    return points
+
+
+def test_a_server_with_two_chunks_of_a_stripe_is_weak_but_its_disks_are_not() -> None:
+    points = found({1: 1, 2: 1, 3: 2, 4: 3}, (1, 2, 3), (1, 3, 4))
+    assert points == {(1, 0): "1 stripe of files could not be read"}
+
+
+def test_after_a_loss_only_the_other_disks_of_its_stripes_are_weak() -> None:
+    assert set(found({1: 1, 2: 2, 4: 4}, (1, 2, 3))) == {(1, 0), (1, 1), (2, 0), (2, 2)}
+
+
+def test_a_server_is_weak_when_writing_needs_its_disks() -> None:
+    assert found({1: 1, 2: 1, 3: 2}) == {(1, 0): "writing would stop, because it needs 2 disks"}
