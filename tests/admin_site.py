@@ -43,7 +43,7 @@ class Site(ExitStack):
     def client(self, key: str = "") -> httpx.Client:
         headers = {"Authorization": f"Bearer {key}"} if key else {}
         made = httpx.Client(
-            base_url=f"{self.url}/api/v1", verify=self.context, headers=headers, timeout=60, trust_env=False
+            base_url=f"{self.url}/api/v1", verify=self.context, headers=headers, timeout=100, trust_env=False
         )
         return self.enter_context(made)
 

@@ -169,3 +169,26 @@ def test_silent_strangers_do_not_lock_people_out(site: Site) -> None:
         assert next_event(reader, "upload")["data"]["path"] == "/in-spite"
         silent[0].settimeout(1)
         assert silent[0].recv(1) == b""
+
+
+def test_endless_and_early_websocket_messages_end_the_connection(site: Site) -> None:
+    with site.sent("GET /api/v1/events", *UPGRADE, KEY) as sock:
+        assert sock.recv(100).startswith(b"HTTP/1.1 101")
+        with pytest.raises((ConnectionError, ssl.SSLError)):
+            sock.sendall(b"\x82\xff" + (1 << 40).to_bytes(8) + bytes(64 << 20))
+    early = "\r\n" + "\x81\x80\0\0\0\0" * 8  # frames in one packet with the request
+    with site.sent("GET /api/v1/events", *UPGRADE, KEY, early) as sock, suppress(ConnectionError):
+        while sock.recv(1 << 16):
+            pass
+
+
+def test_a_closed_connection_frees_its_place_at_once_and_bad_headers_are_not_logged(site: Site) -> None:
+    before = site.descriptor_count()
+    for _ in range(10):
+        with site.sent("DELETE /api/v1/users/unknown") as sock:
+            while not sock.recv(1 << 16).endswith(b"}"):
+                pass
+    wait_until(lambda: site.descriptor_count() <= before, "all connections are closed", 10)
+    with site.sent("GET /api/v1/status", "Authorization: Bearer hunter2\r") as sock:
+        assert sock.recv(100).startswith(b"HTTP/1.1 400")
+    assert "hunter2" not in site.log()

@@ -9,6 +9,7 @@ import signal
 import subprocess
 from pathlib import Path
 
+import httpx
 import pytest
 from websockets import ConnectionClosedError
 
@@ -266,3 +267,61 @@ def test_the_example_of_the_documentation_works(site: Site, mount: Path, tmp_pat
     environment = {"URL": site.url, "KEY": key, "CA": str(site.authority), "PATH": os.defpath}
     subprocess.run(["bash", "-ec", script], cwd=tmp_path, env=environment, check=True, timeout=100)
     assert (tmp_path / "copy.mp4").read_bytes() == (mount / "films/b.mp4").read_bytes() == film
+
+
+def test_the_rest_of_a_put_never_replaces_the_file(site: Site) -> None:
+    ok(put(site.admin, "/digits", b"0123456789"))
+    rest = {"Content-Range": "bytes 7-9/10"}
+    refused(site.admin.put("/files/content?path=/digits&overwrite=1", content=b"789", headers=rest), 400)
+    assert ok(get(site.admin, "/digits")) == b"0123456789"
+
+
+def test_a_download_has_one_version_of_the_file_or_fails(site: Site, mount: Path) -> None:
+    with (mount / "changing").open("wb", buffering=0) as file:
+        file.truncate(64 << 20)
+        with site.admin.stream("GET", "/files/content?path=/changing") as answer:
+            os.pwrite(file.fileno(), b"new", 63 << 20)
+            with pytest.raises(httpx.TransportError):
+                answer.read()
+    with site.admin.stream("GET", "/files/content?path=/changing") as answer:
+        (mount / "changing").unlink()
+        assert answer.read().strip(b"\0") == b"new"
+
+
+def test_a_share_that_cannot_be_deleted_keeps_its_files(site: Site) -> None:
+    mkdir(site.admin, "/above/share")
+    ok(site.admin.post("/shares", json={"name": "stays", "path": "/above/share"}))
+    ok(put(site.admin, "/above/share/f"))
+    for path in ("/above/share", "/above"):
+        assert "share" in refused(site.admin.delete("/files", params={"path": path, "recursive": True}), 409)
+        assert names(site.admin, "/above/share") == ["f"]
+
+
+def test_a_new_password_ends_the_links_of_a_thief(site: Site) -> None:
+    ok(put(site.admin, "/stolen"))
+    link = ok(site.new_user("robbed", uid=0).post("/links", json={"path": "/stolen"}))["url"]
+    ok(site.stranger.get(link))
+    ok(site.admin.put("/users/robbed/password", json={"password": "a better one"}))
+    refused(site.stranger.get(link), 404)
+
+
+def test_an_upload_with_foreign_bytes_is_not_completed(site: Site, mount: Path) -> None:
+    mkdir(site.admin, "/mixed")
+    upload = begin(site.admin, "/mixed/f", b"good")
+    digest = hashlib.sha256(hashlib.sha256(b"good").digest()).hexdigest()
+    complete = f"/uploads/{upload['id']}/complete?parts_sha256={digest}"
+    ok(put_part(site.admin, upload, b"else", 0))
+    refused(site.admin.post(complete), 400)
+    ok(put_part(site.admin, upload, b"good", 0))
+    data = next((mount / "mixed").glob("*/data"))
+    os.truncate(data, 8)
+    refused(site.admin.post(complete), 400)
+    os.truncate(data, 4)
+    ok(site.admin.post(complete))
+
+
+def test_another_group_does_not_inherit_the_rights_of_a_replaced_file(site: Site, mount: Path) -> None:
+    (mount / "grouped").mkdir()
+    os.chown(mount / "grouped", 1001, 1001)
+    (mount / "grouped/f").touch(0o640)
+    assert ok(put(site.new_user("clerk", uid=1001), "/grouped/f", overwrite=True))["mode"] == "0600"

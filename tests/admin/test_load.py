@@ -39,11 +39,13 @@ def test_200_readers_and_50_uploads_fit_into_150_mib(site: Site) -> None:
     site.new_user("hashed")
 
     def up_and_down(number: int) -> bool:
-        upload = begin(site.admin, f"/{number}", data, None)
+        client = site.client()  # threads that share a client close the connections of each other
+        client.cookies = site.admin.cookies
+        upload = begin(client, f"/{number}", data, None)
         for part in range(int(upload["part_count"])):
-            ok(put_part(site.admin, upload, data, part))
-        ok(site.admin.post(f"/uploads/{upload['id']}/complete"))
-        return bool(ok(get(site.admin, f"/{number}")) == data)
+            ok(put_part(client, upload, data, part))
+        ok(client.post(f"/uploads/{upload['id']}/complete"))
+        return bool(ok(get(client, f"/{number}")) == data)
 
     viewer = site.new_user("viewer", "viewer", uid=0)
     with ExitStack() as stack, ThreadPoolExecutor(UPLOADS) as pool:

@@ -1,4 +1,4 @@
-"""Each page and each action in Chromium, against a real cluster. No test may leave an error in the console."""
+"""Each page and each action in Chromium, against a real cluster. No test leaves an error in the console."""
 
 import fcntl
 import json

@@ -36,7 +36,7 @@ _SIMPLE: dict[int, Any] = {
     FieldDescriptor.CPPTYPE_INT32: int,
     FieldDescriptor.CPPTYPE_UINT32: Annotated[int, Field(ge=0, lt=1 << 32)],
 }
-_HIDDEN = frozenset({"password_hash", "secret_hash", "capability", "seal"})
+_HIDDEN = frozenset({"password_hash", "secret_hash", "marks", "capability", "seal"})
 _MARK = "\ufffd"
 
 

@@ -30,6 +30,11 @@ class Account(NamedTuple):
         """As in Rights.identity."""
         return f"{Kind.USER}/{self.name}"
 
+    @property
+    def mark(self) -> str:
+        """Changes with the password. It does not help to guess one, because the hash's salt stays unknown."""
+        return hash_secret(f"{self.made_ns} {self.password_hash}")[:16]
+
 
 class Login(NamedTuple):
     """What somebody holds who has logged in. Times are nanoseconds since 1970 UTC."""

@@ -72,7 +72,7 @@ def test_a_range_without_bytes_is_refused(header: str) -> None:
 
 @pytest.mark.parametrize("length", [1, 17, 33])
 def test_a_link_of_any_length_is_good_until_its_end_and_in_its_cluster(length: int) -> None:
-    links, link = Links(lambda: bytes(32)), Link("anna", "/" * length, 7, 1.5, until_ns=100)
+    links, link = Links(lambda: bytes(32)), Link("anna", "mark", "/" * length, 7, 1.5, until_ns=100)
     token = links.token_of(link)
     assert links.read(token, 99) == link
     for reader, now_ns in ((links, 100), (Links(lambda: b"x" * 32), 99)):

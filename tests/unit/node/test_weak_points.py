@@ -6,7 +6,7 @@ from wormfs.node.admin.weak_points import weak_points
 from wormfs.rpc.v1 import cluster_pb2 as pb
 
 
-def found(node_of: dict[int, int], *stripes: tuple[int, ...]) -> dict[tuple[int, int], str]:
+def found(node_of: dict[int, int], *stripes: tuple[int, ...], spare: int = 99) -> dict[tuple[int, int], str]:
     """For stripes of 2+1 on these disks. `node_of`: the disks that are online. Node 9 has the metadata."""
     reply, danger = pb.StatusReply(write_disks_needed=2, write_disks_usable=len(node_of)), Danger()
     for node in {9, *node_of.values()}:
@@ -15,7 +15,7 @@ def found(node_of: dict[int, int], *stripes: tuple[int, ...]) -> dict[tuple[int,
         reply.map.disks.add(number=disk, node=node, state=pb.DISK_STATE_ONLINE)
     for disks in stripes:
         danger.add(Stripe(0, 1, 1, 2, 1, 64, 128, 128, disks), node_of)
-    points = {(each.node, each.disk): each.text for each in weak_points(reply, total([danger]))}
+    points = {(each.node, each.disk): each.text for each in weak_points(reply, total([danger]), spare)}
     assert "no other server has the metadata" in points.pop((9, 0))
     return points
 
@@ -31,3 +31,7 @@ def test_after_a_loss_only_the_other_disks_of_its_stripes_are_weak() -> None:
 
 def test_a_server_is_weak_when_writing_needs_its_disks() -> None:
     assert found({1: 1, 2: 1, 3: 2}) == {(1, 0): "writing would stop, because it needs 2 disks"}
+
+
+def test_a_server_is_weak_before_its_new_stripes_are_counted() -> None:
+    assert found({1: 1, 2: 1, 3: 2}, spare=1) == {(1, 0): "new files could not be read"}

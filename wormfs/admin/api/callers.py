@@ -54,8 +54,7 @@ async def visitor_of(connection: HTTPConnection, services: Parts) -> Visitor:
     else:
         raise UnknownCallerError("this request shows no login and no API key")
     visitor = Visitor(services.node, proof)
-    await visitor.admit()
-    connection.state.client.is_known = True
+    connection.state.client.owner = (await visitor.admit()).account
     return visitor
 
 

@@ -16,7 +16,7 @@ from wormfs.admin.files.transfer import fetch, new_spool, step_bytes
 from wormfs.admin.http.ranges import wanted_range
 from wormfs.admin.http.streaming import BYTES, Writer, WrittenResponse, disposition
 from wormfs.admin.models import Input, Int64, name_text
-from wormfs.admin.visitors import Visitor
+from wormfs.admin.visitors import OwnNode, Person, Visitor
 from wormfs.core import errors
 from wormfs.core.access import Permission
 from wormfs.rpc import methods as m
@@ -76,7 +76,14 @@ async def create_link(body: NewLink, request: Request, caller: Caller, services:
         inode = (await place.attributes()).inode
         await place.content.release(await place.checked.open(inode, os.O_RDONLY))  # may the maker read it?
     await caller.admit(what=f"make a sharing link path={body.path} valid_s={body.valid_s}", audited=True)
-    link = Link(person.name, body.path, inode, person.issued_s, wall_time_ns() + body.valid_s * 10**9)
+    link = Link(
+        person.name,
+        await _mark(services.node, person),
+        body.path,
+        inode,
+        person.issued_s,
+        wall_time_ns() + body.valid_s * 10**9,
+    )
     url = request.url_for("download_by_link", token=services.links.token_of(link))
     return SharingLink(url=str(url), until_ns=link.until_ns)
 
@@ -94,10 +101,8 @@ async def download_by_link(token: str, request: Request, services: Parts, _: Ran
     async def write(writer: Writer) -> None:
         try:
             person = await visitor.admit(Permission.READ, "read a file by a sharing link")
-            known = await services.node.call(m.ACCOUNTS_LIST_ACCOUNTS, accounts_pb2.ListAccountsRequest())
-            same_maker = any(
-                each.name == person.account and each.made_ns / 1e9 <= link.issued_s for each in known.accounts
-            )
+            same_maker = await _mark(services.node, person) == link.mark
+            request.state.client.owner = f"links of {person.account}"
             async with services.places.at(person, link.path) as place:
                 found = await place.attributes()
                 if same_maker and found.inode == link.inode:
@@ -107,6 +112,14 @@ async def download_by_link(token: str, request: Request, services: Parts, _: Ran
         raise errors.NotFoundError(ENDED)
 
     return WrittenResponse(write)
+
+
+async def _mark(node: OwnNode, person: Person) -> str:
+    known = await node.call(m.ACCOUNTS_LIST_ACCOUNTS, accounts_pb2.ListAccountsRequest())
+    for account, mark in zip(known.accounts, known.marks, strict=False):
+        if account.name == person.account:
+            return mark
+    raise errors.UnavailableError("the master does not know sharing links yet: upgrade all nodes")
 
 
 async def _send(
@@ -119,7 +132,7 @@ async def _send(
             step = left[: size_bytes - left.start % size_bytes]
             left = left[len(step) :]
             with new_spool() as spool:
-                await fetch(spool, place.content, handle, step)
+                await fetch(spool, place.content, handle, step, found)
                 for piece in spool.pieces():
                     await writer.write(piece)
             if left:

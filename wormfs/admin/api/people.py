@@ -106,7 +106,7 @@ async def add_user(body: NewUser, caller: Caller) -> dict[str, Any]:
     """Make an account, as `wormfs user add`."""
     request = to_message(pb.AddAccountRequest, body.model_dump(exclude={"password"}))
     if body.password is not None:
-        request.password_hash = await _hashed(body.password)
+        request.password_hash = await _hashed(caller, body.password)
     reply = await caller.call(m.ACCOUNTS_ADD_ACCOUNT, request)
     return to_json(reply)
 
@@ -114,10 +114,11 @@ async def add_user(body: NewUser, caller: Caller) -> dict[str, Any]:
 @router.put("/users/{name}/password", tags=["users"], response_model=_ACCOUNT)
 async def set_password(name: Text, body: NewPassword, caller: Caller) -> dict[str, Any]:
     """Give a user another password, as `wormfs user passwd`."""
-    request = pb.SetPasswordRequest(name=name, password_hash=await _hashed(body.password))
+    request = pb.SetPasswordRequest(name=name, password_hash=await _hashed(caller, body.password))
     reply = await caller.call(m.ACCOUNTS_SET_PASSWORD, request)
     return to_json(reply)
 
 
-async def _hashed(password: str) -> str:
+async def _hashed(caller: Visitor, password: str) -> str:
+    await caller.admit(Permission.ADMINISTER, "set a password")  # before the work, not only after it
     return await trio.to_thread.run_sync(hash_password, password, limiter=_HASHING)

@@ -16,7 +16,7 @@ from wormfs.admin.files.places import join_path, split_path
 from wormfs.admin.files.transfer import Spool, new_spool
 from wormfs.admin.files.uploads import PART_MAX_BYTES, PARTS_PAGE, Upload
 from wormfs.admin.http.guard import allow_long_body
-from wormfs.admin.models import Count, Input, Int64, name_bytes, name_text
+from wormfs.admin.models import Count, Input, Int64, Text, name_bytes, name_text
 from wormfs.admin.services import Services
 from wormfs.admin.visitors import Visitor
 from wormfs.core.access import Permission
@@ -136,6 +136,8 @@ async def upload_at_once(
 ) -> FileEntry:
     """Store the body as a file: whole and durably, or not at all."""
     person = await caller.admit(Permission.WRITE, _WHAT)
+    if "content-range" in request.headers:
+        raise InvalidError("a PUT has the whole file: use /api/v1/uploads to resume an upload")
     (directory, name), size_bytes = _divided(path), int(request.headers.get("content-length", 0))
     async with (
         services.places.at(person, directory, about=path) as place,
@@ -203,10 +205,15 @@ async def upload_part(
 
 
 @router.post("/uploads/{upload_id}/complete", status_code=201)
-async def complete_upload(upload_id: UploadId, caller: Caller, services: Parts) -> FileEntry:
+async def complete_upload(
+    upload_id: UploadId,
+    caller: Caller,
+    services: Parts,
+    parts_sha256: Annotated[Text, Query(description="SHA-256 of the 32-byte digests of all parts")] = "",
+) -> FileEntry:
     """Give the file its name, atomically and durably."""
     async with _found(caller, services, upload_id) as (upload, info):
-        made = await upload.complete()
+        made = await upload.complete(parts_sha256.lower())
     _report(services, upload, info, "complete")
     return entry_of(name_bytes(upload.plan.name), made)
 

@@ -16,11 +16,13 @@ class Link(NamedTuple):
     """Lets anybody read one file with the maker's rights."""
 
     maker: str
+    mark: str
+    """Of the maker's account: the link ends with the password."""
     path: str
     inode: int
     """Another file at the same path is not shared."""
     issued_s: float
-    """As in Person. A user or key of the same name that was made later is not the maker."""
+    """As in Person. An API key of the same name that was made later is not the maker."""
     until_ns: int
     """Nanoseconds since 1970 UTC."""
 

@@ -101,10 +101,15 @@ class Place:
     async def remove(self, parent: int, name: bytes, *, recursive: bool) -> None:
         """Remove a name. `recursive`: also a directory with all that is in it."""
         left = [(parent, name, (await self.checked.lookup(parent, name)).attributes)]
+        share = (await self.checked.getattr(parent)).attributes.share
         while left:
             parent, name, found = left.pop()
             if not stat.S_ISDIR(found.mode):
                 await self.checked.unlink(parent, name)
+            elif found.share and found.share != share:  # the master would refuse only after it is empty
+                raise errors.BusyError(
+                    f"{name_text(name)} is the directory of a share: remove the share first"
+                )
             elif (
                 recursive
                 and (page := await self.checked.readdir(found.inode, b"", LISTING_PAGE_DEFAULT)).entries

@@ -1,24 +1,30 @@
 """Moves bytes between HTTP clients and the cluster, in bounded memory.
 
 The cluster wants whole stripes at once; a client may be slow, and there may be hundreds of clients. So bytes
-wait in a spool, a temporary file, and only two transfers at a time have stripes in memory.
+wait in a spool, a temporary file, and only two in each direction have stripes in memory.
 """
 
 import os
 import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from typing import IO
 
 import trio
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from wormfs.client.filesystem import FileSystem, Handle
-from wormfs.core.errors import NoSpaceError, StaleError
+from wormfs.core.errors import BusyError, NoSpaceError, UnavailableError
+from wormfs.rpc.v1.types_pb2 import Attributes
 
 _PIECE_BYTES = 64 << 10
 _STEP_BYTES = 4 << 20
-_IN_MEMORY = trio.CapacityLimiter(2)
+_SPOOLED_MAX_BYTES = 1 << 30
+_TURN_S = 60.0
+_BUSY = "this server moves too many files now: try again"
+# Apart, so that downloads go on while writes wait for disks.
+_STORING, _FETCHING = trio.CapacityLimiter(2), trio.CapacityLimiter(2)
+_spools: set["Spool"] = set()
 
 
 class Spool:
@@ -35,7 +41,9 @@ class Spool:
         self._encryptor = self._cipher.encryptor()
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Add bytes."""
+        """Add bytes. Raises UnavailableError when all spools together are too large."""
+        if sum(each.size_bytes for each in _spools) > _SPOOLED_MAX_BYTES:
+            raise UnavailableError(_BUSY)
         view = memoryview(data)
         for start in range(0, len(view), _PIECE_BYTES):
             self._file.write(self._encryptor.update(view[start : start + _PIECE_BYTES]))
@@ -54,7 +62,11 @@ def new_spool() -> Iterator[Spool]:
     """An empty spool. Raises NoSpaceError when the folder for temporary files cannot take the bytes."""
     try:
         with tempfile.SpooledTemporaryFile(_PIECE_BYTES) as file:
-            yield Spool(file)
+            _spools.add(spool := Spool(file))
+            try:
+                yield spool
+            finally:
+                _spools.remove(spool)
     except OSError as error:
         raise NoSpaceError(
             f"this server cannot write a temporary file ({error.strerror}): make room there, or set TMPDIR"
@@ -66,17 +78,32 @@ def step_bytes(stripe_size_bytes: int, least_bytes: int = _STEP_BYTES) -> int:
     return -(-least_bytes // stripe_size_bytes) * stripe_size_bytes
 
 
+@asynccontextmanager
+async def _turn(limiter: trio.CapacityLimiter) -> AsyncIterator[None]:
+    with trio.move_on_after(_TURN_S) as waiting:
+        await limiter.acquire()
+    if waiting.cancelled_caught:
+        raise UnavailableError(_BUSY)
+    try:
+        yield
+    finally:
+        limiter.release()
+
+
 async def store(spool: Spool, filesystem: FileSystem, handle: Handle, offset_bytes: int) -> None:
     """Write a spool into a file, durably. Raises WormError."""
-    async with _IN_MEMORY:
+    async with _turn(_STORING):
         for piece in spool.pieces():
             offset_bytes += await filesystem.write(handle, offset_bytes, piece)
         await filesystem.fsync(handle)
 
 
-async def fetch(spool: Spool, filesystem: FileSystem, handle: Handle, wanted: range) -> None:
-    """Read bytes of a file into an empty spool. Raises WormError; StaleError if the file is shorter now."""
-    async with _IN_MEMORY:
+async def fetch(
+    spool: Spool, filesystem: FileSystem, handle: Handle, wanted: range, before: Attributes
+) -> None:
+    """Read bytes of a file into an empty spool. Raises WormError; BusyError if it changed since `before`."""
+    async with _turn(_FETCHING):
         spool.write(await filesystem.read(handle, wanted.start, len(wanted)))
-    if spool.size_bytes != len(wanted):
-        raise StaleError
+    now = (await filesystem.getattr(handle.inode)).attributes
+    if (now.mtime_ns, now.size_bytes, spool.size_bytes) != (before.mtime_ns, before.size_bytes, len(wanted)):
+        raise BusyError("the file was changed during its download: try again, or download a copy of it")

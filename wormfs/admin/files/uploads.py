@@ -10,7 +10,9 @@ The state is a hidden directory beside the file's place, with the same policy, s
 Invariant: a digest in `parts` is durable only while `data` durably has the bytes with this digest.
 """
 
+import hashlib
 import os
+import re
 import secrets
 import stat
 from collections.abc import AsyncIterator
@@ -37,6 +39,7 @@ PART_DEFAULT_BYTES = 8 << 20
 PART_MAX_BYTES = 64 << 20
 PARTS_PAGE = 4096
 ABANDONED_NS = 7 * 86400 * 10**9
+_FILES = (b"plan", b"parts", b"data")
 _DIGEST_BYTES = 32
 _MISSING = bytes(_DIGEST_BYTES)
 _PLAN_MAX_BYTES = 8192
@@ -84,7 +87,8 @@ class Upload:
         """Begin an upload; refuse now what would fail at its end. Removes abandoned uploads beside it."""
         parent = (await place.attributes()).inode
         await _replaced(place, parent, name_bytes(name), overwrite=overwrite)
-        await cls._remove_abandoned(place)
+        with suppress(*_NOT_MINE):
+            await _remove_abandoned(place)
         free_bytes = (await place.content.statfs(parent)).free_bytes
         if size_bytes > free_bytes:
             raise errors.TooLargeError(
@@ -92,17 +96,18 @@ class Upload:
                 "delete files, or add disks"
             )
         key = secrets.token_hex(12)
-        inode = (await place.make(parent, PREFIX + key.encode(), stat.S_IFDIR | 0o700)).inode
-        for each in (b"plan", b"parts", b"data"):
-            made = await place.make(inode, each, stat.S_IFREG | 0o644)
-        plan = Plan(
-            name=name,
-            size_bytes=size_bytes,
-            part_size_bytes=part_size_bytes or step_bytes(made.stripe_size_bytes, PART_DEFAULT_BYTES),
-            overwrite=overwrite,
-            account=place.person.account,
-        )
-        await _write(place, inode, b"plan", 0, plan.model_dump_json().encode())
+        async with _removed_on_failure(place, key):
+            inode = (await place.make(parent, PREFIX + key.encode(), stat.S_IFDIR | 0o700)).inode
+            for each in _FILES:
+                made = await place.make(inode, each, stat.S_IFREG | 0o644)
+            plan = Plan(
+                name=name,
+                size_bytes=size_bytes,
+                part_size_bytes=part_size_bytes or step_bytes(made.stripe_size_bytes, PART_DEFAULT_BYTES),
+                overwrite=overwrite,
+                account=place.person.account,
+            )
+            await _write(place, inode, b"plan", 0, plan.model_dump_json().encode())
         return cls(place, key, inode, plan)
 
     @classmethod
@@ -112,12 +117,8 @@ class Upload:
     ) -> AsyncIterator[Self]:
         """An upload that nobody resumes: it is removed if the block fails."""
         upload = await cls.begin(place, name, size_bytes, None, overwrite=overwrite)
-        try:
+        async with _removed_on_failure(place, upload.key):
             yield upload
-        except BaseException:
-            with trio.move_on_after(_ABORT_S, shield=True), suppress(errors.WormError):
-                await upload.abort()
-            raise
 
     @classmethod
     async def find(cls, place: Place, key: str) -> Self:
@@ -133,23 +134,13 @@ class Upload:
         raise errors.NotFoundError
 
     @classmethod
-    async def unfinished(cls, place: Place, older_ns: int | None = None) -> list[Self]:
-        """The account's uploads in a directory. `older_ns`: only those that began before this time."""
-        page = await place.checked.readdir((await place.attributes()).inode, PREFIX, _LISTED_MAX)
+    async def unfinished(cls, place: Place) -> list[Self]:
+        """The account's uploads in a directory."""
         found = []
-        for name, entry in page.entries:
-            if name.startswith(PREFIX) and (older_ns is None or entry.attributes.mtime_ns < older_ns):
-                with suppress(*_NOT_MINE):
-                    found.append(await cls.find(place, name.removeprefix(PREFIX).decode(errors="replace")))
+        for key in await _hidden_directories(place):
+            with suppress(*_NOT_MINE):
+                found.append(await cls.find(place, key))
         return found
-
-    @classmethod
-    async def _remove_abandoned(cls, place: Place) -> None:
-        limit_ns = place.content.now_ns() - ABANDONED_NS
-        with suppress(*_NOT_MINE):
-            for upload in await cls.unfinished(place, limit_ns):
-                if (await place.checked.lookup(upload.inode, b"parts")).attributes.mtime_ns < limit_ns:
-                    await upload.abort()
 
     @property
     def _lock(self) -> trio.Lock:
@@ -192,13 +183,22 @@ class Upload:
             await content.fsync(handle)
             await self.place.checked.setattr(handle.inode, mode=found.mode & 0o777)
 
-    async def complete(self) -> Attributes:
-        """Give the file its name, durably. Raises BusyError while a part is missing."""
+    async def complete(self, parts_sha256: str) -> Attributes:
+        """Give the file its name, durably. `parts_sha256`: of the digests of all parts; empty: not checked.
+
+        Raises BusyError while a part is missing, InvalidError if somebody has added other bytes.
+        """
         async with self._lock:
+            digest = hashlib.sha256()
             for first in range(0, self.plan.part_count, PARTS_PAGE):
+                arrived = await self.digests(first)
                 wanted = range(first, min(first + PARTS_PAGE, self.plan.part_count))
-                if missing := set(wanted).difference(await self.digests(first)):
+                if missing := set(wanted).difference(arrived):
                     raise errors.BusyError(f"part {min(missing)} has not arrived: send all parts first")
+                digest.update(b"".join(arrived.values()))
+            data = (await self.place.checked.lookup(self.inode, b"data")).attributes
+            if data.size_bytes != self.plan.size_bytes or parts_sha256 not in ("", digest.hexdigest()):
+                raise errors.InvalidError("the upload has bytes of another file: start it again")
             return await self.publish()
 
     async def publish(self) -> Attributes:
@@ -208,9 +208,9 @@ class Upload:
         inode = (await files.lookup(self.inode, b"data")).attributes.inode
         old = await _replaced(self.place, parent, name, overwrite=overwrite)
         if old is not None and stat.S_ISREG(old.mode):
-            await files.setattr(inode, mode=old.mode & 0o777)
+            await files.setattr(inode, mode=old.mode & 0o707)  # the rights of a group only with the group
             with suppress(errors.NotPermittedError):
-                await files.setattr(inode, gid=old.gid)
+                await files.setattr(inode, gid=old.gid, mode=old.mode & 0o777)
                 await files.setattr(inode, uid=old.uid)
         made = (await files.getattr(inode)).attributes
         await files.rename(self.inode, b"data", parent, name, 0 if overwrite else RENAME_NOREPLACE)
@@ -219,9 +219,48 @@ class Upload:
 
     async def abort(self) -> None:
         """Remove all that is left of the upload."""
-        parent = (await self.place.attributes()).inode
-        await self.place.remove(parent, PREFIX + self.key.encode(), recursive=True)
-        await self.place.sync()
+        await _remove(self.place, self.key)
+
+
+async def _hidden_directories(place: Place) -> dict[str, Attributes]:
+    """Those of all uploads in a directory, by key."""
+    page = await place.checked.readdir((await place.attributes()).inode, PREFIX, _LISTED_MAX)
+    named = [
+        (re.fullmatch(re.escape(PREFIX) + b"([0-9a-f]{24})", name), entry) for name, entry in page.entries
+    ]
+    return {found[1].decode(): entry.attributes for found, entry in named if found}
+
+
+async def _remove_abandoned(place: Place) -> None:
+    """Also those that a crash left without a plan."""
+    limit_ns = place.content.now_ns() - ABANDONED_NS
+    for key, found in (await _hidden_directories(place)).items():
+        if found.mtime_ns < limit_ns:
+            with suppress(errors.WormError):
+                inside = (await place.checked.readdir(found.inode, b"", _LISTED_MAX)).entries
+                if all(name in _FILES and entry.attributes.mtime_ns < limit_ns for name, entry in inside):
+                    await _remove(place, key)
+
+
+async def _remove(place: Place, key: str) -> None:
+    """Never recursive: another user could have given this name to any directory."""
+    parent, name = (await place.attributes()).inode, PREFIX + key.encode()
+    inode = (await place.checked.lookup(parent, name)).attributes.inode
+    for each in _FILES:
+        with suppress(errors.NotFoundError):
+            await place.checked.unlink(inode, each)
+    await place.checked.rmdir(parent, name)
+    await place.sync()
+
+
+@asynccontextmanager
+async def _removed_on_failure(place: Place, key: str) -> AsyncIterator[None]:
+    try:
+        yield
+    except BaseException:
+        with trio.move_on_after(_ABORT_S, shield=True), suppress(errors.WormError):
+            await _remove(place, key)
+        raise
 
 
 async def _replaced(place: Place, parent: int, name: bytes, *, overwrite: bool) -> Attributes | None:

@@ -11,6 +11,9 @@ BODY_MAX_BYTES = 64 << 10
 """Routes for uploads lift the limit, after they have admitted the visitor: see `allow_long_body`."""
 _SILENT_S = 60.0
 _DRAIN_S = 2.0
+_ACCEPT_S = 5.0
+_BETWEEN_MESSAGES_BYTES = 256 << 10
+"""anycorn refuses a WebSocket message that is too long, but goes on collecting its bytes."""
 _LONG_BODY = "wormfs.long_body"
 _HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
@@ -42,9 +45,31 @@ class Guard:
         elif scope["type"] == "http":
             exchange = _Exchange(receive, send)
             scope[_LONG_BODY] = exchange.long_body
-            await self._app(scope, exchange.receive, exchange.send)
+            try:
+                await self._app(scope, exchange.receive, exchange.send)
+            finally:
+                if exchange.has_more:  # no other request can follow a body that was not read
+                    scope["state"]["client"].cut()
         else:
-            await self._app(scope, receive, send)
+            await self._serve_websocket(scope, receive, send)
+
+    async def _serve_websocket(self, scope: Scope, receive: Receive, send: Send) -> None:
+        client = scope["state"]["client"]
+        client.allowance_bytes = _BETWEEN_MESSAGES_BYTES
+
+        async def counted_receive() -> Message:
+            message = await receive()
+            client.allowance_bytes = _BETWEEN_MESSAGES_BYTES
+            return message
+
+        async def bounded_send(message: Message) -> None:
+            # Frames that came before the acceptance can fill anycorn's queue; it would wait for ever.
+            with trio.move_on_after(_ACCEPT_S if message["type"] == "websocket.accept" else math.inf):
+                return await send(message)
+            client.cut()
+            await trio.sleep_forever()  # the cut cancels this task
+
+        await self._app(scope, counted_receive, bounded_send)
 
 
 class _Exchange:
@@ -55,10 +80,10 @@ class _Exchange:
         self._receive = receive
         self._send = send
         self._received_bytes = 0
-        self._more = True
+        self.has_more = True
 
     async def receive(self) -> Message:
-        with trio.move_on_after(_SILENT_S if self._more else math.inf):
+        with trio.move_on_after(_SILENT_S if self.has_more else math.inf):
             message = await self._next()
             self._received_bytes += len(message.get("body", b""))
             if self._received_bytes > BODY_MAX_BYTES and not self.long_body.is_set():
@@ -68,18 +93,20 @@ class _Exchange:
 
     async def _next(self) -> Message:
         message = await self._receive()
-        self._more = message.get("more_body", False)
+        self.has_more = message.get("more_body", False)
         return message
 
     async def send(self, message: Message) -> None:
         if message["type"] == "http.response.start":
             # Many clients read no response before they have sent their whole body.
             with trio.move_on_after(_DRAIN_S):
-                while self._more:
+                while self.has_more:
                     await self._next()
             headers = MutableHeaders(scope=message)
+            if self.has_more:
+                headers["Connection"] = "close"
             for name, value in _HEADERS.items():
                 headers.setdefault(name, value)
         # With an unread body in its queue, anycorn would wait for ever at the end of the response.
-        with trio.move_on_after(_DRAIN_S if self._more else math.inf):
+        with trio.move_on_after(_DRAIN_S if self.has_more else math.inf):
             await self._send(message)

@@ -5,8 +5,10 @@ and nothing can interrupt its write to a client that does not read.
 """
 
 import logging
+import math
 import resource
 import socket
+from collections import Counter
 from contextlib import suppress
 from typing import Any
 
@@ -41,8 +43,11 @@ class Client:
     def __init__(self, sock: socket.socket) -> None:
         self.socket = sock
         self.scope = trio.CancelScope()
-        self.is_known = False
-        """Somebody has shown a good login, API key or link. Strangers make room for new connections."""
+        self.context = WorkerContext(None)
+        self.owner = ""
+        """Whose login, API key or link was shown; empty: a stranger."""
+        self.allowance_bytes = math.inf
+        """The connection is cut when the client sends more."""
 
     def cut(self) -> None:
         """End the connection now, also in the middle of a write."""
@@ -51,9 +56,27 @@ class Client:
         self.scope.cancel()
 
 
+class _Stream(TLSStream):
+    """What anycorn reads a client's bytes from."""
+
+    client: Client
+
+    async def receive(self, max_bytes: int = 1 << 16) -> bytes:
+        try:
+            data = await super().receive(max_bytes)
+        except Exception:
+            await self.client.context.terminated.set()  # else anycorn waits for its keep-alive time
+            raise
+        self.client.allowance_bytes -= len(data)
+        if self.client.allowance_bytes < 0:
+            self.client.cut()
+        return data
+
+
 def _config() -> anycorn.Config:
     config = anycorn.Config()
-    config.errorlog = log
+    config.errorlog = logging.getLogger("anycorn")
+    config.errorlog.setLevel(logging.WARNING)  # below that, it quotes bad headers with their secrets
     config.include_server_header = False
     config.keep_alive_timeout = 30
     config.max_app_queue_size = 3
@@ -65,7 +88,7 @@ def _config() -> anycorn.Config:
 
 async def serve_https(app: Any, listener: Listener, certificate: WebCertificate) -> None:
     """Serve an ASGI application until cancelled."""
-    config, context, wrapped = _config(), WorkerContext(None), wrap_app(app, 0, "asgi")
+    config, wrapped = _config(), wrap_app(app, 0, "asgi")
     clients: dict[Client, None] = {}  # the oldest first
     _, descriptors_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors_max, descriptors_max))  # a client takes three
@@ -74,7 +97,8 @@ async def serve_https(app: Any, listener: Listener, certificate: WebCertificate)
         try:
             with client.socket, client.scope, client.socket.dup() as own:  # anycorn closes its own socket
                 if stream := await _secured(own, certificate):
-                    await TCPServer(wrapped, config, context, {"client": client}, stream).run()  # type: ignore[arg-type]
+                    stream.client = client
+                    await TCPServer(wrapped, config, client.context, {"client": client}, stream).run()  # type: ignore[arg-type]
         except* Exception as errors:  # bad TLS or HTTP; anycorn logs failures of the application itself
             log.debug("a connection failed: %r", errors.exceptions[0])
         finally:
@@ -88,13 +112,19 @@ async def serve_https(app: Any, listener: Listener, certificate: WebCertificate)
                 clients[client] = None
                 nursery.start_soon(serve, client)
                 if len(clients) > CONNECTIONS_MAX:
-                    stranger = next(each for each in clients if not each.is_known)
-                    del clients[stranger]
-                    stranger.cut()
+                    _make_room(clients)
         finally:
             listener.close()
             for client in clients:
                 client.cut()
+
+
+def _make_room(clients: dict[Client, None]) -> None:
+    """Cut the oldest connection of whoever has the most: neither strangers nor one user lock others out."""
+    ((owner, _),) = Counter(each.owner for each in clients).most_common(1)
+    oldest = next(each for each in clients if each.owner == owner)
+    del clients[oldest]
+    oldest.cut()
 
 
 async def _accept(listener: Listener) -> Client:
@@ -106,7 +136,7 @@ async def _accept(listener: Listener) -> Client:
             await trio.sleep(_ACCEPT_PAUSE_S)
 
 
-async def _secured(sock: socket.socket, certificate: WebCertificate) -> TLSStream | None:
+async def _secured(sock: socket.socket, certificate: WebCertificate) -> _Stream | None:
     """The stream after the TLS handshake; None for a client that speaks plain HTTP."""
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _STALLED_MS)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _UNSENT_MAX_BYTES)
@@ -117,4 +147,6 @@ async def _secured(sock: socket.socket, certificate: WebCertificate) -> TLSStrea
             await let_leave(sock)
             return None
         plain = await anyio.abc.SocketStream.from_socket(sock)
-        return await TLSStream.wrap(plain, ssl_context=certificate.context, standard_compatible=False)
+        secured = await _Stream.wrap(plain, ssl_context=certificate.context, standard_compatible=False)
+    assert isinstance(secured, _Stream)
+    return secured

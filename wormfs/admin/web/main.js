@@ -1,5 +1,5 @@
 // The frame of the page: login, navigation, and the page that the address names.
-import { api, may, NOBODY, noAnswer, session } from "./core/api.js";
+import { api, may, NOBODY, noAnswer, reloadAll, session } from "./core/api.js";
 import { connect, live } from "./core/live.js";
 import { html, render, Store, useEffect, useLayoutEffect } from "./core/view.js";
 import { Access } from "./pages/access.js";
@@ -44,6 +44,7 @@ addEventListener("hashchange", () => {
   scrollTo(0, 0);
   focusContent();
 });
+addEventListener("focus", reloadAll); // the person may come back from a terminal
 
 function switchTheme() {
   const usual = matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light";

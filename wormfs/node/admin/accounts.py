@@ -69,7 +69,11 @@ async def list_accounts(cluster: Cluster, _: Principal, __: pb.ListAccountsReque
     accounts = cluster.machine.read(lambda state: state.accounts.all())
     table = cluster.machine.cluster.access
     rights = [table.rights[account.identity] for account in accounts]
-    return pb.ListAccountsReply(accounts=map(_shown, accounts), rights=map(rights_message, rights))
+    return pb.ListAccountsReply(
+        accounts=map(_shown, accounts),
+        rights=map(rights_message, rights),
+        marks=[account.mark for account in accounts],
+    )
 
 
 @operation(m.ACCOUNTS_REMOVE_ACCOUNT, Permission.ADMINISTER)

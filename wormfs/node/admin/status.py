@@ -63,7 +63,8 @@ async def get_status(cluster: Cluster, _: Principal, __: pb.GetStatusRequest) ->
     reply.jobs.extend(job_reports(cluster.jobs.shown()))
     _add_policies(cluster, reply)
     _add_survival(cluster, reply, danger, used)
-    reply.weak_points.extend(weak_points(reply, danger))
+    crowded = [policy.m for policy in used for part in _new_stripes(cluster, policy)[:1] if not part.servers]
+    reply.weak_points.extend(weak_points(reply, danger, min(crowded, default=ANY)))
     problems = find_problems(
         reply, disk_count=cluster.own_disk_count, metadata_full=full, replication=cluster.replication
     )

@@ -3,20 +3,26 @@
 from collections.abc import Iterator
 
 from wormfs.core.danger import Danger
+from wormfs.core.survival import ANY
 from wormfs.core.wording import counted
 from wormfs.rpc.v1 import cluster_pb2 as pb
 
 
-def weak_points(reply: pb.StatusReply, danger: Danger) -> Iterator[pb.WeakPoint]:
-    """All of them, each with the worst result of its loss. `reply` has all other figures already."""
+def weak_points(reply: pb.StatusReply, danger: Danger, spare: int = ANY) -> Iterator[pb.WeakPoint]:
+    """All of them, each with the worst result of its loss. `reply` has all other figures already.
+
+    `spare`: a server with more disks than this gets more chunks of a new stripe than the stripe may lose.
+    """
     online = [disk for disk in reply.map.disks if disk.state == pb.DISK_STATE_ONLINE]
     for node in reply.map.nodes:
         disks = [disk for disk in online if disk.node == node.number]
         stripe_count = danger.needed_servers[node.number]
-        if node.online and (text := _of_metadata(reply, node) or _of_files(reply, stripe_count, len(disks))):
+        if node.online and (
+            text := _of_metadata(reply, node) or _of_files(reply, stripe_count, len(disks), spare)
+        ):
             yield pb.WeakPoint(node=node.number, text=text)
         for disk in disks:
-            text = _of_files(reply, danger.needed_disks[disk.number], 1)
+            text = _of_files(reply, danger.needed_disks[disk.number], 1, spare)
             if node.master and not reply.replicas and list(reply.metadata_disks) == [disk.path]:
                 text = "the only copy of the metadata would be lost"
             if text:
@@ -32,9 +38,11 @@ def _of_metadata(reply: pb.StatusReply, node: pb.NodeInfo) -> str:
     return ""
 
 
-def _of_files(reply: pb.StatusReply, stripe_count: int, disk_count: int) -> str:
+def _of_files(reply: pb.StatusReply, stripe_count: int, disk_count: int, spare: int) -> str:
     if stripe_count:
         return f"{counted(stripe_count, 'stripe')} of files could not be read"
+    if disk_count > spare:  # they are not counted yet
+        return "new files could not be read"
     if reply.write_disks_usable >= reply.write_disks_needed > reply.write_disks_usable - disk_count:
         return f"writing would stop, because it needs {counted(reply.write_disks_needed, 'disk')}"
     return ""

@@ -26,7 +26,7 @@ from wormfs.rpc.v1 import types_pb2 as wormfs_dot_v1_dot_types__pb2
 from wormfs.rpc.v1 import access_pb2 as wormfs_dot_v1_dot_access__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18wormfs/v1/accounts.proto\x12\twormfs.v1\x1a\x15wormfs/v1/types.proto\x1a\x16wormfs/v1/access.proto\"?\n\x07\x41\x63\x63ount\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x15\n\rpassword_hash\x18\x02 \x01(\t\x12\x0f\n\x07made_ns\x18\x03 \x01(\x03\"q\n\x05Login\x12\x0e\n\x06number\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x63\x63ount\x18\x02 \x01(\t\x12\x13\n\x0bsecret_hash\x18\x03 \x01(\t\x12\x0f\n\x07made_ns\x18\x04 \x01(\x03\x12\x10\n\x08until_ns\x18\x05 \x01(\x03\x12\x0f\n\x07\x61\x64\x64ress\x18\x06 \x01(\t\"|\n\x11\x41\x64\x64\x41\x63\x63ountRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x15\n\rpassword_hash\x18\x02 \x01(\t\x12\x1d\n\x04role\x18\x03 \x01(\x0e\x32\x0f.wormfs.v1.Role\x12#\n\x04user\x18\x04 \x01(\x0b\x32\x15.wormfs.v1.MappedUser\"9\n\x12SetPasswordRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x15\n\rpassword_hash\x18\x02 \x01(\t\"\x15\n\x13ListAccountsRequest\"\\\n\x11ListAccountsReply\x12$\n\x08\x61\x63\x63ounts\x18\x01 \x03(\x0b\x32\x12.wormfs.v1.Account\x12!\n\x06rights\x18\x02 \x03(\x0b\x32\x11.wormfs.v1.Rights\"$\n\x14RemoveAccountRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"r\n\x10\x43reateKeyRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07valid_s\x18\x02 \x01(\x04\x12\x1d\n\x04role\x18\x03 \x01(\x0e\x32\x0f.wormfs.v1.Role\x12\x11\n\tread_only\x18\x04 \x01(\x08\x12\r\n\x05share\x18\x05 \x01(\t\"B\n\x0e\x43reateKeyReply\x12\x0c\n\x04text\x18\x01 \x01(\t\x12\"\n\x07\x61pi_key\x18\x02 \x01(\x0b\x32\x11.wormfs.v1.ApiKey\"\x11\n\x0fListKeysRequest\"4\n\rListKeysReply\x12#\n\x08\x61pi_keys\x18\x01 \x03(\x0b\x32\x11.wormfs.v1.ApiKey\" \n\x10RevokeKeyRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"$\n\x11ListLoginsRequest\x12\x0f\n\x07\x61\x63\x63ount\x18\x01 \x01(\t\"3\n\x0fListLoginsReply\x12 \n\x06logins\x18\x01 \x03(\x0b\x32\x10.wormfs.v1.Login\"3\n\x10\x45ndLoginsRequest\x12\x0f\n\x07\x61\x63\x63ount\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\t\"?\n\x0cLogInRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08password\x18\x02 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x03 \x01(\t\"=\n\nLogInReply\x12\x0e\n\x06secret\x18\x01 \x01(\t\x12\x1f\n\x05login\x18\x02 \x01(\x0b\x32\x10.wormfs.v1.Login\"\'\n\x10\x46indLoginRequest\x12\x13\n\x0bsecret_hash\x18\x01 \x01(\t2\xe4\x05\n\x08\x41\x63\x63ounts\x12>\n\nAddAccount\x12\x1c.wormfs.v1.AddAccountRequest\x1a\x12.wormfs.v1.Account\x12@\n\x0bSetPassword\x12\x1d.wormfs.v1.SetPasswordRequest\x1a\x12.wormfs.v1.Account\x12L\n\x0cListAccounts\x12\x1e.wormfs.v1.ListAccountsRequest\x1a\x1c.wormfs.v1.ListAccountsReply\x12\x42\n\rRemoveAccount\x12\x1f.wormfs.v1.RemoveAccountRequest\x1a\x10.wormfs.v1.Empty\x12\x43\n\tCreateKey\x12\x1b.wormfs.v1.CreateKeyRequest\x1a\x19.wormfs.v1.CreateKeyReply\x12@\n\x08ListKeys\x12\x1a.wormfs.v1.ListKeysRequest\x1a\x18.wormfs.v1.ListKeysReply\x12:\n\tRevokeKey\x12\x1b.wormfs.v1.RevokeKeyRequest\x1a\x10.wormfs.v1.Empty\x12\x46\n\nListLogins\x12\x1c.wormfs.v1.ListLoginsRequest\x1a\x1a.wormfs.v1.ListLoginsReply\x12\x44\n\tEndLogins\x12\x1b.wormfs.v1.EndLoginsRequest\x1a\x1a.wormfs.v1.ListLoginsReply\x12\x37\n\x05LogIn\x12\x17.wormfs.v1.LogInRequest\x1a\x15.wormfs.v1.LogInReply\x12:\n\tFindLogin\x12\x1b.wormfs.v1.FindLoginRequest\x1a\x10.wormfs.v1.Loginb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18wormfs/v1/accounts.proto\x12\twormfs.v1\x1a\x15wormfs/v1/types.proto\x1a\x16wormfs/v1/access.proto\"?\n\x07\x41\x63\x63ount\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x15\n\rpassword_hash\x18\x02 \x01(\t\x12\x0f\n\x07made_ns\x18\x03 \x01(\x03\"q\n\x05Login\x12\x0e\n\x06number\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x63\x63ount\x18\x02 \x01(\t\x12\x13\n\x0bsecret_hash\x18\x03 \x01(\t\x12\x0f\n\x07made_ns\x18\x04 \x01(\x03\x12\x10\n\x08until_ns\x18\x05 \x01(\x03\x12\x0f\n\x07\x61\x64\x64ress\x18\x06 \x01(\t\"|\n\x11\x41\x64\x64\x41\x63\x63ountRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x15\n\rpassword_hash\x18\x02 \x01(\t\x12\x1d\n\x04role\x18\x03 \x01(\x0e\x32\x0f.wormfs.v1.Role\x12#\n\x04user\x18\x04 \x01(\x0b\x32\x15.wormfs.v1.MappedUser\"9\n\x12SetPasswordRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x15\n\rpassword_hash\x18\x02 \x01(\t\"\x15\n\x13ListAccountsRequest\"k\n\x11ListAccountsReply\x12$\n\x08\x61\x63\x63ounts\x18\x01 \x03(\x0b\x32\x12.wormfs.v1.Account\x12!\n\x06rights\x18\x02 \x03(\x0b\x32\x11.wormfs.v1.Rights\x12\r\n\x05marks\x18\x03 \x03(\t\"$\n\x14RemoveAccountRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"r\n\x10\x43reateKeyRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07valid_s\x18\x02 \x01(\x04\x12\x1d\n\x04role\x18\x03 \x01(\x0e\x32\x0f.wormfs.v1.Role\x12\x11\n\tread_only\x18\x04 \x01(\x08\x12\r\n\x05share\x18\x05 \x01(\t\"B\n\x0e\x43reateKeyReply\x12\x0c\n\x04text\x18\x01 \x01(\t\x12\"\n\x07\x61pi_key\x18\x02 \x01(\x0b\x32\x11.wormfs.v1.ApiKey\"\x11\n\x0fListKeysRequest\"4\n\rListKeysReply\x12#\n\x08\x61pi_keys\x18\x01 \x03(\x0b\x32\x11.wormfs.v1.ApiKey\" \n\x10RevokeKeyRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"$\n\x11ListLoginsRequest\x12\x0f\n\x07\x61\x63\x63ount\x18\x01 \x01(\t\"3\n\x0fListLoginsReply\x12 \n\x06logins\x18\x01 \x03(\x0b\x32\x10.wormfs.v1.Login\"3\n\x10\x45ndLoginsRequest\x12\x0f\n\x07\x61\x63\x63ount\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\t\"?\n\x0cLogInRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08password\x18\x02 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x03 \x01(\t\"=\n\nLogInReply\x12\x0e\n\x06secret\x18\x01 \x01(\t\x12\x1f\n\x05login\x18\x02 \x01(\x0b\x32\x10.wormfs.v1.Login\"\'\n\x10\x46indLoginRequest\x12\x13\n\x0bsecret_hash\x18\x01 \x01(\t2\xe4\x05\n\x08\x41\x63\x63ounts\x12>\n\nAddAccount\x12\x1c.wormfs.v1.AddAccountRequest\x1a\x12.wormfs.v1.Account\x12@\n\x0bSetPassword\x12\x1d.wormfs.v1.SetPasswordRequest\x1a\x12.wormfs.v1.Account\x12L\n\x0cListAccounts\x12\x1e.wormfs.v1.ListAccountsRequest\x1a\x1c.wormfs.v1.ListAccountsReply\x12\x42\n\rRemoveAccount\x12\x1f.wormfs.v1.RemoveAccountRequest\x1a\x10.wormfs.v1.Empty\x12\x43\n\tCreateKey\x12\x1b.wormfs.v1.CreateKeyRequest\x1a\x19.wormfs.v1.CreateKeyReply\x12@\n\x08ListKeys\x12\x1a.wormfs.v1.ListKeysRequest\x1a\x18.wormfs.v1.ListKeysReply\x12:\n\tRevokeKey\x12\x1b.wormfs.v1.RevokeKeyRequest\x1a\x10.wormfs.v1.Empty\x12\x46\n\nListLogins\x12\x1c.wormfs.v1.ListLoginsRequest\x1a\x1a.wormfs.v1.ListLoginsReply\x12\x44\n\tEndLogins\x12\x1b.wormfs.v1.EndLoginsRequest\x1a\x1a.wormfs.v1.ListLoginsReply\x12\x37\n\x05LogIn\x12\x17.wormfs.v1.LogInRequest\x1a\x15.wormfs.v1.LogInReply\x12:\n\tFindLogin\x12\x1b.wormfs.v1.FindLoginRequest\x1a\x10.wormfs.v1.Loginb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -44,31 +44,31 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_LISTACCOUNTSREQUEST']._serialized_start=451
   _globals['_LISTACCOUNTSREQUEST']._serialized_end=472
   _globals['_LISTACCOUNTSREPLY']._serialized_start=474
-  _globals['_LISTACCOUNTSREPLY']._serialized_end=566
-  _globals['_REMOVEACCOUNTREQUEST']._serialized_start=568
-  _globals['_REMOVEACCOUNTREQUEST']._serialized_end=604
-  _globals['_CREATEKEYREQUEST']._serialized_start=606
-  _globals['_CREATEKEYREQUEST']._serialized_end=720
-  _globals['_CREATEKEYREPLY']._serialized_start=722
-  _globals['_CREATEKEYREPLY']._serialized_end=788
-  _globals['_LISTKEYSREQUEST']._serialized_start=790
-  _globals['_LISTKEYSREQUEST']._serialized_end=807
-  _globals['_LISTKEYSREPLY']._serialized_start=809
-  _globals['_LISTKEYSREPLY']._serialized_end=861
-  _globals['_REVOKEKEYREQUEST']._serialized_start=863
-  _globals['_REVOKEKEYREQUEST']._serialized_end=895
-  _globals['_LISTLOGINSREQUEST']._serialized_start=897
-  _globals['_LISTLOGINSREQUEST']._serialized_end=933
-  _globals['_LISTLOGINSREPLY']._serialized_start=935
-  _globals['_LISTLOGINSREPLY']._serialized_end=986
-  _globals['_ENDLOGINSREQUEST']._serialized_start=988
-  _globals['_ENDLOGINSREQUEST']._serialized_end=1039
-  _globals['_LOGINREQUEST']._serialized_start=1041
-  _globals['_LOGINREQUEST']._serialized_end=1104
-  _globals['_LOGINREPLY']._serialized_start=1106
-  _globals['_LOGINREPLY']._serialized_end=1167
-  _globals['_FINDLOGINREQUEST']._serialized_start=1169
-  _globals['_FINDLOGINREQUEST']._serialized_end=1208
-  _globals['_ACCOUNTS']._serialized_start=1211
-  _globals['_ACCOUNTS']._serialized_end=1951
+  _globals['_LISTACCOUNTSREPLY']._serialized_end=581
+  _globals['_REMOVEACCOUNTREQUEST']._serialized_start=583
+  _globals['_REMOVEACCOUNTREQUEST']._serialized_end=619
+  _globals['_CREATEKEYREQUEST']._serialized_start=621
+  _globals['_CREATEKEYREQUEST']._serialized_end=735
+  _globals['_CREATEKEYREPLY']._serialized_start=737
+  _globals['_CREATEKEYREPLY']._serialized_end=803
+  _globals['_LISTKEYSREQUEST']._serialized_start=805
+  _globals['_LISTKEYSREQUEST']._serialized_end=822
+  _globals['_LISTKEYSREPLY']._serialized_start=824
+  _globals['_LISTKEYSREPLY']._serialized_end=876
+  _globals['_REVOKEKEYREQUEST']._serialized_start=878
+  _globals['_REVOKEKEYREQUEST']._serialized_end=910
+  _globals['_LISTLOGINSREQUEST']._serialized_start=912
+  _globals['_LISTLOGINSREQUEST']._serialized_end=948
+  _globals['_LISTLOGINSREPLY']._serialized_start=950
+  _globals['_LISTLOGINSREPLY']._serialized_end=1001
+  _globals['_ENDLOGINSREQUEST']._serialized_start=1003
+  _globals['_ENDLOGINSREQUEST']._serialized_end=1054
+  _globals['_LOGINREQUEST']._serialized_start=1056
+  _globals['_LOGINREQUEST']._serialized_end=1119
+  _globals['_LOGINREPLY']._serialized_start=1121
+  _globals['_LOGINREPLY']._serialized_end=1182
+  _globals['_FINDLOGINREQUEST']._serialized_start=1184
+  _globals['_FINDLOGINREQUEST']._serialized_end=1223
+  _globals['_ACCOUNTS']._serialized_start=1226
+  _globals['_ACCOUNTS']._serialized_end=1966
 # @@protoc_insertion_point(module_scope)

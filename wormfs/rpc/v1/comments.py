@@ -142,6 +142,7 @@ COMMENTS = {
     'ListAccountsReply': 'All accounts, by name.',
     'ListAccountsReply.accounts': 'without passwords',
     'ListAccountsReply.rights': 'of each, in the same order',
+    'ListAccountsReply.marks': 'of each: changes with the password, and when the account is made anew',
     'RemoveAccountRequest': 'An account is not needed any more.',
     'CreateKeyRequest': 'Makes an API key.',
     'CreateKeyRequest.name': '"anna/backup"',

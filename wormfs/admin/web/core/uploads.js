@@ -79,23 +79,29 @@ async function run(upload) {
   startMore();
 }
 
+const digestOf = async (data) => new Uint8Array(await crypto.subtle.digest("SHA-256", data));
+const hex = (data) => [...data].map((byte) => byte.toString(16).padStart(2, "0")).join("");
+
 async function transfer(upload) {
   const { id, part_count, part_size_bytes } = await begin(upload);
   upload.id = id;
+  const digests = new Uint8Array(32 * part_count);
   let known = { next_part: "0" };
   for (let number = 0; number < part_count; number++) {
     if (known.next_part === String(number)) known = await api.get(`/uploads/${id}`, { first_part: number });
     const start = number * part_size_bytes;
     const part = await upload.file.slice(start, start + part_size_bytes).arrayBuffer();
-    const digest = new Uint8Array(await crypto.subtle.digest("SHA-256", part));
-    const sha256 = [...digest].map((byte) => byte.toString(16).padStart(2, "0")).join("");
+    const digest = await digestOf(part);
+    const sha256 = hex(digest);
+    digests.set(digest, 32 * number);
     if (upload.cancelled) return;
     const url = urlOf(`/uploads/${id}/parts/${number}`, { sha256 });
     if (known.parts[number] !== sha256) await sendPart(upload, url, part, start);
     change(upload, { sentBytes: start + part.byteLength, problem: null });
   }
   if (upload.cancelled) return;
-  await api.post(`/uploads/${id}/complete`);
+  // Another tab may have sent parts of another file with this path and size.
+  await api.post(`/uploads/${id}/complete?parts_sha256=${hex(await digestOf(digests))}`);
   upload.id = null;
 }
 

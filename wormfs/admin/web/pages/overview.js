@@ -15,6 +15,7 @@ export function verdictOf({ status, lost, problem }) {
   if (status.health === "failed") return verdict("bad", "failed", "The cluster needs your help now");
   if (status.health === "degraded") return verdict("warn", "degraded", "Your data is there, but less safe");
   if (!status.survival.disks) return verdict("warn", "healthy", "All works, but one failure could lose data");
+  if (!status.survival.servers) return verdict("good", "healthy", "Your data is safe from disk failures");
   return verdict("good", "healthy", "Your data is safe");
 }
 
@@ -36,7 +37,7 @@ const Figure = ({ name, value, children }) => html`
 function Figures({ status, nodes, disks }) {
   const online = nodes.filter((node) => node.online).length;
   const usable = disks.filter((disk) => disk.state === "online").length;
-  const spare = (count) => (count ? `any ${count} may fail` : "not every loss is survived");
+  const spare = (count) => (count ? `any ${count} may fail` : "some must not fail");
   return html`
     <div class="figures">
       <${Figure} name="Servers online" value="${online} of ${nodes.length}">${spare(status.survival.servers)}<//>

@@ -25,7 +25,7 @@ export function Chart({ label, colors, data, format, steps, least, onPoint }) {
       cursor: { y: false, drag: { x: false }, sync: { key: "all" } },
       hooks: { setCursor: [(chart) => onPoint(chart.cursor.idx)] },
       scales: {
-        x: { range: (_, first, last) => [Math.min(first, last - SPAN_MIN_S), last] },
+        x: { range: ({ data: [times] }) => [Math.min(times[0], times.at(-1) - SPAN_MIN_S), times.at(-1)] },
         y: { range: (_, __, most) => [0, Math.max(most * 1.1, least)] },
       },
       axes: [
