@@ -18,6 +18,8 @@ from tests.leftovers import TOKEN_VARIABLE, Leftovers, run_folder, worker_token
 
 ClusterFactory = Callable[..., Cluster]
 _RUN = pytest.StashKey[Leftovers]()
+_FIRST = "tests/web/"
+"""The longest file: at the end it would run alone."""
 _LAST = ("tests/unit/codec/", "tests/unit/core/", "tests/unit/settings/", "tests/unit/store/")
 """Short tests that never wait: they keep all workers busy to the end."""
 _NOT_TRACED = re.compile(r"tests/(admin|web|cluster|fuse|property|unit/(client|etcd|fuse_client|rpc|store))/")
@@ -55,7 +57,7 @@ def _worker(config: pytest.Config) -> dict[str, Any] | None:
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Order the tests. Skip what `make test` leaves out, before any fixture of it is made."""
-    items.sort(key=lambda item: item.nodeid.startswith(_LAST))
+    items.sort(key=lambda item: item.nodeid.startswith(_LAST) - item.nodeid.startswith(_FIRST))
     for item in items:
         if _NOT_TRACED.match(item.nodeid):
             item.add_marker(pytest.mark.no_cover)
