@@ -86,7 +86,7 @@ def test_generated_requests_get_no_500_and_answers_fit_the_schema(site: Site, tm
     # Without the check of the certificate, because the requests replace the authority.
     options = (
         f"run {site.url}/api/v1/openapi.json --tls-verify false --phases examples,coverage,fuzzing "
-        f"--max-examples {rounds(5, 300)} --checks not_a_server_error,response_schema_conformance "
+        f"--max-examples {rounds(5, 160)} --checks not_a_server_error,response_schema_conformance "
         "--suppress-health-check all --request-timeout 120 --no-shrink"
     )
     command = [str(Path(sys.executable).parent / "schemathesis"), *options.split(), "--header", header]

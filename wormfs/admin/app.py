@@ -25,6 +25,7 @@ _DESCRIPTION = """Manage a WormFS cluster, and use its files.
 Programs send an API key (`wormfs api-key create`) as `Authorization: Bearer KEY`. 64-bit numbers are decimal
 strings. In names of files, a byte that is no UTF-8 is U+FFFD and two hexadecimal digits. The WebSocket
 `/api/v1/events` sends the state once, and then its changes: docs/rest.md describes the messages."""
+_TOO_LONG = {"description": "URL and headers have over 64 KiB. This answer has no body."}
 _FAILURE = {
     "description": "What was wrong, and what to do",
     "content": {MEDIA_TYPE: {"schema": {"$ref": "#/components/schemas/ProblemDetails"}}},
@@ -39,7 +40,7 @@ def make_app(services: Services) -> ASGIApp:
     app.state.services = services
     app.include_router(page.router)
     for module in (events, people, cluster, files, downloads, uploads, operations):
-        app.include_router(module.router, prefix=_PREFIX, responses={"default": _FAILURE})
+        app.include_router(module.router, prefix=_PREFIX, responses={"default": _FAILURE, 431: _TOO_LONG})
     app.add_route(f"{_PREFIX}/openapi.json", _openapi, include_in_schema=False)
     for kind in (WormError, RequestValidationError, HTTPException, ClientDisconnect, Exception):
         app.add_exception_handler(kind, problem_response)
