@@ -190,6 +190,7 @@ def test_a_node_stands_still_at_an_event_of_a_newer_program(cluster: ClusterFact
     folder = three.folder / f"node-{older}"
     sequence = trio.run(append_newer, load_node_config(folder / "node.yaml", environment={}))
     three.start(older)  # its chunks are served
+    wait_until(lambda: b"stands still" in (folder / "log").read_bytes(), "the node has read the entry")
     text = (folder / "log").read_text(encoding="utf-8")
     assert (
         f"entry {sequence} of the metadata log: the log holds an event of a newer program: upgrade WormFS: "

@@ -218,7 +218,13 @@ async def test_a_full_database_is_no_space(tmp_path: Path) -> None:
                     except NoSpaceError as error:
                         refused = error
             assert number > 4
-            assert await value_of(client, b"full/%d" % number) is None
+            # etcd may store the put that crosses its quota, although it answers with the error.
+            with trio.fail_after(TEST_S):
+                while not (await client.status())[0].alarms:
+                    await trio.lowlevel.checkpoint()
+            with pytest.raises(NoSpaceError):
+                await put_one(client, b"full/later", bytes(400_000))
+            assert await value_of(client, b"full/later") is None
             assert await value_of(client, b"full/1") == bytes(400_000)
             (status,) = await client.status()
             assert any("NOSPACE" in alarm for alarm in status.alarms)
