@@ -1,13 +1,16 @@
-"""The page with 30 nodes and with 10,000 entries in a folder; how soon it can be used."""
+"""The page with 30 nodes and with 10,000 entries in a folder; how soon it can be used; long work."""
 
+import random
+import re
 import statistics
 import time
 
 import pytest
-from playwright.sync_api import Browser, expect
+from playwright.sync_api import Browser, Route, expect
 
-from tests.admin_site import Site
+from tests.admin_site import Site, names, ok, put, reconfigure
 from tests.conftest import ClusterFactory
+from tests.harness import wait_until
 from tests.web.tab import Tab, open_tab
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.unsampled, pytest.mark.timeout(600)]
@@ -53,3 +56,32 @@ def test_30_nodes_and_10000_entries_are_usable_within_a_second(
         expect(tab.page.get_by_role("row").filter(has_text="B/s")).to_have_count(30)
         assert max(times_s) < 1
         assert site.peak_mib() < 150
+
+
+def test_long_work_shows_its_progress_and_is_cancelled(browser: Browser, cluster: ClusterFactory) -> None:
+    made = cluster(nodes=1, disks=6, admin=True)
+    reconfigure(made, 1, repair_rate="2MiB")
+    with Site(made) as site, open_tab(browser, site) as tab:
+        ok(put(site.admin, "/film", random.randbytes(100 << 20)))
+        tab.go("files")
+        tab.button("film").click()
+        tab.button("Locate the chunks").click()
+        expect(tab.dialog.get_by_role("row")).to_have_count(1 + 25)
+        tab.close_dialog()
+        tab.close_dialog()
+
+        held: list[Route] = []
+        tab.page.route("**/parts/1?*", lambda route: held.append(route))  # noqa: PLW0108 - it must be a function
+        tab.page.set_input_files("[type=file]", {"name": "slow", "mimeType": "", "buffer": bytes(9 << 20)})
+        tab.shows("8.0 MiB of 9.0 MiB")
+        tab.button("Cancel slow").click()
+        for route in held:
+            route.abort("aborted")
+        tab.page.unroute_all()
+        wait_until(lambda: names(site.admin, "/") == ["film"], "the upload is removed")
+
+        tab.do("Policy 4+2", {"Data chunks": "3", "Convert the files that are there": True})
+        tab.go("integrity")
+        expect(tab.card("Jobs")).to_contain_text(re.compile(r"Rate[\d.]+ .iB/sTime to go\d"))
+        tab.button("Cancel Convert").click()
+        expect(tab.card("Jobs")).to_contain_text("cancelled")
