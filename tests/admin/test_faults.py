@@ -23,7 +23,7 @@ def test_full_disks_refuse_an_upload_and_keep_the_old_file(cluster: ClusterFacto
                 'mv "$0" "$0.old"; mkdir "$0"; mount -t tmpfs -o size=160m tmpfs "$0"; cp -a "$0.old/." "$0"'
             )
             subprocess.run(["sh", "-ec", shrink, disk], check=True)
-            stack.callback(subprocess.run, ["umount", "--lazy", disk], check=True)
+            stack.callback(subprocess.check_call, ["umount", "--lazy", str(disk)])
         stack.callback(made.stop, 1)
         made.start(1)
         admin, piece = stack.enter_context(Site(made)).admin, random.randbytes(1 << 20)
