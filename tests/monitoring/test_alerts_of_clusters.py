@@ -40,6 +40,10 @@ def test_the_loss_of_the_master_is_told_once_beside_a_receiver_that_hangs(
         }
         with prepared(folder, DevSize(3, 1, 1, 1, "embedded"), alerts=alerts) as cluster:
             cluster.up()
+            wait_until(
+                lambda: all(len(ask(cluster, node, m.CLUSTER_GET_CLUSTER_MAP).nodes) == 3 for node in (2, 3)),
+                "the new nodes know each other",
+            )
             ask(cluster, 2, m.MONITORING_NOTE_BACKUP)
             os.kill(cluster.pid(1), signal.SIGKILL)
             _wait_told(cluster, 3, file, "firing NoMaster")
