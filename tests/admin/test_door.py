@@ -192,3 +192,9 @@ def test_a_closed_connection_frees_its_place_at_once_and_bad_headers_are_not_log
     with site.sent("GET /api/v1/status", "Authorization: Bearer hunter2\r") as sock:
         assert sock.recv(100).startswith(b"HTTP/1.1 400")
     assert "hunter2" not in site.log()
+
+
+def test_the_longest_url_that_the_schema_allows_is_answered(site: Site) -> None:
+    longest = "%F0%9F%90%9B" * 4096
+    with site.sent(f"DELETE /api/v1/shares/{longest}/grants/{longest}") as sock:
+        assert sock.recv(100).startswith((b"HTTP/1.1 400", b"HTTP/1.1 404"))

@@ -80,7 +80,7 @@ def _config() -> anycorn.Config:
     config.include_server_header = False
     config.keep_alive_timeout = 30
     config.max_app_queue_size = 3
-    config.h11_max_incomplete_size = 64 << 10
+    config.h11_max_incomplete_size = 112 << 10  # two texts of models.Text, at 12 bytes for a character
     config.websocket_max_message_size = 16 << 10
     config.websocket_permessage_deflate = False  # it takes some 300 KiB for each reader
     return config
