@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 import trio
 
+from fuse_client.given_names import GivenNames
 from wormfs.core.errors import BadHandleError
 from wormfs.core.limits import ROOT_INODE
 
@@ -103,7 +104,7 @@ class Listing:
     """
 
     inode: int
-    names: list[bytes] = field(default_factory=list)
+    names: GivenNames = field(default_factory=GivenNames)
     offset: int = 0  # where the listing stands
     cursor: bytes = b""  # the name given last; the page's rest follows it
     page: "Sequence[tuple[bytes, Entry]]" = ()
@@ -161,7 +162,7 @@ class Listing:
 
     def advance(self, name: bytes) -> None:
         """The entry at `position` was given."""
-        self.names.append(name)
+        self.names.extend((name,))
         self.offset = len(self.names)
         self.cursor = name
         self.position += 1
