@@ -92,8 +92,10 @@ class LogCopies:
 
     def need_any(self) -> None:
         """Raise UnavailableError when no disk holds a whole copy."""
-        if not any(copy.joined for copy in self.all):
-            raise UnavailableError("no disk holds the metadata log: bring a metadata disk back")
+        for copy in self.all:
+            if copy.joined:
+                return
+        raise UnavailableError("no disk holds the metadata log: bring a metadata disk back")
 
     def _write_copy_lists(self) -> None:
         """Write the list of current copies to every metadata disk; drop the disks that fail."""
@@ -172,7 +174,7 @@ class LogCopies:
 
     def room_bytes(self) -> int:
         """Space left in the open segments; negative after an entry that was longer than a segment."""
-        segment = self.all[0].segment
+        segment = self.all[0].segment if self.all else None
         return self.segment_bytes - segment.used_bytes if segment is not None else 0
 
     def append(self, data: bytes) -> None:
@@ -180,6 +182,7 @@ class LogCopies:
 
         Raises NoSpaceError or UnavailableError with nothing appended.
         """
+        self.need_any()
         failed: list[LogCopy] = []
         reason: OSError | None = None
         for copy in self.all:
@@ -191,13 +194,17 @@ class LogCopies:
                 reason = error
                 failed.append(copy)
         if reason is not None:
-            self._append_failed(failed, reason)
+            self._append_failed(failed, reason, len(data))
         for copy in self.all:
             copy.advance(len(data))
 
-    def _append_failed(self, failed: list[LogCopy], reason: OSError) -> None:
+    def _append_failed(self, failed: list[LogCopy], reason: OSError, length_bytes: int) -> None:
         if not any(copy.joined for copy in self.all if copy not in failed):
-            # No current copy took the bytes, and no copy's end moved: the next append overwrites them.
+            # No current copy took the bytes, and no copy's end moved. A short write may have left whole
+            # records: recovery must not find them behind the entries that are appended in their place.
+            for copy in self.all:
+                with suppress(OSError):
+                    copy.append(bytes(length_bytes))
             if reason.errno in (errno.ENOSPC, errno.EDQUOT):
                 raise NoSpaceError(f"the metadata log: {reason}") from reason
             raise UnavailableError(f"the metadata log: {reason}") from reason

@@ -18,7 +18,7 @@ from wormfs.metadata.log.checkpoints import CheckpointInfo
 from wormfs.metadata.log.copies import LogCopies
 from wormfs.metadata.log.port import LogRecord
 from wormfs.metadata.log.recovery import recover
-from wormfs.metadata.log.segment import SEGMENT_HEADER_BYTES, pack_record, scan
+from wormfs.metadata.log.segment import RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, pack_record, scan
 
 SEGMENT_BYTES = 16 << 20
 
@@ -34,6 +34,9 @@ class EmbeddedLog:
         self.durable_sequence = 0
         self.log_bytes = 0  # appended or found since the last checkpoint
         self._appended = trio.Event()
+        self.holding = False  # `append` keeps entries in memory, until `release`
+        self._held: list[bytes] = []  # packed records behind `last_sequence`; all fit the open segments
+        self._held_bytes = 0
 
     @classmethod
     def open(
@@ -113,38 +116,62 @@ class EmbeddedLog:
 
     def append(self, sequence: int, payload: bytes, session: int = 0) -> None:
         """Append the next entry to every copy."""
-        self.append_all([LogRecord(sequence, payload)])
+        self._add(sequence, payload)
+        if not self.holding:
+            self.release()
 
     def append_all(self, records: Sequence[LogRecord]) -> None:
         """Append the next entries, in one write to each copy unless a segment ends between them.
 
         Raises as append(); the entries that fitted the old segment may be appended then.
         """
-        run: list[bytes] = []
-        run_bytes = 0
-        for record in records:
-            if record.sequence != self.last_sequence + len(run) + 1:
-                raise InvalidError(f"entry {record.sequence} cannot follow {self.last_sequence + len(run)}")
-            data = pack_record(record.sequence, self.durable_sequence, record.payload)
-            if run and run_bytes + len(data) > self.copies.room_bytes():
-                self._write(run)
-                run, run_bytes = [], 0
-            if not run:
-                self.copies.need_any()
-                # An entry longer than a segment has one to itself.
-                if len(data) > self.copies.room_bytes() < self.segment_bytes - SEGMENT_HEADER_BYTES:
-                    self.copies.rotate(record.sequence)
-            run.append(data)
-            run_bytes += len(data)
-        if run:
-            self._write(run)
+        try:
+            for sequence, payload in records:
+                self._add(sequence, payload)
+            self._write_held()
+        finally:
+            self._held, self._held_bytes = [], 0
 
-    def _write(self, run: Sequence[bytes]) -> None:
-        """Write packed records at the end of every copy."""
-        data = b"".join(run)
-        self.copies.append(data)
-        self.last_sequence += len(run)
-        self.log_bytes += len(data)
+    def hold(self) -> None:
+        """Keep appended entries in memory. The caller must call `release` before any task switch."""
+        self.holding = True
+
+    def held(self) -> list[LogRecord]:
+        """The entries behind `last_sequence` that wait for `release`."""
+        numbered = enumerate(self._held, self.last_sequence + 1)
+        return [LogRecord(sequence, data[RECORD_HEADER_BYTES:]) for sequence, data in numbered]
+
+    def release(self) -> None:
+        """Write the held entries. Raises NoSpaceError or UnavailableError; then they are dropped."""
+        self.holding = False
+        try:
+            self._write_held()
+        finally:
+            self._held, self._held_bytes = [], 0
+
+    def _add(self, sequence: int, payload: bytes) -> None:
+        """Hold one more entry; begin a new segment if it needs one."""
+        if sequence != self.last_sequence + len(self._held) + 1:
+            raise InvalidError(f"entry {sequence} cannot follow {self.last_sequence + len(self._held)}")
+        data = pack_record(sequence, self.durable_sequence, payload)
+        if not self._held:
+            self.copies.need_any()
+        if self._held_bytes + len(data) > self.copies.room_bytes():
+            self._write_held()
+            # An entry longer than a segment has one to itself.
+            if self.copies.room_bytes() < self.segment_bytes - SEGMENT_HEADER_BYTES:
+                self.copies.rotate(sequence)
+        self._held.append(data)
+        self._held_bytes += len(data)
+
+    def _write_held(self) -> None:
+        """Write the held records at the end of every copy. After an error they are still held."""
+        if not self._held:
+            return
+        self.copies.append(b"".join(self._held))
+        self.last_sequence += len(self._held)
+        self.log_bytes += self._held_bytes
+        self._held, self._held_bytes = [], 0
         if self._appended.statistics().tasks_waiting:
             self._appended.set()
             self._appended = trio.Event()

@@ -6,7 +6,7 @@ itself. Call everything that is not async from the trio thread.
 
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
+from contextlib import AbstractContextManager, closing
 from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
@@ -146,6 +146,18 @@ class Machine:
     def change(self, decide: Callable[[SqliteState], Decision]) -> Decision:
         """Log and apply a decision of the master's own; see Sequencer.change."""
         return self._sequencer.change(decide)
+
+    def together(self) -> AbstractContextManager[None]:
+        """Write the entries of all commands in the body to the log at its end, in one write to each disk.
+
+        The body must not switch tasks, and none of its replies or errors may leave before the end. Blocks
+        may nest. The entries are also written when the body raises.
+
+        Raises UnavailableError when the write fails. Then the log and the state have only the first few
+        commands, mostly none. The caller drops all replies, and what it noted about them; clients repeat the
+        commands under their old numbers.
+        """
+        return self._sequencer.together()
 
     def jobs(self) -> list[Job]:
         """Every job, by number."""

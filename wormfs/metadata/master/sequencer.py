@@ -5,11 +5,12 @@ answered, and the state can always be rebuilt from it.
 """
 
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 
 from google.protobuf.message import Message
 
-from wormfs.core.errors import DataLossError, TooLargeError
+from wormfs.core.errors import DataLossError, TooLargeError, UnavailableError, WormError
 from wormfs.core.ordering import is_independent, is_upkeep
 from wormfs.core.state import At, Decision
 from wormfs.metadata.keeper import StateKeeper
@@ -73,13 +74,41 @@ class Sequencer:
         state = self._keeper.state
         try:
             apply_entry(state, entry, decision.change)
-            self._uncommitted += 1
-            if self._uncommitted >= COMMIT_ENTRIES and self._log.settled_sequence == entry.sequence:
-                self._uncommitted = 0
-                state.commit()
         except (sqlite3.Error, DataLossError) as error:
             # The entry is in the log: the state is rebuilt with it.
             self._keeper.rebuild_state(str(error))
+        self._uncommitted += 1
+        self._commit_if_due()
+
+    def _commit_if_due(self) -> None:
+        if self._uncommitted >= COMMIT_ENTRIES and self._log.settled_sequence == self.sequence:
+            self._uncommitted = 0
+            self._keeper.commit()
+
+    @contextmanager
+    def together(self) -> Iterator[None]:
+        """See Machine.together."""
+        log = self._keeper.log
+        if log is not self._log or log.holding:  # the etcd engine sends entries together by itself
+            yield
+            return
+        log.hold()
+        try:
+            yield
+        finally:
+            try:
+                log.release()
+            except WormError as error:
+                self._take_back_unlogged()
+                raise UnavailableError(f"changes were taken back: {error.message}") from error
+        self._commit_if_due()
+
+    def _take_back_unlogged(self) -> None:
+        try:
+            self._keeper.reset_state()
+        except DataLossError as error:  # the state is behind the log now: nobody may read it
+            with suppress(WormError):
+                self._keeper.rebuild_state(error.message)
 
     def order_anew(self, session_id: int, kept: Entry) -> None:
         """Replay an entry that a session kept from an earlier mastership. Raises UnusableEntryError."""

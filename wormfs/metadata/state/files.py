@@ -152,6 +152,8 @@ def _rebuild_on(log: EmbeddedLog, disk: Path, source: EventLog | None) -> Sqlite
         replay(state, log)
         if source is not None and source is not log:
             apply_all(state, source)
+        for record in log.held():
+            apply_record(state, record)
     except BaseException:
         if state is not None:
             state.close()
