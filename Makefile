@@ -6,7 +6,7 @@ python := .venv/bin/python
 # Arguments for pytest: without any, everything runs, and core and codec must be covered.
 PYTEST ?= --durations=20 --cov=wormfs.core --cov=wormfs.codec --cov-report=term:skip-covered --cov-fail-under=95
 
-.PHONY: help setup demo demo-cluster test test-all check format sim fuzz bench bench-etcd proto clean
+.PHONY: help setup demo demo-cluster test test-all check format sim fuzz bench bench-peers bench-etcd proto clean
 
 help:
 	@echo 'make demo      a six-node cluster on this machine, shown working (3 minutes)'
@@ -18,6 +18,7 @@ help:
 	@echo 'make sim       simulated clusters under faults: a minute of new seeds (SIM="--seed N": one again)'
 	@echo 'make fuzz      strangers send nonsense to a node for a minute (FUZZ="--seconds 3600"; root)'
 	@echo 'make bench     figures, beside GlusterFS: bench-results/*.json (root)'
+	@echo 'make bench-peers  a mount beside GlusterFS, MooseFS and SeaweedFS: JSON and a table (root)'
 	@echo 'make bench-etcd  metadata of many servers, beside JuiceFS on the same etcd members (root)'
 	@echo 'make wheel     dist/wormfs-*.whl, for pip'
 	@echo 'make deb       dist/wormfs_*.deb, for apt'
@@ -70,6 +71,9 @@ fuzz: setup
 
 bench: setup
 	@$(python) -m benches.run $(BENCH)
+
+bench-peers: setup
+	@$(python) -m benches.peers $(BENCH)
 
 bench-etcd: setup
 	@$(python) -m benches.etcd $(BENCH)

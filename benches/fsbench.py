@@ -1,4 +1,4 @@
-"""The rows of the shared fsbench on a mounted folder, for where that script is not at hand.
+"""One fixed workload on a mounted folder, the same for every file system.
 
 usage: fsbench.py DIR [--scale S] [--only seq,small,tar] [--tar FILE]
 Prints one JSON object, {row: [rate, unit]}; higher is better. Before each cold phase the kernel's
@@ -57,6 +57,9 @@ class Bench:
         self.put("rand_read_4k_cold", reads / took, "op/s")
         writes = self.count(400, 50)
         self.put("rand_write_4k_sync", writes / timed(lambda: self._random_writes(big, mib, writes)), "op/s")
+        writes = self.count(3000, 100)
+        took = timed(lambda: self._random_writes_one_fsync(big, mib, writes))
+        self.put("rand_write_8k_one_fsync", writes / took, "op/s")
         with ThreadPoolExecutor(_THREADS) as threads:
 
             def side_by_side() -> None:
@@ -64,7 +67,7 @@ class Bench:
 
             took = statistics.median(timed(side_by_side, mib) for _ in range(3))
         self.put("seq_write_4_streams", mib // 4 * 4 * 1.048576 / took, "MB/s")
-        for path in [big, *self.root.glob("stream.*")]:
+        for path in [*(self.root / f"stream.{number}" for number in range(_THREADS)), big]:
             path.unlink()
 
     def _write_big(self, path: Path, mib: int) -> None:
@@ -96,6 +99,15 @@ class Bench:
             for _ in range(count):
                 os.pwrite(file.fileno(), self.piece[:_PAGE], self.random.randrange(mib * 256) * _PAGE)
                 os.fdatasync(file.fileno())
+
+    def _random_writes_one_fsync(self, path: Path, mib: int, count: int) -> None:
+        """As databases between checkpoints and virtual disks write."""
+        with open(path, "rb+", buffering=0) as file:
+            for _ in range(count):
+                os.pwrite(
+                    file.fileno(), self.piece[: 2 * _PAGE], self.random.randrange(mib * 128) * 2 * _PAGE
+                )
+            os.fsync(file.fileno())
 
     def _write_stream(self, number: int, mib: int) -> None:
         with open(self.root / f"stream.{number}", "wb", buffering=0) as file:

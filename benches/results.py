@@ -4,7 +4,7 @@ import json
 import os
 import platform
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -13,16 +13,32 @@ ROOT = Path(__file__).resolve().parent.parent
 
 def write(content: Mapping[str, Any], *, prefix: str = "", root: Path = ROOT) -> Path:
     """Write bench-results/PREFIX-TIME.json, the machine beside the content; its path."""
+    path = new_path(prefix, root)
+    save(path, content)
+    return path
+
+
+def new_path(prefix: str, root: Path = ROOT) -> Path:
+    """bench-results/PREFIX-TIME.json; makes the folder."""
     target = root / "bench-results"
     target.mkdir(exist_ok=True)
-    path = target / f"{prefix}{time.strftime('%Y%m%d-%H%M%S')}.json"
+    return target / f"{prefix}{time.strftime('%Y%m%d-%H%M%S')}.json"
+
+
+def save(path: Path, content: Mapping[str, Any]) -> None:
+    """Write or replace a JSON file, the machine beside the content."""
     machine = {
         "cpus": os.cpu_count(),
         "kernel": platform.release(),
         "python": platform.python_version(),
     }
     path.write_text(json.dumps({"machine": machine, **content}, indent=2) + "\n", encoding="utf-8")
-    return path
+
+
+def markdown_table(head: Sequence[str], lines: Iterable[Sequence[str]]) -> str:
+    """A table whose first column has names, and whose other columns have numbers."""
+    rule = ["---", *["--:"] * (len(head) - 1)]
+    return "".join(f"| {' | '.join(cells)} |\n" for cells in (head, rule, *lines))
 
 
 def short_ratios(ratios: Mapping[str, float], wanted: Mapping[str, float]) -> list[str]:

@@ -4,13 +4,11 @@ usage: python -m benches.run [--rounds N] [--only PART,...] [--no-peer] [--scale
 
 Parts: codec, store, streams, metadata, tls (this repository's own), fs (fsbench beside a peer), space,
 memory. Everything that is compared is measured in this one run, on this one machine. Exits 1 when the
-peer could not be measured, or a median falls short of what is wanted. The peer is brought up by
-peers.sh of a folder that is no part of this repository; where that is not there, WormFS is measured alone.
+peer could not be measured, or a median falls short of what is wanted.
 """
 
 import argparse
 import json
-import os
 import shutil
 import signal
 import subprocess
@@ -26,6 +24,8 @@ from rich.table import Table
 
 from benches import fs
 from benches import results as files
+from benches.peers.systems import PEERS, running
+from benches.programs import BenchError
 from benches.rows import Row, medians
 
 MICRO = ("codec", "store", "streams", "metadata", "tls")
@@ -52,9 +52,7 @@ class Results:
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Exit code 0 when everything was measured and reaches what is wanted."""
-    options = read_options(arguments)
-    if _wants_peer(options):
-        fs.check_no_peer()
+    options = _options(arguments)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # clusters and peers end too
     results = Results()
     for name in MICRO:
@@ -73,34 +71,18 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return 1 if results.problem or short else 0
 
 
-def read_options(arguments: Sequence[str] | None) -> argparse.Namespace:
-    """The command line; says so, and goes on without it, when the peer is not there."""
+def _options(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="python -m benches.run", description=__doc__.splitlines()[0] if __doc__ else ""
     )
-    shared = Path(os.environ.get("WORMFS_SHARED_BENCH", files.ROOT.parent / "shared" / "bench"))
     parser.add_argument("--rounds", type=int, default=3, help="runs to take the median of (3)")
     parser.add_argument("--only", type=_parts, default=list(PARTS), help=f"parts: {','.join(PARTS)}")
     parser.add_argument("--fsbench-only", default="", help=f"parts of fsbench: {','.join(FSBENCH_PARTS)}")
     parser.add_argument("--scale", type=float, default=1.0, help="size of fsbench's work (1.0)")
     parser.add_argument("--no-peer", action="store_true", help="WormFS alone")
-    parser.add_argument("--peer", default="gluster", help="a peer that peers.sh knows (gluster)")
-    parser.add_argument("--shared-bench", type=Path, default=shared, help="folder of fsbench.py and peers.sh")
+    parser.add_argument("--peer", choices=list(PEERS), default="gluster", help="the peer (gluster)")
     parser.add_argument("--folder", type=Path, help="where clusters and peers lie (a temporary folder)")
-    options = parser.parse_args(arguments)
-    peers = options.shared_bench / "peers.sh"
-    if _wants_peer(options) and not peers.exists():
-        options.no_peer = True
-        print(
-            f"bench: the peer is not there ({peers}), WormFS is measured alone: give --shared-bench FOLDER "
-            "to compare, or --no-peer",
-            file=sys.stderr,
-        )
-    return options
-
-
-def _wants_peer(options: argparse.Namespace) -> bool:
-    return not options.no_peer and "fs" in options.only
+    return parser.parse_args(arguments)
 
 
 def _parts(text: str) -> list[str]:
@@ -124,7 +106,7 @@ def _micro(name: str, rounds: int) -> dict[str, Row]:
             timeout=_MICRO_TIMEOUT_S,
         )
         if done.returncode != 0:
-            raise fs.BenchError(f"benches/{name}.py exited {done.returncode}")
+            raise BenchError(f"benches/{name}.py exited {done.returncode}")
         rows = json.loads(done.stdout[done.stdout.index("{") :])
         found.append({row: Row(float(value), str(unit)) for row, (value, unit) in rows.items()})
     return medians(found)
@@ -132,10 +114,6 @@ def _micro(name: str, rounds: int) -> dict[str, Row]:
 
 def _file_systems(options: argparse.Namespace, results: Results) -> None:
     """Rounds alternate between the two, so that neither has the machine's better hour."""
-    script = options.shared_bench / "fsbench.py"
-    script = script if script.exists() else fs.OWN_FSBENCH
-    peers = options.shared_bench / "peers.sh"
-    with_peer = _wants_peer(options)
     folder = Path(tempfile.mkdtemp(prefix="wormfs-bench-", dir=options.folder))
     try:
         tar = fs.make_tar(folder)
@@ -145,12 +123,12 @@ def _file_systems(options: argparse.Namespace, results: Results) -> None:
             work.mkdir()
             rows = {"scale": options.scale, "only": options.fsbench_only, "tar": tar}
             with fs.wormfs_mounted(work) as under_test:
-                results.wormfs.append(fs.fsbench_rows(under_test, script, **rows))
-            if with_peer and not results.problem:
+                results.wormfs.append(fs.fsbench_rows(under_test.mount, **rows))
+            if not options.no_peer and not results.problem:
                 try:
-                    with fs.peer_mounted(peers, options.peer, work) as peer:
-                        results.peer.append(fs.fsbench_rows(peer, script, **rows))
-                except fs.BenchError as error:  # our own figures are worth having all the same
+                    with running(options.peer, work) as peer:
+                        results.peer.append(fs.fsbench_rows(peer.mount, **rows))
+                except BenchError as error:  # our own figures are worth having all the same
                     results.problem = str(error)
             shutil.rmtree(work, ignore_errors=True)
         if {"space", "memory"} & set(options.only):
@@ -261,5 +239,5 @@ def _verdict(reached: bool) -> str:
 if __name__ == "__main__":
     try:
         sys.exit(main())
-    except fs.BenchError as error:
+    except BenchError as error:
         sys.exit(f"bench: {error}")

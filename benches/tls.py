@@ -19,8 +19,6 @@ from pathlib import Path
 from benches import fs
 
 _MIB = 1 << 20
-_LONG_NAME = "tcp-" + "x" * 100
-"""A dev cluster in a folder with such a name has TCP links only: the paths of unix sockets are short."""
 
 
 def main() -> None:
@@ -36,7 +34,7 @@ def main() -> None:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="wormfs-tls-")))
         mounts = {}
         for name, up in (("tcp", ["--open"]), ("tls", [])):
-            mounted = fs.wormfs_mounted(folder / name / _LONG_NAME, *up)
+            mounted = fs.wormfs_mounted(folder / name / fs.TCP_ONLY, *up)
             mounts[name] = stack.enter_context(mounted).mount
         for turn in range(options.turns + 1):
             for name, mount in mounts.items():

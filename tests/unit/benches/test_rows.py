@@ -52,27 +52,6 @@ def test_figures_are_written_beside_the_machine(tmp_path: Path) -> None:
     assert written["machine"].keys() == {"cpus", "kernel", "python"}
 
 
-def test_a_clone_without_the_peer_is_told_at_once_and_measured_alone(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    options = run.read_options(["--shared-bench", str(tmp_path)])
-    assert options.no_peer
-    line = capsys.readouterr().err
-    assert line.count("\n") == 1
-    assert f"{tmp_path / 'peers.sh'}" in line
-    assert "--shared-bench FOLDER" in line
-
-
-def test_nothing_is_said_of_a_peer_that_is_there_or_not_wanted(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert run.read_options(["--shared-bench", str(tmp_path), "--no-peer"]).no_peer
-    run.read_options(["--shared-bench", str(tmp_path), "--only", "codec"])
-    (tmp_path / "peers.sh").touch()
-    assert not run.read_options(["--shared-bench", str(tmp_path)]).no_peer
-    assert capsys.readouterr().err == ""
-
-
 def test_a_row_above_its_limit_is_named() -> None:
     within = Row(1.5, "times its size", higher_is_better=False, limit=1.52)
     above = Row(151.0, "MiB", higher_is_better=False, limit=150.0)

@@ -1,0 +1,93 @@
+"""A network namespace for the daemons of one peer.
+
+GlusterFS and MooseFS refuse loopback addresses. In a namespace they get another address that nobody else can
+reach, their fixed ports are free, and every process that they start can be found and ended.
+"""
+
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from benches.programs import BenchError, run, wait_until
+
+ADDRESS = "10.77.0.1"
+
+
+class Host:
+    """Runs commands in the namespace. The peer keeps its data in `folder`, and mounts at `mount`."""
+
+    def __init__(self, folder: Path) -> None:
+        self.name = f"wormfs-bench-{os.getpid()}"
+        self.folder = folder
+        self.mount = self.make_folder("mnt")
+        self._enter = ("nsenter", f"--net=/run/netns/{self.name}")
+        self._daemons: list[subprocess.Popen[bytes]] = []
+
+    def make_folder(self, name: str) -> Path:
+        """Make a folder for the peer."""
+        path = self.folder / name
+        path.mkdir(parents=True)
+        return path
+
+    def run(self, *command: str | Path) -> str:
+        """Run a command to its end, and return its output. Raises BenchError."""
+        return run(*self._enter, *command, folder=self.folder, timeout_s=120)
+
+    def start(self, *command: str | Path, port: int = 0) -> None:
+        """Start a daemon, and wait until it listens on `port`. Raises BenchError.
+
+        It gets a session of its own, as WormFS nodes do: Linux divides the processors between sessions.
+        """
+        with (self.folder / "log").open("ab") as log:
+            daemon = subprocess.Popen(
+                [*self._enter, *command],
+                cwd=self.folder,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+        self._daemons.append(daemon)
+        if port:
+            wait_until(
+                lambda: daemon.poll() is not None or self.run("ss", "-Hltn", f"sport = {port}"),
+                f"port {port}",
+            )
+        if daemon.poll() is not None:
+            raise BenchError(
+                f"{command[0]} ended: {(self.folder / 'log').read_text(errors='replace')[-500:]}"
+            )
+
+    def end(self) -> None:
+        """Unmount, and kill every process in the namespace."""
+        with suppress(BenchError):  # it may not be mounted
+            run("umount", "--lazy", "--no-canonicalize", self.mount)
+        wait_until(lambda: not self._kill_all(), "the end of the peer's daemons")
+        for daemon in self._daemons:
+            daemon.wait()
+
+    def _kill_all(self) -> int:
+        pids = run("ip", "netns", "pids", self.name).split()
+        for pid in pids:
+            with suppress(ProcessLookupError):
+                os.kill(int(pid), signal.SIGKILL)
+        return len(pids)
+
+
+@contextmanager
+def open_host(folder: Path) -> Iterator[Host]:
+    """A new namespace. Afterwards it is gone, with its processes and the mount. Raises BenchError."""
+    host = Host(folder)
+    run("ip", "netns", "add", host.name)
+    try:
+        host.run("ip", "link", "add", "v0", "type", "veth", "peer", "name", "v1")
+        host.run("ip", "address", "add", f"{ADDRESS}/24", "dev", "v0")
+        for link in ("lo", "v0", "v1"):
+            host.run("ip", "link", "set", link, "up")
+        yield host
+    finally:
+        host.end()
+        run("ip", "netns", "delete", host.name)
