@@ -6,7 +6,7 @@ python := .venv/bin/python
 # Arguments for pytest: without any, everything runs, and core and codec must be covered.
 PYTEST ?= --durations=20 --cov=wormfs.core --cov=wormfs.codec --cov-report=term:skip-covered --cov-fail-under=95
 
-.PHONY: help setup demo demo-cluster test test-all check format sim fuzz bench bench-peers bench-etcd proto clean
+.PHONY: help setup demo demo-cluster test test-all check format sim fuzz bench bench-peers bench-scale bench-etcd proto clean
 
 help:
 	@echo 'make demo      a six-node cluster on this machine, shown working (3 minutes)'
@@ -19,6 +19,7 @@ help:
 	@echo 'make fuzz      strangers send nonsense to a node for a minute (FUZZ="--seconds 3600"; root)'
 	@echo 'make bench     figures, beside GlusterFS: bench-results/*.json (root)'
 	@echo 'make bench-peers  a mount beside GlusterFS, MooseFS and SeaweedFS: JSON and a table (root)'
+	@echo 'make bench-scale  costs as files, mounts, nodes and threads grow: JSON, tables, plots (root)'
 	@echo 'make bench-etcd  metadata of many servers, beside JuiceFS on the same etcd members (root)'
 	@echo 'make wheel     dist/wormfs-*.whl, for pip'
 	@echo 'make deb       dist/wormfs_*.deb, for apt'
@@ -74,6 +75,9 @@ bench: setup
 
 bench-peers: setup
 	@$(python) -m benches.peers $(BENCH)
+
+bench-scale: setup
+	@$(python) -m benches.scale $(BENCH)
 
 bench-etcd: setup
 	@$(python) -m benches.etcd $(BENCH)

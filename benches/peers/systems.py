@@ -122,7 +122,7 @@ def _stores_data(mount: Path) -> bool:
     """SeaweedFS can be mounted before it has elected a master."""
     try:
         with (mount / "probe").open("wb", buffering=0) as file:
-            file.write(bytes(1 << 20))
+            file.write(os.urandom(8 << 20))
             os.fsync(file.fileno())
     except OSError:
         return False

@@ -11,9 +11,8 @@ The mover (mover.py) does the work. When the mastership ends, so does repair.
 """
 
 import logging
-from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from random import Random
 
@@ -31,7 +30,8 @@ from wormfs.node.master.nodes import Nodes
 from wormfs.node.master.service import MasterService
 from wormfs.node.upkeep.given_up import GivenUp
 from wormfs.node.upkeep.mover import Mover
-from wormfs.node.upkeep.walk import Page, StripeWalk, Task, work_through
+from wormfs.node.upkeep.survey import Survey, survey_stripes
+from wormfs.node.upkeep.walk import Page, Task, work_through
 from wormfs.rpc.v1 import cluster_pb2
 
 log = logging.getLogger(__name__)
@@ -56,20 +56,6 @@ class Progress:
     widened: int = 0
     stuck: int = 0
     stuck_reason: str = ""
-
-
-@dataclass(slots=True)
-class _Survey:
-    """Counts of one look at all stripes."""
-
-    gone: frozenset[int]  # disks that were given up
-
-    needs: dict[Need, int] = field(default_factory=lambda: dict.fromkeys(Need, 0))
-    spares: dict[Need, set[int]] = field(default_factory=lambda: {need: set() for need in URGENCY})
-    """How many chunks may still be lost, of stripes with each need."""
-    work_bytes: int = 0
-    used_bytes: Counter[int] = field(default_factory=Counter)  # disk -> bytes of chunks on it
-    policies: set[int] = field(default_factory=set)
 
 
 class Repair:
@@ -267,29 +253,14 @@ class Repair:
             )
         return any(survey.needs[need] for need in URGENCY)
 
-    async def _survey(self) -> _Survey:
+    async def _survey(self) -> Survey:
         situation = self._situation()
         began_ns = self._machine.now_ns()
-        survey = _Survey(situation.gone)
-        unseen = set(self.damaged)  # damage reported from here on may be in a stripe already passed
-        async for page in StripeWalk(self._machine):
-            for _, stripe in page:
-                damaged = self.damaged.get(stripe.stripe_id, ())
-                unseen.discard(stripe.stripe_id)
-                need = need_of(stripe, situation, damaged)
-                survey.needs[need] += 1
-                if need in URGENCY:
-                    survey.work_bytes += stripe.length_bytes
-                    survey.spares[need].add(spare_chunks(stripe, situation, damaged))
-                survey.policies.add(stripe.policy)
-                for disk in stripe.disks:
-                    survey.used_bytes[disk] += stripe.chunk_length_bytes
-        for stripe_id in unseen:
-            self.damaged.pop(stripe_id, None)  # no file has the stripe any more
+        survey = await survey_stripes(self._machine, situation, self.damaged)
         self.surveyed_ns = began_ns
         return survey
 
-    def _report(self, survey: _Survey) -> None:
+    def _report(self, survey: Survey) -> None:
         now = self.progress
         now.waiting = sum(survey.needs[need] for need in URGENCY)
         now.waiting_bytes = survey.work_bytes

@@ -1,0 +1,100 @@
+"""The ways in which work grows. Each point of an axis gets new clusters.
+
+All figures are of the embedded engine, but for the failover: a second cluster, on etcd, gives that.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from benches.scale import simulated, stopped, workloads
+from benches.scale.cluster import Cluster
+from benches.scale.figures import MIB, Figures
+from wormfs.cli.dev_layout import ETCD_MEMBERS
+
+_NODES = 6
+_FILES_EACH = 1_000
+_Step = Callable[[Cluster], None]
+
+
+class Axis(NamedTuple):
+    """`measure` takes an empty folder and a size. It raises BenchError."""
+
+    title: str
+    sizes: tuple[int, ...]
+    measure: Callable[[Path, int], Figures]
+
+
+def _point(folder: Path, prepare: _Step, *steps: _Step, nodes: int = _NODES, mounts: int = 1) -> Figures:
+    """`prepare` makes the state, and leaves the cluster stopped. `steps` follow after a new start."""
+    cluster = Cluster(folder / "embedded", "embedded", nodes)
+    prepare(cluster)
+    figures = stopped.whole_state_figures(cluster.metadata_disks()[0])
+    with cluster.running():
+        for step in steps:
+            step(cluster)
+    if nodes >= ETCD_MEMBERS:
+        second = Cluster(folder / "etcd", "etcd", nodes)
+        prepare(second)
+        with second.running(), second.mounted(mounts):
+            figures["failover, s"] = second.fail_over_s()
+    return cluster.figures | figures
+
+
+def _run(step: _Step) -> _Step:
+    def prepare(cluster: Cluster) -> None:
+        with cluster.running():
+            step(cluster)
+
+    return prepare
+
+
+def _fill(directories: int, files_each: int, file_bytes: int) -> _Step:
+    def prepare(cluster: Cluster) -> None:
+        with cluster.running(), cluster.mounted() as mount:
+            (mount / stopped.MODEL).mkdir()
+            (mount / stopped.MODEL / stopped.MODEL).write_bytes(b"x" * file_bytes)
+        cluster.figures.clear()
+        for disks in cluster.metadata_disks():
+            stopped.fill_replica(disks, directories, files_each)
+
+    return prepare
+
+
+def _files(folder: Path, count: int) -> Figures:
+    each = min(count, _FILES_EACH)
+    stat = partial(workloads.stat_at_random, files=count // each * each, files_each=each)
+    return _point(folder, _fill(count // each, each, MIB), stat, workloads.create_small)
+
+
+def _directory(folder: Path, count: int) -> Figures:
+    stat = partial(workloads.stat_at_random, files=count, files_each=count)
+    return _point(folder, _fill(1, count, 0), stat, partial(workloads.list_and_remove, names=count))
+
+
+def _mounts(folder: Path, count: int) -> Figures:
+    return _point(folder, _run(partial(workloads.create_small, mounts=count)), mounts=count)
+
+
+def _nodes(folder: Path, count: int) -> Figures:
+    return _point(folder, _run(workloads.create_large), workloads.create_small, workloads.idle, nodes=count)
+
+
+def _threads(folder: Path, count: int) -> Figures:
+    return _point(folder, _run(partial(workloads.create_small, threads=count)))
+
+
+def _sparse(folder: Path, gib: int) -> Figures:
+    return _point(folder, _run(partial(workloads.use_sparse_file, size_bytes=gib << 30)))
+
+
+AXES = {
+    "files": Axis("files of one stripe", (10_000, 100_000, 1_000_000, 5_000_000), _files),
+    "directory": Axis("names in one directory", (10_000, 100_000, 1_000_000), _directory),
+    "mounts": Axis("mounts", (1, 2, 4, 8), _mounts),
+    "nodes": Axis("nodes", (1, 6, 12, 30), _nodes),
+    "threads": Axis("threads on one mount", (1, 4, 16, 64), _threads),
+    "sparse": Axis("GiB of a sparse file", (1, 32, 1024), _sparse),
+    "written": Axis("GiB of a file in the simulator", (2, 20, 200), simulated.write_file),
+}

@@ -1,0 +1,114 @@
+"""A dev cluster with mounts, and the figures that its processes give."""
+
+import os
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from benches import fs
+from benches.scale.figures import MIB, Figures, latencies, processor_s
+from wormfs.cli.connection import node_map
+from wormfs.cli.dev_layout import DevFolder, DevNode
+from wormfs.security.credentials import find_identity, use
+
+_DISKS_LEAST = 6
+
+
+class Cluster:
+    """4+2 on any number of nodes. All measurements go into `figures`."""
+
+    def __init__(self, folder: Path, engine: str, nodes: int) -> None:
+        self.figures: Figures = {}
+        self.mounts: list[Path] = []
+        self._dev = DevFolder(folder)
+        self._options = (f"--engine={engine}", f"--nodes={nodes}", f"--disks={-(-_DISKS_LEAST // nodes)}")
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Start all nodes, and stop them afterwards. Notes the time to start. Raises BenchError."""
+        try:
+            began_s = time.perf_counter()
+            fs.wormfs("dev", "up", "--dir", self._dev.path, "--no-admin", *self._options)
+            self.figures["start of all nodes, s"] = time.perf_counter() - began_s
+            self.figures["start of the master, CPU s"] = processor_s(self.master_pid())
+            yield
+        finally:
+            fs.wormfs("dev", "down", "--dir", self._dev.path)
+
+    @contextmanager
+    def mounted(self, count: int = 1) -> Iterator[Path]:
+        """New mounts, so with cold caches; gives the first. Notes the most memory so far."""
+        self.mounts = [self._dev.path / f"mount-{number}" for number in range(count)]
+        with ExitStack() as stack:
+            for mount in self.mounts:
+                mount.mkdir(exist_ok=True)
+                fs.wormfs("mount", mount, "--config", self._dev.client_config, "--log-file", f"{mount}.log")
+                stack.callback(fs.wormfs, "umount", mount)
+            yield self.mounts[0]
+            for role, pids in self._pids().items():
+                name = f"peak memory of {role}, MiB"
+                self.figures[name] = max(self.figures.get(name, 0), max(map(fs.peak_bytes, pids)) / MIB)
+
+    def metadata_disks(self) -> list[list[Path]]:
+        """The disks of each node that has a state of the metadata."""
+        folders = [node.folder for node in self._dev.nodes()]
+        return [sorted(each.glob("disk-*")) for each in folders if any(each.glob("disk-*/metadata/state"))]
+
+    def master_pid(self) -> int:
+        """The master's process."""
+        return int(self._master().pid_file.read_text(encoding="ascii"))
+
+    def _master(self) -> DevNode:
+        nodes = [node for node in self._dev.nodes() if node.process() is not None]
+        use(find_identity([nodes[0].security_folder]))
+        masters = [each.name for each in node_map(nodes[0].addresses().streams, 30).nodes if each.master]
+        return next((node for node in nodes if node.name in masters), nodes[0])
+
+    def _pids(self) -> dict[str, list[int]]:
+        return {"mount": list(map(fs.mount_process, self.mounts)), "master": [self.master_pid()]}
+
+    @contextmanager
+    def costs(self, name: str, count: int) -> Iterator[None]:
+        """Note the rate of `count` operations, and the processor time of mounts and master for each."""
+        pids = self._pids()
+        used_s = {role: processor_s(*each) for role, each in pids.items()}
+        began_s = time.perf_counter()
+        yield
+        self.figures[f"{name}, 1/s"] = count / (time.perf_counter() - began_s)
+        for role, each in pids.items():
+            self.figures[f"{name}: {role}, CPU us"] = 1e6 * (processor_s(*each) - used_s[role]) / count
+
+    def measure(self, name: str, count: int, work: Callable[[], Sequence[float]]) -> None:
+        """Note costs and latencies of `work`, which returns the seconds of each operation.
+
+        The rate includes one sync of each mount at the end, so no work is left over.
+        """
+        with self.costs(name, count):
+            times_s = work()
+            for mount in self.mounts:
+                sync_directory(mount)
+        self.figures |= latencies(name, times_s)
+
+    def fail_over_s(self) -> float:
+        """Kill the master; the seconds until each mount has made a new directory durable."""
+        for mount in self.mounts:
+            (mount / f"before-{mount.name}").mkdir()
+            sync_directory(mount)
+        master = self._master().process()
+        began_s = time.perf_counter()
+        if master is not None:
+            master.end(timeout_s=0, kill=True)
+        for mount in self.mounts:
+            (mount / f"after-{mount.name}").mkdir()
+            sync_directory(mount)
+        return time.perf_counter() - began_s
+
+
+def sync_directory(path: Path) -> None:
+    """Wait until all changes of names on this mount are durable."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

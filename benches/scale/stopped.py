@@ -1,0 +1,109 @@
+"""Work on the metadata of a stopped node: fill it with files, and time what reads all of it.
+
+Five million creates through a mount take hours. So a mount makes one directory with one file, and `fill`
+copies their rows in SQLite. The copies have stripes, but no chunks: nothing that is measured reads those.
+"""
+
+import itertools
+import sqlite3
+from collections.abc import Mapping, Sequence
+from contextlib import closing
+from pathlib import Path
+from random import Random
+
+import trio
+import trio.testing
+
+from benches.programs import BenchError
+from benches.scale.figures import MIB, Figures, timed
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.repair import Situation
+from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.replica import Replica
+from wormfs.metadata.state.columns import pack_disks
+from wormfs.metadata.state.files import state_path
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.node.upkeep.health import count_danger
+from wormfs.node.upkeep.survey import survey_stripes
+
+MODEL = "model"
+"""`fill` copies the file MODEL/MODEL and its directory."""
+DIRECTORY_NAME, FILE_NAME = "album-%05d", "IMG_%08d.jpg"
+_FIRST = 1_000_000
+"""The first inode number and stripe id of the copies: the same on each replica, and not used yet."""
+
+
+def fill_replica(disks: Sequence[Path], directories: int, files_each: int) -> None:
+    """`fill` the state on these disks, and take a checkpoint: the log has no entries of these files."""
+    with closing(Replica.open(disks)) as replica:
+        fill(replica.keeper.state, directories, files_each)
+        trio.run(replica.keeper.checkpoint)
+
+
+def fill(state: SqliteState, directories: int, files_each: int) -> None:
+    """Add directories with files to the root. File i is in directory i // files_each."""
+    directory = state.names.get(ROOT_INODE, MODEL.encode())
+    file = state.names.get(directory or 0, MODEL.encode())
+    root = state.inodes.get(ROOT_INODE)
+    if directory is None or file is None or root is None:
+        raise BenchError("the state has no model file")
+    state.begin()
+    state.flush()
+    sql, files = state.connection, directories * files_each
+    inode = f"{_FIRST} + i"
+    _copy(sql, "inodes", directory, directories, inode=inode)
+    _copy(sql, "entries", directory, directories, inode=inode, name=_name(DIRECTORY_NAME))
+    inode, parent = f"{_FIRST + directories} + i", f"{_FIRST} + i / {files_each}"
+    _copy(sql, "inodes", file, files, inode=inode)
+    _copy(sql, "entries", file, files, inode=inode, name=_name(FILE_NAME), parent=parent)
+    stripe = state.content.stripe(file, 0)
+    if stripe is not None:
+        orders, random = list(map(pack_disks, itertools.permutations(stripe.disks))), Random(1)
+        sql.create_function("shuffled", 0, lambda: random.choice(orders))
+        _copy(sql, "stripes", file, files, inode=inode, stripe_id=f"{_FIRST} + i", disks="shuffled()")
+        state.head.count("stripes", files)
+        state.head.raise_to("last_stripe_id", _FIRST + files)
+    state.inodes.put(root._replace(nlink=root.nlink + directories))
+    state.inodes.use_number(_FIRST + directories + files)
+    state.head.count("inodes", directories + files)
+    state.commit()
+
+
+def _name(pattern: str) -> str:
+    return f"CAST(printf('{pattern}', i) AS BLOB)"
+
+
+def _copy(sql: sqlite3.Connection, table: str, model: int, count: int, **changed: str) -> None:
+    """Copy the row of inode `model`. `changed`: SQL for some columns, in which i counts from 0."""
+    found = sql.execute(f"SELECT * FROM {table} WHERE inode = ? LIMIT 1", (model,))
+    row = dict(zip([each[0] for each in found.description], found.fetchone(), strict=True))
+    values = ", ".join(changed.get(column, f":{column}") for column in row)
+    numbers = f"WITH RECURSIVE numbers(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM numbers LIMIT {count})"
+    sql.execute(f"{numbers} INSERT INTO {table} SELECT {values} FROM numbers", row)
+
+
+def whole_state_figures(disks: Sequence[Path]) -> Figures:
+    """Size of the metadata, and the times to open it, to take a checkpoint and to look at all stripes."""
+    figures: Figures = {}
+    with timed(figures, "open the metadata"):
+        machine = Machine.open(disks, copies=min(3, len(disks)), create=False)
+    with closing(machine):
+        with timed(figures, "checkpoint"):
+            trio.run(machine.keeper.checkpoint)
+        _walk(machine, {disk.number: disk.node for disk in machine.cluster.disks()}, figures)
+    size_bytes = state_path(machine.keeper.disk).stat().st_size
+    figures["metadata, MiB"] = size_bytes / MIB
+    figures["metadata for a file, bytes"] = size_bytes / (machine.counts().inodes - 1)
+    return figures
+
+
+def _walk(machine: Machine, node_of: Mapping[int, int], figures: Figures) -> None:
+    """With one disk lost. A master rests between pages; a clock that stands still leaves that out."""
+    lost = frozenset({max(node_of)})
+    online = {disk: node for disk, node in node_of.items() if disk not in lost}
+    situation = Situation(machine.cluster.policies, lost, lost, len(online), registered=frozenset(node_of))
+    damaged: dict[int, set[int]] = {}
+    with timed(figures, "survey for repair"):
+        trio.run(survey_stripes, machine, situation, damaged, clock=trio.testing.MockClock())
+    with timed(figures, "count for status"):
+        trio.run(count_danger, machine, online, clock=trio.testing.MockClock())

@@ -1,0 +1,46 @@
+"""Repair's look at all stripes: how many need what, and which disks hold how much."""
+
+from collections import Counter
+from dataclasses import dataclass, field
+
+from wormfs.core.repair import URGENCY, Need, Situation, need_of, spare_chunks
+from wormfs.metadata.master.machine import Machine
+from wormfs.node.upkeep.walk import StripeWalk
+
+
+@dataclass(slots=True)
+class Survey:
+    """Counts of one look at all stripes."""
+
+    gone: frozenset[int]  # disks that were given up
+
+    needs: dict[Need, int] = field(default_factory=lambda: dict.fromkeys(Need, 0))
+    spares: dict[Need, set[int]] = field(default_factory=lambda: {need: set() for need in URGENCY})
+    """How many chunks may still be lost, of stripes with each need."""
+    work_bytes: int = 0
+    used_bytes: Counter[int] = field(default_factory=Counter)  # disk -> bytes of chunks on it
+    policies: set[int] = field(default_factory=set)
+
+
+async def survey_stripes(machine: Machine, situation: Situation, reported: dict[int, set[int]]) -> Survey:
+    """Look at all stripes. Raises UnavailableError.
+
+    `reported`: indexes of damaged chunks by stripe id. Stripes that no file has any more are removed from it.
+    """
+    survey = Survey(situation.gone)
+    unseen = set(reported)  # damage reported from here on may be in a stripe already passed
+    async for page in StripeWalk(machine):
+        for _, stripe in page:
+            damaged = reported.get(stripe.stripe_id, ())
+            unseen.discard(stripe.stripe_id)
+            need = need_of(stripe, situation, damaged)
+            survey.needs[need] += 1
+            if need in URGENCY:
+                survey.work_bytes += stripe.length_bytes
+                survey.spares[need].add(spare_chunks(stripe, situation, damaged))
+            survey.policies.add(stripe.policy)
+            for disk in stripe.disks:
+                survey.used_bytes[disk] += stripe.chunk_length_bytes
+    for stripe_id in unseen:
+        reported.pop(stripe_id, None)  # no file has the stripe any more
+    return survey
