@@ -19,7 +19,9 @@ def fuse_flags() -> list[str]:
 setup(
     ext_modules=[
         Extension(
-            "fuse_client.native.requests", ["fuse_client/native/requests.c"], extra_compile_args=fuse_flags()
+            "fuse_client.native.requests",
+            ["fuse_client/native/requests.c", "fuse_client/native/replies.c"],
+            extra_compile_args=fuse_flags(),
         )
     ]
 )

@@ -29,8 +29,10 @@ options:
   readahead_stripes: 3   # how far a sequential read looks ahead
   hedge: 300ms           # a chunk that takes longer is rebuilt from the others meanwhile
   early_answers: true    # false: with the engine etcd each change waits until most servers have it, not only fsync
+  own_answers: true      # false: each change waits for the master, also in directories that only this mount uses
   straggler: 2s          # how long a write waits for its slowest disks before it goes elsewhere
   # Seldom changed:
+  # request_reader: true   # false: pyfuse3 handles all requests that it supports; slower
   # chunk_read: 4s         # a chunk that was not read by then counts as missing for this read
   # chunk_write: 8s        # a chunk that was not written by then: its stripe goes to other disks
   # connect: 2s            # how long a node may take to answer a new connection

@@ -4,11 +4,13 @@ The kernel may keep an entry for as long as the client says: while its lease las
 """
 
 import stat
-import struct
+from functools import partial
 from typing import TYPE_CHECKING
 
 from pyfuse3 import EntryAttributes, StatvfsData
 
+from fuse_client import native
+from wormfs.client.caches.access_times import AccessTimes
 from wormfs.core.limits import NAME_MAX_BYTES
 from wormfs.core.times import unpack_time
 from wormfs.rpc.v1.filesystem_pb2 import StatFsReply
@@ -22,10 +24,6 @@ IO_SIZE_BYTES = 1 << 20
 _BLOCK_BYTES = 4096
 ST_BLOCK_BYTES = 512
 _S_NS = 1_000_000_000
-_ATTR = struct.Struct("=QQQqqqIIIIIIIIII")  # struct fuse_attr
-_ENTRY_OUT = struct.Struct(
-    "=QQQQII"
-)  # inode, generation, then the timeouts of name and attributes: s, s, ns, ns
 
 
 def to_kernel(entry: "Entry", atime_ns: int) -> EntryAttributes:
@@ -55,37 +53,16 @@ def split_time(time_s: float) -> tuple[int, int]:
     return whole_s, int((time_s - whole_s) * _S_NS)
 
 
-def pack_entry(entry: "Entry", atime_ns: int) -> bytes:
-    """Pack an entry as struct fuse_entry_out. The caller must count one more lookup of the inode."""
-    left_s, left_ns = split_time(entry.cache_s)
-    head = _ENTRY_OUT.pack(entry.attributes.inode, 0, left_s, left_s, left_ns, left_ns)
-    return head + pack_attributes(entry, atime_ns)
+class Packer:
+    """Packs replies, with the access times that this mount noted. Needs the compiled extension.
 
+    The caller counts one more lookup of each inode in an `entry` or a `listing`.
+    """
 
-def pack_attributes(entry: "Entry", atime_ns: int) -> bytes:
-    """Pack attributes as struct fuse_attr, with this access time."""
-    has = entry.attributes
-    atime_s, atime_ns = divmod(unpack_time(atime_ns), _S_NS)
-    mtime_s, mtime_ns = divmod(unpack_time(has.mtime_ns), _S_NS)
-    ctime_s, ctime_ns = divmod(unpack_time(has.ctime_ns), _S_NS)
-    return _ATTR.pack(
-        has.inode,
-        has.size_bytes,
-        -(-has.allocated_bytes // ST_BLOCK_BYTES),
-        atime_s,
-        mtime_s,
-        ctime_s,
-        atime_ns,
-        mtime_ns,
-        ctime_ns,
-        has.mode,
-        has.nlink,
-        has.uid,
-        has.gid,
-        has.rdev,
-        IO_SIZE_BYTES,
-        0,
-    )
+    def __init__(self, times: AccessTimes) -> None:
+        self.entry = partial(native.requests.pack_entry, times.noted, times.of)
+        self.attributes = partial(native.requests.pack_attributes, times.noted, times.of)
+        self.listing = partial(native.requests.pack_listing, times.noted, times.of)
 
 
 def to_statvfs(reply: StatFsReply) -> StatvfsData:

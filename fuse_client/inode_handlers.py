@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from pyfuse3 import FUSEError
 
-from fuse_client.attributes import IO_SIZE_BYTES, ST_BLOCK_BYTES, pack_entry, split_time, to_statvfs
+from fuse_client.attributes import IO_SIZE_BYTES, ST_BLOCK_BYTES, Packer, split_time, to_statvfs
 from fuse_client.handlers import KernelTables
 from fuse_client.raw_requests import Opcode, RawRequest, answers
 from fuse_client.tables import OpenFile
@@ -78,7 +78,7 @@ class InodeHandlers:
         )
         self._tables.lookups.add(handle.inode)
         number = self._tables.files.add(OpenFile(handle, request.uid != 0))
-        return pack_entry(entry, entry.attributes.atime_ns) + _OPEN_OUT.pack(number, 0, 0)
+        return Packer(self._filesystem.access_times).entry(entry) + _OPEN_OUT.pack(number, 0, 0)
 
     @answers(Opcode.STATX)
     async def statx(self, request: RawRequest) -> bytes:

@@ -8,7 +8,7 @@ import errno
 import struct
 from typing import TYPE_CHECKING
 
-from fuse_client.attributes import pack_attributes, pack_entry, split_time
+from fuse_client.attributes import Packer, mode_without_set_id
 from fuse_client.counters import traffic
 from fuse_client.handlers import CAPABILITY, KernelTables, MountOperations
 from fuse_client.raw_requests import Opcode, answers_at_once, flags_of_write
@@ -18,7 +18,6 @@ from wormfs.core.errors import WormError
 if TYPE_CHECKING:
     from wormfs.client.filesystem import FileSystem
 
-_ATTR_OUT = struct.Struct("=QII")  # how long the attributes are valid: s, ns; padding
 _FH = struct.Struct("=Q")  # the first field of requests about open files
 _READ_IN = struct.Struct("=QQI")  # fh, offset, size; more follows
 _WRITE_IN = struct.Struct("=QQ")  # fh, offset; more follows
@@ -26,7 +25,7 @@ _WRITE_IN_BYTES = 40  # struct fuse_write_in; the bytes to write follow
 _WRITE_OUT = struct.Struct("=II")  # number of bytes written, padding
 _GETXATTR_IN_BYTES = 8  # struct fuse_getxattr_in; the name follows
 _OPEN_IN = struct.Struct("=I")  # flags; more follows
-_OPEN_OUT = struct.Struct("=QII")  # fh, flags, padding
+OPEN_OUT = struct.Struct("=QII")  # fh, flags, padding
 _KEEP_CACHE = 2  # FOPEN_KEEP_CACHE
 
 _FORGET_IN = struct.Struct("=Q")  # the number of lookups to subtract
@@ -42,7 +41,8 @@ class QuickAnswers:
 
     def __init__(self, filesystem: "FileSystem", tables: KernelTables, operations: MountOperations) -> None:
         self._filesystem = filesystem
-        self._atime_of = filesystem.access_times.of
+        self._pack = Packer(filesystem.access_times)
+        self._lacks = filesystem.known_missing
         self._keeps_cache = operations.keeps_cache
         self._reads = operations.reads
         self._forget = operations.forget_now
@@ -54,6 +54,8 @@ class QuickAnswers:
     @answers_at_once(Opcode.LOOKUP)
     def lookup(self, inode: int, body: bytes) -> Answer:
         """Find a name; ENOENT if the client knows that it does not exist."""
+        if self._lacks(inode, body[:-1]):
+            return errno.ENOENT
         try:
             entry = self._filesystem.known_entry(inode, body[:-1])
         except WormError as error:
@@ -61,16 +63,13 @@ class QuickAnswers:
         if entry is None:
             return None
         self._lookups.add(entry.attributes.inode)
-        return pack_entry(entry, self._atime_of(entry.attributes))
+        return self._pack.entry(entry)
 
     @answers_at_once(Opcode.GETATTR)
     def getattr(self, inode: int, body: bytes) -> Answer:
         """Return an inode's attributes."""
         entry = self._filesystem.known_attributes(inode)
-        if entry is None:
-            return None
-        packed = pack_attributes(entry, self._atime_of(entry.attributes))
-        return _ATTR_OUT.pack(*split_time(entry.cache_s), 0) + packed
+        return None if entry is None else self._pack.attributes(entry)
 
     @answers_at_once(Opcode.OPEN)
     def open(self, inode: int, body: bytes) -> Answer:
@@ -80,7 +79,7 @@ class QuickAnswers:
             return None
         opened = OpenFile(handle, take_set_id=False)
         flags = _KEEP_CACHE if self._keeps_cache(opened) else 0
-        return _OPEN_OUT.pack(self._files.add(opened), flags, 0)
+        return OPEN_OUT.pack(self._files.add(opened), flags, 0)
 
     @answers_at_once(Opcode.READ)
     def read(self, inode: int, body: bytes) -> Answer:
@@ -99,6 +98,8 @@ class QuickAnswers:
         number, offset_bytes = _WRITE_IN.unpack_from(body)
         opened = self._files.get(number)
         flags = flags_of_write()
+        if opened.take_set_id and (known := self._filesystem.known_attributes(inode)):
+            opened.take_set_id = mode_without_set_id(known.attributes) is not None
         if opened.take_set_id or flags is None:
             return None
         data = memoryview(body)[_WRITE_IN_BYTES:]
@@ -113,15 +114,6 @@ class QuickAnswers:
         """Answer that a file has no capabilities: the kernel asks for them before each write."""
         return errno.ENODATA if body[_GETXATTR_IN_BYTES:-1] == CAPABILITY else None
 
-    @answers_at_once(Opcode.FLUSH)
-    def flush(self, inode: int, body: bytes) -> Answer:
-        """Handle close(2) of a descriptor if no data must be saved and no error reported."""
-        opened = self._files.get(*_FH.unpack_from(body))
-        if not self._filesystem.known_flush(opened.handle):
-            return None
-        self._reads.note_cached(opened)
-        return b""
-
     @answers_at_once(Opcode.RELEASE)
     def release(self, inode: int, body: bytes) -> Answer:
         """Handle the last close of a file without unsaved bytes."""
@@ -134,7 +126,7 @@ class QuickAnswers:
     @answers_at_once(Opcode.OPENDIR)
     def opendir(self, inode: int, body: bytes) -> Answer:
         """Start a listing."""
-        return _OPEN_OUT.pack(self._listings.add(Listing(inode)), 0, 0)
+        return OPEN_OUT.pack(self._listings.add(Listing(inode)), 0, 0)
 
     @answers_at_once(Opcode.RELEASEDIR)
     def releasedir(self, inode: int, body: bytes) -> Answer:

@@ -9,11 +9,10 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from fuse_client.attributes import pack_entry
+from fuse_client.attributes import Packer
 from fuse_client.handlers import DOTS, UNKNOWN_INODE, KernelTables, MountOperations
 from fuse_client.raw_requests import Opcode, answers_at_once
 from fuse_client.tables import Listing
-from wormfs.client.content.entries import Entry
 
 if TYPE_CHECKING:
     from wormfs.client.filesystem import FileSystem
@@ -28,7 +27,7 @@ class QuickListings:
 
     def __init__(self, filesystem: "FileSystem", tables: KernelTables, operations: MountOperations) -> None:
         self._filesystem = filesystem
-        self._atime_of = filesystem.access_times.of
+        self._pack = Packer(filesystem.access_times)
         self._reads = operations.reads
         self._listings = tables.listings
         self._lookups = tables.lookups
@@ -48,19 +47,15 @@ class QuickListings:
             dot = _pack_name(UNKNOWN_INODE if number else inode, stat.S_IFDIR, number + 1, DOTS[number])
             found.append(_NO_ENTRY + dot)
             left_bytes -= len(found[-1])
-        now_s = trio.current_time()
-        while not listing.used_up:
-            name, entry = listing.page[listing.position]
-            left_bytes -= len(_NO_ENTRY) + _DIRENT.size + len(name) + -len(name) % 8
-            if left_bytes < 0:
-                break
-            attributes = entry.attributes
-            shown = Entry(attributes, listing.cache_s(name, entry, now_s))
-            found.append(pack_entry(shown, self._atime_of(attributes)))
-            offset = listing.next_offset() + len(DOTS)
-            found.append(_pack_name(attributes.inode, attributes.mode, offset, name))
-            self._lookups.add(attributes.inode)
-            listing.advance(name)
+        if not listing.used_up:
+            age_s, first = trio.current_time() - listing.loaded_s, listing.position
+            packed, count = self._pack.listing(
+                listing.page, first, listing.next_offset() + len(DOTS), left_bytes, age_s
+            )
+            given = listing.page[first : first + count]
+            self._lookups.add_all([entry.attributes.inode for _, entry in given])
+            listing.advance(*[name for name, _ in given])
+            found.append(packed)
         return b"".join(found)
 
     def _has_entries(self, listing: Listing) -> bool:

@@ -13,6 +13,7 @@ import logging
 import struct
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
+from functools import cache
 from time import perf_counter
 from typing import Any, TypeVar
 
@@ -41,7 +42,7 @@ _RESTARTED = (Opcode.SETLKW,)
 """Any signal ends these requests. The kernel sends them again if the program wants that (SA_RESTART)."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class RawRequest:
     """A request as the kernel sent it; `body` is what follows struct fuse_in_header."""
 
@@ -133,9 +134,10 @@ def find_missing() -> str:
     return f"no locks between mounts, no fallocate, no ^C for calls that wait, no mmap with O_APPEND: {cause}"
 
 
+@cache
 def _name_of(opcode: int) -> str:
     """The name in metrics: that of pyfuse3's handler, if there is one."""
-    return Opcode(opcode).name.lower().removeprefix("batch_").removesuffix("plus")
+    return Opcode(opcode).name.lower().removeprefix("batch_").removesuffix("plus").removesuffix("2")
 
 
 def _marked(handlers: Sequence[object], mark: str = _OPCODES) -> dict[int, Any]:

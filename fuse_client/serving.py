@@ -19,7 +19,7 @@ from pathlib import Path
 import pyfuse3
 import trio
 
-from fuse_client import device, raw_requests, turns
+from fuse_client import device, native, raw_requests, turns
 from fuse_client.first_pages import FirstPages
 from fuse_client.handlers import KernelTables, MountOperations
 from fuse_client.hole_handlers import HoleHandlers
@@ -29,6 +29,7 @@ from fuse_client.kernel_cache import MountKernelCache
 from fuse_client.lock_handlers import LockHandlers
 from fuse_client.notify import KernelNotifier, find_fuse_descriptor
 from fuse_client.quick_answers import QuickAnswers
+from fuse_client.quick_changes import QuickChanges
 from fuse_client.quick_listings import QuickListings
 from wormfs.cli.mounts import find_kernel_mount, unmount
 from wormfs.client.filesystem import FileSystem, open_filesystem
@@ -102,7 +103,7 @@ async def serve_mount(settings: MountSettings, on_ready: Callable[[], None]) -> 
                 flags=settings.flags,
             )
             try:
-                handlers = _raw_handlers(filesystem, tables, kernel, operations)
+                handlers = _raw_handlers(filesystem, tables, kernel, operations, settings.options)
                 upkeep = partial(_upkeep, filesystem, settings)
                 await _serve(settings.point, kernel, on_ready, handlers, upkeep)
                 failure: Exception | None = None
@@ -125,16 +126,23 @@ async def serve_mount(settings: MountSettings, on_ready: Callable[[], None]) -> 
 
 
 def _raw_handlers(
-    filesystem: FileSystem, tables: KernelTables, kernel: MountKernelCache, operations: MountOperations
+    filesystem: FileSystem,
+    tables: KernelTables,
+    kernel: MountKernelCache,
+    operations: MountOperations,
+    options: ClientOptions,
 ) -> Sequence[object]:
     """Handlers for requests that pyfuse3 does not support, or answers too slowly (raw_requests.py)."""
-    return (
+    handlers: list[object] = [
         HoleHandlers(filesystem, tables, kernel),
         LockHandlers(filesystem.locks, tables),
         InodeHandlers(filesystem, tables),
-        QuickAnswers(filesystem, tables, operations),
-        QuickListings(filesystem, tables, operations),
-    )
+    ]
+    if options.request_reader and native.requests is not None:
+        handlers += [
+            kind(filesystem, tables, operations) for kind in (QuickAnswers, QuickChanges, QuickListings)
+        ]
+    return handlers
 
 
 async def _upkeep(filesystem: FileSystem, settings: MountSettings) -> None:

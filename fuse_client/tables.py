@@ -1,5 +1,6 @@
 """What the kernel holds of one mount: known inodes, open files and directories, locked inodes."""
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from types import TracebackType
@@ -21,7 +22,7 @@ class LookupCounts:
     """How often each inode was given to the kernel and not forgotten. The root is always known."""
 
     def __init__(self) -> None:
-        self._counts: dict[int, int] = {}
+        self._counts: Counter[int] = Counter()
 
     def __contains__(self, inode: int) -> bool:
         return inode == ROOT_INODE or inode in self._counts
@@ -32,6 +33,10 @@ class LookupCounts:
     def add(self, inode: int) -> None:
         """One more reply has this inode. Call this before the reply is sent."""
         self._counts[inode] = self._counts.get(inode, 0) + 1
+
+    def add_all(self, inodes: Iterable[int]) -> None:
+        """As `add`, for each inode."""
+        self._counts.update(inodes)
 
     def subtract(self, forgotten: Sequence[tuple[int, int]]) -> list[int]:
         """Subtract (inode, count) pairs. Returns the inodes that the kernel does not know any more."""
@@ -160,12 +165,13 @@ class Listing:
         """The offset after the next entry."""
         return len(self.names) + 1
 
-    def advance(self, name: bytes) -> None:
-        """The entry at `position` was given."""
-        self.names.extend((name,))
-        self.offset = len(self.names)
-        self.cursor = name
-        self.position += 1
+    def advance(self, *names: bytes) -> None:
+        """The entries from `position` on with these names were given."""
+        if names:
+            self.names.extend(names)
+            self.offset = len(self.names)
+            self.cursor = names[-1]
+            self.position += len(names)
 
     def cache_s(self, name: bytes, entry: "Entry", now_s: float) -> float:
         """How long the kernel may keep an entry of the page: not at all when it was recalled since."""

@@ -82,7 +82,7 @@ get_etcd() {
 # Build the extension for FUSE requests that pyfuse3 does not support again, if its source is newer.
 build_extension() {
   local built=(fuse_client/native/requests.*.so)
-  [ fuse_client/native/requests.c -nt "${built[0]}" ] || return 0
+  [ fuse_client/native/requests.c -nt "${built[0]}" ] || [ fuse_client/native/replies.c -nt "${built[0]}" ] || return 0
   quietly .venv/bin/python setup.py build_ext --inplace --force
 }
 

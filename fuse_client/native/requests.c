@@ -4,8 +4,7 @@
  * pyfuse3 calls the fuse_* functions below instead of those of libfuse. pyfuse3 does so from one thread
  * only, and holds Python's global lock.
  */
-#define PY_SSIZE_T_CLEAN
-#include <Python.h>
+#include "replies.h"
 
 #define FUSE_USE_VERSION 35
 #include <fuse_lowlevel.h>
@@ -306,6 +305,13 @@ static PyObject *caller(PyObject *module, PyObject *nothing)
     return Py_BuildValue("(KII)", (unsigned long long)told.unique, told.pid, told.opcode);
 }
 
+PyDoc_STRVAR(asker_doc, "asker()\n\nReturn `unique`, the user and the group of the request that was read last.");
+
+static PyObject *asker(PyObject *module, PyObject *nothing)
+{
+    return Py_BuildValue("(KII)", (unsigned long long)header->unique, header->uid, header->gid);
+}
+
 PyDoc_STRVAR(flags_of_write_doc, "flags_of_write()\n\n"
                                  "Return the open flags that count for the write that pyfuse3 got last.\n"
                                  "0 if the kernel writes back cached pages (mmap).");
@@ -341,6 +347,7 @@ static PyMethodDef functions[] = {
     {"take", take, METH_VARARGS, take_doc},
     {"answer", answer, METH_VARARGS, answer_doc},
     {"caller", caller, METH_NOARGS, caller_doc},
+    {"asker", asker, METH_NOARGS, asker_doc},
     {"flags_of_write", flags_of_write, METH_NOARGS, flags_of_write_doc},
     {"times_set_to_now", times_set_to_now, METH_NOARGS, times_set_to_now_doc},
     {"attached", attached, METH_NOARGS, attached_doc},
@@ -353,5 +360,9 @@ static struct PyModuleDef definition = {
 
 PyMODINIT_FUNC PyInit_requests(void)
 {
-    return PyModule_Create(&definition);
+    PyObject *module = PyModule_Create(&definition);
+
+    if (module && add_reply_functions(module) < 0)
+        Py_CLEAR(module);
+    return module;
 }

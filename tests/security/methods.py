@@ -20,7 +20,9 @@ FOR_BOUND_MACHINES = {
     "CommitWrite FindLock GetAttr GetFileMap GetShareKeys GetXattr Link ListXattrs Lookup "
     "MakeNode OpenFile OpenSession PunchHole ReadDir ReadLink ReadTree RecallDone RemoveDir "
     "RemoveXattr Rename RenewSession SetAttr SetXattr ShareRange StatFs Sync TellReads "
-    "TellUsed Unlink",
+    "TellUsed Unlink "
+    # The handlers of these three refuse them.
+    "ConfirmOwn TakeExclusive TellOwn",
 }
 """A machine that is bound to shares, and has no role, may call these."""
 FOR_OTHERS = {

@@ -33,6 +33,8 @@ from wormfs.client.master.peers import PeerTable
 from wormfs.client.master.session import Session
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.options import ClientOptions
+from wormfs.client.own.answers import OwnAnswers
+from wormfs.client.own.grants import Grants
 from wormfs.client.requests.attributes import AttributeChanges
 from wormfs.client.requests.copying import Copying
 from wormfs.client.requests.data_search import DataSearch
@@ -68,6 +70,7 @@ class FileSystem:
         root: ShareRoot,
     ) -> None:
         self._nursery = nursery
+        self.start_soon = nursery.start_soon
         self._options = options
         self._kernel = kernel
         self.peers = PeerTable(addresses, nursery, options)
@@ -97,8 +100,10 @@ class FileSystem:
         self.locks = locks = FileLocks(session, nursery, inodes.write_pages, deadline_s=options.deadline_s)
         self._losses = losses = LostChanges()
         recalls = Recalls(inodes, leases, caches, reader, locks, kernel)
+        self._grants = grants = Grants(session, caches.holdings, nursery)
+        self.own = OwnAnswers(session, grants, caches, inodes.states, writer, keys, losses)
         session.owner = SessionEvents(
-            session, inodes, leases, recalls, caches, locks, losses, kernel, nursery
+            session, inodes, leases, recalls, caches, grants, locks, losses, kernel, nursery
         )
 
         known = KnownAnswers(session, inodes, maps, caches, locks, kernel, nursery)
@@ -113,9 +118,11 @@ class FileSystem:
         session, inodes, caches, leases = self.session, self.inodes, self.caches, self.leases
         writer, locks, losses, nursery = self.writer, self.locks, self._losses, self._nursery
         listings = KnownListings(session, inodes.states, caches, known, nursery)
-        attributes = AttributeChanges(session, inodes, caches, known, leases, writer)
-        names = Names(session, inodes, caches, known, listings, attributes, losses)
-        opening = Opening(session, inodes, names, attributes, known, leases, writer, locks, losses, nursery)
+        attributes = AttributeChanges(session, inodes, caches, known, leases, writer, self.own)
+        names = Names(session, inodes, caches, known, listings, attributes, losses, self.own)
+        opening = Opening(
+            session, inodes, names, attributes, known, leases, writer, locks, losses, self.own, nursery
+        )
         self.lookup = names.lookup
         self.resolve = names.resolve
         self.readdir = names.readdir
@@ -137,6 +144,7 @@ class FileSystem:
         self.open = opening.open
         self.release = opening.release
         self.known_listing = listings.known_listing
+        self.known_missing = known.known_missing
         self.known_entry = known.known_entry
         self.known_attributes = known.known_attributes
         self.known_open = known.known_open
@@ -148,7 +156,7 @@ class FileSystem:
         writer, locks, options = self.writer, self.locks, self._options
         reading = Reading(session, self.peers, maps, self.reader, locks, known)
         writing = Writing(session, maps, leases, writer, self.write_back, locks, self._kernel, options)
-        saving = Saving(session, inodes, leases, locks, self._losses, options)
+        saving = Saving(session, inodes, leases, locks, self._losses, self.own, options)
         sparse = SparseFiles(session, inodes, self.caches, leases, writer, writing, locks, options)
         search = DataSearch(session, maps)
         sharing = Sharing(session, leases, sparse, locks)
@@ -174,6 +182,7 @@ class FileSystem:
         self._nursery.start_soon(self.access_times.run)
         self._nursery.start_soon(self.peers.keep_fresh)
         self._nursery.start_soon(self.write_back.run)
+        self._nursery.start_soon(self._grants.run)
         task_status.started()
 
 

@@ -8,9 +8,9 @@ This table is in the master's memory only, never in the log (the log has the ses
 - *read leases*: the inodes whose attributes, entries or content a session may serve from a cache. They lapse
   by themselves (read_leases.py), so the table has only those that were granted within a lease's time;
 - *write leases*: at most one session for each inode may keep unsaved changes of it;
+- *exclusive leases* (exclusive_leases.py). When one ends, the session keeps a read lease;
 - *open counts* for each session and inode: an orphan is freed only when no session has it open;
 - *recalls* that were pushed and not answered yet.
-- *recalls* pushed and not yet answered.
 
 Invariant: while a session has the write lease of an inode, every other session that may cache something of
 the inode has an unanswered recall of it. `grant_write` refuses otherwise.
@@ -26,6 +26,7 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
+from wormfs.core.exclusive_leases import ExclusiveLeases
 from wormfs.core.read_leases import ReadLeases
 
 
@@ -56,6 +57,12 @@ class Recall:
     limit_s: float = 0.0  # the time at which the session is fenced
     changed: tuple[int, ...] = ()
     lock_right: bool = False  # recalls only the lock right (lock_table.py): no other reply waits for it
+    exclusive: tuple[int, ...] | None = None  # recalls only the exclusive leases of these inodes; empty: all
+
+    @property
+    def is_of_caches(self) -> bool:
+        """Whether it recalls a read lease or a write lease."""
+        return not self.lock_right and self.exclusive is None
 
 
 @dataclass(slots=True, eq=False)
@@ -87,6 +94,7 @@ class LeaseTable:
         self.keep_s = keep_s
         self.sessions: dict[int, SessionLeases] = {}
         self.writers: dict[int, int] = {}  # inode -> session
+        self.exclusive = ExclusiveLeases()
         self.recalls: dict[int, Recall] = {}
         self.recalls_of: dict[int, set[int]] = {}  # inode -> unanswered recall ids
         self._untold: dict[int, set[int]] = {}  # inode -> unanswered recalls of changes that touched it
@@ -132,6 +140,7 @@ class LeaseTable:
         opens: Iterable[int],
         writes: Iterable[int],
         cached_s: float = 0.0,
+        exclusive: Iterable[int] = (),
     ) -> tuple[int, ...] | None:
         """A session comes back on a new connection. Returns its write leases; None if the session is unknown.
 
@@ -140,6 +149,7 @@ class LeaseTable:
         a restart the session gets what it claims; the first claim of a write lease wins. This table does not
         know what the session cached before, so a client drops its caches when it reconnects. `cached_s`: how
         long its kernel may still keep what cannot be dropped. The grace period goes on until `heard`.
+        Of its exclusive leases it keeps those in `exclusive`.
         """
         session = self.sessions.get(number)
         if session is None:
@@ -148,6 +158,8 @@ class LeaseTable:
         # Other sessions may have changed the inodes of a lapsed session: it cannot claim its write leases.
         lapsed = number in self.lapsed
         claimed = set() if lapsed else set(writes)
+        self.end_exclusive(number)
+        self.exclusive.grant(number, () if lapsed else exclusive)
         if lapsed:
             self.lapsed.discard(number)
             session.lapsed_s = math.inf
@@ -222,6 +234,7 @@ class LeaseTable:
         for inode in session.writes:
             del self.writers[inode]
         session.writes = set()
+        self.exclusive.end(session.number)
         session.reads = ReadLeases()
         return over
 
@@ -254,6 +267,7 @@ class LeaseTable:
         """Drop read leases that have lapsed. Call this several times in a lease's length."""
         for session in self.sessions.values():
             session.reads.age(now_s, self.lease_s)
+        self.exclusive.wanted.age(now_s, self.lease_s)
 
     # Opens
 
@@ -328,6 +342,33 @@ class LeaseTable:
         self.sessions[number].writes.add(inode)
         return True
 
+    # Exclusive leases
+
+    def can_grant_exclusive(self, number: int, inode: int) -> bool:
+        """Whether no other session has or wants a lease of `inode`, and no recall of it is under way."""
+        if inode in self.recalls_of or inode in self._untold or inode in self.exclusive.wanted:
+            return False
+        return not self.exclusive.foreign_holder(number, inode) and self.can_grant_write(number, inode)
+
+    def end_exclusive(self, number: int, inodes: Iterable[int] | None = None) -> set[int]:
+        """Turn a session's exclusive leases of these inodes (None: all) into read leases; returns those."""
+        ended = self.exclusive.end(number, inodes)
+        self.read(number, ended)
+        return ended
+
+    def exclusive_recall(self, number: int) -> Recall | None:
+        """The session's unanswered recall of exclusive leases. It has one at most."""
+        recalls = self.sessions[number].recalls.values()
+        return next((recall for recall in recalls if recall.exclusive is not None), None)
+
+    def recall_exclusive(self, number: int, inodes: tuple[int, ...], now_s: float) -> Recall:
+        """Recall a session's exclusive leases of these inodes; empty: of all."""
+        return self._recall(number, 0, now_s, (0, 0), exclusive=inodes)
+
+    def foreign_changer(self, number: int, inode: int) -> int:
+        """Another session that may have changes of `inode` which the master lacks; 0 for none."""
+        return self.foreign_writer(number, inode) or self.exclusive.foreign_holder(number, inode)
+
     # Recalls
 
     def recall_writer(
@@ -397,6 +438,8 @@ class LeaseTable:
         if recall is None or recall.session != number:
             return None
         self._drop_recall(recall)
+        if recall.exclusive is not None:
+            self.exclusive.wanted.grant(self.end_exclusive(number, recall.exclusive or None), ())
         if recall.write_lease:
             session = self.sessions[number]
             cached = not recall.data or recall.inode in session.reads  # written back, but still cached there
@@ -454,6 +497,7 @@ class LeaseTable:
         write_lease: bool = False,
         changed: tuple[int, ...] = (),
         lock_right: bool = False,
+        exclusive: tuple[int, ...] | None = None,
     ) -> Recall:
         recall = Recall(
             self._next_recall,
@@ -467,10 +511,11 @@ class LeaseTable:
             now_s + self.recall_limit_s,
             changed,
             lock_right,
+            exclusive,
         )
         self._next_recall += 1
         self.recalls[recall.recall_id] = recall
-        if not lock_right:
+        if recall.is_of_caches:
             self.recalls_of.setdefault(inode, set()).add(recall.recall_id)
         for each in changed:
             self._untold.setdefault(each, set()).add(recall.recall_id)
@@ -479,7 +524,7 @@ class LeaseTable:
 
     def _drop_recall(self, recall: Recall) -> None:
         del self.recalls[recall.recall_id]
-        if not recall.lock_right:
+        if recall.is_of_caches:
             _forget(self.recalls_of, recall.inode, recall.recall_id)
         for inode in recall.changed:
             _forget(self._untold, inode, recall.recall_id)

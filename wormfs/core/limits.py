@@ -35,6 +35,11 @@ HOLE_BLOCK_BYTES = 4096
 RECALL_LIMIT_S = 20.0
 """A session that leaves a recall unanswered for so long loses its leases, however often it renews them."""
 
+EXCLUSIVE_NAMES_MAX = 4096
+"""The master grants no exclusive lease of a directory with more names: it sends them in one reply."""
+GRANTED_NUMBERS = 2048
+"""So many inode numbers a mount gets ahead at a time."""
+
 LISTING_PAGE_DEFAULT = 1_000
 FILE_MAP_PAGE_DEFAULT = 256
 ALLOCATE_MAX = 64

@@ -6,6 +6,7 @@ inheritance are those of ext4. These rules do not check the caller's permissions
 """
 
 import stat
+from typing import NamedTuple
 
 from wormfs.core.content import plan_truncate
 from wormfs.core.errors import (
@@ -57,6 +58,13 @@ _TYPES = frozenset(
     (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK, stat.S_IFIFO, stat.S_IFSOCK, stat.S_IFCHR, stat.S_IFBLK)
 )
 _PERMISSIONS = 0o7777
+
+
+class Granted(NamedTuple):
+    """The numbers of a new inode and of its policy, if a mount got them ahead (docs/own-answers.md)."""
+
+    inode: int
+    policy: int
 
 
 def check_name(name: bytes) -> None:
@@ -188,6 +196,7 @@ def decide_make_node(
     rdev: int = 0,
     target: bytes = b"",
     exclusive: bool = True,
+    granted: Granted | None = None,
 ) -> Decision:
     """Make a file, directory, symlink or special file. Without `exclusive`, return an existing file."""
     holder = directory(view, parent)
@@ -213,9 +222,9 @@ def decide_make_node(
             bits |= stat.S_ISGID
     if kind not in (stat.S_IFCHR, stat.S_IFBLK):
         rdev = 0
-    policy = policy_below(view, holder)
+    number, policy = granted or (view.inodes.next_number, policy_below(view, holder))
     event = InodeMade(
-        view.inodes.next_number,
+        number,
         parent,
         name,
         kind | bits,

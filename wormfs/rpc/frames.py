@@ -50,6 +50,7 @@ class Kind(IntEnum):
     ERROR = 3  # server to client, instead of a reply
     PUSH = 4  # server to client, unasked
     CANCEL = 5  # client to server: nobody waits for this request any more
+    NOTICE = 6  # client to server: a request without a reply, served before all later frames
 
 
 KIND_REQUEST = int(Kind.REQUEST)
@@ -57,6 +58,7 @@ KIND_REPLY = int(Kind.REPLY)
 KIND_ERROR = int(Kind.ERROR)
 KIND_PUSH = int(Kind.PUSH)
 KIND_CANCEL = int(Kind.CANCEL)
+KIND_NOTICE = int(Kind.NOTICE)
 HELD_BACK = 1
 """The reply may be older than pushes that arrive before it."""
 _WITH_DATA = (KIND_REQUEST, KIND_REPLY)
@@ -98,7 +100,7 @@ def parse_header(buffer: memoryview, offset: int) -> FrameHeader:
         raise ProtocolError("this is no WormFS frame")
     if version != VERSION:
         raise ProtocolError(f"the peer speaks stream protocol version {version}, not {VERSION}")
-    if not KIND_REQUEST <= kind <= KIND_CANCEL:
+    if not KIND_REQUEST <= kind <= KIND_NOTICE:
         raise ProtocolError(f"a frame of unknown kind {kind}")
     if message_bytes > MESSAGE_MAX_BYTES or data_bytes > DATA_MAX_BYTES:
         raise ProtocolError(f"a frame of {message_bytes} + {data_bytes} bytes is too large")

@@ -32,3 +32,5 @@ PUSHED: Mapping[int, type[Message]] = {
 """What a server may push on a stream, by the number in its frame."""
 PUSHED_WITH_REPLY = frozenset({number_of(metadata_pb2.KeepEntries.DESCRIPTOR.full_name)})
 """These messages belong to the reply that follows them: a client does not count them as pushes."""
+NOTICES = frozenset((METADATA_TELL_OWN.number,))  # noqa: F405
+"""The methods that may be sent without asking for a reply."""

@@ -28,6 +28,7 @@ from wormfs.rpc.frames import (
     HELD_BACK,
     KIND_CANCEL,
     KIND_ERROR,
+    KIND_NOTICE,
     KIND_PUSH,
     KIND_REPLY,
     KIND_REQUEST,
@@ -172,6 +173,18 @@ class StreamConnection:
             if listener:
                 listener(hops.Hop(method.short_name, began_s, perf_counter(), call.served_us / 1e6))
         return reply
+
+    def notify(self, method: Method[Any, Any], request: bytes) -> None:
+        """Send a serialized request that gets no reply. UnavailableError: the server will never get it."""
+        link = self._link
+        if link.queued_bytes:
+            link.flush()
+        link.send(pack_frame(KIND_NOTICE, method.number, 0, 0, request, 0), now=True)
+
+    @property
+    def has_unsent(self) -> bool:
+        """Whether frames wait in this process, because the socket is full."""
+        return self._link.queued_bytes > 0
 
     async def aclose(self) -> None:
         """Close the connection; waiting calls fail with UnavailableError."""

@@ -4,6 +4,9 @@ Each connection's frames are read by one task at a time, which runs the handler 
 itself. A handler that never waits costs no task and no switch. When a handler waits for the first
 time, its task stays with it and another task becomes the reader (leader and followers), so
 handlers run side by side and each runs from start to end in one task, as trio expects.
+
+A notice has no reply. The reader itself waits for its handler, so no later frame passes it. The client may be
+dead by then: a connection is read to its end, also when replies cannot be sent any more.
 """
 
 import errno
@@ -35,6 +38,7 @@ from wormfs.rpc.frames import (
     HELD_BACK,
     KIND_CANCEL,
     KIND_ERROR,
+    KIND_NOTICE,
     KIND_PUSH,
     KIND_REPLY,
     KIND_REQUEST,
@@ -44,7 +48,7 @@ from wormfs.rpc.frames import (
     pack_frame,
 )
 from wormfs.rpc.link import DataSink, Frame, FrameLink
-from wormfs.rpc.methods import number_of
+from wormfs.rpc.methods import NOTICES, number_of
 from wormfs.rpc.registry import (
     Answer,
     DataBuffer,
@@ -209,6 +213,10 @@ class ServerConnection:
                     link.wake()
                 await trio.lowlevel.checkpoint()
                 self._turn_began = perf_counter()
+            while frame is not None and frame.header.kind == KIND_NOTICE:
+                frame = await self._serve_notices(frame)
+            if frame is None:
+                continue
             kind = frame.header.kind
             if kind == KIND_REQUEST:
                 if self._too_much(frame.header.data_bytes):
@@ -221,6 +229,25 @@ class ServerConnection:
                     found.cancel()
             else:
                 raise ProtocolError(f"a client sent a frame of kind {kind}")
+
+    async def _serve_notices(self, first: Frame) -> Frame | None:
+        """Serve received notices of one method as one request. Returns the frame after them, if it is there.
+
+        An error ends the connection: nothing else could tell the client.
+        """
+        method, messages = first.header.method, [first.message]
+        while (frame := self._link.poll()) and frame.header[:2] == (KIND_NOTICE, method):
+            messages.append(frame.message)
+        if method not in NOTICES:
+            raise ProtocolError(f"method {method:#x} is no notice")
+        began_s = perf_counter()
+        try:
+            entry = self._entry(method)
+            await entry.handler(self._context, entry.method.request.FromString(b"".join(messages)), None)
+        except WormError as error:
+            raise UnavailableError(f"a notice failed: {error.message}") from error
+        self._registry.timings[entry.method.short_name].add(perf_counter() - began_s)
+        return frame
 
     def _too_much(self, data_bytes: int) -> bool:
         return (
@@ -296,14 +323,18 @@ class ServerConnection:
                 self._finished = None
         # The reader's replies leave together, when nothing more is there to read.
         now = waited and not self._in_flight
-        if isinstance(reply, WormError):
-            self._answer_error(request_id, reply, now=now, took_us=_since_us(began_s))
-        elif reply.data_bytes:
-            self._answer_data(reply)
-        elif waited:
-            self._link.send(reply.frame, now=now)
-        else:
-            self._link.enqueue(reply.frame)
+        try:
+            if isinstance(reply, WormError):
+                self._answer_error(request_id, reply, now=now, took_us=_since_us(began_s))
+            elif reply.data_bytes:
+                self._answer_data(reply)
+            elif waited:
+                self._link.send(reply.frame, now=now)
+            else:
+                self._link.enqueue(reply.frame)
+        except UnavailableError:
+            if self._link.lost is None:  # else the reader ends the connection, after its last frame
+                raise
         return waited
 
     def _entry(self, method: int) -> Entry:

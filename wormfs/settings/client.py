@@ -40,6 +40,11 @@ class ClientOptions:
     early_answers: bool = setting(BOOLEAN, default=True)
     """Accept replies before the log has them on several servers, and keep their log entries for the next
     master. A change that was not synced is lost only if the master and this client fail together."""
+    own_answers: bool = setting(BOOLEAN, default=True)
+    """In directories that only this mount uses, answer changes when they are sent, without waiting for the
+    master (docs/own-answers.md). Needs `early_answers`."""
+    request_reader: bool = setting(BOOLEAN, default=True)
+    """Answer the kernel's requests from memory as soon as they are read. False: pyfuse3 gets them all."""
     access_times: bool = setting(BOOLEAN, default=True)
     """Reading updates access times as relatime does; False: never, as noatime."""
     connect_s: float = setting(duration(0.1, 600), default=2.0)

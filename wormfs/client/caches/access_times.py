@@ -33,7 +33,7 @@ class AccessTimes:
         self._session = session
         self._kept = kept
         # By inode, in ns since 1970 UTC. Reported times stay here, because a late reply may hold older ones.
-        self._noted: OrderedDict[int, int] = OrderedDict()
+        self.noted: OrderedDict[int, int] = OrderedDict()
         self._unreported: dict[int, int] = {}
         self._due = trio.Event()
 
@@ -49,19 +49,19 @@ class AccessTimes:
 
     def read_unknown(self, inode: int) -> None:
         """Note a read of an inode whose attributes are not known here. The master decides if it counts."""
-        if self._kept and inode not in self._noted:
+        if self._kept and inode not in self.noted:
             self._note(inode, self._session.clock.now_ns())
 
     def _note(self, inode: int, now_ns: int) -> None:
-        self._noted[inode] = self._unreported[inode] = now_ns
-        self._noted.move_to_end(inode)
-        if len(self._noted) > NOTED_MAX:
-            self._noted.popitem(last=False)
+        self.noted[inode] = self._unreported[inode] = now_ns
+        self.noted.move_to_end(inode)
+        if len(self.noted) > NOTED_MAX:
+            self.noted.popitem(last=False)
         self._due.set()
 
     def of(self, has: types_pb2.Attributes) -> int:
         """The access time to show, in ns since 1970 UTC."""
-        noted_ns = self._noted.get(has.inode)
+        noted_ns = self.noted.get(has.inode)
         if noted_ns is None or noted_ns <= has.atime_ns:
             return has.atime_ns
         if counts_as_read(has.atime_ns, has.mtime_ns, has.ctime_ns, noted_ns):
@@ -70,7 +70,7 @@ class AccessTimes:
 
     def forget(self, inode: int) -> None:
         """The inode was changed: from now on the master's access time counts."""
-        self._noted.pop(inode, None)
+        self.noted.pop(inode, None)
         self._unreported.pop(inode, None)
 
     async def run(self) -> None:

@@ -9,6 +9,8 @@ from wormfs.client.caches.scans import Scans
 from wormfs.client.content.entries import KernelCache
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
+from wormfs.client.own.holdings import Holdings
+from wormfs.core.state import Touch
 from wormfs.rpc.v1 import metadata_pb2
 
 
@@ -19,14 +21,27 @@ class Caches:
         self.directories = KnownDirectories(trio.current_time, names=kernel.one_change_at_a_time)
         self.ahead = FetchedAhead(trio.current_time, options.ahead_bytes)
         self.scans = Scans()
+        self.holdings = Holdings(session)
         self.access_times = AccessTimes(session, kept=options.access_times)
 
     def recalled(self, recall: metadata_pb2.Recall) -> None:
         """Another mount changes what the recall names."""
         self.access_times.forget(recall.inode)
-        if not recall.lock_right:
+        if recall.exclusive_inodes:
+            self.holdings.drop(recall.exclusive_inodes)
+        elif recall.exclusive:
+            self.holdings.clear()
+        elif not recall.lock_right:
             self.directories.drop(recall.inode)
             self.ahead.recalled(recall)
+
+    def changed(self, touch: Touch) -> None:
+        """This mount has answered a change by itself."""
+        self.directories.drop(touch.inode)
+        if not self.ahead.is_empty:
+            self.ahead.drop_inode(touch.inode)
+            for name in touch.names:
+                self.ahead.drop_name(touch.inode, name)
 
     def clear(self) -> None:
         """No lease can be trusted any more."""

@@ -148,6 +148,11 @@ class FetchedAhead:
 
     # --- asking ---------------------------------------------------------------------------------
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is no page, and none is on its way."""
+        return not self._pages and not self._asked
+
     def on_its_way(self, directory: int, name: bytes) -> Asked | None:
         """Return a request without a reply yet that may bring the name."""
         for asked in self._asked:

@@ -139,6 +139,10 @@ class Scans:
         self._judge(seen.last)
         seen.misses_needed = min(seen.misses_needed, MISSES_FIRST)
 
+    def wants_content(self, directory: int) -> bool:
+        """Whether a listing of this directory is part of a walk that reads the files."""
+        return self._opened >= OPENED_ENOUGH and directory not in self._listed
+
     def listing_content_bytes(self) -> int:
         """How many bytes of file content to request with the next listing."""
         opened, self._opened = self._opened, 0

@@ -1,23 +1,28 @@
 """Types that the file system returns (entries, pages, handles), and the interface to the kernel's cache."""
 
 import os
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Protocol, cast
 
 from wormfs.client.content.file_reader import ReadPattern
 from wormfs.client.content.inode_state import InodeState
 from wormfs.core.errors import CallerGoneError
+from wormfs.core.records import Inode
 from wormfs.rpc.v1 import types_pb2
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # not frozen: that triples the time to make one
 class Entry:
     """One inode's attributes, and for how many seconds the kernel may keep them."""
 
     attributes: types_pb2.Attributes
     cache_s: float
+
+
+held_entry = cast("Callable[[Inode, float], Entry]", Entry)
+"""Makes the entry of a held row. A row has all fields of Attributes, and mounts only read these."""
 
 
 @dataclass(frozen=True, slots=True)

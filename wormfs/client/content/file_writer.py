@@ -136,6 +136,13 @@ class FileWriter:
         self._clean(state)
         return cut
 
+    def committed_inline(self, state: InodeState, index: int) -> None:
+        """An own command has committed the dirty pieces of a stripe as extents."""
+        for piece in state.dirty.pop(index).pieces:
+            state.committed_piece(index, piece)
+        self._reader.drop(state.inode, index)
+        self._clean(state)
+
     def _forget_dirty(self, state: InodeState, index: int) -> None:
         dirty = state.dirty.pop(index)
         if dirty.buffer is not None:

@@ -100,6 +100,7 @@ class InodeState:
         "lost",
         "map_version",
         "mtime_ns",
+        "own_count",
         "pages",
         "size_bytes",
         "storing",
@@ -122,6 +123,9 @@ class InodeState:
         self.dirty: dict[int, DirtyStripe] = {}
         self.storing: dict[int, Storing] = {}
         self.unanswered: dict[int, None] = {}  # operations: commits that may have been done, and no later one
+        self.own_count = (
+            0  # OwnCommands.count after the last own change: earlier requests show older attributes
+        )
         self.version = 0
         self.map_version = 0
         self.turn = Turn()

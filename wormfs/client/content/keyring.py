@@ -40,12 +40,16 @@ class Keyring:
             raise NoKeyError(f"the master gives this client no share key {number}: ask who manages the share")
         return key
 
+    def is_plain(self, share: int) -> bool:
+        """Whether it is known that the files of a share are not encrypted."""
+        return not share or share in self._plain
+
     async def for_writing(self, share: int) -> ShareKey | None:
         """The key for new bytes in files of a share; None: they are not encrypted.
 
         Raises NoKeyError, UnavailableError.
         """
-        if not share or share in self._plain:
+        if self.is_plain(share):
             return None
         if share not in self._newest:
             await self._ask()

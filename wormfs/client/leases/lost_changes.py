@@ -1,8 +1,8 @@
-"""Remembers changes that a failed master had answered and lost, until an fsync reports the loss."""
+"""Remembers changes that were answered and then lost, until an fsync reports the loss."""
 
 from math import inf
 
-LOST = "changes that a failed master had answered are lost; the log says how many"
+LOST = "changes that were answered before a failure are lost; the mount's log says more"
 LOST_MAX = 10_000
 """Beyond so many inodes, the client remembers instead which ones it has reported."""
 

@@ -13,6 +13,7 @@ from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.leases.recalls import Recalls
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
+from wormfs.client.own.grants import Grants
 from wormfs.core.errors import DataLossError, LockLostError, WormError
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import metadata_pb2
@@ -30,6 +31,7 @@ class SessionEvents:
         leases: WriteLeases,
         recalls: Recalls,
         caches: Caches,
+        grants: Grants,
         locks: FileLocks,
         losses: LostChanges,
         kernel: KernelCache,
@@ -50,6 +52,12 @@ class SessionEvents:
         self.recall_ended = recalls.ended
         self.on_changed = caches.ahead.changed
         self.held_locks = locks.claims
+        self._grants = grants
+        self.query_begins = caches.holdings.query_begins
+        self.query_ended = caches.holdings.query_ended
+        self.command_begins = caches.holdings.command_begins
+        self.command_ended = caches.holdings.command_ended
+        self.on_credit_ended = caches.holdings.clear
 
     @property
     def has_kernel(self) -> bool:
@@ -98,6 +106,14 @@ class SessionEvents:
                 state.leases.void()
                 state.lost = LockLostError(f"inode {inode}: bytes were written under a lock that was lost")
 
+    def on_confirmed(self, inodes: Iterable[int], sequence: int) -> None:
+        """As SessionOwner."""
+        for inode in inodes:
+            state = self._inodes.states.get(inode)
+            if state is not None:
+                state.attributes.change = max(state.attributes.change, sequence)
+                state.leases.own_commit(sequence)
+
     def on_lapse(self) -> None:
         """As SessionOwner: no lease can be trusted; pages of open files must be read again."""
         self._distrust(frozenset())
@@ -131,6 +147,7 @@ class SessionEvents:
     def _distrust(self, kept_write_leases: frozenset[int]) -> None:
         """Trust nothing cached any more, pages of open files included. Only these write leases are left."""
         self._caches.clear()
+        self._grants.distrust()
         for state in self._inodes.states.values():
             state.leases.session_changed(
                 state.attributes.change,

@@ -57,6 +57,26 @@ class SessionOwner(Protocol):
     def on_changed(self, request: Message, reply: Message | None) -> None:
         """The master made a change of this session, or may have (`reply` None). No recall reports it."""
 
+    def query_begins(self, request: Message) -> None:
+        """A query is about to be sent. `query_ended` follows in any case."""
+
+    def query_ended(self, request: Message) -> None:
+        """The query was answered, or has failed."""
+
+    def command_begins(self, request: Message) -> set[int]:
+        """A command is about to be sent. Returns the inodes that it may change, for `command_ended`."""
+
+    def command_ended(
+        self, inodes: set[int], request: Message, reply: Message | None, *, refused: bool
+    ) -> None:
+        """The command has ended. Without a reply it may have been done, unless the master `refused` it."""
+
+    def on_confirmed(self, inodes: Iterable[int], sequence: int) -> None:
+        """The master has logged an own command that changed these inodes, under this sequence number."""
+
+    def on_credit_ended(self) -> None:
+        """The master wants no further own commands."""
+
     def on_lapse(self) -> None:
         """The leases ended: serve nothing from caches any more."""
 

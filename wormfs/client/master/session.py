@@ -22,6 +22,7 @@ from wormfs.client.master.lease import LEASE_MARGIN_S, SessionLease
 from wormfs.client.master.link_watch import LinkWatch
 from wormfs.client.master.operations import Operations
 from wormfs.client.master.outage import Outage
+from wormfs.client.master.own_commands import OwnCommands
 from wormfs.client.master.owner import SessionOwner
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.master.recall_order import RecallOrder
@@ -43,6 +44,7 @@ from wormfs.metadata.operations.index import BY_METHOD
 from wormfs.rpc.methods import (
     METADATA_CLOSE_SESSION,
     METADATA_COMMIT_WRITE,
+    METADATA_CONFIRM_OWN,
     METADATA_OPEN_SESSION,
     METADATA_RECALL_DONE,
     METADATA_RENEW_SESSION,
@@ -102,6 +104,7 @@ class Session:
         self.clock = MasterClock()
         self._operations = Operations()
         self._kept = KeptEntries()
+        self.own = OwnCommands(self, self._operations)
         self.recalls = RecallOrder()
         self.recall_count = 0
         self.report_activity: Callable[[], bytes] = bytes
@@ -139,7 +142,11 @@ class Session:
     async def query(self, method: Method[Req, Rep], request: Req) -> CallReply[Rep]:
         """Ask the master. Repeats the request until the deadline."""
         caller = getattr(request, "caller", None)
-        return await self._call(method, request, caller, self._options.deadline_s)
+        self.owner.query_begins(request)
+        try:
+            return await self._call(method, request, caller, self._options.deadline_s)
+        finally:
+            self.owner.query_ended(request)
 
     async def command(self, method: Method[Req, Rep], request: Req) -> CallReply[Rep]:
         """Have the master change something, exactly once.
@@ -147,6 +154,8 @@ class Session:
         A commit without a reply may have been done: `commit_done` finds out, until `answered` is called.
         """
         operation = self._operations.begin()
+        busy = self.owner.command_begins(request)
+        message, refused = None, False
         try:
             caller: types_pb2.Caller = request.caller  # type: ignore[attr-defined]
             caller.operation = operation
@@ -156,15 +165,27 @@ class Session:
                 self._operations.keep(operation)
             self.owner.on_changed(request, None)
             raise
+        except WormError:
+            refused = True
+            raise
         else:
-            self.owner.on_changed(request, reply.message)
+            message = reply.message
+            self.owner.on_changed(request, message)
             return reply
         finally:
+            self.owner.command_ended(busy, request, message, refused=refused)
             self._operations.end(operation)
 
     async def sync(self) -> None:
         """Wait until everything that the master answered is durable."""
         await self.query(METADATA_SYNC, metadata_pb2.SyncRequest())
+
+    async def confirm_own(self) -> None:
+        """Wait until the master has confirmed all own commands so far, or until they are lost."""
+        with trio.move_on_after(self._options.deadline_s):
+            await self.own.wait_confirmed()
+            return
+        raise DeadlineError(f"the master did not confirm changes within {self._options.deadline_s:g} s")
 
     async def commit_done(self, inode: int, operation: int) -> CallReply[filesystem_pb2.AttrReply] | None:
         """Return the reply to an earlier commit. None if it was not done, or if the master has forgotten it.
@@ -192,8 +213,11 @@ class Session:
         """
         deadline_s = trio.current_time() + TRY_S
         link = self._link
-        while link is None or link is not self._link or link.connection.closed.is_set():
-            link = await self._relink(deadline_s)
+        while True:
+            if link is None or link is not self._link or link.connection.closed.is_set():
+                link = await self._relink(deadline_s)
+            elif not (self.own.must_resend and await self._waited_for_own(method, deadline_s)):
+                break
         request: Any = make()
         if request is None:
             return None
@@ -203,6 +227,15 @@ class Session:
         except (UnavailableError, trio.Cancelled):
             self._unlink(link)
             raise
+
+    async def _waited_for_own(self, method: Method[Any, Any], deadline_s: float) -> bool:
+        """Wait for one attempt to send the own commands again. False: the method need not follow them."""
+        if method is METADATA_CONFIRM_OWN or method is METADATA_RECALL_DONE:
+            return False
+        with trio.move_on_at(deadline_s):
+            await self.own.wait_round()
+            return True
+        raise DeadlineError("the master has not taken this mount's earlier changes yet")
 
     def give_up_connection(self) -> None:
         """Make the session resume on a new connection, and report all it holds."""
@@ -226,7 +259,7 @@ class Session:
                     if done is not None:
                         return done
                     link = self._link if self._link is link else None
-                if link is None:
+                if link is None or (self.own.must_resend and await self._waited_for_own(method, deadline_s)):
                     continue
                 if caller is not None:
                     incarnation = self._sign(caller, link, incarnation, method)
@@ -321,6 +354,7 @@ class Session:
         if link is not None and self._link is link:
             self._link = None
             self.recalls.connection_lost()
+            self.own.disconnected()
             link.connection.on_push = None  # late entries are not kept: the next master got the list already
             link.connection.close()
 
@@ -338,6 +372,7 @@ class Session:
 
     async def _dial(self) -> _Link:
         self._link = None
+        self.own.disconnected()
         try:
             connection = self._watch.take_found() or await self._peers.reach_master()
         except UnavailableError as error:
@@ -370,6 +405,10 @@ class Session:
             locks=self.owner.held_locks(),
             share=self._root.share,
             identity=self._root.identity,
+            answers_itself=self.owner.has_kernel
+            and self._options.own_answers
+            and self._options.early_answers,
+            exclusive_leases=self.own.inodes(),
         )
         sent_s = trio.current_time()
         self.lease.resuming(sent_s)
@@ -385,6 +424,7 @@ class Session:
             )
             self.owner.on_lost(self._kept.inodes())
         self._kept.clear()
+        self.own.connected(connection, reply)
         kept = bool(self._session_id) and reply.resumed and reply.session_id == self._session_id
         if kept:
             self.owner.on_resumed(frozenset(reply.granted_write_leases))
@@ -444,6 +484,8 @@ class Session:
     async def _answer_recall(self, recall: metadata_pb2.Recall) -> None:
         try:
             await self.owner.finish_recall(recall)
+            if recall.exclusive:
+                await self.confirm_own()
             await self.query(
                 METADATA_RECALL_DONE,
                 metadata_pb2.RecallDoneRequest(session_id=self._session_id, recall_id=recall.recall_id),
@@ -462,6 +504,7 @@ class Session:
         task_status.started()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch.run)
+            nursery.start_soon(self.own.run)
             nursery.start_soon(self._note_lapses)
             nursery.start_soon(self._keep_alive)
 

@@ -1,6 +1,7 @@
 """Attributes and extended attributes of inodes: asking for them and changing them."""
 
 from contextlib import nullcontext
+from functools import partial
 
 from wormfs.client.caches.caches import Caches
 from wormfs.client.content.entries import Entry, locked_for_writing
@@ -8,6 +9,7 @@ from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
+from wormfs.client.own.answers import OwnAnswers
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.core.errors import DataLossError, TooLargeError
 from wormfs.core.inode_flags import check_flags
@@ -27,6 +29,7 @@ class AttributeChanges:
         known: KnownAnswers,
         leases: WriteLeases,
         writer: FileWriter,
+        own: OwnAnswers,
     ) -> None:
         self._session = session
         self._inodes = inodes
@@ -35,6 +38,7 @@ class AttributeChanges:
         self._known = known
         self._leases = leases
         self._writer = writer
+        self._own = own
 
     async def getattr(self, inode: int) -> Entry:
         """Return an inode's attributes."""
@@ -88,6 +92,18 @@ class AttributeChanges:
             flags=flags,
             touch=touch,
         )
+        if size_bytes is None and flags is None:
+            change = partial(
+                self._own.setattr, **{field.name: value for field, value in request.ListFields()}
+            )
+            if inode and (row := await self._own.attempt(change, inodes=(inode,))):
+                return self._own.entry(row, self._own.cache_s(inode))
+        return await self._set_after_writes(request, size_bytes)
+
+    async def _set_after_writes(
+        self, request: filesystem_pb2.SetAttrRequest, size_bytes: int | None
+    ) -> Entry:
+        inode = request.inode
         request.caller.SetInParent()
         while (state := self._inodes.states.get(inode)) is not None:
             # Commit earlier writes first: their mtime must not replace the new one.

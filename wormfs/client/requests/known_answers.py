@@ -13,14 +13,14 @@ import trio
 from wormfs.client.caches.caches import Caches
 from wormfs.client.caches.fetched_ahead import Fetched
 from wormfs.client.caches.scans import Plan
-from wormfs.client.content.entries import Entry, Handle, KernelCache
+from wormfs.client.content.entries import Entry, Handle, KernelCache, held_entry
 from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.master.session import Session
 from wormfs.core.errors import NotFoundError, WormError
-from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NAME_MAX_BYTES
 from wormfs.core.namespace import check_name
 from wormfs.core.records import Extent
 from wormfs.rpc import methods
@@ -54,6 +54,7 @@ class KnownAnswers:
         self._opened = maps.opened
         self._directories = caches.directories
         self._ahead = caches.ahead
+        self._holdings = caches.holdings
         self._scans = caches.scans
         self._locks = locks
         self._kernel = kernel
@@ -61,11 +62,23 @@ class KnownAnswers:
 
     # --- answers ----------------------------------------------------------------------------------
 
+    def known_missing(self, parent: int, name: bytes) -> bool:
+        """Whether a directory certainly has no such name, although it could have."""
+        held = self._holdings.directory(parent)
+        if held is None:
+            is_missing = self._directories.lacks(parent, name)
+        else:
+            is_missing = name not in held.names and self._session.lease_left_s() > 0
+        return is_missing and name not in DOTS and len(name) <= NAME_MAX_BYTES
+
     def known_entry(self, parent: int, name: bytes) -> Entry | None:
         """Find a name in a directory. Raises NotFoundError if the name certainly does not exist."""
         if name in DOTS:
             return None
-        if self._directories.lacks(parent, name):
+        held = self._holdings.directory(parent)
+        if held is not None and self._holdings.row(inode := held.names.get(name, 0)) is not None:
+            return self.known_attributes(inode)
+        if self.known_missing(parent, name):
             check_name(name)
             raise NotFoundError(f"no entry {name!r} in directory {parent}")
         found = self._ahead.by_name(parent, name)
@@ -76,6 +89,9 @@ class KnownAnswers:
         state = self._states.get(inode)
         if state is not None:
             return self.state_entry(state)
+        row = self._holdings.row(inode)
+        if row is not None and (left_s := self._session.lease_left_s()) > 0:
+            return held_entry(row, left_s)
         known = self._directories.attributes(inode)
         if known is not None:
             return known
@@ -191,6 +207,7 @@ class KnownAnswers:
         """As `missed`, for a file that a program opens for reading."""
         found = self._ahead.by_inode(inode)
         place = self._scans.place(inode) if found is None else (found.page.directory, found.entry.name)
+        place = place or self._holdings.state.place(inode)
         return place is not None and await self.missed(*place, opening=True)
 
     def _fetch(self, directory: int, after: bytes, plan: Plan) -> None:

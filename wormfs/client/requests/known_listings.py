@@ -14,11 +14,12 @@ import trio
 from wormfs.client.caches.caches import Caches
 from wormfs.client.caches.fetched_ahead import Tree
 from wormfs.client.caches.scans import TREES, Plan, Use
-from wormfs.client.content.entries import DirPage, Entry
+from wormfs.client.content.entries import DirPage, Entry, held_entry
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.master.session import Session
 from wormfs.client.requests.known_answers import PAGE_WAIT_S, KnownAnswers
 from wormfs.core.errors import WormError
+from wormfs.core.limits import EXCLUSIVE_NAMES_MAX
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 
@@ -45,6 +46,7 @@ class KnownListings:
         self._states = states
         self._ahead = caches.ahead
         self._scans = caches.scans
+        self._holdings = caches.holdings
         self._known = known
         self._nursery = nursery
 
@@ -52,7 +54,7 @@ class KnownListings:
         """The first page of a directory; None when the master must be asked."""
         page = self._ahead.listing(inode)
         if page is None:
-            return None
+            return self._held_listing(inode)
         left_s = page.until_s - trio.current_time()
         entries = []
         for each in page.entries:
@@ -73,6 +75,24 @@ class KnownListings:
                 )
         self._scans.listed(inode)
         return DirPage(entries, page.end)
+
+    def _held_listing(self, inode: int) -> DirPage | None:
+        """All of a held directory. None if programs read the files: the master's listing brings their bytes."""
+        holdings, left_s = self._holdings, self._session.lease_left_s()
+        held, rows = holdings.directory(inode), holdings.state.rows
+        if held is None or len(held.names) > EXCLUSIVE_NAMES_MAX or left_s <= 0:
+            return None
+        inodes = set(held.names.values())
+        if not inodes <= rows.keys() or not inodes.isdisjoint(holdings.changing):
+            return None
+        if any(self._states[each].has_dirty for each in inodes & self._states.keys()):
+            return None
+        if inodes and self._scans.wants_content(inode):
+            return None
+        self._scans.listed(inode)
+        return DirPage(
+            [(name, held_entry(rows[each], left_s)) for name, each in sorted(held.names.items())], end=True
+        )
 
     async def missed(self, inode: int) -> bool:
         """Note that a listing is not cached. True if it may be there now: look again."""

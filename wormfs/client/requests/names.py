@@ -1,6 +1,7 @@
 """Names: looking them up, listing, making, moving and removing them."""
 
 import stat
+from functools import partial
 
 from wormfs.client.caches.caches import Caches
 from wormfs.client.caches.known_directories import Change
@@ -8,6 +9,7 @@ from wormfs.client.content.entries import DirPage, Entry
 from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.master.session import Session
+from wormfs.client.own.answers import OwnAnswers
 from wormfs.client.requests.attributes import AttributeChanges
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.client.requests.known_listings import KnownListings
@@ -30,6 +32,7 @@ class Names:
         listings: KnownListings,
         attributes: AttributeChanges,
         losses: LostChanges,
+        own: OwnAnswers,
     ) -> None:
         self._session = session
         self._inodes = inodes
@@ -40,6 +43,7 @@ class Names:
         self._listings = listings
         self._getattr = attributes.getattr
         self._losses = losses
+        self._own = own
 
     async def lookup(self, parent: int, name: bytes) -> Entry:
         """Find a name in a directory; NotFoundError when it is not there."""
@@ -48,10 +52,11 @@ class Names:
             known = self._known.known_entry(parent, name)
         if known is not None:
             return known
+        own_count = self._session.own.count
         request = filesystem_pb2.LookupRequest(parent=parent, name=name)
         reply = await self._session.query(methods.METADATA_LOOKUP, request)
         self._scans.looked_up(reply.message.attributes.inode, parent, name)
-        return self._inodes.entry(reply.message.attributes, reply.pushes_seen, parent)
+        return self._inodes.entry(reply.message.attributes, reply.pushes_seen, parent, own_count=own_count)
 
     async def resolve(self, path: bytes) -> Entry:
         """Walk a path from the root, not following symlinks."""
@@ -77,6 +82,7 @@ class Names:
             want_attributes=True,
             content_bytes=self._scans.listing_content_bytes(),
         )
+        own_count = self._session.own.count
         with self._directories.listing(inode) as listing:
             asked = self._ahead.ask((inode,), after)
             try:
@@ -88,7 +94,7 @@ class Names:
                 names = [each.name for each in reply.message.entries]
                 listing.complete(names, self._session.cacheable_s(reply.pushes_seen, inode))
         entries = [
-            (each.name, self._inodes.entry(each.attributes, reply.pushes_seen, inode))
+            (each.name, self._inodes.entry(each.attributes, reply.pushes_seen, inode, own_count=own_count))
             for each in reply.message.entries
         ]
         return DirPage(entries, reply.message.end)
@@ -110,6 +116,18 @@ class Names:
         target: bytes = b"",
     ) -> Entry:
         """Make a directory, symlink, device node or closed file; ExistsError when the name is taken."""
+        make = partial(
+            self._own.make_node,
+            parent=parent,
+            name=name,
+            mode=mode,
+            uid=uid,
+            gid=gid,
+            rdev=rdev,
+            target=target,
+        )
+        if row := await self._own.attempt(make, parent, makes=True):
+            return self._own.entry(row, self._own.cache_s(parent, row.inode))
         request = filesystem_pb2.MakeNodeRequest(
             parent=parent, name=name, mode=mode, uid=uid, gid=gid, rdev=rdev, target=target, exclusive=True
         )
@@ -133,6 +151,8 @@ class Names:
 
     async def link(self, inode: int, parent: int, name: bytes) -> Entry:
         """Give an inode another name."""
+        if row := await self._own.attempt(partial(self._own.link, inode, parent, name), parent):
+            return self._own.entry(row, self._own.cache_s(parent, row.inode))
         request = filesystem_pb2.LinkRequest(inode=inode, parent=parent, name=name)
         request.caller.SetInParent()
         with self._directories.change(parent, adds=name) as change:
@@ -142,6 +162,8 @@ class Names:
 
     async def unlink(self, parent: int, name: bytes) -> None:
         """Remove a name; the content stays while it is open or has other names."""
+        if await self._own.attempt(partial(self._own.unlink, parent, name), parent):
+            return
         request = filesystem_pb2.UnlinkRequest(parent=parent, name=name)
         request.caller.SetInParent()
         with self._directories.change(parent, removes=name) as change:
@@ -150,6 +172,8 @@ class Names:
 
     async def rmdir(self, parent: int, name: bytes) -> None:
         """Remove an empty directory."""
+        if await self._own.attempt(partial(self._own.rmdir, parent, name), parent):
+            return
         request = filesystem_pb2.RemoveDirRequest(parent=parent, name=name)
         request.caller.SetInParent()
         with self._directories.change(parent, removes=name) as change:
@@ -158,6 +182,9 @@ class Names:
 
     async def rename(self, parent: int, name: bytes, new_parent: int, new_name: bytes, flags: int) -> None:
         """Rename, replacing what `new_name` was; `flags` as renameat2(2)."""
+        rename = partial(self._own.rename, parent, name, new_parent, new_name, flags)
+        if await self._own.attempt(rename, parent, new_parent):
+            return
         request = filesystem_pb2.RenameRequest(
             parent=parent, name=name, new_parent=new_parent, new_name=new_name, flags=flags
         )

@@ -3,6 +3,7 @@
 import os
 import stat
 from contextlib import nullcontext
+from functools import partial
 
 import trio
 
@@ -14,6 +15,7 @@ from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
+from wormfs.client.own.answers import OwnAnswers
 from wormfs.client.requests.attributes import AttributeChanges
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.client.requests.names import Names
@@ -37,6 +39,7 @@ class Opening:
         writer: FileWriter,
         locks: FileLocks,
         losses: LostChanges,
+        own: OwnAnswers,
         nursery: trio.Nursery,
     ) -> None:
         self._session = session
@@ -48,12 +51,16 @@ class Opening:
         self._writer = writer
         self._locks = locks
         self._losses = losses
+        self._own = own
         self._nursery = nursery
 
     async def create(
         self, parent: int, name: bytes, mode: int, uid: int, gid: int, flags: int
     ) -> tuple[Entry, Handle]:
         """Make a regular file and open it; an existing one is opened unless O_EXCL is given."""
+        create = partial(self._own.create, parent, name, mode, uid, gid, flags)
+        if made := await self._own.attempt(create, parent, makes=True, undo=self._known.known_release):
+            return Entry(made.state.attributes, self._own.cache_s(parent, made.inode)), made
         request = filesystem_pb2.MakeNodeRequest(
             parent=parent,
             name=name,

@@ -1,5 +1,7 @@
 """Saves written bytes: close commits them, fsync makes them durable, and both report losses."""
 
+from functools import partial
+
 import trio
 
 from wormfs.client.content.entries import Handle, locked_for_writing
@@ -10,6 +12,7 @@ from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
+from wormfs.client.own.answers import OwnAnswers
 from wormfs.core.errors import DataLossError, WormError
 
 
@@ -30,6 +33,7 @@ class Saving:
         leases: WriteLeases,
         locks: FileLocks,
         losses: LostChanges,
+        own: OwnAnswers,
         options: ClientOptions,
     ) -> None:
         self._session = session
@@ -37,6 +41,7 @@ class Saving:
         self._leases = leases
         self._locks = locks
         self._losses = losses
+        self._own = own
         self._options = options
 
     async def flush(self, handle: Handle) -> None:
@@ -50,12 +55,18 @@ class Saving:
             # each.
             raise type(failure)(failure.message) from failure
         await self._commit_dirty(state)
+        if not self._session.own.is_sent:
+            await self._session.confirm_own()
         await self._locks.wait_reported()
         _report_loss(state)
 
     async def _commit_dirty(self, state: InodeState) -> None:
         if not state.has_dirty:
             return
+        if self._own.can_commit(state):
+            await self._own.attempt(partial(self._own.commit, state))
+            if not state.dirty and not state.storing:
+                return
         async with locked_for_writing(state):
             try:
                 await self._leases.flush(state)

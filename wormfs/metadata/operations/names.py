@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 from wormfs.core.access import Permission
 from wormfs.core.errors import NotFoundError, StaleError
 from wormfs.core.namespace import (
+    Granted,
     check_name,
     decide_link,
     decide_make_node,
@@ -117,7 +118,10 @@ def _leave_out_with_written(
     _: md.ReadTreeRequest, reply: md.ReadTreeReply, foreign_writer: Callable[[int], int]
 ) -> None:
     for at in reversed(range(len(reply.listings))):
-        if any(foreign_writer(entry.inode) for entry in reply.listings[at].page.entries):
+        listing = reply.listings[at]
+        if foreign_writer(listing.inode) or any(
+            foreign_writer(entry.inode) for entry in listing.page.entries
+        ):
             del reply.listings[at]
 
 
@@ -132,7 +136,10 @@ READ_TREE = Operation(
 )
 
 
-def _make_node(state: "SqliteState", at: At, request: fs.MakeNodeRequest) -> Decision:
+def make_node(
+    state: "SqliteState", at: At, request: fs.MakeNodeRequest, granted: Granted | None = None
+) -> Decision:
+    """Decide a MakeNode request."""
     if request.unnamed:
         return decide_make_unnamed(
             state, at, parent=request.parent, mode=request.mode, uid=request.uid, gid=request.gid
@@ -148,6 +155,7 @@ def _make_node(state: "SqliteState", at: At, request: fs.MakeNodeRequest) -> Dec
         rdev=request.rdev,
         target=request.target,
         exclusive=request.exclusive,
+        granted=granted,
     )
 
 
@@ -155,7 +163,7 @@ MAKE_NODE = Operation(
     m.METADATA_MAKE_NODE,
     Permission.WRITE,
     inodes=("parent",),
-    decide=_make_node,
+    decide=make_node,
     make_reply=opened_file,
     grows=True,
     early=True,

@@ -30,7 +30,7 @@ async def search(
     cluster: Cluster, _: Principal, request: pb.SearchAuditRequest
 ) -> AsyncIterator[pb.SearchAuditReply]:
     """The wanted records of all nodes' trails and of the metadata log, from new to old."""
-    await cluster.master.admit()
+    await cluster.master.admit_to_names()
     wanted = wanted_of(request)
     reply = pb.SearchAuditReply()
     count = 0

@@ -24,7 +24,7 @@ LOCATE_MAX = 4096
 async def locate(cluster: Cluster, principal: Principal, request: pb.LocateRequest) -> pb.LocateReply:
     """A page of a file's stripes, and the places of their chunks. Raises NotFoundError, RefusedError."""
     check_all_files(principal)
-    await cluster.master.admit()
+    await cluster.master.admit_to_names()
     machine, nodes = cluster.machine, cluster.nodes
     inode = resolve(machine, request.path)
     count = min(request.limit or LOCATE_DEFAULT, LOCATE_MAX)
@@ -57,7 +57,7 @@ async def list_locks(
 ) -> pb.ListLocksReply:
     """The locks of a file, with their mounts. Raises NotFoundError, RefusedError."""
     check_all_files(principal)
-    await cluster.master.admit()
+    await cluster.master.admit_to_names()
     locks = await cluster.master.locks.held(resolve(cluster.machine, request.path))
     sessions = {each.session_id: each for each in cluster.machine.sessions.all()}
     reply = pb.ListLocksReply()
@@ -99,7 +99,7 @@ def resolve(machine: Machine, path: bytes) -> int:
 @stream_operation(m.CLUSTER_FSCK, Permission.OPERATE)
 async def fsck(cluster: Cluster, _: Principal, request: pb.FsckRequest) -> AsyncIterator[pb.FsckReply]:
     """Compare the metadata with the disks. Yields problems and progress."""
-    await cluster.master.admit()
+    await cluster.master.admit_to_names()
     check = Fsck(
         cluster.machine,
         cluster.nodes,

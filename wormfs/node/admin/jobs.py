@@ -17,7 +17,7 @@ from wormfs.rpc.v1 import job_pb2
 @operation(m.CLUSTER_START_JOB, Permission.OPERATE)
 async def start_job(cluster: Cluster, _: Principal, request: pb.StartJobRequest) -> job_pb2.JobReport:
     """Start a job. Raises NotFoundError, and InvalidError or NoSpaceError with the reason."""
-    await cluster.master.admit()
+    await cluster.master.admit_to_names()
     disks = _disks_of(cluster, request.disks, request.node)
     kind = _kind(request.kind)
     if kind is JobKind.DRAIN and not disks:

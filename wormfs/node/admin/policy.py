@@ -35,7 +35,7 @@ async def set_policy(cluster: Cluster, _: Principal, request: pb.SetPolicyReques
 
     Raises InvalidError, NotFoundError, NotDirectoryError.
     """
-    await cluster.master.admit()
+    await cluster.master.admit_to_names()
     inode = resolve(cluster.machine, request.path)
     if not cluster.machine.read(lambda state: existing_inode(state, inode)).is_dir:
         shown = request.path.decode(errors="replace")
@@ -96,7 +96,7 @@ async def list_policies(
 
 
 async def _place_at(cluster: Cluster, path: bytes) -> PolicyPlace:
-    await cluster.master.admit()
+    await cluster.master.admit_to_names()
     inode = resolve(cluster.machine, path)
     place = cluster.machine.read(lambda state: policy_at(state, inode))
     return place if place.path else place._replace(path=path)

@@ -28,7 +28,7 @@ async def create_share(cluster: Cluster, _: Principal, request: pb.CreateShareRe
     """
     if cluster.nodes.is_upgrading:
         raise UnavailableError("some nodes run another version of WormFS: upgrade them all, then make shares")
-    await cluster.master.admit()
+    await cluster.master.admit_to_names()
     inode = resolve(cluster.machine, request.path)
 
     def decide(state: StateView) -> Decision:
@@ -86,7 +86,7 @@ async def revoke_share(cluster: Cluster, _: Principal, request: pb.RevokeShareRe
 @operation(m.CLUSTER_REMOVE_SHARE, Permission.ADMINISTER)
 async def remove_share(cluster: Cluster, _: Principal, request: pb.RemoveShareRequest) -> types_pb2.Empty:
     """Make a share an ordinary directory again, which only identities for all files may use."""
-    await cluster.master.admit()
+    await cluster.master.admit_to_names()
 
     def decide(state: SqliteState) -> Decision:
         share = share_named(state, request.name)

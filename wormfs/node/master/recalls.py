@@ -1,12 +1,13 @@
 """Sends recalls to sessions, and lets requests wait for the answers."""
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 import trio
 
 from wormfs.core.errors import UnavailableError
 from wormfs.core.leases import LeaseTable, Recall
+from wormfs.core.state import Touch
 from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.gates import Gates
 from wormfs.rpc.v1 import metadata_pb2
@@ -38,12 +39,35 @@ class Recalls:
             data=recall.data,
             write_lease=recall.write_lease,
             lock_right=recall.lock_right,
+            exclusive=recall.exclusive is not None,
+            exclusive_inodes=recall.exclusive,
         )
         try:
             connection.push(message)
             self.sent_count += 1
         except UnavailableError as error:
             log.debug("recall %d could not be pushed: %s", recall.recall_id, error.message)
+
+    def recall_readers(self, session: int, operation: int, touched: Sequence[Touch]) -> None:
+        """Recall what a change of this session touched from all other sessions."""
+        leases = self._leases
+        if len(leases.sessions) <= (1 if session else 0):
+            return
+        now_s = trio.current_time()
+        # Nobody can observe that chunks moved: then no reply must wait until all caches have dropped the map.
+        changed = tuple({touch.inode for touch in touched if touch.attributes or touch.names})
+        for touch in touched:
+            for recall in leases.recall_readers(
+                session,
+                touch.inode,
+                now_s,
+                changed=changed,
+                operation=operation,
+                names=touch.names,
+                attributes=touch.attributes,
+                data=touch.data,
+            ):
+                self.push(recall)
 
     async def wait_answered(self, recalls: Iterable[int]) -> None:
         """Return when these recalls are answered, or their sessions have ended. Raises NotMasterError."""

@@ -7,6 +7,7 @@ docs/internals.md, "Leases", has the reasons. The steps:
    is recalled first; before a truncation, the read leases of the file, too. Requests that need a
    recall queue per inode, first come first served (`gates.py`); requests about other inodes pass,
    and so does the session that is being recalled.
+   Exclusive leases of others are recalled before that, outside the queues (`exclusive.py`).
 3. In one step, without a task switch: execute the request, note read leases on the inodes that the
    reply describes, and push recalls to the other sessions with read leases on changed inodes.
 4. The reply leaves when all these recalls are answered, or their sessions have ended. Until then other
@@ -17,7 +18,7 @@ docs/internals.md, "Leases", has the reasons. The steps:
 A request that meets no lease of another session does 1 to 4 without waiting, which makes it cheap.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Any
@@ -34,11 +35,11 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.leases import LeaseTable
-from wormfs.core.state import Touch
 from wormfs.metadata.master.machine import Machine, Outcome
 from wormfs.metadata.operations import names
 from wormfs.metadata.operations.record import Operation
 from wormfs.node.master.admission import SessionAdmission
+from wormfs.node.master.exclusive import Exclusive
 from wormfs.node.master.gates import Gates
 from wormfs.node.master.recalls import Recalls
 from wormfs.rpc.registry import Connection, DataBuffer, RequestContext
@@ -55,12 +56,14 @@ class Requests:
         admission: SessionAdmission,
         gates: Gates,
         recalls: Recalls,
+        exclusive: Exclusive,
     ) -> None:
         self._machine = machine
         self._leases = leases
         self._admission = admission
         self._gates = gates
         self._recalls = recalls
+        self._recall_exclusive = exclusive.recall_for
 
     def handler(self, operation: Operation[Any, Any]) -> Any:
         """The function that serves an operation."""
@@ -82,7 +85,7 @@ class Requests:
             if not current or leases.in_grace or leases.lapsed:
                 await admission.admit(session, connection)
             exclusive = exclusive_inode(request) if exclusive_inode is not None else 0
-            if self._meets_leases(session, request, exclusive):
+            if self._recall_exclusive(session, request) or self._meets_leases(session, request, exclusive):
                 return await self._perform_in_turn(operation, session, connection, request, exclusive)
             try:
                 reply, owed = perform(operation, session, request, exclusive)
@@ -109,11 +112,13 @@ class Requests:
                 self._leases.read(session, (request.parent,))
             raise
         except UnavailableError:
-            self._recall_others(session, request.caller.operation, self._machine.take_unapplied())
+            self._recalls.recall_readers(session, request.caller.operation, self._machine.take_unapplied())
             raise
         reply: Any = outcome.reply
-        if operation.leave_out is not None and self._leases.has_foreign_writers(session):
-            operation.leave_out(request, reply, partial(self._leases.foreign_writer, session))
+        if operation.leave_out is not None and (
+            self._leases.has_foreign_writers(session) or self._leases.exclusive.has_foreign(session)
+        ):
+            operation.leave_out(request, reply, partial(self._leases.foreign_changer, session))
         if operation.changes_names and outcome.touched:
             with suppress(UnavailableError):  # the change is made, and must be recalled
                 self._machine.tell_directories(request, outcome)
@@ -125,7 +130,7 @@ class Requests:
             if exclusive and operation.takes_write_lease is not None:
                 reply.write_lease = self._leases.grant_write(session, exclusive)
         if outcome.touched:
-            self._recall_others(session, request.caller.operation, outcome.touched)
+            self._recalls.recall_readers(session, request.caller.operation, outcome.touched)
         if not self._leases.recalls:
             return reply, ()
         told = {*operation.describes(request, reply), *(touch.inode for touch in outcome.touched)}
@@ -181,26 +186,6 @@ class Requests:
             if operation is names.MAKE_NODE and reply.created:
                 self._leases.grant_write(session, reply.attributes.inode)
 
-    def _recall_others(self, session: int, operation: int, touched: Sequence[Touch]) -> None:
-        leases = self._leases
-        if len(leases.sessions) <= (1 if session else 0):
-            return
-        now_s = trio.current_time()
-        # Nobody can observe that chunks moved: then no reply must wait until all caches have dropped the map.
-        changed = tuple({touch.inode for touch in touched if touch.attributes or touch.names})
-        for touch in touched:
-            for recall in leases.recall_readers(
-                session,
-                touch.inode,
-                now_s,
-                changed=changed,
-                operation=operation,
-                names=touch.names,
-                attributes=touch.attributes,
-                data=touch.data,
-            ):
-                self._recalls.push(recall)
-
     def _meets_leases(self, session: int, request: Any, exclusive: int) -> bool:
         """True if another session's lease, or a queue for one, is in the way of the request."""
         if exclusive and (
@@ -230,6 +215,11 @@ class Requests:
         async with AsyncExitStack() as stack:
             while True:
                 self._admission.check(session, connection)
+                if recalled := self._recall_exclusive(session, request):
+                    await stack.aclose()
+                    held = set()
+                    await self._recalls.wait_answered(recalled)
+                    continue
                 wanted = {*self._machine.targets(request), *([exclusive] if exclusive else [])}
                 blocked = {inode for inode in wanted if self._blocked(session, inode, exclusive == inode)}
                 entering = {inode for inode in blocked if not self._gates.passes(session, request, inode)}

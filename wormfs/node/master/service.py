@@ -22,15 +22,17 @@ from wormfs.core.policies import policy_for
 from wormfs.core.rights import CapabilityKey
 from wormfs.core.shares import share_with
 from wormfs.metadata.master.machine import Machine
-from wormfs.metadata.operations import attributes, content, names, sessions
+from wormfs.metadata.operations import attributes, content, names, own, sessions
 from wormfs.metadata.operations.index import OPERATIONS
 from wormfs.metadata.operations.record import Operation
 from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.capabilities import Capabilities
 from wormfs.node.master.early_answers import EarlyAnswers, confirming
+from wormfs.node.master.exclusive import Exclusive
 from wormfs.node.master.gates import Gates
 from wormfs.node.master.locks import LockService
 from wormfs.node.master.nodes import Nodes
+from wormfs.node.master.own_commands import OwnCommandService
 from wormfs.node.master.placing import place
 from wormfs.node.master.recalls import Recalls
 from wormfs.node.master.removed_inodes import RemovedInodes
@@ -91,7 +93,11 @@ class MasterService:
         self.sessions = SessionService(
             machine, self.leases, self._admission, recalls, self.locks, self._early, self.removed, self._gate
         )
-        self._requests = Requests(machine, self.leases, self._admission, gates, recalls)
+        self._exclusive = Exclusive(
+            machine, self.leases, self._admission, recalls, lambda: nodes.is_upgrading
+        )
+        self._own = OwnCommandService(machine, self.leases, self._admission, self._exclusive, recalls)
+        self._requests = Requests(machine, self.leases, self._admission, gates, recalls, self._exclusive)
         self._make_plain = self._requests.handler(names.MAKE_NODE)
         self._take_lease = self._requests.handler(content.ACQUIRE_WRITE_LEASE)
         self._replace = self._requests.handler(content.REPLACE_STRIPE)
@@ -105,7 +111,7 @@ class MasterService:
         appends can be taken back.
         """
         self._admission.confirmed = confirmed
-        own: dict[Operation[Any, Any], Any] = {
+        special: dict[Operation[Any, Any], Any] = {
             names.MAKE_NODE: self._make_node,
             sessions.OPEN_SESSION: self.sessions.open,
             sessions.RENEW_SESSION: self.sessions.renew,
@@ -117,9 +123,11 @@ class MasterService:
             content.ALLOCATE_STRIPES: self._allocate,
             content.GET_SHARE_KEYS: self.share_keys.get,
             attributes.STAT_FS: self._stat_fs,
+            own.TAKE_EXCLUSIVE: self._exclusive.take,
+            own.CONFIRM_OWN: self._own.confirm,
         }
         for operation in OPERATIONS:
-            handler = own.get(operation)
+            handler = special.get(operation)
             if handler is None and (operation.answer or operation.decide):
                 handler = self._requests.handler(operation)
             if handler is not None and operation.method in METHODS:  # others are the master's own
@@ -127,6 +135,7 @@ class MasterService:
                     early = self._early.answers if operation.early else None
                     handler = confirming(self._machine, handler, early)
                 self._serve(registry, operation, handler)
+        self._serve(registry, own.TELL_OWN, self._own.tell)  # it has no reply that could wait
         for operation, handler in self.locks.handlers().items():
             self._serve(registry, operation, handler)
 
@@ -144,6 +153,11 @@ class MasterService:
         Raises NotMasterError when the mastership ends meanwhile.
         """
         await self._admission.admit(0, None)
+
+    async def admit_to_names(self) -> None:
+        """As `admit`, and end all exclusive leases: the state then has every change that was answered."""
+        await self.admit()
+        await self._exclusive.recall_all()
 
     async def wait_kept_entries(self) -> None:
         """Return when no session can replay kept entries any more: they come before all other changes."""

@@ -138,6 +138,7 @@ class SessionService:
         mounted = self._gate.mounted(principal, request.share)
         if mounted is not None:
             reply.share.CopyFrom(mounted)
+        reply.grants_exclusive = request.answers_itself and mounted is None
         if request.kept_entries:
             lost_entries = not self._admission.adopt(request.session_id, request.kept_entries)
         reply.entries_lost = lost_entries
@@ -175,6 +176,7 @@ class SessionService:
             opens=request.open_inodes,
             writes=request.write_leases,
             cached_s=request.cached_ms / 1000,
+            exclusive=request.exclusive_leases if reply.grants_exclusive and not reply.entries_lost else (),
         )
         if granted is None:
             return False

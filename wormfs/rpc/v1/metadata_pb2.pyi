@@ -23,7 +23,7 @@ LOCK_STATE_CIRCLE: LockState
 LOCK_STATE_WAITS: LockState
 
 class OpenSessionRequest(_message.Message):
-    __slots__ = ("session_id", "label", "open_inodes", "write_leases", "cached_ms", "keeps_entries", "kept_entries", "attempt", "has_kernel", "locks", "reads_holes", "reads_sealed", "reads_shared", "share", "identity")
+    __slots__ = ("session_id", "label", "open_inodes", "write_leases", "cached_ms", "keeps_entries", "kept_entries", "attempt", "has_kernel", "locks", "reads_holes", "reads_sealed", "reads_shared", "share", "identity", "answers_itself", "exclusive_leases")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     LABEL_FIELD_NUMBER: _ClassVar[int]
     OPEN_INODES_FIELD_NUMBER: _ClassVar[int]
@@ -39,6 +39,8 @@ class OpenSessionRequest(_message.Message):
     READS_SHARED_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
     IDENTITY_FIELD_NUMBER: _ClassVar[int]
+    ANSWERS_ITSELF_FIELD_NUMBER: _ClassVar[int]
+    EXCLUSIVE_LEASES_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     label: str
     open_inodes: _containers.RepeatedScalarFieldContainer[int]
@@ -54,10 +56,12 @@ class OpenSessionRequest(_message.Message):
     reads_shared: bool
     share: str
     identity: str
-    def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ..., open_inodes: _Optional[_Iterable[int]] = ..., write_leases: _Optional[_Iterable[int]] = ..., cached_ms: _Optional[int] = ..., keeps_entries: _Optional[bool] = ..., kept_entries: _Optional[_Iterable[bytes]] = ..., attempt: _Optional[int] = ..., has_kernel: _Optional[bool] = ..., locks: _Optional[_Iterable[_Union[HeldLocks, _Mapping]]] = ..., reads_holes: _Optional[bool] = ..., reads_sealed: _Optional[bool] = ..., reads_shared: _Optional[bool] = ..., share: _Optional[str] = ..., identity: _Optional[str] = ...) -> None: ...
+    answers_itself: bool
+    exclusive_leases: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ..., open_inodes: _Optional[_Iterable[int]] = ..., write_leases: _Optional[_Iterable[int]] = ..., cached_ms: _Optional[int] = ..., keeps_entries: _Optional[bool] = ..., kept_entries: _Optional[_Iterable[bytes]] = ..., attempt: _Optional[int] = ..., has_kernel: _Optional[bool] = ..., locks: _Optional[_Iterable[_Union[HeldLocks, _Mapping]]] = ..., reads_holes: _Optional[bool] = ..., reads_sealed: _Optional[bool] = ..., reads_shared: _Optional[bool] = ..., share: _Optional[str] = ..., identity: _Optional[str] = ..., answers_itself: _Optional[bool] = ..., exclusive_leases: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class OpenSessionReply(_message.Message):
-    __slots__ = ("session_id", "lease_ms", "resumed", "granted_write_leases", "cluster_id", "entries_lost", "time_ns", "lost_locks", "share")
+    __slots__ = ("session_id", "lease_ms", "resumed", "granted_write_leases", "cluster_id", "entries_lost", "time_ns", "lost_locks", "share", "grants_exclusive")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     LEASE_MS_FIELD_NUMBER: _ClassVar[int]
     RESUMED_FIELD_NUMBER: _ClassVar[int]
@@ -67,6 +71,7 @@ class OpenSessionReply(_message.Message):
     TIME_NS_FIELD_NUMBER: _ClassVar[int]
     LOST_LOCKS_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
+    GRANTS_EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     lease_ms: int
     resumed: bool
@@ -76,7 +81,8 @@ class OpenSessionReply(_message.Message):
     time_ns: int
     lost_locks: _containers.RepeatedScalarFieldContainer[int]
     share: MountedShare
-    def __init__(self, session_id: _Optional[int] = ..., lease_ms: _Optional[int] = ..., resumed: _Optional[bool] = ..., granted_write_leases: _Optional[_Iterable[int]] = ..., cluster_id: _Optional[str] = ..., entries_lost: _Optional[bool] = ..., time_ns: _Optional[int] = ..., lost_locks: _Optional[_Iterable[int]] = ..., share: _Optional[_Union[MountedShare, _Mapping]] = ...) -> None: ...
+    grants_exclusive: bool
+    def __init__(self, session_id: _Optional[int] = ..., lease_ms: _Optional[int] = ..., resumed: _Optional[bool] = ..., granted_write_leases: _Optional[_Iterable[int]] = ..., cluster_id: _Optional[str] = ..., entries_lost: _Optional[bool] = ..., time_ns: _Optional[int] = ..., lost_locks: _Optional[_Iterable[int]] = ..., share: _Optional[_Union[MountedShare, _Mapping]] = ..., grants_exclusive: _Optional[bool] = ...) -> None: ...
 
 class MountedShare(_message.Message):
     __slots__ = ("name", "root", "read_only", "uid", "gid")
@@ -121,7 +127,7 @@ class CloseSessionRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ...) -> None: ...
 
 class Recall(_message.Message):
-    __slots__ = ("recall_id", "inode", "names", "attributes", "data", "write_lease", "lock_right")
+    __slots__ = ("recall_id", "inode", "names", "attributes", "data", "write_lease", "lock_right", "exclusive", "exclusive_inodes")
     RECALL_ID_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     NAMES_FIELD_NUMBER: _ClassVar[int]
@@ -129,6 +135,8 @@ class Recall(_message.Message):
     DATA_FIELD_NUMBER: _ClassVar[int]
     WRITE_LEASE_FIELD_NUMBER: _ClassVar[int]
     LOCK_RIGHT_FIELD_NUMBER: _ClassVar[int]
+    EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
+    EXCLUSIVE_INODES_FIELD_NUMBER: _ClassVar[int]
     recall_id: int
     inode: int
     names: _containers.RepeatedScalarFieldContainer[bytes]
@@ -136,7 +144,9 @@ class Recall(_message.Message):
     data: bool
     write_lease: bool
     lock_right: bool
-    def __init__(self, recall_id: _Optional[int] = ..., inode: _Optional[int] = ..., names: _Optional[_Iterable[bytes]] = ..., attributes: _Optional[bool] = ..., data: _Optional[bool] = ..., write_lease: _Optional[bool] = ..., lock_right: _Optional[bool] = ...) -> None: ...
+    exclusive: bool
+    exclusive_inodes: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, recall_id: _Optional[int] = ..., inode: _Optional[int] = ..., names: _Optional[_Iterable[bytes]] = ..., attributes: _Optional[bool] = ..., data: _Optional[bool] = ..., write_lease: _Optional[bool] = ..., lock_right: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., exclusive_inodes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class KeepEntries(_message.Message):
     __slots__ = ("settled_sequence", "first_sequence", "entries")
@@ -523,3 +533,107 @@ class SyncRequest(_message.Message):
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     def __init__(self, session_id: _Optional[int] = ...) -> None: ...
+
+class TakeExclusiveRequest(_message.Message):
+    __slots__ = ("session_id", "inode", "names_max", "wants_numbers", "released")
+    SESSION_ID_FIELD_NUMBER: _ClassVar[int]
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    NAMES_MAX_FIELD_NUMBER: _ClassVar[int]
+    WANTS_NUMBERS_FIELD_NUMBER: _ClassVar[int]
+    RELEASED_FIELD_NUMBER: _ClassVar[int]
+    session_id: int
+    inode: int
+    names_max: int
+    wants_numbers: bool
+    released: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, session_id: _Optional[int] = ..., inode: _Optional[int] = ..., names_max: _Optional[int] = ..., wants_numbers: _Optional[bool] = ..., released: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class TakeExclusiveReply(_message.Message):
+    __slots__ = ("directory", "entries", "policy_number", "policy", "share_root", "first_number", "end_number", "sequence", "time_ns")
+    DIRECTORY_FIELD_NUMBER: _ClassVar[int]
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    POLICY_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    POLICY_FIELD_NUMBER: _ClassVar[int]
+    SHARE_ROOT_FIELD_NUMBER: _ClassVar[int]
+    FIRST_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    END_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    TIME_NS_FIELD_NUMBER: _ClassVar[int]
+    directory: _types_pb2.Attributes
+    entries: _containers.RepeatedCompositeFieldContainer[_filesystem_pb2.DirEntry]
+    policy_number: int
+    policy: _types_pb2.Policy
+    share_root: int
+    first_number: int
+    end_number: int
+    sequence: int
+    time_ns: int
+    def __init__(self, directory: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[_filesystem_pb2.DirEntry, _Mapping]]] = ..., policy_number: _Optional[int] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., share_root: _Optional[int] = ..., first_number: _Optional[int] = ..., end_number: _Optional[int] = ..., sequence: _Optional[int] = ..., time_ns: _Optional[int] = ...) -> None: ...
+
+class OwnCommand(_message.Message):
+    __slots__ = ("caller", "operation", "time_ns", "touched", "made", "policy", "make_node", "link", "unlink", "remove_dir", "rename", "set_attr", "commit_write")
+    CALLER_FIELD_NUMBER: _ClassVar[int]
+    OPERATION_FIELD_NUMBER: _ClassVar[int]
+    TIME_NS_FIELD_NUMBER: _ClassVar[int]
+    TOUCHED_FIELD_NUMBER: _ClassVar[int]
+    MADE_FIELD_NUMBER: _ClassVar[int]
+    POLICY_FIELD_NUMBER: _ClassVar[int]
+    MAKE_NODE_FIELD_NUMBER: _ClassVar[int]
+    LINK_FIELD_NUMBER: _ClassVar[int]
+    UNLINK_FIELD_NUMBER: _ClassVar[int]
+    REMOVE_DIR_FIELD_NUMBER: _ClassVar[int]
+    RENAME_FIELD_NUMBER: _ClassVar[int]
+    SET_ATTR_FIELD_NUMBER: _ClassVar[int]
+    COMMIT_WRITE_FIELD_NUMBER: _ClassVar[int]
+    caller: _types_pb2.Caller
+    operation: int
+    time_ns: int
+    touched: _containers.RepeatedScalarFieldContainer[int]
+    made: int
+    policy: int
+    make_node: _filesystem_pb2.MakeNodeRequest
+    link: _filesystem_pb2.LinkRequest
+    unlink: _filesystem_pb2.UnlinkRequest
+    remove_dir: _filesystem_pb2.RemoveDirRequest
+    rename: _filesystem_pb2.RenameRequest
+    set_attr: _filesystem_pb2.SetAttrRequest
+    commit_write: CommitWriteRequest
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., operation: _Optional[int] = ..., time_ns: _Optional[int] = ..., touched: _Optional[_Iterable[int]] = ..., made: _Optional[int] = ..., policy: _Optional[int] = ..., make_node: _Optional[_Union[_filesystem_pb2.MakeNodeRequest, _Mapping]] = ..., link: _Optional[_Union[_filesystem_pb2.LinkRequest, _Mapping]] = ..., unlink: _Optional[_Union[_filesystem_pb2.UnlinkRequest, _Mapping]] = ..., remove_dir: _Optional[_Union[_filesystem_pb2.RemoveDirRequest, _Mapping]] = ..., rename: _Optional[_Union[_filesystem_pb2.RenameRequest, _Mapping]] = ..., set_attr: _Optional[_Union[_filesystem_pb2.SetAttrRequest, _Mapping]] = ..., commit_write: _Optional[_Union[CommitWriteRequest, _Mapping]] = ...) -> None: ...
+
+class OwnResult(_message.Message):
+    __slots__ = ("sequence",)
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    sequence: int
+    def __init__(self, sequence: _Optional[int] = ...) -> None: ...
+
+class TellOwnRequest(_message.Message):
+    __slots__ = ("session_id", "acknowledged", "commands")
+    SESSION_ID_FIELD_NUMBER: _ClassVar[int]
+    ACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
+    COMMANDS_FIELD_NUMBER: _ClassVar[int]
+    session_id: int
+    acknowledged: int
+    commands: _containers.RepeatedCompositeFieldContainer[OwnCommand]
+    def __init__(self, session_id: _Optional[int] = ..., acknowledged: _Optional[int] = ..., commands: _Optional[_Iterable[_Union[OwnCommand, _Mapping]]] = ...) -> None: ...
+
+class ConfirmOwnRequest(_message.Message):
+    __slots__ = ("session_id", "operations", "again", "seen_sequence")
+    SESSION_ID_FIELD_NUMBER: _ClassVar[int]
+    OPERATIONS_FIELD_NUMBER: _ClassVar[int]
+    AGAIN_FIELD_NUMBER: _ClassVar[int]
+    SEEN_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    session_id: int
+    operations: _containers.RepeatedScalarFieldContainer[int]
+    again: TellOwnRequest
+    seen_sequence: int
+    def __init__(self, session_id: _Optional[int] = ..., operations: _Optional[_Iterable[int]] = ..., again: _Optional[_Union[TellOwnRequest, _Mapping]] = ..., seen_sequence: _Optional[int] = ...) -> None: ...
+
+class ConfirmOwnReply(_message.Message):
+    __slots__ = ("sequences", "failure", "has_credit")
+    SEQUENCES_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_FIELD_NUMBER: _ClassVar[int]
+    HAS_CREDIT_FIELD_NUMBER: _ClassVar[int]
+    sequences: _containers.RepeatedScalarFieldContainer[int]
+    failure: str
+    has_credit: bool
+    def __init__(self, sequences: _Optional[_Iterable[int]] = ..., failure: _Optional[str] = ..., has_credit: _Optional[bool] = ...) -> None: ...

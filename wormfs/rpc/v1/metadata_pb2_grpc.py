@@ -203,6 +203,21 @@ class MetadataStub:
                 request_serializer=wormfs_dot_v1_dot_metadata__pb2.GetShareKeysRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_metadata__pb2.GetShareKeysReply.FromString,
                 _registered_method=True)
+        self.TakeExclusive = channel.unary_unary(
+                '/wormfs.v1.Metadata/TakeExclusive',
+                request_serializer=wormfs_dot_v1_dot_metadata__pb2.TakeExclusiveRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_metadata__pb2.TakeExclusiveReply.FromString,
+                _registered_method=True)
+        self.TellOwn = channel.unary_unary(
+                '/wormfs.v1.Metadata/TellOwn',
+                request_serializer=wormfs_dot_v1_dot_metadata__pb2.TellOwnRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+                _registered_method=True)
+        self.ConfirmOwn = channel.unary_unary(
+                '/wormfs.v1.Metadata/ConfirmOwn',
+                request_serializer=wormfs_dot_v1_dot_metadata__pb2.ConfirmOwnRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_metadata__pb2.ConfirmOwnReply.FromString,
+                _registered_method=True)
         self.TellReads = channel.unary_unary(
                 '/wormfs.v1.Metadata/TellReads',
                 request_serializer=wormfs_dot_v1_dot_metadata__pb2.TellReadsRequest.SerializeToString,
@@ -454,6 +469,27 @@ class MetadataServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def TakeExclusive(self, request, context):
+        """leases and numbers for own answers
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def TellOwn(self, request, context):
+        """sent as a notice: no reply; an error ends the connection
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ConfirmOwn(self, request, context):
+        """the results of own commands
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def TellReads(self, request, context):
         """reports access times; causes no Recall
         """
@@ -635,6 +671,21 @@ def add_MetadataServicer_to_server(servicer, server):
                     servicer.GetShareKeys,
                     request_deserializer=wormfs_dot_v1_dot_metadata__pb2.GetShareKeysRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_metadata__pb2.GetShareKeysReply.SerializeToString,
+            ),
+            'TakeExclusive': grpc.unary_unary_rpc_method_handler(
+                    servicer.TakeExclusive,
+                    request_deserializer=wormfs_dot_v1_dot_metadata__pb2.TakeExclusiveRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_metadata__pb2.TakeExclusiveReply.SerializeToString,
+            ),
+            'TellOwn': grpc.unary_unary_rpc_method_handler(
+                    servicer.TellOwn,
+                    request_deserializer=wormfs_dot_v1_dot_metadata__pb2.TellOwnRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_types__pb2.Empty.SerializeToString,
+            ),
+            'ConfirmOwn': grpc.unary_unary_rpc_method_handler(
+                    servicer.ConfirmOwn,
+                    request_deserializer=wormfs_dot_v1_dot_metadata__pb2.ConfirmOwnRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_metadata__pb2.ConfirmOwnReply.SerializeToString,
             ),
             'TellReads': grpc.unary_unary_rpc_method_handler(
                     servicer.TellReads,
@@ -1540,6 +1591,87 @@ class Metadata:
             '/wormfs.v1.Metadata/GetShareKeys',
             wormfs_dot_v1_dot_metadata__pb2.GetShareKeysRequest.SerializeToString,
             wormfs_dot_v1_dot_metadata__pb2.GetShareKeysReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def TakeExclusive(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Metadata/TakeExclusive',
+            wormfs_dot_v1_dot_metadata__pb2.TakeExclusiveRequest.SerializeToString,
+            wormfs_dot_v1_dot_metadata__pb2.TakeExclusiveReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def TellOwn(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Metadata/TellOwn',
+            wormfs_dot_v1_dot_metadata__pb2.TellOwnRequest.SerializeToString,
+            wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ConfirmOwn(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Metadata/ConfirmOwn',
+            wormfs_dot_v1_dot_metadata__pb2.ConfirmOwnRequest.SerializeToString,
+            wormfs_dot_v1_dot_metadata__pb2.ConfirmOwnReply.FromString,
             options,
             channel_credentials,
             insecure,

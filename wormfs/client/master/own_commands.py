@@ -1,0 +1,204 @@
+"""Sends the commands that this mount has answered by itself, and keeps them until the master confirms them.
+
+Invariant: the master performs these commands in order, and before every request that is sent later. One
+connection keeps that order by itself. On a new connection all other requests wait (`must_resend`).
+"""
+
+import logging
+import os
+from collections import deque
+from typing import TYPE_CHECKING, NamedTuple, NoReturn
+
+import trio
+
+from wormfs.client.master.operations import Operations
+from wormfs.core.errors import UnavailableError, WormError
+from wormfs.core.wording import counted
+from wormfs.rpc.methods import METADATA_CONFIRM_OWN, METADATA_TELL_OWN
+from wormfs.rpc.stream_client import StreamConnection
+from wormfs.rpc.v1 import metadata_pb2
+
+if TYPE_CHECKING:
+    from wormfs.client.master.session import Session
+
+log = logging.getLogger(__name__)
+
+UNCONFIRMED_MAX = 1024
+UNCONFIRMED_MAX_BYTES = 2 << 20
+UNCONFIRMED_MAX_S = 0.5
+"""The credit: beyond any of these three limits, programs wait. So a mount that is cut off soon stops."""
+LINGER_S = 0.02
+"""Commands are confirmed together after this time."""
+RETRY_S = 0.1
+
+
+class _Sent(NamedTuple):
+    operation: int
+    payload: bytes  # a TellOwnRequest with one command
+    inodes: list[int]
+    sent_s: float
+
+
+class OwnCommands:
+    """See the module. `run` must be running."""
+
+    def __init__(self, session: "Session", operations: Operations) -> None:
+        self._session = session
+        self._operations = operations
+        self._connection: StreamConnection | None = None  # None: the master takes no own commands
+        self._sent: deque[_Sent] = deque()
+        self._sent_bytes = 0
+        self._acknowledged = 0
+        self._due, self._hurry, self._round_ended = trio.Event(), trio.Event(), trio.Event()
+        self.count = 0
+        """Of all commands so far."""
+        self.seen_sequence = 0
+        """The commands were decided with all changes of their inodes up to this log entry."""
+        self.must_resend = False
+
+    @property
+    def is_offered(self) -> bool:
+        """Whether the master gives exclusive leases to this session."""
+        return self._connection is not None
+
+    @property
+    def is_sent(self) -> bool:
+        """Whether all commands have left this process. Only then may a program get its answer."""
+        return self._connection is None or not (self._sent and self._connection.has_unsent)
+
+    def has_credit(self, now_s: float) -> bool:
+        """Whether one more command may be sent now."""
+        sent = self._sent
+        return not sent or (
+            len(sent) < UNCONFIRMED_MAX
+            and self._sent_bytes < UNCONFIRMED_MAX_BYTES
+            and now_s - sent[0].sent_s < UNCONFIRMED_MAX_S
+        )
+
+    def send(self, request: metadata_pb2.TellOwnRequest, inodes: list[int], now_s: float) -> bool:
+        """Number and send one command that changes `inodes`. False: it will never be performed."""
+        if self._connection is None:
+            return False
+        request.session_id, request.acknowledged = self._session.session_id, self._acknowledged
+        operation = request.commands[0].operation = self._operations.begin()
+        payload = request.SerializeToString()
+        try:
+            self._connection.notify(METADATA_TELL_OWN, payload)
+        except UnavailableError:
+            self._operations.end(operation)
+            return False
+        if not self._sent:
+            self._due.set()
+        self._sent.append(_Sent(operation, payload, inodes, now_s))
+        self._sent_bytes += len(payload)
+        self.count += 1
+        return True
+
+    # --- waiting --------------------------------------------------------------------------------
+
+    async def wait_round(self) -> None:
+        """Wait until the next attempt to confirm commands has ended. There must be unconfirmed ones."""
+        self._hurry.set()
+        await self._round_ended.wait()
+
+    async def wait_confirmed(self) -> None:
+        """Wait until all commands so far are confirmed, or lost. The caller sets a deadline."""
+        count = self.count
+        while self.count - len(self._sent) < count:
+            await self.wait_round()
+
+    # --- the session's connection ---------------------------------------------------------------
+
+    def inodes(self) -> frozenset[int]:
+        """The inodes that unconfirmed commands change."""
+        return frozenset(inode for each in self._sent for inode in each.inodes)
+
+    def disconnected(self) -> None:
+        """The connection is given up. The resume lists the inodes of all commands, so none may follow."""
+        self._connection = None
+
+    def connected(self, connection: StreamConnection, reply: metadata_pb2.OpenSessionReply) -> None:
+        """The session was opened or resumed."""
+        self._connection = connection if reply.grants_exclusive else None
+        if not reply.resumed:
+            self._lose("the mount was cut off for too long")
+        elif reply.entries_lost:
+            self._lose("earlier changes are lost")
+        self.must_resend = bool(self._sent)
+        if self.must_resend:
+            self._hurry.set()
+        else:
+            self.seen_sequence = 0
+
+    async def run(self) -> NoReturn:
+        """Have commands confirmed until cancelled."""
+        while True:
+            if not self._sent:
+                self._due = trio.Event()
+                await self._due.wait()
+            with trio.move_on_after(LINGER_S):
+                await self._hurry.wait()
+            self._hurry = trio.Event()
+            try:
+                await self._confirm()
+            except UnavailableError as error:
+                log.debug("%d own commands are not confirmed yet: %s", len(self._sent), error.message)
+                await trio.sleep(RETRY_S)
+            except WormError as error:
+                self._lose(error.message)
+            self._round_ended.set()
+            self._round_ended = trio.Event()
+
+    async def _confirm(self) -> None:
+        reply = await self._session.ask_now(METADATA_CONFIRM_OWN, self._question)
+        if reply is None:
+            return
+        owner = self._session.owner
+        for sequence in reply.sequences:
+            owner.on_confirmed(self._take_first().inodes, sequence)
+        self.seen_sequence = max([self.seen_sequence, *reply.sequences])
+        self._acknowledged = self._operations.acknowledged
+        self.must_resend = False
+        if reply.failure:
+            self._lose(reply.failure)
+        if not reply.has_credit:
+            owner.on_credit_ended()
+
+    def _question(self) -> metadata_pb2.ConfirmOwnRequest | None:
+        request = metadata_pb2.ConfirmOwnRequest(seen_sequence=self.seen_sequence)
+        if self.must_resend:
+            request.again.MergeFromString(b"".join([each.payload for each in self._sent]))
+        else:
+            request.operations.extend([each.operation for each in self._sent])
+        return request if self._sent else None
+
+    def _take_first(self) -> _Sent:
+        first = self._sent.popleft()
+        self._sent_bytes -= len(first.payload)
+        self._operations.end(first.operation)
+        return first
+
+    def _lose(self, why: str) -> None:
+        """Give up all unconfirmed commands: a later one may rely on an earlier one."""
+        if not self._sent:
+            return
+        inodes = self.inodes()
+        log.error("%s that this mount answered may be lost: %s", counted(len(self._sent), "change"), why)
+        while self._sent:
+            log.error("not confirmed: %s", _described(self._take_first().payload))
+        self.must_resend = False
+        self._session.owner.on_lost(inodes)
+
+
+def _described(payload: bytes) -> str:
+    """A command for the log, with its names."""
+    (command,) = metadata_pb2.TellOwnRequest.FromString(payload).commands
+    kind = command.WhichOneof("change") or ""
+    change = getattr(command, kind)
+    places = [
+        f"{os.fsdecode(getattr(change, name))!r} in directory {getattr(change, parent)}"
+        for parent, name in (("parent", "name"), ("new_parent", "new_name"))
+        if hasattr(change, parent)
+    ]
+    inode = command.made or command.touched[-1]
+    return " ".join(filter(None, (kind.replace("_", " "), " to ".join(places), f"(inode {inode})")))

@@ -1,0 +1,242 @@
+"""Decides changes of held inodes, sends them to the master, and answers without waiting for it.
+
+The synchronous methods return None if they changed nothing: then the master must decide. That includes all
+errors, which are rare because the kernel looks names up first. After a change, the caller must not answer
+its program before `is_sent`.
+"""
+
+import stat
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar, cast
+
+import trio
+
+from wormfs.client.caches.caches import Caches
+from wormfs.client.content.entries import Entry, Handle, held_entry
+from wormfs.client.content.file_writer import FileWriter
+from wormfs.client.content.inode_state import InodeState
+from wormfs.client.content.keyring import Keyring
+from wormfs.client.leases.lost_changes import LostChanges
+from wormfs.client.master.session import Session
+from wormfs.client.own.grants import Grants
+from wormfs.client.own.state import Directory, NotHeldError
+from wormfs.core import namespace
+from wormfs.core.apply import apply
+from wormfs.core.errors import WormError
+from wormfs.core.limits import INLINE_MAX_BYTES
+from wormfs.core.records import Inode
+from wormfs.core.renaming import RENAME_WHITEOUT, decide_rename
+from wormfs.core.state import At, Decision, State, Touch
+from wormfs.metadata.state.convert import attributes_message
+from wormfs.rpc.v1 import metadata_pb2
+
+T = TypeVar("T")
+_PIECES_MAX = 64
+
+
+class OwnAnswers:
+    """See the module."""
+
+    def __init__(
+        self,
+        session: Session,
+        grants: Grants,
+        caches: Caches,
+        states: dict[int, InodeState],
+        writer: FileWriter,
+        keys: Keyring,
+        losses: LostChanges,
+    ) -> None:
+        self._session = session
+        self._commands = session.own
+        self._now_ns = session.clock.now_ns
+        self._grants = grants
+        self._caches = caches
+        self._holdings = caches.holdings
+        self._held = caches.holdings.state
+        self._view = cast("State", self._held)
+        self._states = states
+        self._writer = writer
+        self._keys = keys
+        self._losses = losses
+
+    async def attempt(
+        self,
+        change: Callable[[], T | None],
+        *directories: int,
+        inodes: Sequence[int] = (),
+        makes: bool = False,
+        undo: Callable[[T], object] = bool,
+    ) -> T | None:
+        """Call one of the methods below; get leases or wait for credit if that helps.
+
+        Raises CallerGoneError, and DeadlineError if it is not known whether the master gets the change.
+        Then `undo` gets the result instead of the caller.
+        """
+        if not self._commands.is_offered:
+            return None
+        self._session.owner.check_heard()
+        result = change()
+        if result is None and await self._grants.prepare(inodes, [*dict.fromkeys(directories)], makes=makes):
+            self._session.owner.check_heard()
+            result = change()
+        if result is not None and not self._commands.is_sent:
+            try:
+                await self._session.confirm_own()
+            except BaseException:
+                undo(result)
+                raise
+        return result
+
+    def cache_s(self, *inodes: int) -> float:
+        """How long the kernel may keep an answer about these inodes: not at all if one was recalled since."""
+        return self._session.lease_left_s() if all(each in self._held.rows for each in inodes) else 0.0
+
+    def entry(self, row: Inode, cache_s: float) -> Entry:
+        """The entry to answer with, after a change of this inode."""
+        state = self._states.get(row.inode)
+        return held_entry(row, cache_s) if state is None else Entry(state.local_attributes(), cache_s)
+
+    # --- changes --------------------------------------------------------------------------------
+
+    def make_node(self, *, opens: bool = False, **fields: Any) -> Inode | None:
+        """Make an inode. `fields`: as for `decide_make_node`."""
+        directory, numbers = self._held.directories.get(fields["parent"]), self._grants.numbers
+        if directory is None or not numbers:
+            return None
+        at = At(0, self._now_ns())
+        granted = namespace.Granted(numbers[-1], directory.policy)
+        try:
+            decision = namespace.decide_make_node(self._view, at, granted=granted, **fields)
+        except WormError:
+            return None
+        fields["exclusive"], fields["open"] = True, opens
+        row = self._perform(decision, at, make_node=fields, made=granted.inode, policy=granted.policy)
+        if row is not None:
+            self._losses.made(numbers.pop())
+            if row.is_dir:
+                self._held.directories[row.inode] = Directory(directory.policy)
+        return row
+
+    def create(self, parent: int, name: bytes, mode: int, uid: int, gid: int, flags: int) -> Handle | None:
+        """Make a regular file, and open it with its write lease."""
+        mode = stat.S_IFREG | stat.S_IMODE(mode)
+        row = self.make_node(parent=parent, name=name, mode=mode, uid=uid, gid=gid, opens=True)
+        if row is None:
+            return None
+        state = self._states[row.inode] = InodeState(attributes_message(row))
+        state.pages.add(0)
+        state.leases.opened()
+        state.leases.write_granted()
+        return Handle(state, flags, keep_cache=False)
+
+    def link(self, inode: int, parent: int, name: bytes) -> Inode | None:
+        """Give an inode another name."""
+        return self._change("link", namespace.decide_link, inode=inode, parent=parent, name=name)
+
+    def unlink(self, parent: int, name: bytes) -> Inode | None:
+        """Remove a name of anything but a directory."""
+        return self._change("unlink", namespace.decide_unlink, parent=parent, name=name)
+
+    def rmdir(self, parent: int, name: bytes) -> Inode | None:
+        """Remove an empty directory."""
+        return self._change("remove_dir", namespace.decide_remove_dir, parent=parent, name=name)
+
+    def rename(self, parent: int, name: bytes, new_parent: int, new_name: bytes, flags: int) -> Inode | None:
+        """Move a name. A directory stays in its parent: the rule would need all ancestors up to the root."""
+        if flags & RENAME_WHITEOUT:
+            return None
+        old, new = {"parent": parent, "name": name}, {"new_parent": new_parent, "new_name": new_name}
+        return self._change("rename", decide_rename, **old, **new, flags=flags)
+
+    def setattr(self, inode: int, **fields: Any) -> Inode | None:
+        """Set mode, owner or times. `fields`: as for `decide_set_attr`."""
+        state = self._states.get(inode)
+        if state is not None and (state.gate.lock.locked() or (state.has_dirty and not self.commit(state))):
+            return None  # earlier writes come first: their mtime must not replace the new one
+        self._caches.access_times.forget(inode)
+        return self._change("set_attr", namespace.decide_set_attr, inode=inode, **fields)
+
+    def can_commit(self, state: InodeState) -> bool:
+        """Whether the unsaved bytes are the first ones of a small file that is held."""
+        row, dirty = self._held.rows.get(state.inode), state.dirty.get(0)
+        if row is None or dirty is None or row.allocated_bytes or dirty.buffer is not None:
+            return False
+        if state.size_bytes > min(INLINE_MAX_BYTES, row.stripe_size_bytes) or len(dirty.pieces) > _PIECES_MAX:
+            return False
+        if state.storing or state.stripes or state.unanswered or state.gate.lock.locked():
+            return False
+        return state.leases.can_write and state.leases.read and self._keys.is_plain(row.share)
+
+    def commit(self, state: InodeState) -> Inode | None:
+        """Commit a file's unsaved bytes, if `can_commit`."""
+        if not self.can_commit(state):
+            return None
+        row, dirty, mtime_ns = self._held.rows[state.inode], state.dirty[0], state.local_mtime_ns
+        row = row._replace(
+            size_bytes=state.size_bytes,
+            allocated_bytes=dirty.dirty_bytes,
+            mtime_ns=mtime_ns,
+            ctime_ns=max(row.ctime_ns, mtime_ns),
+        )
+        fields = {
+            "inode": row.inode,
+            "extents": [{"offset_bytes": piece.start_bytes, "data": piece.data} for piece in dirty.pieces],
+            "size_bytes": row.size_bytes,
+            "mtime_ns": mtime_ns,
+        }
+        if not self._send([row.inode], self._now_ns(), {"commit_write": fields}):
+            return None
+        self._held.rows[row.inode] = row
+        self._writer.committed_inline(state, 0)
+        self._changed(Touch(row.inode))
+        return row
+
+    # --- the steps of every change --------------------------------------------------------------
+
+    def _change(self, kind: str, rule: Callable[..., Decision], **fields: Any) -> Inode | None:
+        if not self._held.rows:
+            return None
+        at = At(0, self._now_ns())
+        try:
+            decision = rule(self._view, at, **fields)
+        except (WormError, NotHeldError):
+            return None
+        return self._perform(decision, at, **{kind: fields})
+
+    def _perform(self, decision: Decision, at: At, **command: Any) -> Inode | None:
+        touched = [touch.inode for touch in decision.touched]
+        if len(decision.events) != 1 or not self._send(touched, at.time_ns, command):
+            return None
+        apply(self._view, decision.events[0], at)
+        for touch in decision.touched:
+            self._changed(touch)
+        if orphans := self._held.inodes.orphans:
+            self._holdings.drop(orphans)
+            orphans.clear()
+        return decision.inode
+
+    def _send(self, touched: list[int], time_ns: int, command: dict[str, Any]) -> bool:
+        now_s = trio.current_time()
+        if now_s >= self._session.lease.valid_until_s or not self._commands.has_credit(now_s):
+            return False
+        if self._holdings.is_busy(touched):
+            return False
+        for inode in touched:
+            if inode in self._states and self._states[inode].leases.in_doubt:
+                return False
+        request = metadata_pb2.TellOwnRequest()
+        request.commands.add(time_ns=time_ns, touched=touched, **command)
+        if "made" in command:
+            touched.append(command["made"])
+        return self._commands.send(request, touched, now_s)
+
+    def _changed(self, touch: Touch) -> None:
+        """Update the other caches, and the state of an open file."""
+        self._caches.changed(touch)
+        state = self._states.get(touch.inode)
+        if state is not None:
+            attributes = attributes_message(self._held.rows[touch.inode])
+            attributes.change = state.attributes.change  # the confirmation brings the new number
+            state.adopt_attributes(attributes)
+            state.own_count = self._commands.count

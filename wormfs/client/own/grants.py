@@ -1,0 +1,166 @@
+"""Gets exclusive leases and inode numbers when programs change a directory often, and returns unused ones."""
+
+import logging
+from collections import OrderedDict
+from collections.abc import Sequence
+from typing import NoReturn
+
+import trio
+
+from wormfs.client.master.session import Session
+from wormfs.client.own.holdings import BLIND, Holdings
+from wormfs.client.own.state import Directory, row_of
+from wormfs.core.errors import WormError
+from wormfs.core.limits import EXCLUSIVE_NAMES_MAX
+from wormfs.core.records import Share
+from wormfs.metadata.state.convert import policy_record
+from wormfs.rpc.methods import METADATA_TAKE_EXCLUSIVE
+from wormfs.rpc.v1 import metadata_pb2, types_pb2
+
+log = logging.getLogger(__name__)
+
+ASK_AT = (2, 8, 32)
+ASK_EVERY = 128
+"""The mount asks for a directory at these counts of changes that the master had to decide there."""
+NAMES_PER_CHANGE = EXCLUSIVE_NAMES_MAX // ASK_EVERY
+"""Listing so many names costs less than one such change. So a lease never costs more than went before."""
+COUNTED_MAX = 1024
+ROWS_MAX = 50_000  # about 25 MiB
+NAMES_MAX = 200_000  # about 25 MiB
+IDLE_S = 10.0
+"""After this time without an own change, all leases go back: others would have to wait for a dead mount."""
+WAIT_S = 1.0
+"""How long a change waits for leases or credit. Then the master decides it."""
+BLIND_WAIT_S = 0.02
+
+
+class Grants:
+    """See the module. One request is under way at a time. `run` must be running."""
+
+    def __init__(self, session: Session, holdings: Holdings, nursery: trio.Nursery) -> None:
+        self._session = session
+        self._holdings = holdings
+        self._state = holdings.state
+        self._nursery = nursery
+        self._misses: OrderedDict[int, int] = OrderedDict()  # by directory
+        self._asking = trio.Lock()
+        self.numbers: list[int] = []
+        """Granted inode numbers, the next one last."""
+
+    def distrust(self) -> None:
+        """The session lapsed or resumed: its grants have ended."""
+        self._holdings.clear()
+        self.numbers.clear()
+
+    async def prepare(self, inodes: Sequence[int], directories: Sequence[int], *, makes: bool) -> bool:
+        """Get what an own change of these inodes and directories lacks. False: the master must decide."""
+        state, own = self._state, self._session.own
+        if not own.is_offered or not self._session.is_connected:
+            return False
+        wanted = [each for each in directories if each not in state.directories and self._is_due(each)]
+        if not all(each in state.directories or each in wanted for each in directories):
+            return False
+        if not directories and not all(each in state.rows for each in inodes):
+            return False
+        with trio.move_on_after(WAIT_S):
+            for directory in wanted:
+                await self._ask_apart(directory, makes=False)
+            if not all(each in state.directories for each in directories):
+                return False
+            if makes and not self.numbers:
+                await self._ask_apart(0, makes=True)
+            with trio.move_on_after(BLIND_WAIT_S):
+                await self._holdings.wait_sighted()
+            while not own.has_credit(trio.current_time()):
+                await own.wait_round()
+            return True
+        return False
+
+    def _is_due(self, directory: int) -> bool:
+        """Count a change in a directory that is not held. True: ask for the directory now."""
+        count = self._misses[directory] = self._misses.pop(directory, 0) + 1
+        if len(self._misses) > COUNTED_MAX:
+            self._misses.popitem(last=False)
+        return count in ASK_AT or count % ASK_EVERY == 0
+
+    async def _ask_apart(self, directory: int, *, makes: bool) -> None:
+        """Ask in another task: a cancelled request would cost the connection."""
+        done = trio.Event()
+
+        async def ask() -> None:
+            await self._ask(directory, makes=makes)
+            done.set()
+
+        self._nursery.start_soon(ask)
+        await done.wait()
+
+    async def _ask(self, directory: int, *, makes: bool) -> None:
+        holdings, state = self._holdings, self._state
+        disturbed: set[int] = set()
+
+        def question() -> metadata_pb2.TakeExclusiveRequest | None:
+            if makes or not directory:
+                holdings.drop(state.excess(ROWS_MAX, NAMES_MAX))
+            request = metadata_pb2.TakeExclusiveRequest(
+                inode=0 if directory in state.directories else directory,
+                names_max=min(self._misses.get(directory, 0) * NAMES_PER_CHANGE, EXCLUSIVE_NAMES_MAX),
+                wants_numbers=makes and not self.numbers,
+                released=state.released,
+            )
+            state.released.clear()
+            holdings.disturbed = disturbed
+            return request if request.inode or request.wants_numbers or request.released else None
+
+        async with self._asking:
+            try:
+                reply = await self._session.ask_now(METADATA_TAKE_EXCLUSIVE, question)
+            except WormError as error:
+                log.debug("no exclusive lease of directory %d: %s", directory, error.message)
+                return
+            finally:
+                holdings.disturbed = None
+            if reply is not None:
+                self.numbers[:0] = reversed(range(reply.first_number, reply.end_number))
+                if reply.HasField("directory"):
+                    self._adopt(reply, disturbed)
+
+    def _adopt(self, reply: metadata_pb2.TakeExclusiveReply, disturbed: set[int]) -> None:
+        state, changing, own = self._state, self._holdings.changing, self._session.own
+
+        def take(attributes: types_pb2.Attributes) -> bool:
+            inode = attributes.inode
+            is_current = BLIND not in disturbed and inode not in disturbed and inode not in changing
+            if inode not in state.rows:  # a held row is as new, or newer
+                if is_current:
+                    state.rows[inode] = row_of(attributes)
+                else:
+                    state.released.add(inode)
+            return is_current
+
+        inode, share = reply.directory.inode, reply.directory.share
+        for entry in reply.entries:
+            if entry.HasField("attributes") and take(entry.attributes):
+                state.names.places[entry.inode] = (inode, entry.name)
+        if take(reply.directory):
+            names = {entry.name: entry.inode for entry in reply.entries}
+            state.directories[inode] = Directory(reply.policy_number, names)
+            self._misses.pop(inode, None)
+        state.policies.all[reply.policy_number] = policy_record(reply.policy)
+        if reply.share_root:
+            state.shares.all[share] = Share(share, "", reply.share_root)
+        else:
+            state.shares.all.pop(share, None)
+        own.seen_sequence = max(own.seen_sequence, reply.sequence)
+        self._session.clock.changed(reply.time_ns)
+        if len(state.rows) > ROWS_MAX:
+            self._holdings.drop(state.excess(ROWS_MAX, NAMES_MAX))
+
+    async def run(self) -> NoReturn:
+        """Return leases that are not used, until cancelled."""
+        while True:
+            count = self._session.own.count
+            await trio.sleep(IDLE_S)
+            if self._session.own.count == count:
+                self._holdings.clear()
+            if self._state.released or self._state.rows:
+                await self._ask(0, makes=False)

@@ -1,0 +1,142 @@
+"""The part of the metadata that this mount holds exclusively. No I/O.
+
+It has what the rules for names need of `core.state.State`, so the mount decides and applies a change by the
+same code as the master. A rule that needs anything else gets NotHeldError.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from wormfs.core.records import Inode, Share
+from wormfs.core.types import Policy
+from wormfs.rpc.v1 import types_pb2
+
+
+class NotHeldError(LookupError):
+    """The mount has no exclusive lease of an inode: the master must decide."""
+
+
+def row_of(has: types_pb2.Attributes) -> Inode:
+    """An inode's row, without parent, target and policy: no own answer depends on these."""
+    return Inode(
+        has.inode,
+        0,
+        has.mode,
+        has.nlink,
+        has.uid,
+        has.gid,
+        has.rdev,
+        has.size_bytes,
+        has.allocated_bytes,
+        has.atime_ns,
+        has.mtime_ns,
+        has.ctime_ns,
+        has.change,
+        has.stripe_size_bytes,
+        b"",
+        has.birth_ns,
+        has.flags,
+        0,
+        has.share,
+    )
+
+
+@dataclass(slots=True)
+class Directory:
+    """A directory whose names are all known. `policy`: the number of the policy for new files."""
+
+    policy: int
+    names: dict[bytes, int] = field(default_factory=dict)
+
+
+class _Inodes:
+    def __init__(self, rows: dict[int, Inode]) -> None:
+        self._rows = rows
+        self.orphans: list[int] = []
+
+    def get(self, inode: int) -> Inode:
+        try:
+            return self._rows[inode]
+        except KeyError:
+            raise NotHeldError from None
+
+    def put(self, inode: Inode) -> None:
+        self._rows[inode.inode] = inode
+
+    def use_number(self, inode: int) -> None:
+        """The master has done that when it granted the number."""
+
+    def add_orphan(self, inode: int) -> None:
+        self.orphans.append(inode)
+
+
+class _Names:
+    def __init__(self, directories: dict[int, Directory]) -> None:
+        self._directories = directories
+        self.places: dict[int, tuple[int, bytes]] = {}
+
+    def get(self, parent: int, name: bytes) -> int | None:
+        try:
+            return self._directories[parent].names.get(name)
+        except KeyError:
+            raise NotHeldError from None
+
+    def has_any(self, parent: int) -> bool:
+        if parent not in self._directories:
+            raise NotHeldError
+        return bool(self._directories[parent].names)
+
+    def put(self, parent: int, name: bytes, inode: int) -> None:
+        self._directories[parent].names[name] = inode
+        self.places[inode] = (parent, name)
+
+    def delete(self, parent: int, name: bytes) -> None:
+        del self._directories[parent].names[name]
+
+
+@dataclass(slots=True)
+class _Policies:
+    all: dict[int, Policy] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
+class _Shares:
+    all: dict[int, Share] = field(default_factory=dict)
+    unmarked: tuple[int, ...] = ()  # the master grants nothing while it marks a share
+
+
+class HeldState:
+    """See the module. Each directory in `directories` has a row; its entries may have none."""
+
+    def __init__(self) -> None:
+        self.rows: dict[int, Inode] = {}  # the oldest first; `change` is 0 after an own change
+        self.directories: dict[int, Directory] = {}
+        self.inodes = _Inodes(self.rows)
+        self.names = _Names(self.directories)
+        self.policies = _Policies()
+        self.shares = _Shares()
+        self.released: set[int] = set()
+        """Inodes that were dropped since the last request for leases. The master does not know that yet."""
+
+    def place(self, inode: int) -> tuple[int, bytes] | None:
+        """A directory and a name that a held inode had. Only a hint, for fetching ahead."""
+        return self.names.places.get(inode)
+
+    def drop(self, inode: int) -> None:
+        """Give up an inode, if it is held."""
+        if self.rows.pop(inode, None) is not None:
+            self.directories.pop(inode, None)
+            self.names.places.pop(inode, None)
+            self.released.add(inode)
+
+    def excess(self, rows_max: int, names_max: int) -> Iterator[int]:
+        """The inodes to drop for these limits: the oldest files, then the oldest directories."""
+        if len(self.rows) > rows_max:
+            oldest = sorted(self.rows, key=self.directories.__contains__)
+            yield from oldest[: len(oldest) - rows_max * 3 // 4]
+        names = sum(len(each.names) for each in self.directories.values())
+        for inode, directory in list(self.directories.items()):
+            if names <= names_max:
+                break
+            names -= len(directory.names)
+            yield inode

@@ -1,0 +1,62 @@
+"""Operations for own answers: changes that a mount decided by itself (docs/own-answers.md)."""
+
+from typing import TYPE_CHECKING
+
+from wormfs.core.access import Permission
+from wormfs.core.errors import InvalidError, StaleError
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.namespace import Granted
+from wormfs.core.state import At, Decision
+from wormfs.metadata.operations import attributes, content, names
+from wormfs.metadata.operations.record import Operation
+from wormfs.rpc import methods as m
+from wormfs.rpc.v1 import metadata_pb2 as md
+
+if TYPE_CHECKING:
+    from wormfs.metadata.state.sqlite_state import SqliteState
+
+# Identities that are bound to shares may call none of these three.
+TAKE_EXCLUSIVE = Operation(
+    m.METADATA_TAKE_EXCLUSIVE, Permission.WRITE, inodes=("inode",), reported=("released",), early=True
+)
+TELL_OWN = Operation(m.METADATA_TELL_OWN, Permission.WRITE, inodes=())
+CONFIRM_OWN = Operation(m.METADATA_CONFIRM_OWN, Permission.WRITE, inodes=(), early=True)
+
+_RULES = {
+    "link": names.LINK.decide,
+    "unlink": names.UNLINK.decide,
+    "remove_dir": names.REMOVE_DIR.decide,
+    "rename": names.RENAME.decide,
+    "set_attr": attributes.SET_ATTR.decide,
+    "commit_write": content.COMMIT_WRITE.decide,
+}
+
+
+def _decide(state: "SqliteState", at: At, command: md.OwnCommand) -> Decision:
+    """Decide the command again. Raises StaleError unless it changes the same inodes as in the mount."""
+    kind = command.WhichOneof("change") or ""
+    if kind == "make_node":
+        made = command.made
+        if not ROOT_INODE < made < state.inodes.next_number or state.inodes.get(made) is not None:
+            raise InvalidError(f"inode number {made} was not granted, or is in use")
+        if command.policy not in state.policies.all or command.make_node.unnamed:
+            raise InvalidError(f"inode {made} needs a name and a known policy")
+        decision = names.make_node(state, at, command.make_node, Granted(made, command.policy))
+    else:
+        rule = _RULES.get(kind)
+        if rule is None or command.made:
+            raise InvalidError("an own command of an unknown kind")
+        decision = rule(state, at, getattr(command, kind))
+    if not decision.events or command.touched != [touch.inode for touch in decision.touched]:
+        raise StaleError("the name belongs to another file now")
+    return decision
+
+
+OWN_COMMAND = Operation(
+    m.Method("OwnCommand", md.OwnCommand, md.OwnResult),
+    Permission.WRITE,
+    inodes=("touched", "made"),
+    decide=_decide,
+    make_reply=lambda _state, _decision, sequence: md.OwnResult(sequence=sequence),
+)
+"""One command of TellOwn or ConfirmOwn. Not `grows`: the space came with the lease."""

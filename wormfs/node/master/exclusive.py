@@ -1,0 +1,158 @@
+"""Grants and recalls exclusive leases (docs/own-answers.md)."""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from typing import Any
+
+import trio
+
+from wormfs.core.errors import RefusedError
+from wormfs.core.events import NumbersSkipped
+from wormfs.core.leases import LeaseTable
+from wormfs.core.limits import EXCLUSIVE_NAMES_MAX, GRANTED_NUMBERS, NUMBER_MAX
+from wormfs.core.policies import policy_below
+from wormfs.core.shares import share_of
+from wormfs.core.state import Decision
+from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.state.convert import attributes_message, policy_message
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.node.master.admission import SessionAdmission
+from wormfs.node.master.recalls import Recalls
+from wormfs.rpc.registry import DataBuffer, RequestContext
+from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
+
+_NAMING_FIELDS = ("inode", "parent", "new_parent", "source")
+
+
+def check_trusted(context: RequestContext, session: int) -> None:
+    """Raise RefusedError unless the caller may choose inode numbers and times."""
+    if context.principal.grants is not None or not session:
+        raise RefusedError("only sessions that may use all files answer by themselves")
+
+
+class Exclusive:
+    """See the module. A grant never causes a recall: the session gets only what nobody else uses."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        leases: LeaseTable,
+        admission: SessionAdmission,
+        recalls: Recalls,
+        is_upgrading: Callable[[], bool],
+    ) -> None:
+        self._machine = machine
+        self._leases = leases
+        self._admission = admission
+        self._recalls = recalls
+        self._is_upgrading = is_upgrading
+        self._recalling_all = 0
+
+    @property
+    def has_credit(self) -> bool:
+        """Whether this master, and any next one, can perform further own commands."""
+        return not self._machine.keeper.short_of_space and not self._is_upgrading()
+
+    async def take(
+        self, context: RequestContext, request: metadata_pb2.TakeExclusiveRequest, _: DataBuffer | None
+    ) -> metadata_pb2.TakeExclusiveReply:
+        """Take leases back, then grant inode numbers and a directory."""
+        session, machine = request.session_id, self._machine
+        check_trusted(context, session)
+        await self._admission.admit(session, context.connection)
+        self._leases.end_exclusive(session, request.released)
+        reply = metadata_pb2.TakeExclusiveReply()
+        if request.wants_numbers and self.has_credit:
+            reply.first_number = machine.read(lambda state: state.inodes.next_number)
+            reply.end_number = reply.first_number + GRANTED_NUMBERS
+            machine.change(lambda _: Decision((NumbersSkipped(reply.end_number - 1),)))
+            await machine.log.wait_durable(machine.sequence)  # no later master may give them out again
+            self._admission.check(session, context.connection)
+        is_recalled = self._recalling_all or self._leases.exclusive_recall(session) is not None
+        if 0 < request.inode <= NUMBER_MAX and self.has_credit and not is_recalled:
+            machine.read(lambda state: self._grant(state, request, reply))
+        reply.sequence, reply.time_ns = machine.sequence, machine.now_ns()
+        return reply
+
+    def _grant(
+        self,
+        state: SqliteState,
+        request: metadata_pb2.TakeExclusiveRequest,
+        reply: metadata_pb2.TakeExclusiveReply,
+    ) -> None:
+        session, is_free = request.session_id, self._leases.can_grant_exclusive
+        row = state.inodes.get(request.inode)
+        if row is None or not row.is_dir or not row.nlink or state.shares.unmarked:
+            return
+        limit = min(request.names_max, EXCLUSIVE_NAMES_MAX)
+        if not is_free(session, row.inode) or len(state.names.page(row.inode, b"", limit + 1)) > limit:
+            return
+        share = share_of(state, row)
+        granted = [row.inode]
+        for name, child in state.names.listing(row.inode, b"", limit):
+            if is_free(session, child.inode) and share_of(state, child) == share:
+                reply.entries.add(name=name, inode=child.inode, attributes=attributes_message(child))
+                granted.append(child.inode)
+            else:
+                reply.entries.add(name=name, inode=child.inode)
+        reply.directory.CopyFrom(attributes_message(row))
+        reply.policy_number = policy_below(state, row)
+        reply.policy.CopyFrom(policy_message(state.policies.all[reply.policy_number]))
+        reply.share_root = state.shares.all[share].inode if share else 0
+        self._leases.exclusive.grant(session, granted)
+
+    # --- recalls ------------------------------------------------------------------------------
+
+    def recall_for(self, session: int, request: Any) -> list[int]:
+        """Recall the leases that are in a request's way. Returns the recalls to wait for; then ask again."""
+        exclusive = self._leases.exclusive
+        is_move = isinstance(request, filesystem_pb2.RenameRequest) and request.parent != request.new_parent
+        if is_move and exclusive.holders and self._changes_policy(request):
+            return [self._recall(holder, ()) for holder in exclusive.sessions]
+        if not exclusive.has_foreign(session):
+            return []
+        named = [getattr(request, field, 0) for field in _NAMING_FIELDS]
+        return self.recall_inodes(session, (*named, *self._machine.targets(request)))
+
+    def _changes_policy(self, request: filesystem_pb2.RenameRequest) -> bool:
+        """Whether a directory moves below another policy. The policy is a part of each lease below it."""
+
+        def changes(state: SqliteState) -> bool:
+            if len(state.policies.all) == 1:
+                return False
+            moved = map(state.inodes.get, self._machine.targets(request))
+            if not any(row is not None and row.is_dir for row in moved):
+                return False
+            parents = map(state.inodes.get, (request.parent, request.new_parent))
+            return len({policy_below(state, row) for row in parents if row is not None}) > 1
+
+        return self._machine.read(changes)
+
+    def recall_inodes(self, session: int, inodes: Iterable[int]) -> list[int]:
+        """As `recall_for`, for the leases that other sessions have of these inodes."""
+        wanted: defaultdict[int, list[int]] = defaultdict(list)
+        for inode in inodes:
+            if holder := self._leases.exclusive.foreign_holder(session, inode):
+                wanted[holder].append(inode)
+        return [self._recall(holder, self._with_entries(held)) for holder, held in wanted.items()]
+
+    def _with_entries(self, inodes: list[int]) -> tuple[int, ...]:
+        """Add the files in the first inode: who looks at a directory soon looks at them, too."""
+        page = self._machine.read(lambda state: state.names.listing(inodes[0], b"", EXCLUSIVE_NAMES_MAX))
+        return (*inodes, *[row.inode for _, row in page if not row.is_dir])
+
+    def _recall(self, holder: int, inodes: tuple[int, ...]) -> int:
+        recall = self._leases.exclusive_recall(holder)
+        if recall is None:
+            recall = self._leases.recall_exclusive(holder, inodes, trio.current_time())
+            self._recalls.push(recall)
+        return recall.recall_id
+
+    async def recall_all(self) -> None:
+        """Return when no session has an exclusive lease. Raises NotMasterError."""
+        self._recalling_all += 1
+        try:
+            while owed := [self._recall(holder, ()) for holder in self._leases.exclusive.sessions]:
+                await self._recalls.wait_answered(owed)
+        finally:
+            self._recalling_all -= 1

@@ -1,0 +1,138 @@
+"""Performs the commands that mounts have answered already (docs/own-answers.md)."""
+
+import logging
+from collections.abc import Container
+from typing import cast
+
+from wormfs.core.errors import NoSpaceError, StaleError, UnavailableError, WormError
+from wormfs.core.leases import LeaseTable
+from wormfs.metadata.master.machine import Machine, Outcome
+from wormfs.node.master.admission import SessionAdmission
+from wormfs.node.master.exclusive import Exclusive, check_trusted
+from wormfs.node.master.recalls import Recalls
+from wormfs.rpc.registry import DataBuffer, RequestContext
+from wormfs.rpc.v1 import metadata_pb2, types_pb2
+
+log = logging.getLogger(__name__)
+
+TIMES_APART_NS = 120 * 10**9
+"""A command whose time is further from the master's gets the master's: audits rely on these times."""
+
+
+class OwnCommandService:
+    """See the module."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        leases: LeaseTable,
+        admission: SessionAdmission,
+        exclusive: Exclusive,
+        recalls: Recalls,
+    ) -> None:
+        self._machine = machine
+        self._leases = leases
+        self._admission = admission
+        self._exclusive = exclusive
+        self._recalls = recalls
+
+    async def tell(
+        self, context: RequestContext, request: metadata_pb2.TellOwnRequest, _: DataBuffer | None
+    ) -> types_pb2.Empty:
+        """Perform commands under exclusive leases. After any error the client sends them to `confirm`."""
+        session, leases = request.session_id, self._leases
+        check_trusted(context, session)
+        await self._machine.log.admit()
+        await self._admission.admit(session, context.connection)
+        holder_of, now_ns = leases.exclusive.holders.get, self._machine.now_ns()
+        with self._machine.together():
+            for command in request.commands:
+                for inode in command.touched:
+                    if holder_of(inode) != session:
+                        raise StaleError(f"session {session} has no exclusive lease of inode {inode}")
+                self._execute(request, command, now_ns)
+                if made := command.made:
+                    leases.exclusive.grant(session, (made,))
+                    if command.make_node.open:
+                        leases.opened(session, made)
+                        leases.grant_write(session, made)
+        return types_pb2.Empty()
+
+    def _execute(
+        self, request: metadata_pb2.TellOwnRequest, command: metadata_pb2.OwnCommand, now_ns: int
+    ) -> Outcome:
+        caller, time_ns = command.caller, command.time_ns
+        caller.session_id, caller.operation = request.session_id, command.operation
+        caller.acknowledged = request.acknowledged
+        is_near = abs(time_ns - now_ns) < TIMES_APART_NS
+        return self._machine.execute(command, now_ns=time_ns if is_near else now_ns)
+
+    async def confirm(
+        self, context: RequestContext, request: metadata_pb2.ConfirmOwnRequest, _: DataBuffer | None
+    ) -> metadata_pb2.ConfirmOwnReply:
+        """Report the results of commands; perform those first that were sent again."""
+        session = request.again.session_id = request.session_id
+        check_trusted(context, session)
+        await self._admission.admit(session, context.connection)
+        reply = metadata_pb2.ConfirmOwnReply(has_credit=self._exclusive.has_credit)
+        if request.again.commands:
+            await self._perform_again(context, request, reply)
+            return reply
+        reply.sequences.extend([self._result(session, operation) for operation in request.operations])
+        if not all(reply.sequences):
+            raise UnavailableError(f"session {session} must send its own commands again")
+        return reply
+
+    def _result(self, session: int, operation: int) -> int:
+        """The sequence number of a command's log entry; 0: the command was not performed."""
+        stored = self._machine.read(lambda state: state.sessions.reply(session, operation))
+        return metadata_pb2.OwnResult.FromString(stored).sequence if stored else 0
+
+    async def _perform_again(
+        self,
+        context: RequestContext,
+        request: metadata_pb2.ConfirmOwnRequest,
+        reply: metadata_pb2.ConfirmOwnReply,
+    ) -> None:
+        """Perform commands up to the first one that fails. Other sessions may have been served meanwhile."""
+        session, commands = request.session_id, request.again.commands
+        inodes = {inode for command in commands for inode in command.touched}
+        undone = [command for command in commands if not self._result(session, command.operation)]
+        needed = {inode for command in undone for inode in command.touched}
+        while owed := self._exclusive.recall_inodes(session, needed):
+            await self._recalls.wait_answered(owed)
+            self._admission.check(session, context.connection)
+        own: set[int] = set()
+        try:
+            for command in commands:
+                sequence = self._result(session, command.operation)
+                if not sequence:
+                    self._check_unchanged(request, command, own)
+                    outcome = self._execute(request.again, command, self._machine.now_ns())
+                    self._recalls.recall_readers(session, command.operation, outcome.touched)
+                    sequence = cast("metadata_pb2.OwnResult", outcome.reply).sequence
+                own.add(sequence)
+                reply.sequences.append(sequence)
+        except (UnavailableError, NoSpaceError) as error:
+            self._recalls.recall_readers(session, 0, self._machine.take_unapplied())
+            raise UnavailableError(error.message) from error
+        except WormError as error:
+            log.warning("session %d comes too late with its changes: %s", session, error.message)
+            reply.failure = error.message
+        self._leases.end_exclusive(session)  # it has only those that it claimed for these commands
+        await self._recalls.wait_answered(self._leases.untold_to(session, inodes))
+
+    def _check_unchanged(
+        self, request: metadata_pb2.ConfirmOwnRequest, command: metadata_pb2.OwnCommand, own: Container[int]
+    ) -> None:
+        """Raise StaleError if the command would undo a change of another session.
+
+        Other names in the same directories do not matter. `own`: the sequences of the commands before it.
+        """
+        change = getattr(command, command.WhichOneof("change") or "unlink")
+        parents = getattr(change, "parent", 0), getattr(change, "new_parent", 0)
+        inodes = [inode for inode in command.touched if inode not in parents]
+        for row in self._machine.read(lambda state: [*filter(None, map(state.inodes.get, inodes))]):
+            is_changed = row.change > request.seen_sequence and row.change not in own
+            if is_changed or self._leases.foreign_writer(request.session_id, row.inode):
+                raise StaleError(f"another mount changed inode {row.inode} meanwhile")
