@@ -14,7 +14,7 @@ from wormfs.core.state import Decision, StateView
 
 
 def grant_for(view: StateView, grants: Mapping[int, ShareGrant], inode: int) -> ShareGrant | None:
-    """What an identity may do with an inode. None: the inode was freed, and its number is never used again.
+    """What an identity may do with an inode. None: the inode was freed, or a mount got its number ahead.
 
     Raises RefusedError for an inode outside its shares, StaleError for one that does not exist yet: somebody
     could make it, outside, before the request is performed.
@@ -38,12 +38,11 @@ def check_marked(view: StateView, share: Share) -> None:
 
 
 def may_use(view: StateView, grants: Mapping[int, ShareGrant], inode: int) -> bool:
-    """Whether an identity may use an inode, or could before it was freed. Raises UnavailableError."""
+    """Whether an identity may use an inode. Raises UnavailableError."""
     try:
-        grant_for(view, grants, inode)
+        return grant_for(view, grants, inode) is not None
     except (RefusedError, StaleError):
         return False
-    return True
 
 
 def check_access(

@@ -201,8 +201,9 @@ class ServerConnection:
     async def _read_until_handler_waits(self, scope: trio.CancelScope) -> None:
         """The reader's loop. Returns after this task ran a handler that waited, and sent the reply."""
         link = self._link
+        following: Frame | None = None
         while True:
-            frame = link.poll()
+            frame, following = following or link.poll(), None
             if frame is None:
                 if not link.flush():
                     link.wake()
@@ -213,19 +214,16 @@ class ServerConnection:
                     link.wake()
                 await trio.lowlevel.checkpoint()
                 self._turn_began = perf_counter()
-            while frame is not None and frame.header.kind == KIND_NOTICE:
-                frame = await self._serve_notices(frame)
-            if frame is None:
-                continue
             kind = frame.header.kind
             if kind == KIND_REQUEST:
                 if self._too_much(frame.header.data_bytes):
                     await self._wait_for_room(frame.header.data_bytes)
                 if await self._serve(frame, scope):
                     return
+            elif kind == KIND_NOTICE:
+                following = await self._serve_notices(frame)
             elif kind == KIND_CANCEL:
-                found = self._in_flight.get(frame.header.request_id)
-                if found is not None:
+                if found := self._in_flight.get(frame.header.request_id):
                     found.cancel()
             else:
                 raise ProtocolError(f"a client sent a frame of kind {kind}")
@@ -321,6 +319,10 @@ class ServerConnection:
             if self._finished is not None:
                 self._finished.set()
                 self._finished = None
+        self._answer(request_id, reply, began_s, waited=waited)
+        return waited
+
+    def _answer(self, request_id: int, reply: "_Reply | WormError", began_s: float, *, waited: bool) -> None:
         # The reader's replies leave together, when nothing more is there to read.
         now = waited and not self._in_flight
         try:
@@ -335,7 +337,6 @@ class ServerConnection:
         except UnavailableError:
             if self._link.lost is None:  # else the reader ends the connection, after its last frame
                 raise
-        return waited
 
     def _entry(self, method: int) -> Entry:
         """The entry of a method. Raises ProtocolError, NotPermittedError."""

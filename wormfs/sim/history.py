@@ -91,6 +91,12 @@ class History:
             if call.client == client and call.is_answered and call.answered > safe:
                 call.doubted, call.answered, call.result = call.answered, PENDING, ()
 
+    def postpone(self, client: str, moment: int) -> None:
+        """The calls of a client that were answered since this moment may take effect later, or never."""
+        for call in self.calls:
+            if call.client == client and call.answered > moment:
+                call.answered, call.result = PENDING, ()
+
     def lose(self, client: str) -> None:
         """The client died, or got a report of a loss: its results since the last sync may be lost."""
         self.losses += 1

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 
 from wormfs.sim.faults import FAULTS_MEAN
 
+OWNING_FROM = 1 << 30
 LOCKING_FROM = 1 << 31
 
 
@@ -15,6 +16,8 @@ class Size:
     names: int = 3  # mounts whose programs work on names
     files: int = 2  # mounts whose programs read and write one file
     locks: int = 0  # mounts whose programs lock files
+    owners: int = 0  # mounts whose programs work on names, and that answer by themselves
+    own_operations: int = 120  # of a program of the first such mount
     programs: int = 2  # of a mount of names or locks, at once
     operations: int = 16  # of such a program
     changes: int = 24  # of a program that has the file open: its operations
@@ -25,7 +28,9 @@ class Size:
 
     @classmethod
     def of(cls, seed: int) -> "Size":
-        """Seeds from LOCKING_FROM on are about locks."""
+        """Seeds from OWNING_FROM on are about own answers, those from LOCKING_FROM on about locks."""
+        if OWNING_FROM <= seed < LOCKING_FROM:  # the others come seldom: else nobody gets exclusive leases
+            return cls(owners=2, names=0, operations=3, reads=1, files=0)
         return cls(names=1, reads=1, files=0, locks=3) if seed >= LOCKING_FROM else cls()
 
 
@@ -44,6 +49,7 @@ class Report:
     adopted: int = 0  # entries that were replayed
     cached: int = 0  # answers from caches
     locks: int = 0  # locks that programs got
+    own: int = 0  # changes that mounts answered by themselves
     packets: int = 0
     undecided: bool = False
     trace_digest: str = ""

@@ -43,6 +43,7 @@ from wormfs.sim.names import NamesMount
 from wormfs.sim.names_model import initial
 from wormfs.sim.network import Network
 from wormfs.sim.node import SEGMENT_BYTES, SimNode, faked_surroundings
+from wormfs.sim.owner import OwnerMount
 from wormfs.sim.processes import Process, owned_by, stoppable
 from wormfs.sim.promises import broken_promises
 from wormfs.sim.reader import ReaderMount
@@ -90,7 +91,7 @@ class World:
         self._contents = History()
         self._holders = Holders(self.report.problems)
         self._rates = self._random("clocks")
-        mounts = size.names + size.locks + size.files + 1
+        mounts = size.owners + size.names + size.locks + size.files + 1
         self._faults = plan(
             self._random("faults"),
             nodes=size.nodes,
@@ -137,6 +138,7 @@ class World:
             if not self.report.problems:
                 self._reopen(nodes)
             nursery.cancel_scope.cancel()
+        self.report.own = sum(mount.own_count for mount in mounts.names if isinstance(mount, OwnerMount))
         self.report.cached = mounts.reader.hit_count
         self._judge(mounts.reader.directories)
 
@@ -172,7 +174,7 @@ class World:
 
         size = self.size
         mounts = _Mounts(
-            make(NamesMount, size.names, self._names),
+            [*make(OwnerMount, size.owners, self._names), *make(NamesMount, size.names, self._names)],
             make(LocksMount, size.locks, self._names),
             make(FilesMount, size.files, self._contents),
             *make(ReaderMount, 1, self._names),
@@ -214,7 +216,9 @@ class World:
         async with trio.open_nursery() as nursery:
             with observed_filesystems():
                 for mount in (*mounts.names, *mounts.locks):
-                    nursery.start_soon(mount.run, size.programs, size.operations, size.length_s)
+                    is_busy = size.owners and mount is mounts.names[0]
+                    operations = size.own_operations if is_busy else size.operations
+                    nursery.start_soon(mount.run, size.programs, operations, size.length_s)
                 for files in mounts.files:
                     nursery.start_soon(files.run, 1, size.changes, size.length_s)
                 nursery.start_soon(mounts.reader.run, 1, size.reads, size.length_s)
@@ -251,7 +255,7 @@ class World:
             await locks.insist(locks.lock_all)
         for mount in mounts.all():
             await mount.insist(mount.sync)
-        await mounts.names[0].look_at_all()
+        await mounts.names[-1 if self.size.owners else 0].look_at_all()
         for files in mounts.files[:1]:
             await files.read_all()
 

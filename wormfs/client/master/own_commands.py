@@ -66,6 +66,11 @@ class OwnCommands:
         """Whether all commands have left this process. Only then may a program get its answer."""
         return self._connection is None or not (self._sent and self._connection.has_unsent)
 
+    @property
+    def unconfirmed_count(self) -> int:
+        """How many of the last commands are not confirmed yet."""
+        return len(self._sent)
+
     def has_credit(self, now_s: float) -> bool:
         """Whether one more command may be sent now."""
         sent = self._sent

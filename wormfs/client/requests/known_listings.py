@@ -77,7 +77,7 @@ class KnownListings:
         return DirPage(entries, page.end)
 
     def _held_listing(self, inode: int) -> DirPage | None:
-        """All of a held directory. None if programs read the files: the master's listing brings their bytes."""
+        """All of a held directory. None if programs read the files: the master's page has their bytes."""
         holdings, left_s = self._holdings, self._session.lease_left_s()
         held, rows = holdings.directory(inode), holdings.state.rows
         if held is None or len(held.names) > EXCLUSIVE_NAMES_MAX or left_s <= 0:

@@ -89,11 +89,16 @@ class ShareGate:
 
         for path in operation.inodes:
             changes = writes and path not in operation.only_reads
+            missing: set[int] = set()
             named = _inodes_at(request, path.split("."))
             while page := tuple(islice(named, PAGE)):
-                self._machine.read(partial(_check_page, grants=grants, inodes=page, writes=changes))
+                missing |= self._machine.read(
+                    partial(_check_page, grants=grants, inodes=page, writes=changes)
+                )
                 if len(page) == PAGE:
                     yield
+            if missing:
+                _name_nothing(request, path, missing)
 
         def check(state: SqliteState) -> None:
             reached = [inode for inode in operation.reaches(state, request) if inode is not None]
@@ -192,8 +197,22 @@ class ShareGate:
 
 def _check_page(
     state: SqliteState, *, grants: Mapping[int, ShareGrant], inodes: Iterable[int], writes: bool
-) -> None:
+) -> set[int]:
+    """Check the access; returns the inodes that do not exist."""
     check_access(state, grants, inodes, writes=writes)
+    return {inode for inode in inodes if inode and state.inodes.get(inode) is None}
+
+
+def _name_nothing(request: Message, field: str, missing: set[int]) -> None:
+    """Replace these numbers by 0, which no inode ever has.
+
+    A mount may have got such a number ahead, and make the inode outside the share while the request waits.
+    """
+    value = getattr(request, field)
+    if isinstance(value, int):
+        setattr(request, field, 0)
+    else:
+        value[:] = [0 if inode in missing else inode for inode in value]
 
 
 def _check_length(operation: Operation[Any, Any], request: Message) -> None:
