@@ -23,6 +23,8 @@ from wormfs.client.master import lease as session_lease
 from wormfs.client.master.kept_entries import KeptEntries
 from wormfs.client.master.lease import SessionLease
 from wormfs.client.master.session import Session
+from wormfs.client.own.grants import Grants
+from wormfs.client.own.holdings import Holdings
 from wormfs.client.requests.saving import Saving
 from wormfs.core import events as ev
 from wormfs.core import holes, owners
@@ -42,12 +44,13 @@ from wormfs.metadata.replica import Replica
 from wormfs.metadata.state.entries import read_entry
 from wormfs.metadata.state.files import apply_record
 from wormfs.metadata.state.sessions import Sessions
-from wormfs.node.master import admission
+from wormfs.node.master import admission, exclusive
 from wormfs.node.master.admission import SessionAdmission
+from wormfs.node.master.own_commands import OwnCommandService
 from wormfs.node.master.requests import Requests
 from wormfs.sim.__main__ import guarded
 from wormfs.sim.faults import LEASE_S
-from wormfs.sim.runs import LOCKING_FROM, Report, Size
+from wormfs.sim.runs import LOCKING_FROM, OWNING_FROM, Report, Size
 from wormfs.sim.seams import replaced
 
 
@@ -155,6 +158,18 @@ def _release_for_all(state: Any, inode: int, stripes: Any) -> None:
         state.garbage.add(stripe.file or inode, stripe.stripe_id, stripe.disks)
 
 
+def _claim_no_exclusive(table: LeaseTable, number: int, now_s: float, **claims: Any) -> Any:
+    return RESUME(table, number, now_s, **{**claims, "exclusive": ()})
+
+
+async def _no_wait(*_: object) -> bool:
+    return False
+
+
+async def _perform_nothing(_: object, __: object, request: Any, reply: Any) -> None:
+    reply.sequences.extend([1] * len(request.again.commands))
+
+
 KEEP = KeptEntries.keep
 PERFORM = Requests._perform
 RESUME = LeaseTable.resume
@@ -163,6 +178,8 @@ RESUME_LOCKS = LockTable.resume
 NAMES = Size(files=0)
 CONTENT = Size(names=1, operations=2, files=3, changes=40, reads=2)
 LOCKS = Size.of(LOCKING_FROM)
+OWN = Size.of(OWNING_FROM)
+OWN_FAILOVERS = replace(OWN, operations=6, faults=("kill", "die_with_answers"), fault_mean=3)
 MISSES_A_MASTER = Size(names=1, files=0, operations=40, reads=200, faults=("miss_a_master",), fault_mean=3)
 """While the only mount that changes anything is away, a master serves the reader."""
 
@@ -255,6 +272,23 @@ PLANTED: dict[str, Bug] = {
     "bytes are saved over others' changes": Bug(InodeLeases, "may_commit_over", lambda *_: True, LAPSES, 29),
     "fsync saves nothing": Bug(
         Saving, "_commit_dirty", _at_once, replace(CONTENT, changes=60, faults=("kill_client",)), 11
+    ),
+    "exclusive leases are not recalled": Bug(exclusive.Exclusive, "recall_for", lambda *_: [], OWN),
+    "exclusive leases are granted over others' leases": Bug(
+        LeaseTable, "can_grant_exclusive", lambda *_: True, OWN_FAILOVERS
+    ),
+    "exclusive leases are trusted after a resume": Bug(Grants, "distrust", _forget, OWN_FAILOVERS),
+    "others are served before own commands come again": Bug(
+        LeaseTable, "resume", _claim_no_exclusive, OWN_FAILOVERS
+    ),
+    "requests pass own commands that come again": Bug(Session, "_waited_for_own", _no_wait, OWN_FAILOVERS),
+    "own commands are not performed again": Bug(
+        OwnCommandService, "_perform_again", _perform_nothing, OWN_FAILOVERS
+    ),
+    "own answers pass ordinary commands": Bug(Holdings, "is_busy", lambda *_: False, OWN),
+    "held inodes miss ordinary commands": Bug(Holdings, "_learn", _forget, OWN),
+    "granted numbers are given out again": Bug(
+        exclusive, "NumbersSkipped", lambda last: ev.NumbersSkipped(last - 2040), OWN
     ),
     "lost changes are not told": Bug(SessionEvents, "on_lost", _forget, MISSES_A_MASTER),
     "bytes that could not be saved are dropped": Bug(

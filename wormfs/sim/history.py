@@ -95,7 +95,7 @@ class History:
         """The calls of a client that were answered since this moment may take effect later, or never."""
         for call in self.calls:
             if call.client == client and call.answered > moment:
-                call.answered, call.result = PENDING, ()
+                call.answered = PENDING
 
     def lose(self, client: str) -> None:
         """The client died, or got a report of a loss: its results since the last sync may be lost."""

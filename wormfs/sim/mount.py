@@ -244,7 +244,7 @@ class SimMount:
         except WormError as error:
             self._trace.note(self.name, f"cannot sync: {type(error).__name__}")
             return False
-        if losses:
+        if losses and self._untold_losses:  # else a sync of another program has reported them
             self._problems.append(f"{self.alias} has lost changes, and its sync does not report it")
         self._history.end_sync(self.alias, begun)
         self._trace.note(self.name, "has synced")

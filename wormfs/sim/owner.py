@@ -1,10 +1,16 @@
 """Simulated programs that work on names through a mount that answers by itself (docs/own-answers.md)."""
 
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
 import trio
 
 from wormfs.client.content.entries import KernelCache, NoKernelCache
+from wormfs.client.own import grants
+from wormfs.core.leases import LeaseTable, Recall
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.sim.names import NamesMount
+from wormfs.sim.seams import replaced
 
 
 class _Kernel(NoKernelCache):
@@ -39,7 +45,22 @@ class OwnerMount(NamesMount):
 
         commands.send = send_noted  # type: ignore[method-assign]
 
-    def leases_lapsed(self) -> None:
-        """Other mounts may be served before the master gets the unconfirmed commands."""
-        if self._mounted.is_set() and (count := self._fs.session.own.unconfirmed_count):
+    def session_lapsed(self, session: int) -> None:
+        """A master no longer waits for a session: it serves others before the unconfirmed commands come."""
+        is_ours = self._mounted.is_set() and self._fs.session.session_id == session
+        if is_ours and (count := self._fs.session.own.unconfirmed_count):
             self._history.postpone(self.alias, self._moments[-count])
+
+
+@contextmanager
+def eager_owners(mounts: Sequence[OwnerMount]) -> Iterator[None]:
+    """In this block, mounts ask for leases at each change, and learn when a master ends a session's leases."""
+    lapse = LeaseTable.lapse
+
+    def lapse_noted(table: LeaseTable, number: int, now_s: float) -> tuple[Recall, ...]:
+        for mount in mounts:
+            mount.session_lapsed(number)
+        return lapse(table, number, now_s)
+
+    with replaced(LeaseTable, "lapse", lapse_noted), replaced(grants, "ASK_EVERY", 1):
+        yield

@@ -17,7 +17,7 @@ class Size:
     files: int = 2  # mounts whose programs read and write one file
     locks: int = 0  # mounts whose programs lock files
     owners: int = 0  # mounts whose programs work on names, and that answer by themselves
-    own_operations: int = 120  # of a program of the first such mount
+    own_operations: int = 250  # of a program of the first such mount
     programs: int = 2  # of a mount of names or locks, at once
     operations: int = 16  # of such a program
     changes: int = 24  # of a program that has the file open: its operations
@@ -30,7 +30,7 @@ class Size:
     def of(cls, seed: int) -> "Size":
         """Seeds from OWNING_FROM on are about own answers, those from LOCKING_FROM on about locks."""
         if OWNING_FROM <= seed < LOCKING_FROM:  # the others come seldom: else nobody gets exclusive leases
-            return cls(owners=2, names=0, operations=3, reads=1, files=0)
+            return cls(owners=2, names=0, operations=3, reads=1, files=0, fault_mean=5)
         return cls(names=1, reads=1, files=0, locks=3) if seed >= LOCKING_FROM else cls()
 
 

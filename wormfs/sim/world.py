@@ -43,7 +43,7 @@ from wormfs.sim.names import NamesMount
 from wormfs.sim.names_model import initial
 from wormfs.sim.network import Network
 from wormfs.sim.node import SEGMENT_BYTES, SimNode, faked_surroundings
-from wormfs.sim.owner import OwnerMount
+from wormfs.sim.owner import OwnerMount, eager_owners
 from wormfs.sim.processes import Process, owned_by, stoppable
 from wormfs.sim.promises import broken_promises
 from wormfs.sim.reader import ReaderMount
@@ -71,6 +71,9 @@ class _Mounts(NamedTuple):
     locks: list[LocksMount]
     files: list[FilesMount]
     reader: ReaderMount
+
+    def owners(self) -> list[OwnerMount]:
+        return [mount for mount in self.names if isinstance(mount, OwnerMount)]
 
     def all(self) -> list[SimMount]:
         return [*self.names, *self.locks, *self.files, self.reader]
@@ -138,7 +141,7 @@ class World:
             if not self.report.problems:
                 self._reopen(nodes)
             nursery.cancel_scope.cancel()
-        self.report.own = sum(mount.own_count for mount in mounts.names if isinstance(mount, OwnerMount))
+        self.report.own = sum(mount.own_count for mount in mounts.owners())
         self.report.cached = mounts.reader.hit_count
         self._judge(mounts.reader.directories)
 
@@ -214,7 +217,7 @@ class World:
             return
         size = self.size
         async with trio.open_nursery() as nursery:
-            with observed_filesystems():
+            with observed_filesystems(), eager_owners(mounts.owners()):
                 for mount in (*mounts.names, *mounts.locks):
                     is_busy = size.owners and mount is mounts.names[0]
                     operations = size.own_operations if is_busy else size.operations

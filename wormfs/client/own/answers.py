@@ -108,7 +108,7 @@ class OwnAnswers:
         granted = namespace.Granted(numbers[-1], directory.policy)
         try:
             decision = namespace.decide_make_node(self._view, at, granted=granted, **fields)
-        except WormError:
+        except (WormError, NotHeldError):
             return None
         fields["exclusive"], fields["open"] = True, opens
         row = self._perform(decision, at, make_node=fields, made=granted.inode, policy=granted.policy)

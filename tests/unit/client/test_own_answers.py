@@ -1,0 +1,255 @@
+"""A mount answers changes by itself under exclusive leases: nobody can tell, and nothing is lost silently."""
+
+import os
+import stat
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+import trio
+
+from tests.unit.client.masters import Masters, masters
+from tests.waiting import until
+from wormfs.client.filesystem import FileSystem, open_filesystem
+from wormfs.client.master import own_commands
+from wormfs.client.own import grants
+from wormfs.core.errors import DataLossError, NoSpaceError, NotEmptyError, NotFoundError
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.renaming import RENAME_EXCHANGE
+from wormfs.core.types import Policy
+
+pytestmark = pytest.mark.timeout(60)
+FOLDER = stat.S_IFDIR | 0o755
+WAITED_FOR = ("MakeNode", "Link", "Unlink", "RemoveDir", "Rename", "SetAttr", "CommitWrite", "Lookup")
+
+
+@dataclass
+class Site:
+    """A mount that holds a folder, and another client that has not looked at it."""
+
+    made: Masters
+    fs: FileSystem
+    other: FileSystem
+    folder: int
+
+    def waited(self) -> dict[str, int]:
+        return {name: self.made.asked[name] for name in WAITED_FOR if self.made.asked[name]}
+
+    def lapse(self) -> None:
+        """The master ends the mount's leases, as after a long silence. The mount does not know it yet."""
+        self.made.service.leases.lapse(self.fs.session.session_id, trio.current_time())
+
+
+async def mkdir(fs: FileSystem, parent: int, name: bytes, mode: int = FOLDER, gid: int = 0) -> int:
+    return (await fs.make_node(parent, name, mode, 0, gid)).attributes.inode
+
+
+async def write(fs: FileSystem, folder: int, name: bytes, data: bytes) -> int:
+    _, handle = await fs.create(folder, name, 0o644, 0, 0, os.O_WRONLY)
+    await fs.write(handle, 0, data)
+    await fs.flush(handle)
+    await fs.release(handle)
+    return handle.inode
+
+
+async def contents(fs: FileSystem, folder: int) -> dict[bytes, bytes]:
+    found = {}
+    for name, entry in (await fs.readdir(folder, b"", 1000)).entries:
+        handle = await fs.open(entry.attributes.inode, os.O_RDONLY)
+        found[name] = bytes(await fs.read(handle, 0, 1 << 16))
+        await fs.release(handle)
+    return found
+
+
+async def tree(fs: FileSystem, inode: int) -> object:
+    """All that programs can see of the attributes below a directory."""
+    has = (await fs.getattr(inode)).attributes
+    times = has.atime_ns, has.mtime_ns, has.ctime_ns, has.birth_ns
+    entries = (await fs.readdir(inode, b"", 1000)).entries if stat.S_ISDIR(has.mode) else []
+    below = {name: await tree(fs, entry.attributes.inode) for name, entry in entries}
+    return has.inode, has.mode, has.nlink, has.uid, has.gid, has.size_bytes, has.allocated_bytes, times, below
+
+
+@asynccontextmanager
+async def holding(tmp_path: Path) -> AsyncIterator[Site]:
+    async with (
+        masters(tmp_path) as made,
+        made.mount("holder") as mount,
+        open_filesystem(made.addresses, label="other") as other,
+    ):
+        await mkdir(mount.fs, ROOT_INODE, b"first")
+        folder = await mkdir(mount.fs, ROOT_INODE, b"held")
+        await mount.fs.session.confirm_own()
+        assert made.service.leases.exclusive.holders[folder] == mount.fs.session.session_id
+        made.asked.clear()
+        yield Site(made, mount.fs, other, folder)
+
+
+async def test_the_master_comes_to_the_attributes_that_the_mount_answered(tmp_path: Path) -> None:
+    async with holding(tmp_path) as site:
+        fs, folder = site.fs, site.folder
+        group = await mkdir(fs, folder, b"group", FOLDER | stat.S_ISGID, gid=7)
+        await mkdir(fs, group, b"inherits")
+        await mkdir(fs, folder, b"gone")
+        await fs.rmdir(folder, b"gone")
+        file = await write(fs, group, b"file", b"x" * 5000)
+        await fs.link(file, folder, b"second")
+        await fs.link(file, folder, b"third")
+        await fs.unlink(folder, b"third")
+        await fs.make_node(folder, b"symlink", stat.S_IFLNK | 0o777, 1, 2, target=b"group/file")
+        await fs.rename(folder, b"symlink", group, b"file", RENAME_EXCHANGE)
+        await write(fs, folder, b"new", b"new")
+        await fs.rename(folder, b"new", folder, b"second", 0)
+        await fs.setattr(file, mode=0o600, uid=3, mtime_ns=12345)
+        answered = await tree(fs, folder)
+        assert site.waited() == {}
+        assert await tree(site.other, folder) == answered
+        assert list(site.made.machine.check_namespace()) == []
+
+
+async def test_another_client_sees_each_change_at_once_and_the_mount_sees_its(tmp_path: Path) -> None:
+    async with holding(tmp_path) as site:
+        await write(site.fs, site.folder, b"a", b"mine")
+        assert await contents(site.other, site.folder) == {b"a": b"mine"}
+        await site.other.rename(site.folder, b"a", site.folder, b"b", 0)
+        with pytest.raises(NotFoundError):
+            await site.fs.lookup(site.folder, b"a")
+        assert await contents(site.fs, site.folder) == {b"b": b"mine"}
+
+
+async def test_a_directory_that_the_mount_fills_is_not_empty_for_others(tmp_path: Path) -> None:
+    async with holding(tmp_path) as site:
+        await write(site.fs, site.folder, b"a", b"mine")
+        with pytest.raises(NotEmptyError):
+            await site.other.rmdir(ROOT_INODE, b"held")
+
+
+async def test_ordinary_commands_in_between_keep_the_directory_held(tmp_path: Path) -> None:
+    async with holding(tmp_path) as site:
+        fs, folder = site.fs, site.folder
+        await fs.setxattr(await write(fs, folder, b"a", b"a"), b"user.x", b"1")
+        await fs.rename(folder, b"a", folder, b"b", 0)
+        file = await write(fs, folder, b"a", b"long")
+        await fs.setattr(file, size_bytes=2)
+        await fs.setattr(file, mode=0o600)
+        assert site.waited() == {"Rename": 1, "SetAttr": 1}
+        assert await tree(fs, folder) == await tree(site.other, folder)
+
+
+async def test_commands_that_no_master_got_come_before_all_others(tmp_path: Path) -> None:
+    async with holding(tmp_path) as site:
+        await write(site.fs, site.folder, b"done", b"before")
+        await site.fs.sync()
+        site.made.cut_off(0)
+        await site.fs.rename(site.folder, b"done", site.folder, b"moved", 0)
+        _, handle = await site.fs.create(site.folder, b"open", 0o644, 0, 0, os.O_WRONLY)
+        await site.fs.write(handle, 0, b"unsaved")
+        await site.made.lead(1)
+        assert await contents(site.other, site.folder) == {b"moved": b"before", b"open": b"unsaved"}
+        await site.fs.fsync(handle)
+
+
+async def test_late_commands_are_performed_beside_names_of_others(tmp_path: Path) -> None:
+    async with holding(tmp_path) as site:
+        site.lapse()
+        await write(site.other, site.folder, b"theirs", b"1")
+        assert await contents(site.other, site.folder) == {b"theirs": b"1"}
+        await write(site.fs, site.folder, b"mine", b"2")
+        _, handle = await site.fs.create(site.folder, b"open", 0o644, 0, 0, os.O_WRONLY)
+        await site.fs.write(handle, 0, b"3")
+        await site.fs.fsync(handle)
+        assert await contents(site.other, site.folder) == {b"theirs": b"1", b"mine": b"2", b"open": b"3"}
+
+
+async def rewrite(site: Site) -> None:
+    await write(site.other, site.folder, b"file", b"theirs")
+
+
+async def replace(site: Site) -> None:
+    await site.other.unlink(site.folder, b"file")
+    await rewrite(site)
+
+
+@pytest.mark.parametrize("change", [rewrite, replace])
+async def test_a_late_command_never_undoes_a_change_of_others_and_is_reported_once(
+    tmp_path: Path, change: Callable[[Site], Awaitable[None]], caplog: pytest.LogCaptureFixture
+) -> None:
+    async with holding(tmp_path) as site:
+        await write(site.fs, site.folder, b"file", b"mine")
+        await site.fs.session.confirm_own()
+        await until(lambda: site.fs.inodes.reports.idle, "reported closes")
+        site.lapse()
+        await change(site)
+        await until(lambda: site.other.inodes.reports.idle, "reported closes")
+        await site.fs.unlink(site.folder, b"file")
+        await mkdir(site.fs, site.folder, b"later")
+        with pytest.raises(DataLossError):
+            await site.fs.fsync_directory(site.folder)
+        await site.fs.fsync_directory(site.folder)
+        with pytest.raises(DataLossError):
+            await site.fs.sync()
+        assert await contents(site.fs, site.folder) == {b"file": b"theirs"}
+        assert "unlink 'file' in directory" in caplog.text
+        assert "make node 'later' in directory" in caplog.text
+
+
+async def test_without_credit_the_mount_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(own_commands, "UNCONFIRMED_MAX", 5)
+    async with holding(tmp_path) as site:
+        site.made.cut_off(0)
+        answered = []
+        with trio.move_on_after(0.2):
+            for number in range(10):
+                answered.append(await mkdir(site.fs, site.folder, b"%d" % number))
+        site.made.mend(0)
+        assert len(answered) == 5
+        listed = (await site.other.readdir(site.folder, b"", 100)).entries
+        assert [entry.attributes.inode for _, entry in listed] == answered
+
+
+async def test_a_full_disk_takes_what_was_answered_and_refuses_the_next(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with holding(tmp_path) as site:
+        monkeypatch.setattr(site.made.machine.keeper, "short_of_space", "the disk is full")
+        await write(site.fs, site.folder, b"answered", b"1")
+        await site.fs.session.confirm_own()
+        for _ in range(3):
+            with pytest.raises(NoSpaceError):
+                await mkdir(site.fs, site.folder, b"refused")
+        assert await contents(site.other, site.folder) == {b"answered": b"1"}
+
+
+async def test_a_new_policy_holds_at_once_also_for_a_moved_directory(tmp_path: Path) -> None:
+    async with holding(tmp_path) as site:
+        fs = site.fs
+        target = await mkdir(fs, ROOT_INODE, b"target")
+        await site.made.service.admit_to_names()
+        site.made.machine.cluster.set_policy(Policy(1, 1, 1 << 16), target)
+        assert (await fs.getattr(await write(fs, target, b"f", b"1"))).attributes.stripe_size_bytes == 1 << 16
+        moved = await mkdir(fs, site.folder, b"moved")
+        await mkdir(fs, moved, b"first")
+        below = await mkdir(fs, moved, b"below")
+        assert fs.caches.holdings.directory(below) is not None
+        await fs.rename(site.folder, b"moved", target, b"moved", 0)
+        assert (await fs.getattr(await write(fs, below, b"f", b"1"))).attributes.stripe_size_bytes == 1 << 16
+
+
+async def test_unused_leases_go_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(grants, "IDLE_S", 0.5)
+    async with holding(tmp_path) as site:
+        await write(site.fs, site.folder, b"removed", b"1")
+        await site.fs.unlink(site.folder, b"removed")
+        await until(lambda: not site.made.service.leases.exclusive.holders, "no leases")
+
+
+async def test_memory_for_leases_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(grants, "ROWS_MAX", 100)
+    async with holding(tmp_path) as site:
+        for number in range(2100):  # more than one grant of numbers
+            await site.fs.make_node(site.folder, b"%d" % number, stat.S_IFREG, 0, 0)
+        await site.fs.sync()
+        assert len(site.made.service.leases.exclusive.holders) < 200
+        assert len((await site.other.readdir(site.folder, b"", 3000)).entries) == 2100
