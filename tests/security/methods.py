@@ -21,7 +21,7 @@ FOR_BOUND_MACHINES = {
     "MakeNode OpenFile OpenSession PunchHole ReadDir ReadLink ReadTree RecallDone RemoveDir "
     "RemoveXattr Rename RenewSession SetAttr SetXattr ShareRange StatFs Sync TellReads "
     "TellUsed Unlink "
-    # The handlers of these three refuse them.
+    # The gate refuses these three.
     "ConfirmOwn TakeExclusive TellOwn",
 }
 """A machine that is bound to shares, and has no role, may call these."""

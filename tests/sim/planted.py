@@ -23,7 +23,6 @@ from wormfs.client.master import lease as session_lease
 from wormfs.client.master.kept_entries import KeptEntries
 from wormfs.client.master.lease import SessionLease
 from wormfs.client.master.session import Session
-from wormfs.client.own.grants import Grants
 from wormfs.client.own.holdings import Holdings
 from wormfs.client.requests.saving import Saving
 from wormfs.core import events as ev
@@ -277,7 +276,7 @@ PLANTED: dict[str, Bug] = {
     "exclusive leases are granted over others' leases": Bug(
         LeaseTable, "can_grant_exclusive", lambda *_: True, OWN_FAILOVERS
     ),
-    "exclusive leases are trusted after a resume": Bug(Grants, "distrust", _forget, OWN_FAILOVERS),
+    "exclusive leases are trusted after a resume": Bug(Holdings, "clear", _forget, OWN_FAILOVERS),
     "others are served before own commands come again": Bug(
         LeaseTable, "resume", _claim_no_exclusive, OWN_FAILOVERS
     ),
@@ -288,7 +287,7 @@ PLANTED: dict[str, Bug] = {
     "own answers pass ordinary commands": Bug(Holdings, "is_busy", lambda *_: False, OWN),
     "held inodes miss ordinary commands": Bug(Holdings, "_learn", _forget, OWN),
     "granted numbers are given out again": Bug(
-        exclusive, "NumbersSkipped", lambda last: ev.NumbersSkipped(last - 2040), OWN
+        exclusive, "NumbersSkipped", lambda last: ev.NumbersSkipped(last - 60), OWN
     ),
     "lost changes are not told": Bug(SessionEvents, "on_lost", _forget, MISSES_A_MASTER),
     "bytes that could not be saved are dropped": Bug(

@@ -103,7 +103,7 @@ class FileSystem:
         self._grants = grants = Grants(session, caches.holdings, nursery)
         self.own = OwnAnswers(session, grants, caches, inodes.states, writer, keys, losses)
         session.owner = SessionEvents(
-            session, inodes, leases, recalls, caches, grants, locks, losses, kernel, nursery
+            session, inodes, leases, recalls, caches, locks, losses, kernel, nursery
         )
 
         known = KnownAnswers(session, inodes, maps, caches, locks, kernel, nursery)

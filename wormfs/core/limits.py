@@ -37,8 +37,8 @@ RECALL_LIMIT_S = 20.0
 
 EXCLUSIVE_NAMES_MAX = 4096
 """The master grants no exclusive lease of a directory with more names: it sends them in one reply."""
-GRANTED_NUMBERS = 2048
-"""So many inode numbers a mount gets ahead at a time."""
+GRANTED_NUMBERS_MAX = 2048
+"""Up to so many inode numbers a mount gets ahead at a time."""
 
 LISTING_PAGE_DEFAULT = 1_000
 FILE_MAP_PAGE_DEFAULT = 256

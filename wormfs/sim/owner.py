@@ -54,7 +54,7 @@ class OwnerMount(NamesMount):
 
 @contextmanager
 def eager_owners(mounts: Sequence[OwnerMount]) -> Iterator[None]:
-    """In this block, mounts ask for leases at each change, and learn when a master ends a session's leases."""
+    """In this block, mounts ask for leases at each change, and learn when a session lapses."""
     lapse = LeaseTable.lapse
 
     def lapse_noted(table: LeaseTable, number: int, now_s: float) -> tuple[Recall, ...]:

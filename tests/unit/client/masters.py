@@ -198,11 +198,15 @@ class Masters:
 
     @asynccontextmanager
     async def mount(
-        self, label: str, *, deadline_s: float = 20.0, no_master_s: float = 5.0
+        self, label: str, *, deadline_s: float = 20.0, no_master_s: float = 5.0, own_answers: bool = True
     ) -> AsyncIterator["Mount"]:
         """A client that knows all nodes, and saves bytes only on request."""
         options = ClientOptions(
-            connect_s=2.0, deadline_s=deadline_s, no_master_s=no_master_s, write_back_s=WRITE_BACK_S
+            connect_s=2.0,
+            deadline_s=deadline_s,
+            no_master_s=no_master_s,
+            write_back_s=WRITE_BACK_S,
+            own_answers=own_answers,
         )
         kernel = Kernel()
         async with open_filesystem(self.addresses, label=label, options=options, kernel=kernel) as made:

@@ -63,7 +63,8 @@ async def scanned(tmp_path: Path, files: int = FILES) -> AsyncIterator[tuple[Mas
 
 def questions(made: Masters) -> int:
     """How many requests to the master programs had to wait for."""
-    return sum(count for name, count in made.asked.items() if name not in ("RenewSession", "CloseFiles"))
+    unawaited = ("RenewSession", "CloseFiles", "RecallDone", "TellOwn", "ConfirmOwn")
+    return sum(count for name, count in made.asked.items() if name not in unawaited)
 
 
 FEW = 40

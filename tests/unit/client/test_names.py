@@ -184,7 +184,7 @@ async def test_a_remembered_answer_is_not_trusted(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("kind", ["make", "unlink", "rmdir", "rename", "rename across"])
 async def test_a_directorys_attributes_come_with_the_change_in_it(tmp_path: Path, kind: str) -> None:
-    async with masters(tmp_path) as made, made.mount("one") as one:
+    async with masters(tmp_path) as made, made.mount("one", own_answers=False) as one:
         folder = await make(one.fs, ROOT_INODE, b"d", FOLDER)
         other = await make(one.fs, ROOT_INODE, b"e", FOLDER)
         await make(one.fs, folder, b"file")
@@ -212,7 +212,11 @@ async def test_a_directorys_attributes_come_with_the_change_in_it(tmp_path: Path
 
 async def test_a_directory_that_was_moved_is_asked_for(tmp_path: Path) -> None:
     """Its times are new, and those of its change in the memory of its mover are not."""
-    async with masters(tmp_path) as made, made.mount("one") as one, made.mount("two") as two:
+    async with (
+        masters(tmp_path) as made,
+        made.mount("one", own_answers=False) as one,
+        made.mount("two") as two,
+    ):
         folder = await make(one.fs, ROOT_INODE, b"d", FOLDER)
         await make(one.fs, folder, b"a")
         before = (await one.fs.getattr(folder)).attributes

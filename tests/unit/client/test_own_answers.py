@@ -248,8 +248,30 @@ async def test_unused_leases_go_back(tmp_path: Path, monkeypatch: pytest.MonkeyP
 async def test_memory_for_leases_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(grants, "ROWS_MAX", 100)
     async with holding(tmp_path) as site:
-        for number in range(2100):  # more than one grant of numbers
+        for number in range(400):  # the limit is checked with each grant of numbers
             await site.fs.make_node(site.folder, b"%d" % number, stat.S_IFREG, 0, 0)
         await site.fs.sync()
-        assert len(site.made.service.leases.exclusive.holders) < 200
-        assert len((await site.other.readdir(site.folder, b"", 3000)).entries) == 2100
+        held = len(site.made.service.leases.exclusive.holders) - len(site.fs.caches.holdings.state.numbers)
+        assert held < 200
+        assert len((await site.other.readdir(site.folder, b"", 3000)).entries) == 400
+
+
+async def test_commands_of_an_ended_session_are_reported_as_lost(tmp_path: Path) -> None:
+    async with holding(tmp_path) as site:
+        site.made.service.sessions.end(site.fs.session.session_id)
+        await mkdir(site.fs, site.folder, b"lost")
+        with pytest.raises(DataLossError):
+            await site.fs.sync()
+        assert await contents(site.fs, site.folder) == {}
+
+
+async def test_fsync_of_a_small_change_is_one_request_and_durable(tmp_path: Path) -> None:
+    async with holding(tmp_path) as site:
+        _, handle = await site.fs.create(site.folder, b"file", 0o644, 0, 0, os.O_WRONLY)
+        for data in (b"an own command", b"an ordinary commit", b""):
+            await mkdir(site.fs, site.folder, b"before " + data)
+            await site.fs.write(handle, 0, data)
+            site.made.asked.clear()
+            await site.fs.fsync(handle)
+            assert site.made.machine.log.durable_sequence == site.made.machine.sequence
+            assert site.made.asked["Sync"] + site.made.asked["CommitWrite"] == 1

@@ -180,6 +180,7 @@ async def test_what_a_session_waits_for_no_more_is_forgotten_by_the_master(tmp_p
         await one.fs.fsync(handle)
         assert not getattr(handle.state, "unanswered", 0)
         await one.fs.make_node(ROOT_INODE, b"d", 0o40755, 0, 0)
+        await one.fs.sync()
         state = made.machine.keeper.state
         assert state.sessions.acknowledged(one.fs.session.session_id) >= operation
         assert await content(made, stripes, 6) == b"onetwo"

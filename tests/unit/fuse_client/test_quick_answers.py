@@ -23,6 +23,9 @@ class KnownFileSystem(MemoryFileSystem):
         self.unknown: set[bytes] = set()
         self.asked: list[str] = []
 
+    def known_missing(self, parent: int, name: bytes) -> bool:
+        return False
+
     def known_entry(self, parent: int, name: bytes) -> Entry | None:
         if name in self.unknown:
             return None
@@ -44,9 +47,6 @@ class KnownFileSystem(MemoryFileSystem):
         found = self._inodes[handle.inode]
         found.data[offset_bytes : offset_bytes + len(data)] = data
         found.attributes.size_bytes = len(found.data)
-        return True
-
-    def known_flush(self, handle: MemoryHandle) -> bool:
         return True
 
     def known_release(self, handle: MemoryHandle) -> bool:

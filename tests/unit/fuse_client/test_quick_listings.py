@@ -23,7 +23,7 @@ class KnownFolder:
     def __init__(self, files: int = FILES) -> None:
         self.known = True
         self.files = files
-        self.access_times = SimpleNamespace(of=lambda attributes: attributes.atime_ns)
+        self.access_times = SimpleNamespace(noted=(), of=lambda attributes: attributes.atime_ns)
 
     def known_listing(self, inode: int) -> DirPage | None:
         assert inode == FOLDER

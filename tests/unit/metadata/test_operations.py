@@ -10,14 +10,14 @@ import pytest
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 
 from wormfs.core.access import Permission
-from wormfs.metadata.operations import content
+from wormfs.metadata.operations import content, own
 from wormfs.metadata.operations.index import BY_REQUEST, OPERATIONS
 from wormfs.metadata.operations.record import Operation
 from wormfs.node.gateway import Gateway
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.v1 import metadata_pb2 as md
 
-INTERNAL = {content.REPLACE_STRIPE, content.MOVE_CHUNKS}
+INTERNAL = {content.REPLACE_STRIPE, content.MOVE_CHUNKS, own.OWN_COMMAND}
 """Operations that no client can ask for."""
 
 
@@ -102,7 +102,11 @@ def _numbers_in(message: Descriptor, within: str = "") -> Iterator[str]:
             yield within + field.name
 
 
-@pytest.mark.parametrize("operation", OPERATIONS, ids=lambda each: each.method.name.rpartition("/")[2])
+@pytest.mark.parametrize(
+    "operation",
+    [each for each in OPERATIONS if each.for_shares],
+    ids=lambda each: each.method.name.rpartition("/")[2],
+)
 def test_a_record_lists_all_inodes_that_the_request_can_name(operation: Operation[Any, Any]) -> None:
     """Else an identity that may use one share could reach files outside through this operation."""
     assert sorted(operation.inodes + operation.reported) == sorted(

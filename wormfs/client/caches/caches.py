@@ -47,3 +47,4 @@ class Caches:
         """No lease can be trusted any more."""
         self.directories.clear()
         self.ahead.clear()
+        self.holdings.clear()

@@ -83,6 +83,7 @@ class Commits:
             inode=state.inode, stripes=stripes, extents=extents, size_bytes=end, mtime_ns=state.mtime_ns
         )
         request.caller.SetInParent()
+        request.sync = state.wants_sync
         try:
             reply = await self._session.command(METADATA_COMMIT_WRITE, request)
         except (UnavailableError, trio.Cancelled):
@@ -92,6 +93,8 @@ class Commits:
         if attributes.change > state.attributes.change:  # the answer to a later commit may have come first
             state.adopt_attributes(attributes)
         state.leases.own_commit(attributes.change)
+        if reply.message.synced:
+            state.synced_change = attributes.change
 
     def settled(self, state: InodeState, *operations: int) -> None:
         """The results of these commits are known, or do not matter because all bytes are committed."""

@@ -105,9 +105,11 @@ class InodeState:
         "size_bytes",
         "storing",
         "stripes",
+        "synced_change",
         "turn",
         "unanswered",
         "version",
+        "wants_sync",
     )
 
     def __init__(self, attributes: types_pb2.Attributes) -> None:
@@ -128,6 +130,8 @@ class InodeState:
         )
         self.version = 0
         self.map_version = 0
+        self.wants_sync = False  # an fsync holds the lock, and waits for one small commit
+        self.synced_change = 0  # `change` of the last commit that the master made durable at once
         self.turn = Turn()
         self.lost: WormError | None = None  # why bytes or changes are lost, until fsync or close reports it
         self.failure: WormError | None = None  # of the last flush

@@ -13,7 +13,6 @@ from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.leases.recalls import Recalls
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
-from wormfs.client.own.grants import Grants
 from wormfs.core.errors import DataLossError, LockLostError, WormError
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import metadata_pb2
@@ -31,7 +30,6 @@ class SessionEvents:
         leases: WriteLeases,
         recalls: Recalls,
         caches: Caches,
-        grants: Grants,
         locks: FileLocks,
         losses: LostChanges,
         kernel: KernelCache,
@@ -52,7 +50,6 @@ class SessionEvents:
         self.recall_ended = recalls.ended
         self.on_changed = caches.ahead.changed
         self.held_locks = locks.claims
-        self._grants = grants
         self.query_begins = caches.holdings.query_begins
         self.query_ended = caches.holdings.query_ended
         self.command_begins = caches.holdings.command_begins
@@ -147,7 +144,6 @@ class SessionEvents:
     def _distrust(self, kept_write_leases: frozenset[int]) -> None:
         """Trust nothing cached any more, pages of open files included. Only these write leases are left."""
         self._caches.clear()
-        self._grants.distrust()
         for state in self._inodes.states.values():
             state.leases.session_changed(
                 state.attributes.change,

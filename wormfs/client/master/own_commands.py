@@ -84,6 +84,8 @@ class OwnCommands:
         """Number and send one command that changes `inodes`. False: it will never be performed."""
         if self._connection is None:
             return False
+        if not self._sent:
+            self._acknowledged = self._operations.acknowledged
         request.session_id, request.acknowledged = self._session.session_id, self._acknowledged
         operation = request.commands[0].operation = self._operations.begin()
         payload = request.SerializeToString()

@@ -101,11 +101,11 @@ class OwnAnswers:
 
     def make_node(self, *, opens: bool = False, **fields: Any) -> Inode | None:
         """Make an inode. `fields`: as for `decide_make_node`."""
-        directory, numbers = self._held.directories.get(fields["parent"]), self._grants.numbers
+        directory, numbers = self._held.directories.get(fields["parent"]), self._held.numbers
         if directory is None or not numbers:
             return None
         at = At(0, self._now_ns())
-        granted = namespace.Granted(numbers[-1], directory.policy)
+        granted = namespace.Granted(next(reversed(numbers)), directory.policy)
         try:
             decision = namespace.decide_make_node(self._view, at, granted=granted, **fields)
         except (WormError, NotHeldError):
@@ -113,7 +113,7 @@ class OwnAnswers:
         fields["exclusive"], fields["open"] = True, opens
         row = self._perform(decision, at, make_node=fields, made=granted.inode, policy=granted.policy)
         if row is not None:
-            self._losses.made(numbers.pop())
+            self._losses.made(numbers.popitem()[0])
             if row.is_dir:
                 self._held.directories[row.inode] = Directory(directory.policy)
         return row

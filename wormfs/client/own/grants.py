@@ -11,7 +11,7 @@ from wormfs.client.master.session import Session
 from wormfs.client.own.holdings import BLIND, Holdings
 from wormfs.client.own.state import Directory, row_of
 from wormfs.core.errors import WormError
-from wormfs.core.limits import EXCLUSIVE_NAMES_MAX
+from wormfs.core.limits import EXCLUSIVE_NAMES_MAX, GRANTED_NUMBERS_MAX
 from wormfs.core.records import Share
 from wormfs.metadata.state.convert import policy_record
 from wormfs.rpc.methods import METADATA_TAKE_EXCLUSIVE
@@ -24,6 +24,8 @@ ASK_EVERY = 128
 """The mount asks for a directory at these counts of changes that the master had to decide there."""
 NAMES_PER_CHANGE = EXCLUSIVE_NAMES_MAX // ASK_EVERY
 """Listing so many names costs less than one such change. So a lease never costs more than went before."""
+NUMBERS_FIRST = 64
+"""Each further grant of inode numbers is four times as large. Unused numbers are gone for ever."""
 COUNTED_MAX = 1024
 ROWS_MAX = 50_000  # about 25 MiB
 NAMES_MAX = 200_000  # about 25 MiB
@@ -44,13 +46,7 @@ class Grants:
         self._nursery = nursery
         self._misses: OrderedDict[int, int] = OrderedDict()  # by directory
         self._asking = trio.Lock()
-        self.numbers: list[int] = []
-        """Granted inode numbers, the next one last."""
-
-    def distrust(self) -> None:
-        """The session lapsed or resumed: its grants have ended."""
-        self._holdings.clear()
-        self.numbers.clear()
+        self._number_count = NUMBERS_FIRST
 
     async def prepare(self, inodes: Sequence[int], directories: Sequence[int], *, makes: bool) -> bool:
         """Get what an own change of these inodes and directories lacks. False: the master must decide."""
@@ -67,7 +63,7 @@ class Grants:
                 await self._ask_apart(directory, makes=False)
             if not all(each in state.directories for each in directories):
                 return False
-            if makes and not self.numbers:
+            if makes and not state.numbers:
                 await self._ask_apart(0, makes=True)
             with trio.move_on_after(BLIND_WAIT_S):
                 await self._holdings.wait_sighted()
@@ -104,12 +100,12 @@ class Grants:
             request = metadata_pb2.TakeExclusiveRequest(
                 inode=0 if directory in state.directories else directory,
                 names_max=min(self._misses.get(directory, 0) * NAMES_PER_CHANGE, EXCLUSIVE_NAMES_MAX),
-                wants_numbers=makes and not self.numbers,
+                number_count=self._number_count if makes and not state.numbers else 0,
                 released=state.released,
             )
             state.released.clear()
             holdings.disturbed = disturbed
-            return request if request.inode or request.wants_numbers or request.released else None
+            return request if request.inode or request.number_count or request.released else None
 
         async with self._asking:
             try:
@@ -120,9 +116,16 @@ class Grants:
             finally:
                 holdings.disturbed = None
             if reply is not None:
-                self.numbers[:0] = reversed(range(reply.first_number, reply.end_number))
+                self._adopt_numbers(range(reply.first_number, reply.end_number), disturbed)
                 if reply.HasField("directory"):
                     self._adopt(reply, disturbed)
+
+    def _adopt_numbers(self, numbers: range, disturbed: set[int]) -> None:
+        if BLIND in disturbed or not disturbed.isdisjoint(numbers):
+            self._state.released.update(numbers)
+        elif numbers:
+            self._state.numbers.update(dict.fromkeys(reversed(numbers)))
+            self._number_count = min(4 * self._number_count, GRANTED_NUMBERS_MAX)
 
     def _adopt(self, reply: metadata_pb2.TakeExclusiveReply, disturbed: set[int]) -> None:
         state, changing, own = self._state, self._holdings.changing, self._session.own
@@ -162,5 +165,6 @@ class Grants:
             await trio.sleep(IDLE_S)
             if self._session.own.count == count:
                 self._holdings.clear()
+                self._number_count = NUMBERS_FIRST
             if self._state.released or self._state.rows:
                 await self._ask(0, makes=False)

@@ -78,7 +78,7 @@ class Holdings:
 
     def clear(self) -> None:
         """Give up all inodes."""
-        self.drop([BLIND, *self.state.rows])
+        self.drop([BLIND, *self.state.rows, *self.state.numbers])
 
     # --- ordinary requests ----------------------------------------------------------------------
 

@@ -115,6 +115,8 @@ class HeldState:
         self.names = _Names(self.directories)
         self.policies = _Policies()
         self.shares = _Shares()
+        self.numbers: dict[int, None] = {}
+        """Granted numbers for new inodes, the next one last."""
         self.released: set[int] = set()
         """Inodes that were dropped since the last request for leases. The master does not know that yet."""
 
@@ -123,10 +125,13 @@ class HeldState:
         return self.names.places.get(inode)
 
     def drop(self, inode: int) -> None:
-        """Give up an inode, if it is held."""
+        """Give up an inode or a granted number, if it is held."""
         if self.rows.pop(inode, None) is not None:
             self.directories.pop(inode, None)
             self.names.places.pop(inode, None)
+            self.released.add(inode)
+        elif inode in self.numbers:
+            del self.numbers[inode]
             self.released.add(inode)
 
     def excess(self, rows_max: int, names_max: int) -> Iterator[int]:

@@ -60,14 +60,14 @@ class Saving:
         await self._locks.wait_reported()
         _report_loss(state)
 
-    async def _commit_dirty(self, state: InodeState) -> None:
-        if not state.has_dirty:
-            return
+    async def _commit_dirty(self, state: InodeState, *, sync: bool = False) -> bool:
+        """Commit unsaved bytes. True if the commit has also done the work of a Sync, as `sync` allows."""
         if self._own.can_commit(state):
             await self._own.attempt(partial(self._own.commit, state))
-            if not state.dirty and not state.storing:
-                return
+        if not state.has_dirty:
+            return False
         async with locked_for_writing(state):
+            state.wants_sync, state.synced_change = sync and len(state.dirty) == 1 and not state.storing, 0
             try:
                 await self._leases.flush(state)
             except WormError as error:
@@ -75,13 +75,16 @@ class Saving:
                 if error is state.lost:
                     state.take_loss()  # this error reports it
                 raise
+            finally:
+                was_wanted, state.wants_sync = state.wants_sync, False
             state.failure = None
+            return was_wanted and 0 < state.synced_change == state.attributes.change
 
     async def fsync(self, handle: Handle, data_only: bool = False) -> None:
         """Make written bytes durable. After an error they are kept, and the next attempt may succeed."""
         handle.state.gate.append_rest.end(handle)
-        await self._commit_dirty(handle.state)
-        await self._session.sync()
+        if not await self._commit_dirty(handle.state, sync=True):
+            await self._session.sync()
         self._locks.check(handle)
         changes = self._losses.take(handle.inode)
         _report_loss(handle.state)

@@ -15,12 +15,12 @@ from wormfs.rpc.v1 import metadata_pb2 as md
 if TYPE_CHECKING:
     from wormfs.metadata.state.sqlite_state import SqliteState
 
-# Identities that are bound to shares may call none of these three.
+# Identities that are bound to shares are not trusted to choose inode numbers and times.
 TAKE_EXCLUSIVE = Operation(
-    m.METADATA_TAKE_EXCLUSIVE, Permission.WRITE, inodes=("inode",), reported=("released",), early=True
+    m.METADATA_TAKE_EXCLUSIVE, Permission.WRITE, inodes=(), for_shares=False, early=True
 )
-TELL_OWN = Operation(m.METADATA_TELL_OWN, Permission.WRITE, inodes=())
-CONFIRM_OWN = Operation(m.METADATA_CONFIRM_OWN, Permission.WRITE, inodes=(), early=True)
+TELL_OWN = Operation(m.METADATA_TELL_OWN, Permission.WRITE, inodes=(), for_shares=False)
+CONFIRM_OWN = Operation(m.METADATA_CONFIRM_OWN, Permission.WRITE, inodes=(), for_shares=False, early=True)
 
 _RULES = {
     "link": names.LINK.decide,
@@ -55,7 +55,8 @@ def _decide(state: "SqliteState", at: At, command: md.OwnCommand) -> Decision:
 OWN_COMMAND = Operation(
     m.Method("OwnCommand", md.OwnCommand, md.OwnResult),
     Permission.WRITE,
-    inodes=("touched", "made"),
+    inodes=(),
+    for_shares=False,
     decide=_decide,
     make_reply=lambda _state, _decision, sequence: md.OwnResult(sequence=sequence),
 )

@@ -8,7 +8,7 @@ OPEN_SESSION = Operation(
     m.METADATA_OPEN_SESSION,
     Permission.READ,
     inodes=(),
-    reported=("open_inodes", "write_leases", "locks.inode"),
+    reported=("open_inodes", "write_leases", "exclusive_leases", "locks.inode"),
 )
 RENEW_SESSION = Operation(m.METADATA_RENEW_SESSION, Permission.READ, inodes=(), reported=("forgotten",))
 CLOSE_SESSION = Operation(m.METADATA_CLOSE_SESSION, Permission.READ, inodes=())

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 import trio
 
-from wormfs.core.errors import NotMasterError, SessionExpiredError, UnavailableError
+from wormfs.core.errors import InvalidError, NotMasterError, SessionExpiredError, UnavailableError
 from wormfs.core.leases import LeaseTable
 from wormfs.metadata.master.machine import Machine
 from wormfs.rpc.registry import Connection
@@ -72,6 +72,12 @@ class SessionAdmission:
             # elsewhere.
             self._machine.handover.begin_serving(stripes=not self.confirmed)
             self.has_served = True
+
+    async def admit_session(self, session: int, connection: Connection | None) -> None:
+        """As `admit`. Raises InvalidError for a request without a session."""
+        if not session:
+            raise InvalidError("this request needs a session")
+        await self.admit(session, connection)
 
     def adopt(self, session: int, kept: Sequence[bytes]) -> bool:
         """Replay the entries that the session kept from an earlier master; False when that is too late."""

@@ -6,10 +6,9 @@ from typing import Any
 
 import trio
 
-from wormfs.core.errors import RefusedError
 from wormfs.core.events import NumbersSkipped
 from wormfs.core.leases import LeaseTable
-from wormfs.core.limits import EXCLUSIVE_NAMES_MAX, GRANTED_NUMBERS, NUMBER_MAX
+from wormfs.core.limits import EXCLUSIVE_NAMES_MAX, GRANTED_NUMBERS_MAX, NUMBER_MAX
 from wormfs.core.policies import policy_below
 from wormfs.core.shares import share_of
 from wormfs.core.state import Decision
@@ -22,12 +21,6 @@ from wormfs.rpc.registry import DataBuffer, RequestContext
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 
 _NAMING_FIELDS = ("inode", "parent", "new_parent", "source")
-
-
-def check_trusted(context: RequestContext, session: int) -> None:
-    """Raise RefusedError unless the caller may choose inode numbers and times."""
-    if context.principal.grants is not None or not session:
-        raise RefusedError("only sessions that may use all files answer by themselves")
 
 
 class Exclusive:
@@ -58,19 +51,22 @@ class Exclusive:
     ) -> metadata_pb2.TakeExclusiveReply:
         """Take leases back, then grant inode numbers and a directory."""
         session, machine = request.session_id, self._machine
-        check_trusted(context, session)
-        await self._admission.admit(session, context.connection)
+        await self._admission.admit_session(session, context.connection)
         self._leases.end_exclusive(session, request.released)
         reply = metadata_pb2.TakeExclusiveReply()
-        if request.wants_numbers and self.has_credit:
-            reply.first_number = machine.read(lambda state: state.inodes.next_number)
-            reply.end_number = reply.first_number + GRANTED_NUMBERS
-            machine.change(lambda _: Decision((NumbersSkipped(reply.end_number - 1),)))
+        numbers = range(0)
+        if request.number_count and self.has_credit:
+            first = machine.read(lambda state: state.inodes.next_number)
+            numbers = range(first, first + min(request.number_count, GRANTED_NUMBERS_MAX))
+            machine.change(lambda _: Decision((NumbersSkipped(numbers[-1]),)))
             await machine.log.wait_durable(machine.sequence)  # no later master may give them out again
             self._admission.check(session, context.connection)
-        is_recalled = self._recalling_all or self._leases.exclusive_recall(session) is not None
-        if 0 < request.inode <= NUMBER_MAX and self.has_credit and not is_recalled:
-            machine.read(lambda state: self._grant(state, request, reply))
+        if self.has_credit and not self._recalling_all and self._leases.exclusive_recall(session) is None:
+            # Others may learn such a number from a program, before the command that makes the inode is here.
+            self._leases.exclusive.grant(session, numbers)
+            reply.first_number, reply.end_number = numbers.start, numbers.stop
+            if 0 < request.inode <= NUMBER_MAX:
+                machine.read(lambda state: self._grant(state, request, reply))
         reply.sequence, reply.time_ns = machine.sequence, machine.now_ns()
         return reply
 
@@ -111,6 +107,9 @@ class Exclusive:
             return [self._recall(holder, ()) for holder in exclusive.sessions]
         if not exclusive.has_foreign(session):
             return []
+        if isinstance(request, metadata_pb2.ReadTreeRequest):  # one recall, instead of one for each directory
+            holders = {exclusive.foreign_holder(session, inode) for inode in request.inodes}
+            return [self._recall(holder, ()) for holder in holders if holder]
         named = [getattr(request, field, 0) for field in _NAMING_FIELDS]
         return self.recall_inodes(session, (*named, *self._machine.targets(request)))
 

@@ -8,7 +8,7 @@ from wormfs.core.errors import NoSpaceError, StaleError, UnavailableError, WormE
 from wormfs.core.leases import LeaseTable
 from wormfs.metadata.master.machine import Machine, Outcome
 from wormfs.node.master.admission import SessionAdmission
-from wormfs.node.master.exclusive import Exclusive, check_trusted
+from wormfs.node.master.exclusive import Exclusive
 from wormfs.node.master.recalls import Recalls
 from wormfs.rpc.registry import DataBuffer, RequestContext
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
@@ -41,21 +41,19 @@ class OwnCommandService:
     ) -> types_pb2.Empty:
         """Perform commands under exclusive leases. After any error the client sends them to `confirm`."""
         session, leases = request.session_id, self._leases
-        check_trusted(context, session)
         await self._machine.log.admit()
-        await self._admission.admit(session, context.connection)
+        await self._admission.admit_session(session, context.connection)
         holder_of, now_ns = leases.exclusive.holders.get, self._machine.now_ns()
         with self._machine.together():
             for command in request.commands:
-                for inode in command.touched:
-                    if holder_of(inode) != session:
+                made = command.made
+                for inode in (*command.touched, made):
+                    if inode and holder_of(inode) != session:
                         raise StaleError(f"session {session} has no exclusive lease of inode {inode}")
                 self._execute(request, command, now_ns)
-                if made := command.made:
-                    leases.exclusive.grant(session, (made,))
-                    if command.make_node.open:
-                        leases.opened(session, made)
-                        leases.grant_write(session, made)
+                if made and command.make_node.open:
+                    leases.opened(session, made)
+                    leases.grant_write(session, made)
         return types_pb2.Empty()
 
     def _execute(
@@ -72,8 +70,7 @@ class OwnCommandService:
     ) -> metadata_pb2.ConfirmOwnReply:
         """Report the results of commands; perform those first that were sent again."""
         session = request.again.session_id = request.session_id
-        check_trusted(context, session)
-        await self._admission.admit(session, context.connection)
+        await self._admission.admit_session(session, context.connection)
         reply = metadata_pb2.ConfirmOwnReply(has_credit=self._exclusive.has_credit)
         if request.again.commands:
             await self._perform_again(context, request, reply)

@@ -6,6 +6,7 @@ of their own.
 
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from random import Random
 from typing import Any, cast
 
@@ -15,6 +16,7 @@ from wormfs.core.access import EVERYTHING, Permission, Principal
 from wormfs.core.errors import (
     InvalidError,
     NoSpaceError,
+    WormError,
 )
 from wormfs.core.leases import LeaseTable, first_recall_of
 from wormfs.core.limits import ALLOCATE_MAX, RECALL_LIMIT_S, ROOT_INODE
@@ -99,6 +101,7 @@ class MasterService:
         self._own = OwnCommandService(machine, self.leases, self._admission, self._exclusive, recalls)
         self._requests = Requests(machine, self.leases, self._admission, gates, recalls, self._exclusive)
         self._make_plain = self._requests.handler(names.MAKE_NODE)
+        self._commit_plain = self._requests.handler(content.COMMIT_WRITE)
         self._take_lease = self._requests.handler(content.ACQUIRE_WRITE_LEASE)
         self._replace = self._requests.handler(content.REPLACE_STRIPE)
         self._move = self._requests.handler(content.MOVE_CHUNKS)
@@ -119,6 +122,7 @@ class MasterService:
             sessions.RECALL_DONE: self.sessions.recall_done,
             sessions.TELL_USED: self.sessions.tell_used,
             sessions.SYNC: self._sync,
+            content.COMMIT_WRITE: self._commit,
             content.CLOSE_FILES: self._close_files,
             content.ALLOCATE_STRIPES: self._allocate,
             content.GET_SHARE_KEYS: self.share_keys.get,
@@ -184,6 +188,16 @@ class MasterService:
         created = reply.created
         reply = await self._take_lease(context, query, data)
         reply.created = created
+        return reply
+
+    async def _commit(
+        self, context: RequestContext, request: metadata_pb2.CommitWriteRequest, data: DataBuffer | None
+    ) -> filesystem_pb2.AttrReply:
+        reply: filesystem_pb2.AttrReply = await self._commit_plain(context, request, data)
+        if request.sync:
+            with suppress(WormError):  # the commit is done; the client's Sync gets the error
+                await self._machine.log.wait_durable(self._machine.sequence)
+                reply.synced = True
         return reply
 
     async def _allocate(

@@ -66,6 +66,8 @@ class ShareGate:
         request: Any,
         data: DataBuffer | None,
     ) -> Any:
+        if not operation.for_shares:
+            raise RefusedError("only identities that may use all files answer changes by themselves")
         _check_length(operation, request)
         for _ in self._check(context.principal, operation, request):
             await trio.lowlevel.checkpoint()

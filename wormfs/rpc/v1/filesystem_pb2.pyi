@@ -32,12 +32,14 @@ class GetAttrRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ...) -> None: ...
 
 class AttrReply(_message.Message):
-    __slots__ = ("attributes", "sequence")
+    __slots__ = ("attributes", "sequence", "synced")
     ATTRIBUTES_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    SYNCED_FIELD_NUMBER: _ClassVar[int]
     attributes: _types_pb2.Attributes
     sequence: int
-    def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., sequence: _Optional[int] = ...) -> None: ...
+    synced: bool
+    def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., sequence: _Optional[int] = ..., synced: _Optional[bool] = ...) -> None: ...
 
 class SetAttrRequest(_message.Message):
     __slots__ = ("caller", "inode", "mode", "uid", "gid", "size_bytes", "atime_ns", "mtime_ns", "ctime_ns", "flags", "touch")

@@ -311,20 +311,22 @@ class AllocateStripesReply(_message.Message):
     def __init__(self, stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ...) -> None: ...
 
 class CommitWriteRequest(_message.Message):
-    __slots__ = ("caller", "inode", "stripes", "extents", "size_bytes", "mtime_ns")
+    __slots__ = ("caller", "sync", "inode", "stripes", "extents", "size_bytes", "mtime_ns")
     CALLER_FIELD_NUMBER: _ClassVar[int]
+    SYNC_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     STRIPES_FIELD_NUMBER: _ClassVar[int]
     EXTENTS_FIELD_NUMBER: _ClassVar[int]
     SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
     MTIME_NS_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
+    sync: bool
     inode: int
     stripes: _containers.RepeatedCompositeFieldContainer[_types_pb2.Stripe]
     extents: _containers.RepeatedCompositeFieldContainer[_types_pb2.Extent]
     size_bytes: int
     mtime_ns: int
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., mtime_ns: _Optional[int] = ...) -> None: ...
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., sync: _Optional[bool] = ..., inode: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., mtime_ns: _Optional[int] = ...) -> None: ...
 
 class PunchHoleRequest(_message.Message):
     __slots__ = ("caller", "inode", "offset_bytes", "length_bytes", "size_bytes")
@@ -535,18 +537,18 @@ class SyncRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ...) -> None: ...
 
 class TakeExclusiveRequest(_message.Message):
-    __slots__ = ("session_id", "inode", "names_max", "wants_numbers", "released")
+    __slots__ = ("session_id", "inode", "names_max", "number_count", "released")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     NAMES_MAX_FIELD_NUMBER: _ClassVar[int]
-    WANTS_NUMBERS_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_COUNT_FIELD_NUMBER: _ClassVar[int]
     RELEASED_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     inode: int
     names_max: int
-    wants_numbers: bool
+    number_count: int
     released: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, session_id: _Optional[int] = ..., inode: _Optional[int] = ..., names_max: _Optional[int] = ..., wants_numbers: _Optional[bool] = ..., released: _Optional[_Iterable[int]] = ...) -> None: ...
+    def __init__(self, session_id: _Optional[int] = ..., inode: _Optional[int] = ..., names_max: _Optional[int] = ..., number_count: _Optional[int] = ..., released: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class TakeExclusiveReply(_message.Message):
     __slots__ = ("directory", "entries", "policy_number", "policy", "share_root", "first_number", "end_number", "sequence", "time_ns")
