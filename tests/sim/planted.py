@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 import trio
 
+from wormfs.client.caches.holdings import Holdings
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_leases import InodeLeases
 from wormfs.client.leases import recalls
@@ -23,7 +24,6 @@ from wormfs.client.master import lease as session_lease
 from wormfs.client.master.kept_entries import KeptEntries
 from wormfs.client.master.lease import SessionLease
 from wormfs.client.master.session import Session
-from wormfs.client.own.holdings import Holdings
 from wormfs.client.requests.saving import Saving
 from wormfs.core import events as ev
 from wormfs.core import holes, owners

@@ -365,10 +365,6 @@ class LeaseTable:
         """Recall a session's exclusive leases of these inodes; empty: of all."""
         return self._recall(number, 0, now_s, (0, 0), exclusive=inodes)
 
-    def foreign_changer(self, number: int, inode: int) -> int:
-        """Another session that may have changes of `inode` which the master lacks; 0 for none."""
-        return self.foreign_writer(number, inode) or self.exclusive.foreign_holder(number, inode)
-
     # Recalls
 
     def recall_writer(

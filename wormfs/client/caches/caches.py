@@ -4,12 +4,12 @@ import trio
 
 from wormfs.client.caches.access_times import AccessTimes
 from wormfs.client.caches.fetched_ahead import FetchedAhead
+from wormfs.client.caches.holdings import Holdings
 from wormfs.client.caches.known_directories import KnownDirectories
 from wormfs.client.caches.scans import Scans
 from wormfs.client.content.entries import KernelCache
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
-from wormfs.client.own.holdings import Holdings
 from wormfs.core.state import Touch
 from wormfs.rpc.v1 import metadata_pb2
 

@@ -7,19 +7,18 @@ connection keeps that order by itself. On a new connection all other requests wa
 import logging
 import os
 from collections import deque
-from typing import TYPE_CHECKING, NamedTuple, NoReturn
+from collections.abc import Callable
+from typing import NamedTuple, NoReturn, Protocol
 
 import trio
 
 from wormfs.client.master.operations import Operations
+from wormfs.client.master.owner import SessionOwner
 from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.wording import counted
-from wormfs.rpc.methods import METADATA_CONFIRM_OWN, METADATA_TELL_OWN
+from wormfs.rpc.methods import METADATA_CONFIRM_OWN, METADATA_TELL_OWN, Method, Reply, Request
 from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.v1 import metadata_pb2
-
-if TYPE_CHECKING:
-    from wormfs.client.master.session import Session
 
 log = logging.getLogger(__name__)
 
@@ -32,6 +31,19 @@ LINGER_S = 0.02
 RETRY_S = 0.1
 
 
+class _Session(Protocol):
+    """What this part needs of its Session."""
+
+    owner: SessionOwner
+
+    @property
+    def session_id(self) -> int: ...
+
+    async def ask_now(
+        self, method: Method[Request, Reply], make: Callable[[], Request | None]
+    ) -> Reply | None: ...
+
+
 class _Sent(NamedTuple):
     operation: int
     payload: bytes  # a TellOwnRequest with one command
@@ -42,7 +54,7 @@ class _Sent(NamedTuple):
 class OwnCommands:
     """See the module. `run` must be running."""
 
-    def __init__(self, session: "Session", operations: Operations) -> None:
+    def __init__(self, session: _Session, operations: Operations) -> None:
         self._session = session
         self._operations = operations
         self._connection: StreamConnection | None = None  # None: the master takes no own commands

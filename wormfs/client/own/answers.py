@@ -12,6 +12,7 @@ from typing import Any, TypeVar, cast
 import trio
 
 from wormfs.client.caches.caches import Caches
+from wormfs.client.caches.held_state import Directory, NotHeldError
 from wormfs.client.content.entries import Entry, Handle, held_entry
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_state import InodeState
@@ -19,7 +20,6 @@ from wormfs.client.content.keyring import Keyring
 from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.master.session import Session
 from wormfs.client.own.grants import Grants
-from wormfs.client.own.state import Directory, NotHeldError
 from wormfs.core import namespace
 from wormfs.core.apply import apply
 from wormfs.core.errors import WormError

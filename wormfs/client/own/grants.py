@@ -7,9 +7,9 @@ from typing import NoReturn
 
 import trio
 
+from wormfs.client.caches.held_state import Directory, row_of
+from wormfs.client.caches.holdings import BLIND, Holdings
 from wormfs.client.master.session import Session
-from wormfs.client.own.holdings import BLIND, Holdings
-from wormfs.client.own.state import Directory, row_of
 from wormfs.core.errors import WormError
 from wormfs.core.limits import EXCLUSIVE_NAMES_MAX, GRANTED_NUMBERS_MAX
 from wormfs.core.records import Share

@@ -107,11 +107,19 @@ class Exclusive:
             return [self._recall(holder, ()) for holder in exclusive.sessions]
         if not exclusive.has_foreign(session):
             return []
-        if isinstance(request, metadata_pb2.ReadTreeRequest):  # one recall, instead of one for each directory
-            holders = {exclusive.foreign_holder(session, inode) for inode in request.inodes}
-            return [self._recall(holder, ()) for holder in holders if holder]
         named = [getattr(request, field, 0) for field in _NAMING_FIELDS]
         return self.recall_inodes(session, (*named, *self._machine.targets(request)))
+
+    def holder_ahead(self, session: int, request: Any, inode: int) -> int:
+        """Another session that writes or holds an inode which the request fetches ahead; 0 for none.
+
+        A scan of a tree recalls all leases of the holder, without waiting. Else each directory would need
+        its own recall.
+        """
+        holder = self._leases.exclusive.foreign_holder(session, inode)
+        if holder and isinstance(request, metadata_pb2.ReadTreeRequest):
+            self._recall(holder, ())
+        return holder or self._leases.foreign_writer(session, inode)
 
     def _changes_policy(self, request: filesystem_pb2.RenameRequest) -> bool:
         """Whether a directory moves below another policy. The policy is a part of each lease below it."""

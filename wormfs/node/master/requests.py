@@ -63,6 +63,7 @@ class Requests:
         self._admission = admission
         self._gates = gates
         self._recalls = recalls
+        self._holder_ahead = exclusive.holder_ahead
         self._recall_exclusive = exclusive.recall_for
 
     def handler(self, operation: Operation[Any, Any]) -> Any:
@@ -118,7 +119,7 @@ class Requests:
         if operation.leave_out is not None and (
             self._leases.has_foreign_writers(session) or self._leases.exclusive.has_foreign(session)
         ):
-            operation.leave_out(request, reply, partial(self._leases.foreign_changer, session))
+            operation.leave_out(request, reply, partial(self._holder_ahead, session, request))
         if operation.changes_names and outcome.touched:
             with suppress(UnavailableError):  # the change is made, and must be recalled
                 self._machine.tell_directories(request, outcome)

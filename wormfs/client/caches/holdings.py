@@ -11,8 +11,8 @@ from typing import Any
 
 import trio
 
+from wormfs.client.caches.held_state import Directory, HeldState, row_of
 from wormfs.client.master.session import Session
-from wormfs.client.own.state import Directory, HeldState, row_of
 from wormfs.core.reading import takes_access_time
 from wormfs.core.records import Inode
 from wormfs.core.renaming import RENAME_NOREPLACE
@@ -64,7 +64,8 @@ class Holdings:
     async def wait_sighted(self) -> None:
         """Wait until no blind request is under way."""
         while BLIND in self.changing:
-            self._sighted = self._sighted or trio.Event()
+            if self._sighted is None:
+                self._sighted = trio.Event()
             await self._sighted.wait()
 
     # --- giving up ------------------------------------------------------------------------------
