@@ -177,3 +177,5 @@ drain: 10s
 repair_after: 5m
 # File bytes that repair rebuilds each second, at most; 0: as many as it can.
 repair_rate: 256MiB
+# Read on the master. When a file has not changed for so long, its overlays (random writes) are folded into its stripes.
+fold_after: 10m

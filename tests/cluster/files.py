@@ -44,3 +44,13 @@ class KnownFiles:
         """Every byte reads back."""
         wrong = [path for path, expected in self.digests.items() if digest(path) != expected]
         assert not wrong, f"wrong bytes in {wrong}"
+
+
+def scatter(path: Path, content: bytearray, random: Random, count: int) -> None:
+    """Overwrite `count` random blocks of 8 KiB, in the file and in `content`; then fsync."""
+    with path.open("r+b", buffering=0) as file:
+        for _ in range(count):
+            start = random.randrange(len(content) // 8192) * 8192
+            content[start : start + 8192] = data = random.randbytes(8192)
+            os.pwrite(file.fileno(), data, start)
+        os.fsync(file.fileno())

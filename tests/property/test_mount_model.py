@@ -243,6 +243,19 @@ class MountModel(RuleBasedStateMachine):
     def read_held(self, which: int, offset: int, length: int) -> None:
         self.on_open(which, lambda fd: os.pread(fd, length, offset))
 
+    @rule(folder=DIRS, name=NAMES, offset=OFFSETS, seed=st.integers(0, 255))
+    def scatter(self, folder: bytes, name: bytes, offset: int, seed: int) -> None:
+        """Enough small writes to two or three stripes for an overlay."""
+
+        def operation(root: bytes) -> None:
+            fd = os.open(os.path.join(root, folder, name), os.O_CREAT | os.O_WRONLY, 0o640)
+            with closing(fd):
+                for number in range(20):
+                    os.pwrite(fd, pattern(seed + number, 30_000), offset + number * 299_000)
+
+        self.both(operation)
+        self.read_whole(folder, name)
+
     @rule(which=st.integers(0, 3), size=SIZES)
     def truncate_held(self, which: int, size: int) -> None:
         self.on_open(which, lambda fd: os.ftruncate(fd, size))

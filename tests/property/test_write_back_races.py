@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 
@@ -74,14 +75,15 @@ class Model:
         assert seen == bytes(self.content[start : start + length])
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(4))
 async def test_reads_see_what_was_written_last(
     tmp_path: Path, rounds: Callable[[int, int], int], seed: int
 ) -> None:
     stripes = Stripes()
+    options = replace(OPTIONS, overlay_min_bytes=1) if seed % 2 else OPTIONS
     async with (
         masters(tmp_path) as made,
-        open_filesystem(made.addresses, label="one", options=OPTIONS) as one,
+        open_filesystem(made.addresses, label="one", options=options) as one,
         open_filesystem(made.addresses, label="two", options=OPTIONS) as two,
     ):
         add_disks(made)
@@ -105,3 +107,4 @@ async def test_reads_see_what_was_written_last(
         stripes.full_for.clear()
         await one.fsync(handle)
         assert bytes(await two.read(other, 0, 2 * FILE_BYTES)) == bytes(model.content)
+        assert list(made.machine.check_namespace()) == []

@@ -3,10 +3,12 @@
 import os
 from collections.abc import Iterator
 from pathlib import Path
+from random import Random
 
 import pytest
 import yaml
 
+from tests.cluster.files import scatter
 from tests.harness import run, run_well, wait_until
 from tests.security.closed_node import ClosedNode, closed_node
 from wormfs.core.identities import Kind
@@ -136,3 +138,17 @@ def test_a_copy_has_chunks_of_a_file_outside_which_stays_as_it_is(node: ClosedNo
     admin(node, "get", "/secret", node.folder / "back")
     assert (node.folder / "back").read_bytes() == BYTES
     assert "may not" not in point.with_name("log").read_text("utf-8")
+
+
+def test_a_bound_machine_writes_and_reads_overlays(node: ClosedNode, point: Path) -> None:
+    config = config_of(node, "database")
+    admin(node, "share", "grant", "photos", "database", "--only")
+    mount(config, point)
+    content = bytearray(8 << 20)
+    (point / "table").write_bytes(content)
+    scatter(point / "table", content, Random(1), 100)
+    assert "overlay" in admin(node, "locate", "/photos/table")
+    run_well("umount", point)
+    mount(config, point)
+    assert (point / "table").read_bytes() == content
+    (point / "table").unlink()

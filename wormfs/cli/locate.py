@@ -8,6 +8,7 @@ from wormfs.cli.connection import Target, add_cluster_options, call_master
 from wormfs.cli.output import print_json, to_plain
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
+from wormfs.core.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.wording import counted, human_bytes
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import cluster_pb2
@@ -64,9 +65,9 @@ def locate_text(reply: cluster_pb2.LocateReply, path: str) -> str:
     ]
     for place in reply.stripes:
         stripe = place.stripe
+        name = f"stripe {stripe.index}" if stripe.index < OVERLAY_FIRST_INDEX else "overlay"
         lines.append(
-            f"stripe {stripe.index} (id {stripe.stripe_id}, {stripe.k}+{stripe.m},"
-            f" {human_bytes(stripe.length_bytes)})"
+            f"{name} (id {stripe.stripe_id}, {stripe.k}+{stripe.m}, {human_bytes(stripe.length_bytes)})"
         )
         for chunk in place.chunks:
             kind = "data  " if chunk.index < stripe.k else "parity"

@@ -9,7 +9,7 @@ from typing import Any, Concatenate, TypeVar
 
 from wormfs.core import events as ev
 from wormfs.core import owners
-from wormfs.core.content import plan_truncate, plan_write
+from wormfs.core.content import plan_fold, plan_truncate, plan_write
 from wormfs.core.copying import plan_copy
 from wormfs.core.errors import DataLossError
 from wormfs.core.holes import plan_punch
@@ -22,6 +22,7 @@ from wormfs.core.namespace import (
     relinked,
     root_inode,
 )
+from wormfs.core.patches import overlay_indexes
 from wormfs.core.records import (
     Allocation,
     DiskRecord,
@@ -266,6 +267,8 @@ def _content_changed(state: State, change: ContentChange) -> None:
         state.content.delete_extents(inode, change.removed)
     for extent in change.extents:
         state.content.put_extent(inode, extent.offset_bytes, extent.data)
+    if change.patches:
+        state.content.put_patches(inode, change.patches)
     state.inodes.put(change.inode)
 
 
@@ -276,6 +279,19 @@ def _file_written(state: State, event: ev.FileWritten, at: At, change: ContentCh
     for stripe in event.stripes:
         state.allocations.delete(stripe.stripe_id)
     _content_changed(state, change)
+
+
+@_applies(ev.OverlaysUsed)
+def _overlays_used(state: State, _event: ev.OverlaysUsed, _at: At) -> None:
+    state.content.use_overlays()
+
+
+@_applies(ev.PatchesFolded)
+def _patches_folded(
+    state: State, event: ev.PatchesFolded, at: At, change: ContentChange | None = None
+) -> None:
+    _content_changed(state, change or plan_fold(state, _inode(state, event.inode), event, at))
+    state.allocations.delete(event.stripes[0].stripe_id)
 
 
 @_applies(ev.FileTruncated)
@@ -292,7 +308,9 @@ def _range_copied(state: State, event: ev.RangeCopied, at: At, change: ContentCh
     source, first = _inode(state, event.source), event.source_offset_bytes
     change = change or plan_copy(state, _inode(state, event.inode), event, at)
     size = source.stripe_size_bytes
-    state.content.share_stripes(event.source, first // size, -(-(first + event.length_bytes) // size))
+    indexes = first // size, -(-(first + event.length_bytes) // size)
+    state.content.share_stripes(event.source, *indexes)
+    state.content.share_stripes(event.source, *overlay_indexes(*indexes))
     _content_changed(state, change)
 
 

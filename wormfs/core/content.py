@@ -1,16 +1,16 @@
 """Rules for a file's content: stripes, the extents over them, truncation.
 
 Invariants kept: extents of a file never overlap, never cross a stripe border and lie below its
-size; a stripe's `valid_bytes` never reach past the size; `allocated_bytes` is what both hold.
-A byte is read from the extent over it, else from its stripe if below `valid_bytes` and in none of
-its holes (core/holes.py), else it is 0.
+size; a stripe's `valid_bytes` never reach past the size; `allocated_bytes` is what all hold.
+A byte is read from the extent over it, else from the newest patch over it (core/overlays.py), else from its
+stripe if below `valid_bytes` and in none of its holes (core/holes.py), else it is 0.
 """
 
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Mapping, Sequence
 
 from wormfs.core.errors import InvalidError, TooLargeError
-from wormfs.core.events import FileTruncated, FileWritten
+from wormfs.core.events import FileTruncated, FileWritten, PatchesFolded
 from wormfs.core.holes import check_holes, cut_stripe
 from wormfs.core.limits import (
     FILE_MAP_PAGE_DEFAULT,
@@ -19,6 +19,8 @@ from wormfs.core.limits import (
     PAGE_EXTENTS_MAX_BYTES,
     SCATTERED_MAX_BYTES,
 )
+from wormfs.core.overlays import add_patches, cut_patches, replace_patches
+from wormfs.core.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.records import Extent, Inode, Span, Stripe
 from wormfs.core.sealing import (
     EXTENT_OVERHEAD_BYTES,
@@ -146,7 +148,9 @@ def plan_write(view: StateView, before: Inode, event: FileWritten, at: At) -> Co
     freed: list[Stripe] = []
     removed: list[Span] = []
     wiped: set[int] = set()
-    for stripe in event.stripes:
+    folded: dict[int, bytes] = {}
+    for stripe in () if event.patches else event.stripes:  # an overlay replaces nothing
+        folded |= view.content.patches(before.inode, stripe.index, stripe.index + 1)
         replaced = view.content.stripe(before.inode, stripe.index)
         if replaced is not None:
             freed.append(replaced)
@@ -179,7 +183,16 @@ def plan_write(view: StateView, before: Inode, event: FileWritten, at: At) -> Co
         change=at.sequence,
     )
     scattered = any(edit.total_bytes > INLINE_MAX_BYTES for edit in edits.values())
-    return ContentChange(after, tuple(freed), event.stripes, tuple(removed), tuple(put), scattered)
+    change = ContentChange(after, tuple(freed), event.stripes, tuple(removed), tuple(put), scattered)
+    if event.patches:
+        return add_patches(view, change, event.patches)
+    return replace_patches(view, change, folded, {}) if folded else change
+
+
+def plan_fold(view: StateView, before: Inode, event: PatchesFolded, at: At) -> ContentChange:
+    """Compute the effect of a PatchesFolded. `change` stays: a mount without a lease must keep its bytes."""
+    change = plan_write(view, before, FileWritten(event.inode, event.stripes, (), before.size_bytes, 0), at)
+    return change._replace(inode=before._replace(allocated_bytes=change.inode.allocated_bytes))
 
 
 def plan_truncate(view: StateView, before: Inode, event: FileTruncated, at: At) -> ContentChange:
@@ -217,7 +230,8 @@ def plan_truncate(view: StateView, before: Inode, event: FileTruncated, at: At) 
         ctime_ns=at.time_ns,
         change=at.sequence,
     )
-    return ContentChange(after, tuple(freed), tuple(stripes), tuple(removed), tuple(extents))
+    change = ContentChange(after, tuple(freed), tuple(stripes), tuple(removed), tuple(extents))
+    return cut_patches(view, change, size, before.size_bytes) if allocated else change
 
 
 def check_extents(before: Inode, extents: Sequence[Extent]) -> int:
@@ -272,7 +286,7 @@ def complete_stripe(
         raise InvalidError(f"stripe {stripe_id}: {valid} of {length} bytes do not fit a stripe of {size}")
     if holes:
         check_holes(stripe_id, holes, valid)
-    if index * size + valid > FILE_SIZE_MAX_BYTES:
+    if index < OVERLAY_FIRST_INDEX and index * size + valid > FILE_SIZE_MAX_BYTES:
         raise TooLargeError(f"inode {before.inode}: no file may reach past {FILE_SIZE_MAX_BYTES} bytes")
     return Stripe(
         index,

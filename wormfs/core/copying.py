@@ -2,7 +2,8 @@
 
 It works on whole stripes: where the files are in one share, have one policy and stripes of one size, and
 source and target begin at a stripe's border. The last stripe may be a part of one if both files end there.
-Extents are copied with their bytes, holes stay holes. Clients copy the bytes of all other ranges themselves.
+Extents are copied with their bytes, holes stay holes, overlays are shared like stripes.
+Clients copy the bytes of all other ranges themselves.
 """
 
 from wormfs.core.errors import InvalidError, NotSupportedError
@@ -10,6 +11,8 @@ from wormfs.core.events import RangeCopied
 from wormfs.core.inode_flags import check_writable
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, PAGE_EXTENTS_MAX_BYTES
 from wormfs.core.namespace import check_content, check_size, existing_inode
+from wormfs.core.overlays import copied_patches, has_room, replace_patches
+from wormfs.core.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.policies import file_policy
 from wormfs.core.records import Extent, Inode, Span
 from wormfs.core.share_keys import newest_key
@@ -65,6 +68,8 @@ def decide_copy(
     mtime_ns = next_written_at(row.mtime_ns, at.time_ns)
     event = RangeCopied(inode, offset_bytes, source, source_offset_bytes, length, end, mtime_ns)
     change = plan_copy(view, row, event, at)
+    if not has_room(view, inode, [each for each in change.stripes if each.index >= OVERLAY_FIRST_INDEX]):
+        raise NotSupportedError(f"inode {inode} has no room for the overlays of inode {source}")
     return Decision((event,), change.inode, (Touch(inode, (), True, True),), change=change)
 
 
@@ -131,4 +136,6 @@ def plan_copy(view: StateView, before: Inode, event: RangeCopied, at: At) -> Con
         ctime_ns=max(at.time_ns, event.mtime_ns),
         change=at.sequence,
     )
-    return ContentChange(after, tuple(freed), tuple(stripes), tuple(removed), tuple(extents))
+    patches, overlays = copied_patches(view, event.source, source_first, count, first)
+    change = ContentChange(after, tuple(freed), (*stripes, *overlays), tuple(removed), tuple(extents))
+    return replace_patches(view, change, view.content.patches(before.inode, first, first + count), patches)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from wormfs.core.accounts import Account, Login
 from wormfs.core.jobs import Job
-from wormfs.core.records import Extent, Stripe
+from wormfs.core.records import Extent, RangePatches, Stripe
 from wormfs.core.rights import ApiKey, Rights
 from wormfs.core.tokens import Certificate, Token
 from wormfs.core.types import Policy
@@ -241,6 +241,20 @@ class FileWritten(ContentEvent):
     extents: tuple[Extent, ...]
     size_bytes: int
     mtime_ns: int
+    patches: tuple[RangePatches, ...] = ()  # with these, `stripes` is their overlay, and there are no extents
+
+
+@dataclass(frozen=True, slots=True)
+class OverlaysUsed(Event):
+    """Precedes each FileWritten with patches. Versions without overlays stop here, and refuse the state."""
+
+
+@dataclass(frozen=True, slots=True)
+class PatchesFolded(ContentEvent):
+    """One stripe replaces a stripe, its patches and its extents. The file's bytes and times stay the same."""
+
+    inode: int
+    stripes: tuple[Stripe, ...]
 
 
 @dataclass(frozen=True, slots=True)

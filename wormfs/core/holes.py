@@ -1,6 +1,6 @@
 """Rules for holes: ranges of a file that hold no bytes and read as zeros.
 
-A range without a stripe and without an extent is a hole. Within a stripe, `Stripe.holes` lists the ranges
+A range without a stripe, a patch or an extent is a hole. Within a stripe, `Stripe.holes` lists the ranges
 that were punched after the write. The stripe's chunks stay unchanged until all of its data is punched.
 Invariants: holes of a stripe are sorted, do not touch each other and end below its `valid_bytes`.
 
@@ -14,6 +14,7 @@ from collections.abc import Iterable, Sequence
 from wormfs.core.errors import InvalidError, NotSupportedError, TooLargeError
 from wormfs.core.events import HolePunched
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES, HOLE_BLOCK_BYTES
+from wormfs.core.overlays import cut_patches
 from wormfs.core.records import Extent, Inode, Span, Stripe
 from wormfs.core.state import At, ContentChange, StateView
 
@@ -144,7 +145,8 @@ def plan_punch(view: StateView, before: Inode, event: HolePunched, at: At) -> Co
         ctime_ns=max(at.time_ns, event.mtime_ns),
         change=at.sequence,
     )
-    return ContentChange(after, tuple(freed), tuple(stripes), tuple(removed), tuple(extents))
+    change = ContentChange(after, tuple(freed), tuple(stripes), tuple(removed), tuple(extents))
+    return cut_patches(view, change, start, min(end, before.size_bytes))
 
 
 def _around(view: StateView, inode: int, span: Span, start: int, end: int) -> list[Extent]:

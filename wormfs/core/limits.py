@@ -29,6 +29,11 @@ PAGE_EXTENTS_MAX_BYTES = 28 << 20
 So a page always fits into one reply.
 """
 
+RANGE_PATCHES_MAX = 2048
+"""Patches over one stripe. Clients fold them into the stripe at half of this."""
+PAGE_OVERLAYS_MAX = 2048
+"""Overlays on a page of a file's map. Clients begin to empty the oldest ones at half of this."""
+
 HOLE_BLOCK_BYTES = 4096
 """Holes begin and end at multiples of this size, or at the end of the file."""
 

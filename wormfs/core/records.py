@@ -21,7 +21,7 @@ class Inode(NamedTuple):
     gid: int
     rdev: int
     size_bytes: int
-    allocated_bytes: int  # bytes that its stripes hold + bytes of its extents
+    allocated_bytes: int  # bytes that its stripes hold + bytes of its patches and extents
     atime_ns: int
     mtime_ns: int
     ctime_ns: int
@@ -96,6 +96,13 @@ class Extent(NamedTuple):
 
     offset_bytes: int
     data: ExtentBytes
+
+
+class RangePatches(NamedTuple):
+    """The patches over one stripe: see core/patches.py."""
+
+    index: int  # type: ignore[assignment]  # hides tuple.index
+    packed: bytes
 
 
 class Allocation(NamedTuple):

@@ -14,6 +14,7 @@ from wormfs.core.records import (
     GarbageChunk,
     Inode,
     NodeRecord,
+    RangePatches,
     Share,
     Span,
     Stripe,
@@ -114,7 +115,13 @@ class ContentView(Protocol):
         """The stripe at an index; None is a hole."""
 
     def stripes_from(self, inode: int, first_index: int) -> Iterator[Stripe]:
-        """Stripes at `first_index` and beyond, in order."""
+        """Stripes at `first_index` and beyond, in order, without overlays."""
+
+    def stripe_count(self, inode: int, first_index: int, end_index: int) -> int:
+        """How many stripes or overlays a file has in [first, end)."""
+
+    def patches(self, inode: int, first_index: int, end_index: int) -> dict[int, bytes]:
+        """The packed patches of the stripes [first, end) that have some, by index, in order."""
 
     def extent_spans(self, inode: int, start_bytes: int, end_bytes: int) -> list[Span]:
         """Extents that begin in [start, end), in order."""
@@ -146,6 +153,12 @@ class Content(ContentView, Protocol):
 
     def delete_stripes(self, inode: int, indexes: Iterable[int]) -> None:
         """Remove stripes that exist."""
+
+    def use_overlays(self) -> None:
+        """From now on the state may have patches, and older programs must refuse it."""
+
+    def put_patches(self, inode: int, patches: Iterable[RangePatches]) -> None:
+        """Replace all patches of these stripes; empty ones remove them."""
 
     def put_extent(self, inode: int, offset_bytes: int, data: ExtentBytes) -> None:
         """Make; none begins there."""
@@ -548,6 +561,7 @@ class ContentChange(NamedTuple):
     removed: tuple[Span, ...]  # extents that go
     extents: tuple[Extent, ...]  # extents that come; none overlaps one that stays
     scattered: bool = False  # after the change one stripe has more than INLINE_MAX_BYTES of extents
+    patches: tuple[RangePatches, ...] = ()  # all that these stripes have after it; may be empty
 
 
 class Decision(NamedTuple):

@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from wormfs.core.content import check_extents, complete_stripe, plan_write
-from wormfs.core.errors import InvalidError, SessionExpiredError, TooLargeError
+from wormfs.core.content import check_extents, complete_stripe, plan_fold, plan_write
+from wormfs.core.errors import InvalidError, SessionExpiredError, StaleError, TooLargeError
 from wormfs.core.events import (
     ChunksCollected,
     DiskForgotten,
@@ -14,6 +14,8 @@ from wormfs.core.events import (
     HolePunched,
     NewerProgramNeeded,
     OrphanFreed,
+    OverlaysUsed,
+    PatchesFolded,
     SessionClosed,
     SessionOpened,
     StripeReplaced,
@@ -24,8 +26,9 @@ from wormfs.core.holes import plan_punch, whole_blocks
 from wormfs.core.inode_flags import check_writable
 from wormfs.core.limits import ALLOCATE_MAX, FILE_SIZE_MAX_BYTES, STRIPE_WIDTH_MAX
 from wormfs.core.namespace import check_content, check_size, decide_set_attr, existing_inode
+from wormfs.core.overlays import check_patches
 from wormfs.core.owners import tell_owners
-from wormfs.core.records import Extent, Span, Stripe
+from wormfs.core.records import Extent, RangePatches, Span, Stripe
 from wormfs.core.share_keys import check_sealed
 from wormfs.core.state import At, Decision, StateView, Touch
 from wormfs.core.times import next_written_at, written_at
@@ -69,10 +72,11 @@ def decide_commit_write(
     inode: int,
     stripes: Sequence[WrittenStripe] = (),
     extents: Iterable[Extent] = (),
+    patches: tuple[RangePatches, ...] = (),
     size_bytes: int = 0,
     mtime_ns: int = 0,
 ) -> Decision:
-    """Switch a file over to new stripes and extents, atomically. The size only ever grows."""
+    """Switch a file over to new stripes and extents, or to an overlay, atomically. The size only grows."""
     row = existing_inode(view, inode)
     check_content(row)
     if stripes:
@@ -89,17 +93,41 @@ def decide_commit_write(
     end = check_extents(row, laid)
     if view.share_keys.all:
         check_sealed(view, row, [stripe.seal for stripe in complete], laid)
-    for stripe in complete:
-        end = max(end, stripe.index * row.stripe_size_bytes + stripe.valid_bytes)
+    if not patches:
+        for stripe in complete:
+            end = max(end, stripe.index * row.stripe_size_bytes + stripe.valid_bytes)
+    elif len(complete) == 1 and not laid:
+        end = check_patches(view, row, complete[0], patches)
+    else:
+        raise InvalidError(f"inode {inode}: patches come with one overlay, and nothing else")
     if end > size:
         raise InvalidError(f"inode {inode}: data up to {end} in a file of {size} bytes")
     mtime_ns = written_at(row.mtime_ns, mtime_ns) if mtime_ns else at.time_ns
-    event = FileWritten(inode, complete, laid, size, mtime_ns)
+    event = FileWritten(inode, complete, laid, size, mtime_ns, patches)
     change = plan_write(view, row, event, at)
     events: tuple[Event, ...] = (event,)
-    if change.scattered or any(stripe.holes for stripe in complete):
+    if patches:
+        events = (OverlaysUsed(), event)
+    elif change.scattered or any(stripe.holes for stripe in complete):
         events = (NewerProgramNeeded(), event)
     return Decision(events, change.inode, (Touch(inode, (), True, True),), change=change)
+
+
+def decide_fold(
+    view: StateView, at: At, *, inode: int, holder: int, stripe: WrittenStripe, change: int
+) -> Decision:
+    """Put a stripe with all bytes of its range in the place of the old stripe, its patches and its extents.
+
+    `change`: of the file when the bytes were read. Raises StaleError if the file has changed since,
+    InvalidError if the stripe is not allocated to the session `holder`.
+    """
+    row = existing_inode(view, inode)
+    if row.change != change:
+        raise StaleError(f"inode {inode} changed while its patches were folded")
+    check_sealed(view, row, [stripe.seal], ())
+    event = PatchesFolded(inode, (complete_stripe(view, row, holder, *stripe),))
+    planned = plan_fold(view, row, event, at)
+    return Decision((event,), planned.inode, (Touch(inode, (), True, True),), change=planned)
 
 
 def decide_truncate(view: StateView, at: At, *, inode: int) -> Decision:

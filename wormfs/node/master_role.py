@@ -28,6 +28,7 @@ from wormfs.node.replica.status import ReplicationStatus
 from wormfs.node.trust.file_records import hand_over
 from wormfs.node.trust.going_over import form_authority
 from wormfs.node.upkeep.collector import Collector
+from wormfs.node.upkeep.folding import Folding
 from wormfs.node.upkeep.health import Health
 from wormfs.node.upkeep.jobs import Jobs
 from wormfs.node.upkeep.mover import Mover
@@ -170,6 +171,7 @@ class MasterRole:
             nursery.start_soon(repair.run)
             nursery.start_soon(jobs.run)
             nursery.start_soon(share_marker.run)
+            nursery.start_soon(Folding(machine, master, parts.seeds).run, parts.config.fold_after_s)
             nursery.start_soon(Routine(machine, nodes, jobs).run)
             nursery.start_soon(Collector(machine, nodes, links, master, copies=repair.mover.copies).run)
             nursery.start_soon(self._watch_disks)

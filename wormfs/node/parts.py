@@ -53,6 +53,7 @@ class NodeParts:
         """`seeds`: addresses where the gateway finds the cluster. `credentials`: None in an open cluster."""
         self.trail = trail
         self.config = config
+        self.seeds = seeds
         self.credentials = credentials
         self.disks = disks.disks
         self.missing: Callable[[], Mapping[Path, str]] = lambda: disks.missing

@@ -67,6 +67,10 @@ class ClientOptions:
     """
     write_back_s: float = setting(duration(0.1, 3600), default=2.0)
     """Bytes that are unsaved for this long are written back, even while the file is open."""
+    overlays: bool = setting(BOOLEAN, default=True)
+    """Scattered writes go together into overlay stripes. Release 0.3.0 cannot run a cluster that had some."""
+    overlay_min_bytes: int = setting(size(1, 1 << 30), default=512 << 10)
+    """Fewer scattered bytes than this are saved in the metadata, if they fit there."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,7 @@ from wormfs.node.gateway import Gateway
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.v1 import metadata_pb2 as md
 
-INTERNAL = {content.REPLACE_STRIPE, content.MOVE_CHUNKS, own.OWN_COMMAND}
+INTERNAL = {content.REPLACE_STRIPE, content.MOVE_CHUNKS, content.FOLD_PATCHES, own.OWN_COMMAND}
 """Operations that no client can ask for."""
 
 

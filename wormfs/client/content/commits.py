@@ -1,6 +1,6 @@
 """Commits: the master switches a file over to new stripes and extents in one event."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import trio
 
@@ -11,6 +11,7 @@ from wormfs.client.content.pieces import Piece
 from wormfs.client.content.sealed_pieces import pieces_to_seal
 from wormfs.client.master.session import Session
 from wormfs.core.errors import UnavailableError
+from wormfs.core.patches import OVERLAY_FIRST_INDEX, patches_end_bytes
 from wormfs.core.sealing import SEALED_EXTENT_MAX_BYTES
 from wormfs.rpc.methods import METADATA_COMMIT_WRITE
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
@@ -72,16 +73,24 @@ class Commits:
         state: InodeState,
         stripes: list[types_pb2.Stripe],
         extents: list[types_pb2.Extent],
+        patches: Sequence[types_pb2.RangePatches] = (),
     ) -> None:
-        """Commit durable stripes, and extents. They extend the file if they reach past its end."""
+        """Commit durable stripes, extents and patches. They extend the file if they reach past its end."""
         size = state.stripe_size_bytes
         end = max(
-            [stripe.index * size + stripe.length_bytes for stripe in stripes]
+            [
+                stripe.index * size + stripe.length_bytes
+                for stripe in stripes
+                if stripe.index < OVERLAY_FIRST_INDEX
+            ]
+            + [each.index * size + patches_end_bytes(each.packed) for each in patches]
             + [extent.offset_bytes + (extent.sealed_bytes or len(extent.data)) for extent in extents]
         )
         request = metadata_pb2.CommitWriteRequest(
             inode=state.inode, stripes=stripes, extents=extents, size_bytes=end, mtime_ns=state.mtime_ns
         )
+        if patches:
+            request.patches.extend(patches)
         request.caller.SetInParent()
         request.sync = state.wants_sync
         try:

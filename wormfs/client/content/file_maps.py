@@ -21,10 +21,12 @@ MAP_UNTRUSTED_TRIES = 3
 
 
 def _same_stripes(state: InodeState, reply: metadata_pb2.FileMapReply) -> bool:
-    """Whether the map known here is the same as the page in a reply, for a file without extents.
+    """Whether the map known here is the same as the page in a reply, for a file with stripes only.
 
     False if other pages are known here, too: a page that had no stripes may have some now.
     """
+    if reply.patches or state.patch_pages:
+        return False
     if reply.extents or state.extents or state.pages != {reply.first_index // FILE_MAP_PAGE_DEFAULT}:
         return False
     if reply.attributes.size_bytes != state.attributes.size_bytes or len(state.stripes) != len(reply.stripes):

@@ -1,4 +1,4 @@
-"""Reading a file's bytes: stripes or holes, extents over them, uncommitted bytes on top."""
+"""Reading a file's bytes: stripes or holes, patches and extents over them, uncommitted bytes on top."""
 
 from collections.abc import Awaitable, Callable
 
@@ -6,6 +6,7 @@ import trio
 
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.inode_state import InodeState, clear_holes, is_hole
+from wormfs.client.content.patch_reader import covered_bytes, lay_patches, patch_runs
 from wormfs.client.content.stripe_cache import CachedStripe, StripeCache
 from wormfs.client.content.stripe_content import StripeContent, whole_bytes
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
@@ -126,6 +127,8 @@ class FileReader:
         """Committed content of the part."""
         stripe = state.stripes.get(part.index)
         if stripe is None or is_hole(stripe, part.start_bytes, part.end_bytes):
+            if state.patches(part.index).count:
+                return await self._read_blocks(state, None, part)
             if part.index not in state.extents:
                 return bytes(part.length_bytes)
             out = bytearray(part.length_bytes)
@@ -142,13 +145,19 @@ class FileReader:
             return view[part.start_bytes : part.end_bytes]
         return bytes(view[part.start_bytes : part.end_bytes]).ljust(part.length_bytes, b"\0")
 
-    async def _read_blocks(self, state: InodeState, stripe: types_pb2.Stripe, part: StripeRange) -> bytearray:
+    async def _read_blocks(
+        self, state: InodeState, stripe: types_pb2.Stripe | None, part: StripeRange
+    ) -> bytearray:
         """Serve a small random read without fetching the stripe."""
         out = bytearray(part.length_bytes)
         view = memoryview(out)
-        end = min(part.end_bytes, stripe.valid_bytes)
-        await self._stripes.read_range(state.inode, stripe, part.start_bytes, end, view)
-        clear_holes(stripe, view, part.start_bytes)
+        runs = patch_runs(state, part.index, part.start_bytes, part.end_bytes)
+        if stripe is not None and covered_bytes(runs) < part.length_bytes:
+            end = min(part.end_bytes, stripe.valid_bytes)
+            await self._stripes.read_range(state.inode, stripe, part.start_bytes, end, view)
+            clear_holes(stripe, view, part.start_bytes)
+        if runs:
+            await lay_patches(self._stripes, state.inode, runs, view, part.start_bytes)
         state.lay_extents(part.index, view, part.start_bytes)
         return out
 
@@ -180,13 +189,14 @@ class FileReader:
             self._cache.fill(key, entry, buffer)
 
     async def fill_base(self, state: InodeState, index: int, buffer: bytearray) -> None:
-        """Fill a buffer with committed content: the chunks, zeros after them, and the extents on top.
+        """Fill a buffer with committed content: the chunks, zeros after them, then patches and extents.
 
         The buffer must have room for all chunks and extents of the stripe. After the buffer's end the stripe
         has only zeros.
         """
         stripe = state.stripes.get(index)
         pieces = list(state.extents.get(index, ()))
+        runs = patch_runs(state, index, 0, state.stripe_size_bytes)
         view = memoryview(buffer)
         valid = 0
         if stripe is not None:
@@ -194,6 +204,7 @@ class FileReader:
             valid = stripe.valid_bytes
             clear_holes(stripe, view, 0)
         view[valid:] = bytes(len(view) - valid)
+        await lay_patches(self._stripes, state.inode, runs, view, 0)
         for piece in pieces:
             view[piece.start_bytes : piece.end_bytes] = piece.data
 
@@ -222,5 +233,5 @@ def _buffer_bytes(state: InodeState, index: int) -> int:
     whole = state.stripe_size_bytes + STRIPE_SLACK_BYTES
     stripe = state.stripes.get(index)
     needed = whole_bytes(stripe) if stripe is not None else 0
-    needed = max(needed, *(piece.end_bytes for piece in state.extents.get(index, ())), BUFFER_MIN_BYTES)
+    needed = max(needed, state.base_end_bytes(index), BUFFER_MIN_BYTES)
     return min(1 << (needed - 1).bit_length(), whole)

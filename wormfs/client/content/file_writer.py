@@ -6,7 +6,7 @@ the dirty bytes during an await. The tasks that store stripes run without the lo
 """
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import compress
 
 import trio
@@ -16,18 +16,29 @@ from wormfs.client.content.commits import Commits
 from wormfs.client.content.extent_room import ExtentRoom
 from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.inode_state import InodeState, Storing
+from wormfs.client.content.overlay_plan import SCATTERED_SHARE, Scattered, plan_overlays
 from wormfs.client.content.pieces import PIECES_MAX, Buffer, DirtyStripe
 from wormfs.client.content.stripe_merger import StripeMerger
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
-from wormfs.core.errors import UnavailableError, WormError
+from wormfs.core.errors import (
+    NoSpaceError,
+    NotSupportedError,
+    TooFewDisksError,
+    TooLargeError,
+    UnavailableError,
+    WormError,
+)
 from wormfs.core.limits import SCATTERED_MAX_BYTES
 from wormfs.core.stripes import split_range
 from wormfs.core.times import next_written_at
 from wormfs.core.wording import counted
 
 log = logging.getLogger(__name__)
+
+OVERLAYS_PAUSE_S = 30.0
+"""After an overlay was refused, none is tried for so long."""
 
 
 class FileWriter:
@@ -53,6 +64,7 @@ class FileWriter:
         self._slots = trio.Semaphore(options.stores_in_flight)
         self._held: dict[int, InodeState] = {}  # inodes with dirty bytes, oldest first
         self._writes = 0
+        self._overlays_from_s = float("-inf" if options.overlays else "inf")
 
     # --- taking bytes -------------------------------------------------------------------------
 
@@ -106,7 +118,12 @@ class FileWriter:
         dirty = state.dirty.get(index)
         if dirty is None:
             dirty = state.dirty[index] = DirtyStripe(trio.current_time())
-        if dirty.wants_buffer(start_bytes, len(data)):
+        if dirty.wants_buffer(start_bytes, len(data)) and not (
+            start_bytes  # a long write into the middle of a file is probably a random one
+            and index * size + start_bytes < state.size_bytes
+            and (dirty.dirty_bytes + len(data)) * SCATTERED_SHARE <= size
+            and len(dirty.pieces) < PIECES_MAX
+        ):
             dirty.give_buffer(self._pool.acquire(size + STRIPE_SLACK_BYTES))
         dirty.write(start_bytes, data)
         dirty.last_write = self._writes
@@ -169,18 +186,27 @@ class FileWriter:
         The caller holds the lock and the write lease. Skips stripes that are already being stored.
         """
         chosen = [index for index in indexes if index in state.dirty and index not in state.storing]
+        for index in chosen:
+            if not state.dirty[index].covers(0, state.stripe_size_bytes):
+                await self._merger.have_map(state, index)
+        scattered = self._start_overlays(state, chosen, behind=True)
+        chosen = [index for index in chosen if index in state.dirty]
         room = ExtentRoom(state, scattered=not self._session.master_is_older)
-        inline = [await self._goes_inline(state, index, room) for index in chosen]
+        inline = [await self._goes_inline(state, index, state.dirty[index], room) for index in chosen]
         # No await from here on: each stripe in `storing` must get a task that ends its `Storing`.
         begun = {index: Storing(state.dirty.pop(index), behind=True) for index in chosen}
         state.storing.update(begun)
+        self._start(state, begun, inline)
+        return [*scattered, *begun.values()]
+
+    def _start(self, state: InodeState, begun: dict[int, Storing], inline: Sequence[bool]) -> None:
+        """Start the tasks that save these stripes, which are in `storing`: as extents, or whole."""
         small = dict(compress(begun.items(), inline))
         for index, storing in begun.items():
             if index not in small:
                 self._nursery.start_soon(self._store_in_turn, state, index, storing)
         if small:
             self._nursery.start_soon(self._commit_behind, state, small)
-        return list(begun.values())
 
     async def _store_in_turn(self, state: InodeState, index: int, storing: Storing) -> None:
         await self._slots.acquire()
@@ -194,25 +220,94 @@ class FileWriter:
                 self._slots.release()
             await self._commits.send(state, [storing.stripe], [])
         except WormError as error:
-            storing.error = error
+            self._failed(state, {index: storing}, error)
             if storing.stripe is not None:  # the next attempt stores another one
                 self._merger.give_up(storing.stripe)
             level = logging.DEBUG if storing.behind else logging.ERROR  # WriteBack logs it once
             log.log(level, "inode %d stripe %d could not be written: %s", state.inode, index, error.message)
         else:
-            self._reader.drop(state.inode, index)
-            del state.storing[index]
             state.committed_stripe(storing.stripe)
-            if storing.dirty.buffer is not None:
-                self._pool.release(storing.dirty.buffer)
-            self._clean(state)
+            self._saved(state, index)
         finally:
             storing.ended.set()
+
+    def _saved(self, state: InodeState, index: int) -> None:
+        """A stripe leaves `storing`: the map has all its bytes."""
+        self._reader.drop(state.inode, index)
+        storing = state.storing.pop(index)
+        if storing.dirty.buffer is not None:
+            self._pool.release(storing.dirty.buffer)
+        self._clean(state)
+        storing.ended.set()
+
+    def _failed(self, state: InodeState, begun: dict[int, Storing], error: WormError) -> None:
+        """Note an error. Stripes that were only to be tidied have no unsaved bytes, so nobody hears of it."""
+        for index, storing in begun.items():
+            if storing.dirty.end_bytes:
+                storing.error = error
+                storing.ended.set()
+            else:
+                self._saved(state, index)
 
     async def stored(self, state: InodeState) -> None:
         """Wait until no stripe is on its way any more: each is committed, or failed."""
         for storing in list(state.storing.values()):
             await storing.ended.wait()
+
+    # --- overlays -----------------------------------------------------------------------------
+
+    def _start_overlays(self, state: InodeState, indexes: Iterable[int], *, behind: bool) -> list[Storing]:
+        """Start to store those of these dirty stripes that go into overlays, or whose patches are folded."""
+        if state.size_bytes <= state.stripe_size_bytes or trio.current_time() < self._overlays_from_s:
+            return []
+        plan = plan_overlays(state, indexes, self._options.overlay_min_bytes)
+        taken = [*plan.folds, *[each.index for ranges in plan.overlays for each in ranges]]
+        for index in taken:
+            state.storing[index] = Storing(state.dirty.pop(index, DirtyStripe()), behind=behind)
+        for ranges in plan.overlays:
+            self._nursery.start_soon(self._store_overlay, state, ranges)
+        for index in plan.folds:
+            self._nursery.start_soon(self._store_in_turn, state, index, state.storing[index])
+        return [state.storing[index] for index in taken]
+
+    async def _store_overlay(self, state: InodeState, ranges: list[Scattered]) -> None:
+        begun = {each.index: state.storing[each.index] for each in ranges}
+        overlay = None
+        try:
+            async with self._slots:
+                overlay, patches = await self._merger.store_overlay(state, ranges)
+            await self._commits.send(state, [overlay], [], patches)
+        except WormError as error:
+            log.info("inode %d: an overlay could not be written: %s", state.inode, error.message)
+            if overlay is not None:
+                self._merger.give_up(overlay)
+            # An older master answers TooLargeError. Extents need no room on the disks of stripes.
+            if isinstance(error, NotSupportedError | TooLargeError | NoSpaceError | TooFewDisksError):
+                self._overlays_from_s = trio.current_time() + OVERLAYS_PAUSE_S
+                await self._store_without_overlay(state, begun)
+            else:
+                self._failed(state, begun, error)
+        except trio.Cancelled:
+            self._failed(state, begun, UnavailableError("the client ends"))
+            raise
+        else:
+            state.committed_overlay(overlay, patches)
+            for index in begun:
+                self._saved(state, index)
+
+    async def _store_without_overlay(self, state: InodeState, begun: dict[int, Storing]) -> None:
+        for index in [index for index, storing in begun.items() if not storing.dirty.end_bytes]:
+            del begun[index]
+            self._saved(state, index)
+        room = ExtentRoom(state, scattered=not self._session.master_is_older)
+        try:
+            inline = [
+                await self._goes_inline(state, index, each.dirty, room) for index, each in begun.items()
+            ]
+        except WormError as error:
+            self._failed(state, begun, error)
+        else:
+            self._start(state, begun, inline)
 
     # --- commits ------------------------------------------------------------------------------
 
@@ -221,11 +316,10 @@ class FileWriter:
         self.take_back_failed(state)
         small: dict[int, Storing] = {}
         room = ExtentRoom(state, scattered=not self._session.master_is_older)
+        await self._wait_for_earlier(state)
+        self._start_overlays(state, state.dirty, behind=False)
         for index in sorted(state.dirty):
-            if index in state.storing:  # the earlier bytes must be committed first
-                await state.storing[index].ended.wait()
-                self._take_back_failed(state, index)
-            if await self._goes_inline(state, index, room):
+            if await self._goes_inline(state, index, state.dirty[index], room):
                 small[index] = Storing(state.dirty[index])
             else:
                 await self._seal(state, index)
@@ -250,15 +344,22 @@ class FileWriter:
                 raise type(storing.error)(storing.error.message) from storing.error
         self._clean(state)
 
-    async def _goes_inline(self, state: InodeState, index: int, room: ExtentRoom) -> bool:
+    async def _wait_for_earlier(self, state: InodeState) -> None:
+        """Wait until no dirty stripe is being stored: its earlier bytes must be committed first."""
+        for index in list(state.dirty):
+            if index in state.storing:
+                await state.storing[index].ended.wait()
+                self._take_back_failed(state, index)
+
+    async def _goes_inline(self, state: InodeState, index: int, dirty: DirtyStripe, room: ExtentRoom) -> bool:
         """Whether a dirty stripe's bytes go into the metadata, as extents."""
-        dirty = state.dirty[index]
-        if dirty.buffer is not None or dirty.dirty_bytes > SCATTERED_MAX_BYTES:
+        if dirty.dirty_bytes > SCATTERED_MAX_BYTES or not dirty.has_short_pieces:
             return False
         await self._merger.have_map(state, index)
         if len(state.extents.get(index, ())) + len(dirty.pieces) > PIECES_MAX:
             return False
-        return room.allows(index, state.merged_inline_bytes(index, dirty), dirty.dirty_bytes)
+        new_bytes = 0 if index in state.storing else dirty.dirty_bytes  # the room counts `storing` itself
+        return room.allows(index, state.merged_inline_bytes(index, dirty), new_bytes)
 
     def _clean(self, state: InodeState) -> None:
         """If no byte is unsaved: the master's attributes are correct again, and the inode leaves `_held`."""

@@ -1,8 +1,8 @@
 """What a client knows of one inode it has open or dirty: map, extents, uncommitted bytes.
 
 Invariants, kept by everyone who changes a state:
-- `map_version` grows whenever stripes or extents change or are dropped: committed content that was read under
-  an older version must not be cached.
+- `map_version` grows whenever stripes, patches or extents change or are dropped: committed content that was
+  read under an older version must not be cached.
 - `version` grows with `map_version` and with every local write: a read that began under an older
   one is done again, since bytes may have moved from dirty to the map meanwhile.
 - `dirty` and `storing` are filled only while the write lease is held (inode_leases.py).
@@ -19,9 +19,11 @@ import trio
 
 from wormfs.client.content.inode_gate import InodeGate
 from wormfs.client.content.inode_leases import InodeLeases
+from wormfs.client.content.patch_map import NO_PATCHES, Patches, PatchPage
 from wormfs.client.content.pieces import DirtyStripe, Piece, lay_spans, overlay, total_bytes
 from wormfs.core.errors import WormError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
+from wormfs.core.patches import OVERLAY_FIRST_INDEX, overlay_number, page_of, unpack
 from wormfs.core.records import Extent
 from wormfs.core.times import written_at
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
@@ -102,6 +104,7 @@ class InodeState:
         "mtime_ns",
         "own_count",
         "pages",
+        "patch_pages",
         "size_bytes",
         "storing",
         "stripes",
@@ -121,6 +124,7 @@ class InodeState:
         self.mtime_ns = 0  # of the last local write; 0: nothing is unsaved
         self.stripes: dict[int, types_pb2.Stripe] = {}
         self.extents: dict[int, list[Piece]] = {}
+        self.patch_pages: dict[int, PatchPage] = {}  # by page of the map
         self.pages: set[int] = set()  # map pages present, FILE_MAP_PAGE_DEFAULT stripes each
         self.dirty: dict[int, DirtyStripe] = {}
         self.storing: dict[int, Storing] = {}
@@ -195,7 +199,10 @@ class InodeState:
             self.size_bytes = max(self.size_bytes, index * size + self.dirty[index].end_bytes)
         if self.storing:
             index = max(self.storing)
-            self.size_bytes = max(self.size_bytes, index * size + self.storing[index].dirty.end_bytes)
+            if not self.storing[index].dirty.end_bytes:  # it is only tidied
+                index = max(self.storing, key=lambda each: (self.storing[each].dirty.end_bytes > 0, each))
+            if end := self.storing[index].dirty.end_bytes:
+                self.size_bytes = max(self.size_bytes, index * size + end)
 
     @property
     def local_mtime_ns(self) -> int:
@@ -226,14 +233,20 @@ class InodeState:
             del self.stripes[index]
         for index in [each for each in self.extents if first <= each < end]:
             del self.extents[index]
+        for page in range(first // FILE_MAP_PAGE_DEFAULT, -(-end // FILE_MAP_PAGE_DEFAULT)):
+            self.pages.add(page)
+            self.patch_pages.pop(page, None)
+        for each in reply.patches:
+            self.patch_pages.setdefault(page_of(each.index), PatchPage()).add(each.index, each.packed)
         for stripe in reply.stripes:
-            self.stripes[stripe.index] = stripe
+            if stripe.index < OVERLAY_FIRST_INDEX:
+                self.stripes[stripe.index] = stripe
+            else:
+                self.patch_pages[page_of(stripe.index)].overlays[overlay_number(stripe.index)] = stripe
         size = self.stripe_size_bytes
         for extent in reply.extents if extents is None else extents:
             index, start = divmod(extent.offset_bytes, size)
             self.extents.setdefault(index, []).append(Piece(start, cast("bytes", extent.data)))
-        for index in range(first // FILE_MAP_PAGE_DEFAULT, -(-end // FILE_MAP_PAGE_DEFAULT)):
-            self.pages.add(index)
         self.map_version += 1
         self.version += 1
 
@@ -241,10 +254,22 @@ class InodeState:
         """Whether the map page of a stripe index is here."""
         return index // FILE_MAP_PAGE_DEFAULT in self.pages
 
+    def patches(self, index: int) -> Patches:
+        """The patches over a stripe."""
+        page = self.patch_pages.get(index // FILE_MAP_PAGE_DEFAULT)
+        return NO_PATCHES if page is None else page.ranges.get(index, NO_PATCHES)
+
+    def all_stripes(self) -> Iterator[types_pb2.Stripe]:
+        """The stripes and overlays on all pages that are here."""
+        yield from self.stripes.values()
+        for page in self.patch_pages.values():
+            yield from page.overlays.values()
+
     def drop_map(self) -> None:
         """Forget the map: another mount changed the file, or may have."""
         self.stripes.clear()
         self.extents.clear()
+        self.patch_pages.clear()
         self.pages.clear()
         self.map_version += 1
         self.version += 1
@@ -252,9 +277,23 @@ class InodeState:
     # --- commits ---------------------------------------------------------------------------
 
     def committed_stripe(self, stripe: types_pb2.Stripe) -> None:
-        """Update the map after a commit of a stripe. The stripe replaces all extents of its range."""
+        """Update the map after a commit of a stripe. It replaces all patches and extents of its range."""
+        if self.patches(stripe.index).count:
+            self.patch_pages[page_of(stripe.index)].remove(stripe.index)
         self.stripes[stripe.index] = stripe
         self.extents.pop(stripe.index, None)
+        self.map_version += 1
+        self.version += 1
+
+    def committed_overlay(self, stripe: types_pb2.Stripe, patches: Iterable[types_pb2.RangePatches]) -> None:
+        """Update the map after a commit of an overlay. Its patches replace all extents of their ranges."""
+        page = self.patch_pages.setdefault(page_of(stripe.index), PatchPage())
+        if overlay_number(stripe.index) in page.overlays:  # a newer map came before the commit's reply
+            return
+        page.overlays[overlay_number(stripe.index)] = stripe
+        for each in patches:
+            page.add(each.index, each.packed)
+            self.extents.pop(each.index, None)
         self.map_version += 1
         self.version += 1
 
@@ -285,12 +324,19 @@ class InodeState:
         """One past the last committed byte within a stripe's range."""
         stripe = self.stripes.get(index)
         pieces = self.extents.get(index)
-        return max(stripe.valid_bytes if stripe else 0, pieces[-1].end_bytes if pieces else 0)
+        end = max(stripe.valid_bytes if stripe else 0, pieces[-1].end_bytes if pieces else 0)
+        if self.patch_pages and end < self.stripe_size_bytes:
+            return max(end, self.patches(index).end_bytes)
+        return end
 
     def committed_ranges(self, index: int) -> list[tuple[int, int]]:
         """Ranges (start, end) within a stripe that hold committed data. They may overlap."""
         ranges = [(piece.start_bytes, piece.end_bytes) for piece in self.extents.get(index, ())]
         stripe = self.stripes.get(index)
+        if self.patch_pages and (
+            stripe is None or stripe.holes or stripe.valid_bytes < self.stripe_size_bytes
+        ):
+            ranges += [(start, start + length) for start, length, _, _ in unpack(self.patches(index).packed)]
         if stripe is not None:
             position = 0
             for hole in stripe.holes:

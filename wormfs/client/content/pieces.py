@@ -114,6 +114,11 @@ class DirtyStripe:
         """The memory that the dirty bytes take."""
         return self._piece_bytes if self.buffer is None else len(self.buffer)
 
+    @property
+    def has_short_pieces(self) -> bool:
+        """Whether the bytes are in pieces that are short enough for extents."""
+        return self.buffer is None and all(len(piece.data) <= INLINE_MAX_BYTES for piece in self.pieces)
+
     def wants_buffer(self, start_bytes: int, length_bytes: int) -> bool:
         """Whether a write needs a buffer: the writer is sequential, or there are too many pieces."""
         if self.buffer is not None:

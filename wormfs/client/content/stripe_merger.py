@@ -1,16 +1,26 @@
-"""Makes the new content of a stripe durable: unsaved bytes over the committed content."""
+"""Makes the new content of a stripe durable: unsaved bytes over the committed content, or an overlay."""
+
+from collections.abc import Sequence
 
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.file_maps import MAP_TRIES, FileMaps
 from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.keyring import Keyring
+from wormfs.client.content.overlay_plan import Scattered
 from wormfs.client.content.pieces import DirtyStripe
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES, StripeWriter
 from wormfs.client.master.session import Session
-from wormfs.core.errors import TooFewChunksError, UnavailableError
+from wormfs.core.errors import StaleError, TooFewChunksError, UnavailableError
 from wormfs.core.holes import holes_between
+from wormfs.core.patches import overlay_index, overlay_number, pack, page_of
 from wormfs.rpc.v1 import types_pb2
+
+
+def _sources(state: InodeState, index: int) -> list[types_pb2.Stripe | None]:
+    """The stripe at an index, and the overlays that may have bytes over it."""
+    page = state.patch_pages.get(page_of(index))
+    return [state.stripes.get(index), *(page.overlays.values() if page else ())]
 
 
 class StripeMerger:
@@ -41,6 +51,37 @@ class StripeMerger:
             if self._session.session_id == session_id:
                 return stripe
 
+    async def store_overlay(
+        self, state: InodeState, ranges: Sequence[Scattered]
+    ) -> tuple[types_pb2.Stripe, list[types_pb2.RangePatches]]:
+        """Store the bytes of these ranges, which are on one page, as one overlay. Returns what to commit."""
+        size, page = state.stripe_size_bytes, page_of(ranges[0].index)
+        key = await self._keys.for_writing(state.attributes.share)
+        buffer = self._pool.acquire(size + STRIPE_SLACK_BYTES)
+        places: dict[int, list[tuple[int, int, int]]] = {each.index: [] for each in ranges}
+        length = 0
+        with memoryview(buffer) as out:
+            for each in ranges:
+                extents = [(piece.start_bytes, memoryview(piece.data)) for piece in each.extents]
+                for start, data in (*extents, *each.dirty.spans()):
+                    out[length : length + len(data)] = data
+                    places[each.index].append((start, len(data), length))
+                    length += len(data)
+        while True:  # as in `store`
+            session_id = self._session.session_id
+            overlay = await self._stripes.store(state.inode, overlay_index(page), size, buffer, length, key)
+            if self._session.session_id == session_id:
+                break
+        self._pool.release(buffer)
+        number = overlay_number(overlay.stripe_id)
+        overlay.index += number
+        return overlay, [
+            types_pb2.RangePatches(
+                index=index, packed=pack([(start, count, number, at) for start, count, at in found])
+            )
+            for index, found in places.items()
+        ]
+
     async def _store(self, state: InodeState, index: int, dirty: DirtyStripe) -> types_pb2.Stripe:
         """Make the stripe's new content durable: the dirty bytes over the committed ones."""
         size = state.stripe_size_bytes
@@ -48,6 +89,8 @@ class StripeMerger:
         if not dirty.covers(0, size):
             await self.have_map(state, index)
         length = max(dirty.end_bytes, state.base_end_bytes(index))
+        if not length:
+            raise StaleError(f"inode {state.inode}: stripe {index} was to be folded, and is gone")
         whole = dirty.covers(0, length)
         if dirty.buffer is not None and whole:
             return await self._stripes.store(state.inode, index, size, dirty.buffer, length, key)
@@ -64,14 +107,14 @@ class StripeMerger:
     async def _fill_base(self, state: InodeState, index: int, buffer: bytearray) -> list[tuple[int, int]]:
         """Read a stripe's committed bytes into `buffer`. Returns the ranges (start, end) that hold data."""
         attempts = self._session.attempts
-        before, held = state.stripes.get(index), state.committed_ranges(index)
+        before, held = _sources(state, index), state.committed_ranges(index)
         try:
             await self._reader.fill_base(state, index, buffer)
         except TooFewChunksError:
             await self._maps.fetch(state, index)  # waits for the master
             await self.have_map(state, index)
             # Try again if a node was restarted, or if an unanswered commit of this mount replaced the stripe.
-            if self._session.attempts == attempts and state.stripes.get(index) == before:
+            if self._session.attempts == attempts and _sources(state, index) == before:
                 raise
             held = state.committed_ranges(index)
             await self._reader.fill_base(state, index, buffer)

@@ -401,6 +401,7 @@ class Session:
             reads_holes=True,
             reads_shared=True,
             reads_sealed=True,
+            reads_patches=True,
             kept_entries=self._kept.all(),
             locks=self.owner.held_locks(),
             share=self._root.share,

@@ -156,6 +156,8 @@ class KnownAnswers:
             return b""
         if end > state.stripe_size_bytes or index in state.stripes or not state.has_map(index):
             return None
+        if state.patch_pages:
+            return None
         pieces = state.extents.get(index)
         if pieces and pieces[0].start_bytes == start and pieces[0].end_bytes == end:
             return bytes(pieces[0].data)

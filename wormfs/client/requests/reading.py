@@ -136,15 +136,15 @@ class Reading:
         attempts = self._session.attempts
         if state.map_version != entered:
             return True
-        disks = {disk for stripe in state.stripes.values() for disk in stripe.disks}
+        disks = {disk for stripe in state.all_stripes() for disk in stripe.disks}
         unknown = {disk for disk in disks if not self._peers.knows_disk(disk)}
         if unknown:
             await self._peers.refresh()
             if any(map(self._peers.knows_disk, unknown)):  # they joined a moment ago
                 return True
-        before = {index: stripe.stripe_id for index, stripe in state.stripes.items()}
+        before = {stripe.index: stripe.stripe_id for stripe in state.all_stripes()}
         state.leases.read_ended()
         await self._maps.ensure(state, 0)
-        moved = before != {index: stripe.stripe_id for index, stripe in state.stripes.items()}
+        moved = before != {stripe.index: stripe.stripe_id for stripe in state.all_stripes()}
         # A new link to the master may mean that servers were restarted: their chunks may be back.
         return moved or self._session.attempts != attempts

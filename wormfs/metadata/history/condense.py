@@ -21,7 +21,7 @@ LEFT_OUT: dict[str, tuple[str, ...]] = {
     "flags_set": (),
     "xattr_set": ("value",),
     "xattr_removed": (),
-    "file_written": ("stripes", "extents"),
+    "file_written": ("stripes", "extents", "patches"),
     "file_truncated": (),
     "hole_punched": (),
     "range_copied": (),

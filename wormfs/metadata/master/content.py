@@ -24,8 +24,10 @@ class Content:
         return self._read(lambda state: stripes_page(state, after, limit))
 
     def file_stripes(self, inode: int, first_index: int, limit: int) -> list[Stripe]:
-        """A file's stripes from an index on."""
-        return self._read(lambda state: list(state.content.stripes_from(inode, first_index, limit)))
+        """A file's stripes from an index on, and then its overlays."""
+        return self._read(
+            lambda state: list(state.content.stripes_from(inode, first_index, limit, NUMBER_MAX))
+        )
 
     def stripe_by_id(self, file: int, stripe_id: int, index: int = -1) -> Stripe | None:
         """The stripe whose chunks have this id and name `file`, whoever owns it.

@@ -15,13 +15,14 @@ from wormfs.core.state import At, Decision
 from wormfs.core.writing import (
     WrittenStripe,
     decide_commit_write,
+    decide_fold,
     decide_punch,
     decide_replace_stripe,
     decide_truncate,
 )
 from wormfs.metadata.operations.record import Operation
 from wormfs.metadata.operations.replies import changed_attributes, map_reply, opened_file
-from wormfs.metadata.state.convert import attributes_message, extent_records, hole_records
+from wormfs.metadata.state.convert import attributes_message, extent_records, hole_records, patch_records
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import metadata_pb2 as md
 from wormfs.rpc.v1 import types_pb2
@@ -107,23 +108,19 @@ ALLOCATE_STRIPES = Operation(
 """Never answered early: a client writes chunks under the new ids at once, so no id may be given out twice."""
 
 
+def _written(stripe: types_pb2.Stripe) -> WrittenStripe:
+    lengths = stripe.length_bytes, stripe.valid_bytes
+    return WrittenStripe(stripe.index, stripe.stripe_id, *lengths, hole_records(stripe.holes), stripe.seal)
+
+
 def _commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest) -> Decision:
     return decide_commit_write(
         state,
         at,
         session_id=request.caller.session_id,
         inode=request.inode,
-        stripes=[
-            WrittenStripe(
-                stripe.index,
-                stripe.stripe_id,
-                stripe.length_bytes,
-                stripe.valid_bytes,
-                hole_records(stripe.holes),
-                stripe.seal,
-            )
-            for stripe in request.stripes
-        ],
+        stripes=[_written(stripe) for stripe in request.stripes],
+        patches=patch_records(request.patches),
         extents=extent_records(request.extents),
         size_bytes=request.size_bytes,
         mtime_ns=request.mtime_ns,
@@ -261,3 +258,21 @@ MOVE_CHUNKS = Operation(
     describes=lambda request, _: (request.inode,),
 )
 """Only the mover, inside the master, asks for this."""
+
+
+def _fold_patches(state: "SqliteState", at: At, request: md.FoldPatchesRequest) -> Decision:
+    stripe = _written(request.stripe)
+    return decide_fold(
+        state, at, inode=request.inode, holder=request.holder, stripe=stripe, change=request.change
+    )
+
+
+FOLD_PATCHES = Operation(
+    m.Method("FoldPatches", md.FoldPatchesRequest, types_pb2.Empty),
+    Permission.SERVE,
+    inodes=("inode",),
+    decide=_fold_patches,
+    reaches=lambda _, request: (request.inode,),
+    describes=lambda request, _: (request.inode,),
+)
+"""Only the folding of cold files, inside the master, asks for this."""

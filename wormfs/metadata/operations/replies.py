@@ -3,9 +3,10 @@
 from typing import TYPE_CHECKING
 
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, FILE_SIZE_MAX_BYTES
+from wormfs.core.patches import overlay_indexes
 from wormfs.core.records import Inode
 from wormfs.core.state import Decision
-from wormfs.metadata.state.convert import attributes_message, extent_messages, stripe_message
+from wormfs.metadata.state.convert import attributes_message, extent_messages, patch_messages, stripe_message
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md
 
@@ -21,7 +22,7 @@ def attr_reply(row: Inode, sequence: int) -> fs.AttrReply:
 
 
 def map_reply(state: "SqliteState", row: Inode, first: int = 0, count: int = 0) -> md.FileMapReply:
-    """A page of a file's map: its stripes, and every extent within."""
+    """A page of a file's map: its stripes, and every patch, overlay and extent within."""
     count = min(count or FILE_MAP_PAGE_DEFAULT, MAP_PAGE_MAX)
     reply = md.FileMapReply(
         attributes=attributes_message(row), first_index=first, count=count, sequence=state.head.applied
@@ -32,6 +33,10 @@ def map_reply(state: "SqliteState", row: Inode, first: int = 0, count: int = 0) 
             if stripe.index >= first + count:
                 break
             reply.stripes.append(stripe_message(stripe))
+        if patches := state.content.patches(row.inode, first, first + count):
+            reply.patches.extend(patch_messages(patches.items()))
+            low, high = overlay_indexes(first, first + count)
+            reply.stripes.extend(map(stripe_message, state.content.stripes_from(row.inode, low, -1, high)))
         reply.extents.extend(
             extent_messages(state.content.extents(row.inode, first * size, (first + count) * size))
         )

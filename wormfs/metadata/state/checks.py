@@ -5,6 +5,7 @@ from collections.abc import Iterator
 import xxhash
 
 from wormfs.core.limits import INLINE_MAX_BYTES, ROOT_INODE
+from wormfs.core.patches import OVERLAY_FIRST_INDEX, overlay_index, page_of, patched_bytes, unpack
 from wormfs.metadata.state.columns import unpack_disks, unpack_holes
 from wormfs.metadata.state.schema import DIGESTED
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -55,14 +56,17 @@ _PROBLEMS: tuple[tuple[str, str], ...] = (
     (
         "inode {0} holds {2} bytes, but allocated_bytes is {1}",
         "SELECT i.inode, i.allocated_bytes, "
-        "coalesce((SELECT sum(valid_bytes - hole_bytes(holes)) FROM stripes s WHERE s.inode = i.inode), 0) + "
+        "coalesce((SELECT sum(valid_bytes - hole_bytes(holes)) FROM stripes s WHERE s.inode = i.inode "
+        f"AND stripe_index < {OVERLAY_FIRST_INDEX}), 0) + "
+        "coalesce((SELECT sum(patched_bytes(packed)) FROM patches p WHERE p.inode = i.inode), 0) + "
         "coalesce((SELECT sum(length_bytes) FROM extents x WHERE x.inode = i.inode), 0) AS held "
         "FROM inodes i WHERE i.mode & 61440 = 32768 AND i.allocated_bytes != held",
     ),
     (
         "stripe {1} of inode {0} reaches past the file's end or its own",
         "SELECT s.inode, s.stripe_index FROM stripes s JOIN inodes i USING (inode) "
-        "WHERE s.stripe_index * i.stripe_size_bytes + s.valid_bytes > i.size_bytes "
+        f"WHERE (s.stripe_index < {OVERLAY_FIRST_INDEX} "
+        "AND s.stripe_index * i.stripe_size_bytes + s.valid_bytes > i.size_bytes) "
         "OR s.valid_bytes > s.length_bytes OR s.valid_bytes < 1",
     ),
     (
@@ -122,6 +126,7 @@ def check_namespace(state: SqliteState) -> Iterator[str]:
     state.flush()
     state.connection.create_function("hole_bytes", 1, _hole_bytes, deterministic=True)
     state.connection.create_function("has_disk", 2, _has_disk, deterministic=True)
+    state.connection.create_function("patched_bytes", 1, patched_bytes, deterministic=True)
     for text, query in _PROBLEMS:
         for row in state.connection.execute(query):
             yield text.format(*row)
@@ -131,6 +136,27 @@ def check_namespace(state: SqliteState) -> Iterator[str]:
         if found != counts[name]:
             yield f"the state counts {counts[name]} {name.replace('_', ' ')}, but has {found}"
     yield from _unreachable(state)
+    yield from _patch_problems(state)
+
+
+def _patch_problems(state: SqliteState) -> Iterator[str]:
+    """Patches without their bytes or outside of their file, and overlays without patches."""
+    execute = state.connection.execute
+    query = "SELECT inode, stripe_index, valid_bytes FROM stripes WHERE stripe_index >= ?"
+    lengths = {(inode, index): valid for inode, index, valid in execute(query, (OVERLAY_FIRST_INDEX,))}
+    unnamed = set(lengths)
+    for inode, index, packed, room_bytes in execute(
+        "SELECT inode, stripe_index, packed, "
+        "coalesce(min(stripe_size_bytes, size_bytes - stripe_index * stripe_size_bytes), 0) "
+        "FROM patches LEFT JOIN inodes USING (inode)"
+    ):
+        first = overlay_index(page_of(index))
+        for start, length, number, at in unpack(packed):
+            unnamed.discard((inode, first + number))
+            if start + length > room_bytes or at + length > lengths.get((inode, first + number), 0):
+                yield f"a patch over stripe {index} of inode {inode} is outside of the file or of its overlay"
+    for inode, index in sorted(unnamed):
+        yield f"inode {inode} has an overlay on page {page_of(index)} of its map that no patch names"
 
 
 def _hole_bytes(column: bytes) -> int:

@@ -1,13 +1,15 @@
-"""What files hold: committed stripes, and the extents over them."""
+"""What files hold: committed stripes, and the patches and extents over them."""
 
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from wormfs.core.records import Extent, FileStripe, Inode, Span, Stripe
+from wormfs.core.patches import OVERLAY_FIRST_INDEX
+from wormfs.core.records import Extent, FileStripe, Inode, RangePatches, Span, Stripe
 from wormfs.core.sealing import ExtentBytes, SealedBytes
 from wormfs.metadata.state.columns import pack_disks, pack_holes, unpack_disks, unpack_holes
 from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.schema import OVERLAYS_VERSION
 
 _STRIPE_COLUMNS = (
     "stripe_index, stripe_id, codec, k, m, chunk_length_bytes, length_bytes, valid_bytes, disks, holes, "
@@ -26,6 +28,7 @@ class Content:
     def __init__(self, connection: sqlite3.Connection, head: Head) -> None:
         self._execute = connection.execute
         self._executemany = connection.executemany
+        self._head = head
         self._count = head.count
 
     def stripe(self, inode: int, index: int) -> Stripe | None:
@@ -35,15 +38,22 @@ class Content:
         ).fetchone()
         return None if row is None else _stripe(row)
 
-    def stripes_from(self, inode: int, first_index: int, limit: int = -1) -> Iterator[Stripe]:
-        """Stripes at `first_index` and beyond, in order."""
+    def stripes_from(
+        self, inode: int, first_index: int, limit: int = -1, end_index: int = OVERLAY_FIRST_INDEX
+    ) -> Iterator[Stripe]:
+        """Stripes in [first, end), in order. The usual end leaves overlays out."""
         rows = self._execute(
             f"SELECT {_STRIPE_COLUMNS} FROM stripes WHERE inode = ? AND stripe_index >= ? "
-            "ORDER BY stripe_index LIMIT ?",
-            (inode, first_index, limit),
+            "AND stripe_index < ? ORDER BY stripe_index LIMIT ?",
+            (inode, first_index, end_index, limit),
         )
         for row in rows:
             yield _stripe(row)
+
+    def stripe_count(self, inode: int, first_index: int, end_index: int) -> int:
+        """How many stripes or overlays a file has in [first, end)."""
+        query = "SELECT count(*) FROM stripes WHERE inode = ? AND stripe_index >= ? AND stripe_index < ?"
+        return int(self._execute(query, (inode, first_index, end_index)).fetchone()[0])
 
     def stripe_by_id(self, inode: int, stripe_id: int) -> Stripe | None:
         """A file's stripe of that id; looks at every stripe of the file."""
@@ -113,6 +123,45 @@ class Content:
         self._executemany("DELETE FROM stripes WHERE inode = ? AND stripe_index = ?", rows)
         self._count("stripes", -len(rows))
 
+    @property
+    def overlays_used(self) -> bool:
+        """Whether any file ever had an overlay."""
+        return bool(self._head.numbers["overlays_used"])
+
+    def use_overlays(self) -> None:
+        """From now on the state may have patches, and older programs must refuse it."""
+        if not self.overlays_used:
+            self._head.set_number("overlays_used", 1)
+            self._execute("INSERT OR IGNORE INTO migrations VALUES (?)", (OVERLAYS_VERSION,))
+
+    def patches(self, inode: int, first_index: int, end_index: int, limit: int = -1) -> dict[int, bytes]:
+        """The packed patches of the stripes [first, end) that have some, by index, in order."""
+        if not self.overlays_used:
+            return {}
+        rows = self._execute(
+            "SELECT stripe_index, packed FROM patches WHERE inode = ? AND stripe_index >= ? "
+            "AND stripe_index < ? ORDER BY stripe_index LIMIT ?",
+            (inode, first_index, end_index, limit),
+        )
+        return dict(rows)
+
+    def next_patched(self, inode: int, index: int) -> tuple[int, int] | None:
+        """The first (inode, stripe index) with patches, at this place or behind it."""
+        found: tuple[int, int] | None = self._execute(
+            "SELECT inode, stripe_index FROM patches WHERE (inode, stripe_index) >= (?, ?) "
+            "ORDER BY inode, stripe_index LIMIT 1",
+            (inode, index),
+        ).fetchone()
+        return found
+
+    def put_patches(self, inode: int, patches: Iterable[RangePatches]) -> None:
+        """Replace all patches of these stripes; empty ones remove them."""
+        for index, packed in patches:
+            if packed:
+                self._execute("INSERT OR REPLACE INTO patches VALUES (?, ?, ?)", (inode, index, packed))
+            else:
+                self._execute("DELETE FROM patches WHERE inode = ? AND stripe_index = ?", (inode, index))
+
     def extent_spans(self, inode: int, start_bytes: int, end_bytes: int) -> list[Span]:
         """Extents that begin in [start, end), in order."""
         rows = self._execute(
@@ -181,6 +230,7 @@ class Content:
     def next_held_stripe(self, row: Inode, index: int) -> int | None:
         """The first stripe index at or after `index` where the file has data."""
         found = [stripe.index for stripe in self.stripes_from(row.inode, index, 1)]
+        found += self.patches(row.inode, index, OVERLAY_FIRST_INDEX, 1)
         span = next(self.extent_spans_from(row.inode, index * row.stripe_size_bytes), None)
         if span is not None:
             found.append(span.offset_bytes // row.stripe_size_bytes)
@@ -190,8 +240,9 @@ class Content:
         """The lowest file offset from which on at most `rows` stripes and `rows` extents begin."""
         # The first row beyond `rows` must stay: cut just behind its start.
         stripe = self._execute(
-            "SELECT stripe_index FROM stripes WHERE inode = ? ORDER BY stripe_index DESC LIMIT 1 OFFSET ?",
-            (row.inode, rows),
+            "SELECT stripe_index FROM stripes WHERE inode = ? AND stripe_index < ? UNION ALL "
+            "SELECT stripe_index FROM patches WHERE inode = ? ORDER BY stripe_index DESC LIMIT 1 OFFSET ?",
+            (row.inode, OVERLAY_FIRST_INDEX, row.inode, rows),
         ).fetchone()
         extent = self._execute(
             "SELECT offset_bytes FROM extents WHERE inode = ? ORDER BY offset_bytes DESC LIMIT 1 OFFSET ?",

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from wormfs.core import events as ev
 from wormfs.core.errors import NewerProgramError
 from wormfs.core.jobs import Job
-from wormfs.core.records import Extent, Inode, Span, Stripe
+from wormfs.core.records import Extent, Inode, RangePatches, Span, Stripe
 from wormfs.core.sealing import ExtentBytes, SealedBytes
 from wormfs.core.types import Codec, Policy
 from wormfs.rpc.access_messages import api_key_message, api_key_record, rights_message, rights_record
@@ -118,6 +118,16 @@ def extent_records(messages: Iterable[types_pb2.Extent]) -> tuple[Extent, ...]:
     return tuple([Extent(message.offset_bytes, extent_bytes(message)) for message in messages])
 
 
+def patch_messages(patches: Iterable[tuple[int, bytes]]) -> list[types_pb2.RangePatches]:
+    """The messages for the patches of stripes."""
+    return [types_pb2.RangePatches(index=index, packed=packed) for index, packed in patches]
+
+
+def patch_records(messages: Iterable[types_pb2.RangePatches]) -> tuple[RangePatches, ...]:
+    """The patches of stripes from their messages."""
+    return tuple([RangePatches(message.index, message.packed) for message in messages]) if messages else ()
+
+
 def policy_message(policy: Policy) -> types_pb2.Policy:
     """A policy."""
     return types_pb2.Policy(
@@ -158,6 +168,7 @@ _FILL: dict[str, Callable[[Any, Any], object]] = {
     "policy": lambda message, policy: message.CopyFrom(policy_message(policy)),
     "stripes": lambda messages, stripes: messages.extend([stripe_message(stripe) for stripe in stripes]),
     "extents": lambda messages, extents: messages.extend(extent_messages(extents)),
+    "patches": lambda messages, patches: messages.extend(patch_messages(patches)),
     "addresses": lambda messages, addresses: messages.extend(addresses),
     "stripe_ids": lambda messages, stripe_ids: messages.extend(stripe_ids),
     "inodes": lambda messages, inodes: messages.extend(inodes),
@@ -177,6 +188,7 @@ _TO_RECORD: dict[str, Callable[[Any], Any]] = {
     "policy": policy_record,
     "stripes": lambda messages: tuple(stripe_record(message) for message in messages),
     "extents": extent_records,
+    "patches": patch_records,
     "addresses": tuple,
     "stripe_ids": tuple,
     "inodes": tuple,

@@ -33,6 +33,7 @@ _OF_SESSIONS = frozenset(
         ev.StripesAllocated,
         ev.StripesAbandoned,
         ev.FileWritten,
+        ev.OverlaysUsed,
         ev.FileTruncated,
         ev.HolePunched,
         ev.RangeCopied,

@@ -101,6 +101,10 @@ def _add_content(state: "SqliteState", row: Inode, entry: fs.DirEntry) -> int:
     entry.extents.extend(extent_messages(extents))
     inline_bytes = sum(len(extent.data) for extent in extents)
     if inline_bytes < row.allocated_bytes:
+        if state.content.patches(row.inode, 0, SMALL_STRIPES):  # only the file's map lists them
+            entry.has_content = False
+            entry.ClearField("extents")
+            return 0
         stripes = state.content.stripes_from(row.inode, 0, SMALL_STRIPES)
         entry.stripes.extend([stripe_message(stripe) for stripe in stripes])
     return inline_bytes

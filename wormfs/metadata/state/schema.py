@@ -281,6 +281,16 @@ CREATE TABLE logins (
 ) WITHOUT ROWID;
 """
 
+SCHEMA_OVERLAYS = """
+-- Bytes of overlays over a stripe (core/overlays.py). Overlays are rows of `stripes`, from index 2^62 on.
+CREATE TABLE IF NOT EXISTS patches (
+    inode        INTEGER NOT NULL,
+    stripe_index INTEGER NOT NULL,
+    packed       BLOB NOT NULL,            -- core/patches.py; never empty
+    UNIQUE (inode, stripe_index)
+);
+"""
+
 MIGRATIONS: tuple[str, ...] = (
     SCHEMA_V1,
     SCHEMA_V2,
@@ -293,8 +303,11 @@ MIGRATIONS: tuple[str, ...] = (
     SCHEMA_JOINING,
     SCHEMA_SEALING,
     SCHEMA_ACCOUNTS,
+    SCHEMA_OVERLAYS,
 )
 """Script i takes a database from version i to i + 1. Never edit one that was released."""
+OVERLAYS_VERSION = MIGRATIONS.index(SCHEMA_OVERLAYS) + 1
+"""Only the first overlay records this step. Until then release 0.3.0 can use the state and checkpoints."""
 
 DIGESTED: tuple[tuple[str, str], ...] = (
     ("nodes", "SELECT * FROM nodes ORDER BY number"),
@@ -349,6 +362,7 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ("", "SELECT * FROM accounts ORDER BY name"),
     ("", "SELECT * FROM api_keys ORDER BY name"),
     ("", "SELECT * FROM logins ORDER BY number"),
+    ("", "SELECT * FROM patches ORDER BY inode, stripe_index"),
 )
 """The queries for the digest, with names: all tables but head.
 
@@ -371,6 +385,5 @@ def migrate(connection: sqlite3.Connection) -> None:
             f"metadata schema {version} is newer than this program's {len(MIGRATIONS)}: upgrade WormFS"
         )
     for step in range(version, len(MIGRATIONS)):
-        connection.executescript(
-            f"BEGIN; {MIGRATIONS[step]} INSERT INTO migrations VALUES ({step + 1}); COMMIT;"
-        )
+        record = "" if step + 1 == OVERLAYS_VERSION else f"INSERT INTO migrations VALUES ({step + 1});"
+        connection.executescript(f"BEGIN; {MIGRATIONS[step]} {record} COMMIT;")

@@ -370,6 +370,12 @@ class Nodes:
         """Whether nodes run different versions: the replicas of older ones stop at events new to them."""
         return len({life.version for life in self._nodes.values() if life.online}) > 1
 
+    @property
+    def have_one_version(self) -> bool:
+        """Whether all nodes, also those offline, are known to run the same version."""
+        lives = [self._nodes.get(node.number) for node in self._machine.cluster.nodes()]
+        return len({life.version if life else None for life in lives}) <= 1
+
     def node_of(self, disk: int) -> int:
         """The number of the disk's node; NotFoundError for an unknown disk."""
         if disk not in self._node_of:

@@ -34,6 +34,7 @@ from wormfs.node.master.exclusive import Exclusive
 from wormfs.node.master.gates import Gates
 from wormfs.node.master.locks import LockService
 from wormfs.node.master.nodes import Nodes
+from wormfs.node.master.overlay_gate import OverlayGate
 from wormfs.node.master.own_commands import OwnCommandService
 from wormfs.node.master.placing import place
 from wormfs.node.master.recalls import Recalls
@@ -99,12 +100,16 @@ class MasterService:
             machine, self.leases, self._admission, recalls, lambda: nodes.is_upgrading
         )
         self._own = OwnCommandService(machine, self.leases, self._admission, self._exclusive, recalls)
-        self._requests = Requests(machine, self.leases, self._admission, gates, recalls, self._exclusive)
+        overlays = OverlayGate(machine, nodes, self._admission)
+        self._requests = Requests(
+            machine, self.leases, self._admission, gates, recalls, self._exclusive, overlays
+        )
         self._make_plain = self._requests.handler(names.MAKE_NODE)
         self._commit_plain = self._requests.handler(content.COMMIT_WRITE)
         self._take_lease = self._requests.handler(content.ACQUIRE_WRITE_LEASE)
         self._replace = self._requests.handler(content.REPLACE_STRIPE)
         self._move = self._requests.handler(content.MOVE_CHUNKS)
+        self._fold = self._requests.handler(content.FOLD_PATCHES)
         self._get_attr = self._requests.handler(attributes.GET_ATTR)
 
     def register(self, registry: Registry, *, confirmed: bool = False) -> None:
@@ -280,6 +285,11 @@ class MasterService:
         """The mover's command: replace chunks by their copies; otherwise like `replace_stripe`."""
         request.caller.SetInParent()
         await self._move(_OURSELVES, request, None)
+
+    async def fold_patches(self, request: metadata_pb2.FoldPatchesRequest) -> None:
+        """Replace a stripe and its patches by a new stripe. Raises StaleError if the file has changed."""
+        request.caller.SetInParent()
+        await self._fold(_OURSELVES, request, None)
 
     async def recall_writer(self, inode: int) -> None:
         """Have the session that writes a file save its bytes. It asks for new placements after that."""

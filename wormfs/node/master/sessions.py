@@ -220,7 +220,7 @@ class SessionService:
         notes.identity = principal.short
         notes.attempt, notes.label = request.attempt, request.label
         notes.reads_holes, notes.reads_shared = request.reads_holes, request.reads_shared
-        notes.reads_sealed = request.reads_sealed
+        notes.reads_sealed, notes.reads_patches = request.reads_sealed, request.reads_patches
         notes.done = set()  # the request lists all open files: an open that is repeated now is a new one
         self._early.end(number)
         if request.keeps_entries:

@@ -116,6 +116,14 @@ class Extent(_message.Message):
     sealed_start: int
     def __init__(self, offset_bytes: _Optional[int] = ..., data: _Optional[bytes] = ..., sealed_bytes: _Optional[int] = ..., sealed_start: _Optional[int] = ...) -> None: ...
 
+class RangePatches(_message.Message):
+    __slots__ = ("index", "packed")
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    PACKED_FIELD_NUMBER: _ClassVar[int]
+    index: int
+    packed: bytes
+    def __init__(self, index: _Optional[int] = ..., packed: _Optional[bytes] = ...) -> None: ...
+
 class Caller(_message.Message):
     __slots__ = ("session_id", "operation", "acknowledged")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]

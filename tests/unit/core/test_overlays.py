@@ -1,0 +1,113 @@
+"""What the master accepts as patches, and the arithmetic of patches."""
+
+from random import Random
+
+import pytest
+
+from tests.unit.core.memory_state import STRIPE_BYTES
+from tests.unit.core.test_writing import FileWorld
+from wormfs.core.errors import InvalidError, NotSupportedError, StaleError
+from wormfs.core.limits import RANGE_PATCHES_MAX
+from wormfs.core.patches import overlay_index, pack, unpack, visible, without
+from wormfs.core.records import RangePatches
+from wormfs.core.writing import WrittenStripe, decide_commit_write, decide_fold
+from wormfs.metadata.state.checks import check_namespace
+from wormfs.metadata.state.schema import OVERLAYS_VERSION
+
+NUMBER = 7
+INDEX = overlay_index(0, NUMBER)
+GOOD = RangePatches(1, pack([(10, 100, NUMBER, 0)]))
+
+
+def commit(world: FileWorld, *patches: RangePatches, index: int = INDEX) -> None:
+    overlay = WrittenStripe(index, world.allocate()[0], 100, 100)
+    world.take(
+        decide_commit_write(
+            world.state,
+            world.next(),
+            session_id=world.session,
+            inode=world.inode,
+            stripes=[overlay],
+            patches=patches,
+            size_bytes=4 * STRIPE_BYTES,
+        )
+    )
+
+
+def sources(packed: bytes) -> dict[int, tuple[int, int]]:
+    """Where each patched byte comes from."""
+    return {
+        start + n: (number, at + n) for start, length, number, at in unpack(packed) for n in range(length)
+    }
+
+
+def test_the_newest_patch_counts() -> None:
+    random = Random(1)
+    for _ in range(500):
+        packed = pack([(random.randrange(40), random.randint(1, 12), n, n * 3) for n in range(8)])
+        start, end = sorted(random.sample(range(50), 2))
+        inside = {at: source for at, source in sources(packed).items() if start <= at < end}
+        seen = visible(packed, start, end)
+        assert sources(pack(seen)) == inside
+        assert sum(each.length_bytes for each in seen) == len(inside)
+        assert sources(without(packed, start, end)).items() == sources(packed).items() - inside.items()
+
+
+@pytest.mark.parametrize(
+    "patches",
+    [
+        [],
+        [GOOD, GOOD],
+        [GOOD._replace(index=256)],
+        [GOOD._replace(index=4)],
+        [GOOD._replace(packed=b"")],
+        [GOOD._replace(packed=GOOD.packed[1:])],
+        [RangePatches(1, pack([(0, 0, NUMBER, 0)]))],
+        [RangePatches(1, pack([(0, 100, NUMBER, 1)]))],
+        [RangePatches(1, pack([(0, 100, NUMBER + 1, 0)]))],
+        [RangePatches(1, pack([(STRIPE_BYTES - 99, 100, NUMBER, 0)]))],
+    ],
+)
+def test_impossible_patches_are_refused(patches: list[RangePatches]) -> None:
+    with pytest.raises(InvalidError):
+        commit(FileWorld(), *patches)
+
+
+def test_an_overlay_replaces_nothing_and_patches_are_limited() -> None:
+    world = FileWorld()
+    with pytest.raises(InvalidError):
+        commit(world, GOOD, index=NUMBER)
+    with pytest.raises(NotSupportedError):
+        commit(world, RangePatches(1, GOOD.packed * (RANGE_PATCHES_MAX + 1)))
+    commit(world, GOOD)
+    with pytest.raises(NotSupportedError):
+        commit(world, GOOD)
+
+
+def test_older_programs_can_use_the_state_until_the_first_overlay() -> None:
+    world = FileWorld()
+    query = "SELECT max(version) FROM migrations"
+    assert world.state.connection.execute(query).fetchone() == (OVERLAYS_VERSION - 1,)
+    commit(world, GOOD)
+    assert world.state.connection.execute(query).fetchone() == (OVERLAYS_VERSION,)
+
+
+def test_a_fold_of_old_bytes_is_refused() -> None:
+    world = FileWorld()
+    commit(world, GOOD)
+    stripe, change = WrittenStripe(1, world.allocate()[0], 110, 110), world.row(world.inode).change
+    world.truncate(STRIPE_BYTES + 50)
+    with pytest.raises(StaleError):
+        decide_fold(
+            world.state, world.next(), inode=world.inode, holder=world.session, stripe=stripe, change=change
+        )
+
+
+@pytest.mark.parametrize(
+    ("table", "text"), [("stripes", "a patch over stripe 1"), ("patches", "no patch names")]
+)
+def test_fsck_finds_patches_and_overlays_without_each_other(table: str, text: str) -> None:
+    world = FileWorld()
+    commit(world, GOOD)
+    world.state.connection.execute(f"DELETE FROM {table}")
+    assert any(text in problem for problem in check_namespace(world.state))

@@ -1,0 +1,147 @@
+"""Decides which unsaved bytes go into overlays, and which stripes are written anew to fold their patches.
+
+Few bytes are cheapest as extents. Many bytes of one stripe are cheapest as a new stripe. Overlays take what
+lies between. Each page of the map is planned by itself.
+"""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from itertools import groupby
+from typing import NamedTuple
+
+from wormfs.client.content.inode_state import InodeState
+from wormfs.client.content.patch_map import PatchPage
+from wormfs.client.content.pieces import DirtyStripe, Piece, total_bytes
+from wormfs.core.content import extents_max_bytes
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, INLINE_MAX_BYTES, PAGE_OVERLAYS_MAX, RANGE_PATCHES_MAX
+from wormfs.core.patches import OVERLAY_PAGES, overlays_in, page_of
+
+SCATTERED_SHARE = 4
+"""Bytes go into an overlay only if their stripe is at least so many times as long."""
+SWEEP_FACTOR = 4
+"""The extents of a page move into overlays when they are so many times the least bytes of an overlay."""
+WASTE_FACTOR = 2
+"""Overlays of a page may take so many times the bytes of its patches, plus WASTE_STRIPES stripes."""
+WASTE_STRIPES = 16
+FOLDS_PER_OVERLAY = 2
+"""While a page has too many overlays, each new one pays for so many folds that empty the oldest one."""
+_STAGGER = 16
+
+
+class Scattered(NamedTuple):
+    """The bytes of one stripe's range that go into an overlay."""
+
+    index: int  # type: ignore[assignment]  # hides tuple.index
+    extents: Sequence[Piece]  # all committed ones: the patches replace them
+    dirty: DirtyStripe  # over the extents; may be empty
+    total_bytes: int
+
+
+@dataclass(slots=True)
+class OverlayPlan:
+    """What to store. Stripes that it does not name become extents or stripes, as without overlays."""
+
+    overlays: list[list[Scattered]] = field(default_factory=list)
+    folds: list[int] = field(default_factory=list)  # indexes of stripes; some may have no dirty bytes
+
+
+def plan_overlays(state: InodeState, indexes: Iterable[int], min_bytes: int) -> OverlayPlan:
+    """Plan how these dirty stripes are saved. None of them is being stored.
+
+    `min_bytes`: fewer new bytes on a page become extents, if they fit there.
+    """
+    plan = OverlayPlan()
+    known = [index for index in sorted(indexes) if state.has_map(index)]
+    for page, of_page in groupby(known, page_of):
+        found = _scattered(state, of_page)
+        if page < OVERLAY_PAGES and found:
+            _plan_page(plan, state, page, _worth_an_overlay(state, page, found, min_bytes))
+    return plan
+
+
+def _scattered(state: InodeState, indexes: Iterable[int]) -> list[Scattered]:
+    """Those ranges whose extents and dirty bytes are few for their stripe, and are no append."""
+    found = []
+    for index in indexes:
+        dirty, extents = state.dirty.get(index) or DirtyStripe(), state.extents.get(index, ())
+        held_bytes = dirty.dirty_bytes + total_bytes(extents)
+        base_end, end = state.base_end_bytes(index), dirty.end_bytes
+        appends = end > base_end and dirty.covers(base_end, end)
+        if not appends and 0 < held_bytes * SCATTERED_SHARE <= max(base_end, end):
+            found.append(Scattered(index, extents, dirty, held_bytes))
+    return found
+
+
+def _worth_an_overlay(
+    state: InodeState, page: int, found: list[Scattered], min_bytes: int
+) -> list[Scattered]:
+    """The ranges that go into overlays now: none, or `found`, perhaps with all extents of the page."""
+    if sum([each.dirty.dirty_bytes for each in found]) >= min_bytes:
+        return found
+    if all(each.total_bytes <= INLINE_MAX_BYTES for each in found):
+        return []
+    indexes = range(page * FILE_MAP_PAGE_DEFAULT, (page + 1) * FILE_MAP_PAGE_DEFAULT)
+    swept = found + _scattered(
+        state, [each for each in indexes if each in state.extents and _is_idle(state, each)]
+    )
+    are_many = sum([each.total_bytes for each in swept]) >= SWEEP_FACTOR * min_bytes
+    return swept if are_many or not all(_fits_inline(state, each) for each in found) else []
+
+
+def _is_idle(state: InodeState, index: int) -> bool:
+    return index not in state.dirty and index not in state.storing
+
+
+def _fits_inline(state: InodeState, each: Scattered) -> bool:
+    stripe = state.stripes.get(each.index)
+    return each.dirty.has_short_pieces and each.total_bytes <= extents_max_bytes(
+        stripe.valid_bytes if stripe else 0
+    )
+
+
+def _plan_page(plan: OverlayPlan, state: InodeState, page: int, chosen: list[Scattered]) -> None:
+    if not chosen:
+        return
+    size = state.stripe_size_bytes
+    count = -(-sum([each.total_bytes for each in chosen]) // size)
+    indexes = {each.index for each in chosen}
+    oldest = _pinning_oldest(state.patch_pages.get(page) or PatchPage(), size)
+    folds = [each for each in oldest if each in indexes or _is_idle(state, each)][: count * FOLDS_PER_OVERLAY]
+    plan.folds += folds
+    room_bytes = 0
+    for each in chosen:
+        if each.index in folds:
+            continue
+        if _is_full(state, each):
+            plan.folds.append(each.index)
+            continue
+        if each.total_bytes > room_bytes:
+            plan.overlays.append([])
+            room_bytes = size
+        plan.overlays[-1].append(each)
+        room_bytes -= each.total_bytes
+
+
+def _is_full(state: InodeState, each: Scattered) -> bool:
+    """Whether a stripe would have too many patches: from a half to all of its length.
+
+    The limit differs between stripes. Else all stripes of an evenly written file would be full together.
+    """
+    patches = state.patches(each.index)
+    count = patches.count + len(each.extents) + len(each.dirty.pieces) + len(each.dirty.ranges)
+    share = (_STAGGER + 1 + each.index % _STAGGER) / (2 * _STAGGER)
+    return (
+        count > share * RANGE_PATCHES_MAX / 2
+        or patches.total_bytes + each.total_bytes > share * state.stripe_size_bytes
+    )
+
+
+def _pinning_oldest(page: PatchPage, stripe_size_bytes: int) -> list[int]:
+    """If a page has too many overlays, or they are mostly waste: the stripes with patches in the oldest."""
+    if len(page.overlays) < PAGE_OVERLAYS_MAX // 2:
+        stored_bytes = sum([each.length_bytes for each in page.overlays.values()])
+        needed_bytes = sum([each.total_bytes for each in page.ranges.values()])
+        if stored_bytes <= WASTE_FACTOR * needed_bytes + WASTE_STRIPES * stripe_size_bytes:
+            return []
+    oldest = min(page.overlays, key=lambda number: page.overlays[number].stripe_id)
+    return [index for index, each in page.ranges.items() if oldest in overlays_in(each.packed)]

@@ -1,0 +1,90 @@
+"""Reads the bytes of patches from their overlays."""
+
+from collections.abc import Iterator
+from operator import attrgetter
+from typing import NamedTuple
+
+import trio
+
+from wormfs.client.content.inode_state import InodeState
+from wormfs.client.content.stripe_content import StripeContent
+from wormfs.core.errors import WormError
+from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
+from wormfs.core.patches import Patch, page_of, visible
+from wormfs.rpc.v1 import types_pb2
+
+READS_AT_ONCE = 8
+GAP_MAX_BYTES = 4 * CHECKSUM_BLOCK_BYTES
+"""Reading so many needless bytes between two patches is cheaper than a second request."""
+
+
+class PatchRun(NamedTuple):
+    """Patches that lie close together in one overlay, in its order: one read fetches them."""
+
+    overlay: types_pb2.Stripe
+    patches: list[Patch]
+
+    @property
+    def end_bytes(self) -> int:
+        """One past their last byte in the overlay."""
+        return self.patches[-1].overlay_start_bytes + self.patches[-1].length_bytes
+
+
+def patch_runs(state: InodeState, index: int, start_bytes: int, end_bytes: int) -> list[PatchRun]:
+    """What to read for the bytes [start, end) of a stripe's range. A snapshot: the map may change."""
+    packed = state.patches(index).packed
+    if not packed:
+        return []
+    overlays = state.patch_pages[page_of(index)].overlays
+    runs: list[PatchRun] = []
+    for patch in sorted(
+        visible(packed, start_bytes, end_bytes), key=attrgetter("overlay", "overlay_start_bytes")
+    ):
+        overlay = overlays[patch.overlay]
+        if (
+            runs
+            and runs[-1].overlay is overlay
+            and 0 <= patch.overlay_start_bytes - runs[-1].end_bytes <= GAP_MAX_BYTES
+        ):
+            runs[-1].patches.append(patch)
+        else:
+            runs.append(PatchRun(overlay, [patch]))
+    return runs
+
+
+def covered_bytes(runs: list[PatchRun]) -> int:
+    """How many bytes of the stripe's range the runs cover."""
+    return sum([patch.length_bytes for run in runs for patch in run.patches])
+
+
+async def lay_patches(
+    stripes: StripeContent, inode: int, runs: list[PatchRun], out: memoryview, out_start_bytes: int
+) -> None:
+    """Read patches into `out`, a window of their stripe's range. Raises as StripeContent.read_range."""
+    failures: list[WormError] = []  # raised behind the nursery, which would wrap them in a group
+
+    async def read(run: PatchRun) -> None:
+        first = run.patches[0].overlay_start_bytes
+        data = memoryview(bytearray(run.end_bytes - first))
+        await stripes.read_range(inode, run.overlay, first, run.end_bytes, data)
+        for start, length, _, at in run.patches:
+            to = start - out_start_bytes
+            out[to : to + length] = data[at - first : at - first + length]
+
+    async def read_all(queue: Iterator[PatchRun]) -> None:
+        try:
+            for run in queue:
+                await read(run)
+        except WormError as error:
+            failures.append(error)
+            nursery.cancel_scope.cancel()
+
+    if len(runs) == 1:
+        await read(runs[0])
+    elif runs:
+        queue = iter(runs)
+        async with trio.open_nursery() as nursery:
+            for _ in runs[:READS_AT_ONCE]:
+                nursery.start_soon(read_all, queue)
+    if failures:
+        raise failures[0]
