@@ -94,7 +94,7 @@ def test_overlays_through_lost_nodes_repair_scrub_conversion_and_drain(cluster: 
         return table.nodes().isdisjoint(lost)
 
     wait_until(is_repaired, "no overlay needs the lost nodes", 60)
-    table.ask("policy", "set", "/db", "2+1", "--convert")
+    table.ask("policy", "set", "/", "2+1", "--convert")
     wait_until(lambda: {len(each["chunks"]) for each in table.overlays()} == {3}, "they are converted", 60)
     for name in lost:
         six.start(int(name[-1]))

@@ -3,10 +3,12 @@
 from collections.abc import Callable
 from contextlib import nullcontext
 from pathlib import Path
+from random import Random
 
 import pytest
 import yaml
 
+from tests.cluster.files import scatter
 from tests.harness import Cluster
 from tests.release.installed import NEW, OLD, Release, cluster_in, logged_in
 from tests.release.load import Load
@@ -80,3 +82,34 @@ def test_upgrade_and_downgrade_under_load(engine: str, short_folder: Callable[[]
         f"{engine}: {OLD.version} to {NEW.version} and back: {len(load.digests)} files, no error, "
         f"longest wait {load.longest_round_s:.1f} s"
     )
+
+
+def test_overlays_wait_for_the_last_older_program(short_folder: Callable[[], Path]) -> None:
+    content, random = bytearray(16 << 20), Random(1)
+
+    def makes_overlays() -> bool:
+        point = NEW.mount(cluster, "new")
+        scatter(point / "table", content, random, 100)
+        cluster.unmount(point)
+        return "overlay" in NEW.ask(cluster, "locate", "/table")
+
+    with cluster_in(short_folder()) as cluster:
+        OLD.run(
+            "wormfs", "dev", "up", "--dir", cluster.folder, "--nodes", "2", "--disks", "3", "--policy", "4+2"
+        )
+        old = OLD.mount(cluster, "old")
+        (old / "table").write_bytes(content)
+        cluster.unmount(old)
+        for node in (1, 2):  # first the master is old, then only the other node
+            assert not makes_overlays()
+            cluster.stop(node)
+            NEW.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", str(node))
+            NEW.ask(cluster, "node", "ready", "--wait", "60")
+        OLD.mount(cluster, "old")
+        assert not makes_overlays()
+        assert (old / "table").read_bytes() == content
+        cluster.unmount(old)
+        assert makes_overlays()
+        with pytest.raises(OSError, match="not supported"):
+            (OLD.mount(cluster, "old") / "table").read_bytes()
+        assert (NEW.mount(cluster, "new") / "table").read_bytes() == content

@@ -17,6 +17,7 @@ import trio
 from wormfs.client.caches.holdings import Holdings
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_leases import InodeLeases
+from wormfs.client.content.inode_state import InodeState
 from wormfs.client.leases import recalls
 from wormfs.client.leases.session_events import SessionEvents
 from wormfs.client.leases.write_leases import WriteLeases
@@ -26,7 +27,7 @@ from wormfs.client.master.lease import SessionLease
 from wormfs.client.master.session import Session
 from wormfs.client.requests.saving import Saving
 from wormfs.core import events as ev
-from wormfs.core import holes, owners
+from wormfs.core import holes, overlays, owners
 from wormfs.core.errors import NotMasterError
 from wormfs.core.leases import LeaseTable
 from wormfs.core.lock_table import LockTable
@@ -182,6 +183,7 @@ OWN_FAILOVERS = replace(OWN, operations=6, faults=("kill", "die_with_answers"), 
 MISSES_A_MASTER = Size(names=1, files=0, operations=40, reads=200, faults=("miss_a_master",), fault_mean=3)
 """While the only mount that changes anything is away, a master serves the reader."""
 
+OVERLAYS = replace(CONTENT, overlays=True)
 LAPSES = replace(CONTENT, changes=60, faults=("lose_client",), fault_mean=4)
 
 
@@ -289,6 +291,8 @@ PLANTED: dict[str, Bug] = {
     "granted numbers are given out again": Bug(
         exclusive, "NumbersSkipped", lambda last: ev.NumbersSkipped(last - 60), OWN
     ),
+    "holes leave patches": Bug(overlays, "without", lambda packed, *_: packed, OVERLAYS),
+    "a mount forgets its own patches": Bug(InodeState, "committed_overlay", _forget, OVERLAYS),
     "lost changes are not told": Bug(SessionEvents, "on_lost", _forget, MISSES_A_MASTER),
     "bytes that could not be saved are dropped": Bug(
         FileWriter, "_take_back_failed", _drop_failed, _under(CONTENT, "full_disk")

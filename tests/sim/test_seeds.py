@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.sim.planted import PLANTED
-from wormfs.sim.runs import LOCKING_FROM, OWNING_FROM
+from wormfs.sim.runs import LOCKING_FROM, OVERLAYS_FROM, OWNING_FROM
 
 ROOT = Path(__file__).parents[2]
 FIXED = "1-5"
@@ -56,6 +56,12 @@ def test_own_answers_keep_every_promise() -> None:
     done = run("wormfs.sim", "--seeds", f"{OWNING_FROM}-{OWNING_FROM + 2}")
     assert done.returncode == 0, done.stdout + done.stderr
     assert re.search(r"; \d{2,} own answers;", done.stdout)
+
+
+def test_overlays_keep_every_promise() -> None:
+    done = run("wormfs.sim", "--seeds", f"{OVERLAYS_FROM}-{OVERLAYS_FROM + 1}")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert re.search(r"; [1-9]\d* overlays, [1-9]\d* folded", done.stdout)
 
 
 def test_fresh_seeds_keep_every_promise() -> None:

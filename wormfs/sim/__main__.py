@@ -30,7 +30,7 @@ def _arguments() -> argparse.Namespace:
 def _run(seeds: Iterable[int], until_s: float) -> int:
     """Run seeds up to the first that fails; answers the exit code."""
     begun_s = time.monotonic()
-    ran = commands = faults = undecided = adopted = losses = cached = locks = own = 0
+    ran = commands = faults = undecided = adopted = losses = cached = locks = own = overlays = folds = 0
     simulated_s = 0.0
     failed: Report | None = None
     for seed in seeds:
@@ -45,6 +45,8 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         adopted += report.adopted
         losses += report.losses
         cached += report.cached
+        overlays += report.overlays
+        folds += report.folds
         locks += report.locks
         own += report.own
         if report.problems:
@@ -55,7 +57,8 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         f"{ran} seeds, {commands} commands, {faults} faults, {simulated_s / 3600:.1f} simulated hours "
         f"in {took_s:.0f} s ({ran / max(took_s, 1e-9):.1f} seeds/s); {undecided} undecided\n"
         f"{adopted} entries that were answered early were replayed; {losses} mounts lost answers; "
-        f"{cached} answers from caches; {own} own answers; {locks} locks taken"
+        f"{cached} answers from caches; {overlays} overlays, {folds} folded when cold; "
+        f"{own} own answers; {locks} locks taken"
     )
     if failed is None:
         return 0

@@ -5,6 +5,7 @@ appends entries, each with the next number. After the run: the numbers have no g
 session was done twice.
 """
 
+from collections import Counter
 from dataclasses import dataclass, field
 
 from wormfs.etcd.types import EtcdEventKind, EtcdEvents
@@ -22,6 +23,7 @@ class LogWatcher:
     entries: list[bytes] = field(default_factory=list)  # serialized LogEntry, from sequence 1 on
     done: dict[tuple[int, int], int] = field(default_factory=dict)  # after finish(): operation -> entry
     adopted_count: int = 0  # entries that were replayed
+    kinds: Counter[str | None] = field(default_factory=Counter)  # of events
     _masters: dict[int, str] = field(default_factory=dict)  # epoch -> the node that won it
 
     @property
@@ -77,6 +79,7 @@ class LogWatcher:
             if entry.epoch < epoch:
                 self.problems.append(f"entry {number} of epoch {entry.epoch} comes after epoch {epoch}")
             epoch = entry.epoch
+            self.kinds.update(event.WhichOneof("kind") for event in entry.events)
             self.adopted_count += entry.HasField("origin")
             if entry.HasField("operation"):
                 key = entry.operation.session_id, entry.operation.operation

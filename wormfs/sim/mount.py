@@ -104,6 +104,7 @@ class SimMount:
         self.name = name
         self.alias = name  # in the history; each life has its own
         self.process = MountProcess(name, clock)
+        self.options = OPTIONS
         self.hurry = trio.Event()
         self.done = trio.Event()  # set when all programs are done
         self.stir = Signal()
@@ -134,7 +135,7 @@ class SimMount:
             with owned_by(process), trio.CancelScope() as self._life:
                 try:
                     async with open_filesystem(
-                        self._addresses, label=self.alias, kernel=self.make_kernel(), options=OPTIONS
+                        self._addresses, label=self.alias, kernel=self.make_kernel(), options=self.options
                     ) as self._fs:
                         await self.begin()
                         self._mounted.set()

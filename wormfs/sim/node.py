@@ -62,6 +62,7 @@ class SimNode:
         self.name = f"node-{number}"
         self.address = f"{self.name}:{PORT}"
         self.disk = disk
+        self.fold_after_s = 600.0
         self.process = NodeProcess(self.name, clock)
         self._etcd = etcd
         self._sockets = sockets
@@ -159,6 +160,7 @@ class SimNode:
             metadata=MetadataConfig(engine="etcd", endpoints=(f"{ETCD}:2379",)),
             security=SecurityConfig(enforce=False),
             drain_s=0.5,
+            fold_after_s=self.fold_after_s,
         )
 
     async def _live(self, process: NodeProcess) -> None:

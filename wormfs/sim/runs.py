@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 
 from wormfs.sim.faults import FAULTS_MEAN
 
+OVERLAYS_FROM = 1 << 29
 OWNING_FROM = 1 << 30
 LOCKING_FROM = 1 << 31
 
@@ -25,10 +26,13 @@ class Size:
     length_s: float = 45.0  # simulated, until the last fault has begun
     faults: tuple[str, ...] = ()  # their kinds; all, if empty
     fault_mean: int = FAULTS_MEAN  # of their number
+    overlays: bool = False  # even single small writes go into overlays, and files are cold within seconds
 
     @classmethod
     def of(cls, seed: int) -> "Size":
-        """Seeds from OWNING_FROM on are about own answers, those from LOCKING_FROM on about locks."""
+        """High seeds are about one subject each: overlays, own answers, or locks."""
+        if OVERLAYS_FROM <= seed < OWNING_FROM:
+            return cls(names=1, reads=2, files=3, changes=40, overlays=True)
         if OWNING_FROM <= seed < LOCKING_FROM:  # the others come seldom: else nobody gets exclusive leases
             return cls(owners=2, names=0, operations=3, reads=1, files=0, fault_mean=5)
         return cls(names=1, reads=1, files=0, locks=3) if seed >= LOCKING_FROM else cls()
@@ -50,6 +54,8 @@ class Report:
     cached: int = 0  # answers from caches
     locks: int = 0  # locks that programs got
     own: int = 0  # changes that mounts answered by themselves
+    overlays: int = 0  # that were committed
+    folds: int = 0  # by the master
     packets: int = 0
     undecided: bool = False
     trace_digest: str = ""

@@ -14,6 +14,7 @@ import shutil
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import chdir, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 from stat import S_IFDIR
@@ -157,6 +158,8 @@ class World:
             disk = SimDisk(HERE / f"node-{number}", self._random(f"node {number}"))
             self._disks.append(disk)
             nodes.append(SimNode(number, etcd, sockets, disk, self._clock(), nursery=nursery, failed=failed))
+            if self.size.overlays:
+                nodes[-1].fold_after_s = 1.0
         return nodes
 
     def _make_mounts(self, sockets: SimSockets, addresses: list[str]) -> "_Mounts":
@@ -182,6 +185,8 @@ class World:
             make(FilesMount, size.files, self._contents),
             *make(ReaderMount, 1, self._names),
         )
+        for files in mounts.files[1:] if size.overlays else ():  # the first one lays extents over patches
+            files.options = replace(files.options, overlay_min_bytes=1)
         for mount in mounts.locks:
             mount.holders = self._holders
         self._holders.lockers = mounts.locks
@@ -315,6 +320,8 @@ class World:
         report.locks = self._holders.granted_count
         report.epochs = self._watcher.epoch_count
         report.adopted = self._watcher.adopted_count
+        self.report.overlays = self._watcher.kinds["overlays_used"]
+        self.report.folds = self._watcher.kinds["patches_folded"]
         report.losses = names.losses + contents.losses
         report.problems.extend(broken_promises(names.calls, self._watcher.done))
         self._decide(names.calls, linearizable(names.calls, initial(tuple(directories))))

@@ -74,8 +74,10 @@ class World:
         return self.made.machine.content.file_stripes(file.handle.inode, OVERLAY_FIRST_INDEX, -1)
 
     def collect(self) -> None:
-        for chunk in self.made.machine.garbage.page(1, 100_000):
-            self.stripes.kept.pop(chunk.stripe_id, None)
+        """Delete all garbage at once, also what is not durable yet."""
+        query = "SELECT stripe_id FROM garbage"
+        for (stripe_id,) in self.made.machine.read(lambda state: state.connection.execute(query).fetchall()):
+            self.stripes.kept.pop(stripe_id, None)
 
     async def check(self, file: File, fs: FileSystem) -> None:
         self.collect()
