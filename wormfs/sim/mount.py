@@ -72,7 +72,8 @@ class _FileSystem(FileSystem):
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
-        self.session.owner = cast("SessionOwner", _Events(self.session.owner))
+        if isinstance(current_process(), MountProcess):  # else the master folds patches
+            self.session.owner = cast("SessionOwner", _Events(self.session.owner))
 
 
 def _mount() -> "SimMount":

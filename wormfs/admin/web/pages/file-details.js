@@ -66,7 +66,7 @@ const File = ({ path }) => html`
   <${Loaded} of=${useGet("/files/metadata", { path })}>${(entry) => html`<${Details} path=${path} entry=${entry} />`}<//>`;
 
 const CHUNKS = {
-  Stripe: ({ stripe }) => stripe.index,
+  Stripe: ({ stripe }) => (Number(stripe.index) < 2 ** 62 ? stripe.index : "overlay"),
   Policy: ({ stripe }) => policyText(stripe),
   "Chunks: data first, then parity": ({ chunks }) => html`
     <div class="row">
