@@ -40,7 +40,7 @@ LOST_SHOWN = 20
 _OPEN_WAIT_S = 10.0
 _READ, _WRITE = Permission.READ, Permission.WRITE
 # This process may be the master. Entries that only this client keeps would be lost with it.
-_OPTIONS = ClientOptions(early_answers=False)
+_OPTIONS = ClientOptions(early_answers=False, overlays=False)  # only mounts can close the way back to 0.3.0
 
 
 @dataclass(slots=True)

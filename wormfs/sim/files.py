@@ -26,6 +26,7 @@ READABLE_S = 30.0
 DIES_SHARE = 0.25
 """The share of fsyncs after which the mount is killed at once."""
 _KINDS = {"read": 8, "write": 6, "block": 2, "stripe": 2, "punch": 2, "copy": 3, "fsync": 3, "reopen": 1}
+SCATTERED_KINDS = _KINDS | {"read": 16, "write": 20, "stripe": 3}
 ORIGINALS = (31, 32, 33)
 """The numbers in the stripes of the file that is copied."""
 
@@ -38,6 +39,7 @@ def original_bytes() -> bytes:
 class FilesMount(SimMount):
     """A mount whose program has the file open; `inode` is set before it runs."""
 
+    kinds = _KINDS  # of operations, with their weights
     inode = 0
     originals = 0  # inode of the file that is copied
     _refusal: WormError | None = None  # the last one
@@ -57,7 +59,7 @@ class FilesMount(SimMount):
     async def act(self, program: int) -> None:
         """Do one random operation."""
         random = self._random
-        kind = random.choices(list(_KINDS), list(_KINDS.values()))[0]
+        kind = random.choices(list(self.kinds), list(self.kinds.values()))[0]
         first = random.randrange(BLOCKS)
         if kind == "read":
             await self.read(first)

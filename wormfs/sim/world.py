@@ -35,7 +35,7 @@ from wormfs.sim.determinism import deterministic
 from wormfs.sim.disk import SimDisk, faked_disks
 from wormfs.sim.etcd import SimEtcd
 from wormfs.sim.faults import Faults, plan
-from wormfs.sim.files import BLOCKS, FilesMount, original_bytes
+from wormfs.sim.files import BLOCKS, SCATTERED_KINDS, FilesMount, original_bytes
 from wormfs.sim.history import Call, History
 from wormfs.sim.linearizable import Verdict, linearizable
 from wormfs.sim.locks import Holders, LocksMount
@@ -159,7 +159,7 @@ class World:
             self._disks.append(disk)
             nodes.append(SimNode(number, etcd, sockets, disk, self._clock(), nursery=nursery, failed=failed))
             if self.size.overlays:
-                nodes[-1].fold_after_s = 1.0
+                nodes[-1].fold_after_s = 0.3
         return nodes
 
     def _make_mounts(self, sockets: SimSockets, addresses: list[str]) -> "_Mounts":
@@ -186,6 +186,7 @@ class World:
             *make(ReaderMount, 1, self._names),
         )
         for files in mounts.files[1:] if size.overlays else ():  # the first one lays extents over patches
+            files.kinds = SCATTERED_KINDS
             files.options = replace(files.options, overlay_min_bytes=1)
         for mount in mounts.locks:
             mount.holders = self._holders

@@ -19,6 +19,7 @@ from wormfs.settings.client import ClientOptions
 _IDLE_S = 30.0
 # No caches: transfers move whole stripes (transfer.py), and memory must not grow with the number of people.
 _OPTIONS = ClientOptions(
+    overlays=False,  # only mounts can close the way back to 0.3.0
     early_answers=False,
     access_times=False,
     cache_bytes=0,
