@@ -27,6 +27,7 @@ options:
   dirty: 64MiB           # limit for written data that is not saved yet; writers wait at it, saving starts at 3/4
   write_back: 2s         # written data is saved after this time, even while the file is open
   overlays: true         # random writes go together into overlay stripes; false keeps the way back to 0.3.0 open
+  overlay_min: 512KiB    # fewer scattered bytes than this are saved in the metadata
   readahead_stripes: 3   # how far a sequential read looks ahead
   hedge: 300ms           # a chunk that takes longer is rebuilt from the others meanwhile
   early_answers: true    # false: with the engine etcd each change waits until most servers have it, not only fsync

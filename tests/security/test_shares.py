@@ -60,6 +60,20 @@ def mount(config: Path, point: Path) -> None:
     run_well("mount", point, "--config", config, "--log-file", point.with_name("log"))
 
 
+def test_a_bound_machine_writes_and_reads_overlays(node: ClosedNode, point: Path) -> None:
+    config = config_of(node, "database")
+    admin(node, "share", "grant", "photos", "database", "--only")
+    mount(config, point)
+    content = bytearray(8 << 20)
+    (point / "table").write_bytes(content)
+    scatter(point / "table", content, Random(1), 100)
+    assert "overlay" in admin(node, "locate", "/photos/table")
+    run_well("umount", point)
+    mount(config, point)
+    assert (point / "table").read_bytes() == content
+    (point / "table").unlink()
+
+
 def test_a_bound_machine_mounts_its_share_and_nothing_else(node: ClosedNode, point: Path) -> None:
     config = config_of(node, "laptop")
     admin(node, "share", "grant", "photos", "laptop", "--only", "--owner", "1000:100")
@@ -138,17 +152,3 @@ def test_a_copy_has_chunks_of_a_file_outside_which_stays_as_it_is(node: ClosedNo
     admin(node, "get", "/secret", node.folder / "back")
     assert (node.folder / "back").read_bytes() == BYTES
     assert "may not" not in point.with_name("log").read_text("utf-8")
-
-
-def test_a_bound_machine_writes_and_reads_overlays(node: ClosedNode, point: Path) -> None:
-    config = config_of(node, "database")
-    admin(node, "share", "grant", "photos", "database", "--only")
-    mount(config, point)
-    content = bytearray(8 << 20)
-    (point / "table").write_bytes(content)
-    scatter(point / "table", content, Random(1), 100)
-    assert "overlay" in admin(node, "locate", "/photos/table")
-    run_well("umount", point)
-    mount(config, point)
-    assert (point / "table").read_bytes() == content
-    (point / "table").unlink()

@@ -87,6 +87,7 @@ OTHER_NUMBERS = frozenset(
         "new_stripe_id",
         "abandoned",
         "holder",
+        "change",
         "file",
     ]
 )
