@@ -91,7 +91,7 @@ def _seaweedfs(host: Host) -> str:
         folder = host.make_folder(f"disk-{number}")
         start("volume", 8081 + number, f"-dir={folder}", "-max=20", f"-mserver={master}")
     start("filer", 8888, f"-master={master}", "-defaultReplicaPlacement=001")
-    time.sleep(_SETTLE_S)
+    time.sleep(4 * _SETTLE_S)  # a new master delays new volumes, and writes fail meanwhile
     places = (f"-dir={host.mount}", f"-cacheDir={host.make_folder('cache')}")
     host.start(weed, f"-logdir={host.folder}", "mount", "-filer=127.0.0.1:8888", "-replication=001", *places)
     return host.run(weed, "version")
@@ -114,19 +114,7 @@ def running(system: str, folder: Path) -> Iterator[Running]:
         with open_host(folder / system) as host:
             version = _version_in(PEERS[system](host))
             programs.wait_until(lambda: os.path.ismount(host.mount), f"the mount of {system}")
-            programs.wait_until(lambda: _stores_data(host.mount), f"the first write to {system}")
             yield Running(host.mount, version)
-
-
-def _stores_data(mount: Path) -> bool:
-    """SeaweedFS can be mounted before it has elected a master."""
-    try:
-        with (mount / "probe").open("wb", buffering=0) as file:
-            file.write(os.urandom(8 << 20))
-            os.fsync(file.fileno())
-    except OSError:
-        return False
-    return True
 
 
 def _version_in(text: str) -> str:

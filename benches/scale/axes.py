@@ -82,7 +82,11 @@ def _nodes(folder: Path, count: int) -> Figures:
 
 
 def _threads(folder: Path, count: int) -> Figures:
-    return _point(folder, _run(partial(workloads.create_small, threads=count)))
+    """The state is the same for any number of threads, and so are its figures."""
+    cluster = Cluster(folder, "embedded", _NODES)
+    with cluster.running():
+        workloads.create_small(cluster, threads=count)
+    return cluster.figures
 
 
 def _sparse(folder: Path, gib: int) -> Figures:

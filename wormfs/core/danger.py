@@ -26,8 +26,8 @@ class Danger:
 
     def add(self, stripe: Stripe, node_of: Mapping[int, int]) -> None:
         """Count a stripe. `node_of`: the server of each disk that is online."""
-        on_each = Counter([node_of[disk] for disk in stripe.disks if disk in node_of])
-        missing = len(stripe.disks) - on_each.total()
+        nodes = [node_of[disk] for disk in stripe.disks if disk in node_of]
+        missing = len(stripe.disks) - len(nodes)
         self.stripes += 1
         self.missing_chunks += missing
         self.at_the_edge += missing == stripe.m
@@ -35,6 +35,9 @@ class Danger:
             self.lost += 1
             return
         spare = stripe.m - missing
+        if spare and spare >= max(self.disks, self.servers) and len(set(nodes)) == len(nodes):
+            return  # as most stripes: it outlives `spare` servers, and is no weaker than an earlier one
+        on_each = Counter(nodes)
         servers = servers_outlived(on_each.values(), spare)
         self.disks = min(self.disks, spare)
         self.servers = min(self.servers, servers)

@@ -10,7 +10,7 @@ Invariants, kept by everyone who changes a state:
   bytes of the same stripe are in `dirty`.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import cast
@@ -85,6 +85,13 @@ def clear_holes(stripe: types_pb2.Stripe, out: memoryview, out_start_bytes: int)
         high = min(hole.offset_bytes + hole.length_bytes - out_start_bytes, len(out))
         if low < high:
             out[low:high] = bytes(high - low)
+
+
+def _within(indexes: Collection[int], first: int, end: int) -> list[int]:
+    """The indexes in [first, end). The cost follows the range: a file may have millions of stripes."""
+    if len(indexes) < end - first:
+        return [each for each in indexes if first <= each < end]
+    return [each for each in range(first, end) if each in indexes]
 
 
 class InodeState:
@@ -229,9 +236,9 @@ class InodeState:
     ) -> None:
         """Take one page of the map (starting at a page border). `extents`: None takes those of the reply."""
         first, end = reply.first_index, reply.first_index + reply.count
-        for index in [each for each in self.stripes if first <= each < end]:
+        for index in _within(self.stripes, first, end):
             del self.stripes[index]
-        for index in [each for each in self.extents if first <= each < end]:
+        for index in _within(self.extents, first, end):
             del self.extents[index]
         for page in range(first // FILE_MAP_PAGE_DEFAULT, -(-end // FILE_MAP_PAGE_DEFAULT)):
             self.pages.add(page)
@@ -305,7 +312,8 @@ class InodeState:
 
     def extent_bytes(self, page: int) -> int:
         """Bytes of all extents on one page of the map, including those that are being committed."""
-        held = [(index, total_bytes(pieces)) for index, pieces in self.extents.items()]
+        indexes = _within(self.extents, page * FILE_MAP_PAGE_DEFAULT, (page + 1) * FILE_MAP_PAGE_DEFAULT)
+        held = [(index, total_bytes(self.extents[index])) for index in indexes]
         held += [
             (index, each.dirty.held_bytes)
             for index, each in self.storing.items()

@@ -41,6 +41,8 @@ DAMAGED_MAX = 100_000
 LOGGED_FAILURES = 5  # in each round
 SETTLE_S = 10.0  # after a change of disks, before stripes are widened (or `after_s`, if that is less)
 AGAIN_S = 600.0
+AGAIN_PER_STRIPE_S = 0.001
+"""Added to AGAIN_S, so that surveys without a cause take at most about a hundredth of the master's time."""
 RETRY_MIN_S = 2.0
 RETRY_MAX_S = 60.0
 
@@ -198,7 +200,8 @@ class Repair:
             self._round_over = trio.Event()
             retry_s = min(2 * retry_s, RETRY_MAX_S) if left else RETRY_MIN_S
             # Look again even when nothing is left: a late write may use a disk that was forgotten meanwhile.
-            pause_s = min(self._next_look_s(began_s), retry_s if left else AGAIN_S)
+            again_s = AGAIN_S + AGAIN_PER_STRIPE_S * self._machine.counts().stripes
+            pause_s = min(self._next_look_s(began_s), retry_s if left else again_s)
             with trio.move_on_after(pause_s):
                 await self._changed.wait()
                 retry_s = RETRY_MIN_S

@@ -1,6 +1,6 @@
 """Repair's look at all stripes: how many need what, and which disks hold how much."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 
 from wormfs.core.repair import URGENCY, Need, Situation, need_of, spare_chunks
@@ -29,18 +29,30 @@ async def survey_stripes(machine: Machine, situation: Situation, reported: dict[
     """
     survey = Survey(situation.gone)
     unseen = set(reported)  # damage reported from here on may be in a stripe already passed
+    registered = situation.registered or frozenset()
+    sound = registered - situation.offline - situation.gone
     async for page in StripeWalk(machine):
+        # Stripes that differ only in which sound disks they use have the same need.
+        needs: dict[tuple[object, ...], Need] = {}
+        used_bytes: defaultdict[int, int] = defaultdict(int)
         for _, stripe in page:
             damaged = reported.get(stripe.stripe_id, ())
             unseen.discard(stripe.stripe_id)
-            need = need_of(stripe, situation, damaged)
+            kind = (stripe.policy, stripe.k, stripe.m, frozenset(stripe.disks) - sound)
+            need = None if damaged else needs.get(kind)
+            if need is None:
+                need = need_of(stripe, situation, damaged)
+                survey.policies.add(stripe.policy)
+                if need in URGENCY:
+                    survey.spares[need].add(spare_chunks(stripe, situation, damaged))
+                if not damaged:
+                    needs[kind] = need
             survey.needs[need] += 1
             if need in URGENCY:
                 survey.work_bytes += stripe.length_bytes
-                survey.spares[need].add(spare_chunks(stripe, situation, damaged))
-            survey.policies.add(stripe.policy)
             for disk in stripe.disks:
-                survey.used_bytes[disk] += stripe.chunk_length_bytes
+                used_bytes[disk] += stripe.chunk_length_bytes
+        survey.used_bytes.update(used_bytes)
     for stripe_id in unseen:
         reported.pop(stripe_id, None)  # no file has the stripe any more
     return survey
