@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 import trio
 
 from fuse_client.given_names import GivenNames
+from fuse_client.packed_counts import PackedCounts
 from wormfs.core.errors import BadHandleError
 from wormfs.core.limits import ROOT_INODE
 
@@ -16,6 +17,8 @@ if TYPE_CHECKING:
     from wormfs.client.filesystem import Entry, Handle
 
 _Open = TypeVar("_Open")
+LOOSE_COUNTS = 20_000
+"""Lookup counts are packed after so many new inodes. A kernel with free memory keeps millions of inodes."""
 
 
 class LookupCounts:
@@ -23,29 +26,39 @@ class LookupCounts:
 
     def __init__(self) -> None:
         self._counts: Counter[int] = Counter()
+        self._packed = PackedCounts()  # an inode's count is the sum of both
+        self._pack_above = LOOSE_COUNTS
 
     def __contains__(self, inode: int) -> bool:
-        return inode == ROOT_INODE or inode in self._counts
+        return inode == ROOT_INODE or inode in self._counts or inode in self._packed
 
     def __len__(self) -> int:
-        return len(self._counts)
+        return len(self._packed) + sum(inode not in self._packed for inode in self._counts)
 
     def add(self, inode: int) -> None:
         """One more reply has this inode. Call this before the reply is sent."""
         self._counts[inode] = self._counts.get(inode, 0) + 1
+        if len(self._counts) > self._pack_above:
+            self._pack()
 
     def add_all(self, inodes: Iterable[int]) -> None:
         """As `add`, for each inode."""
         self._counts.update(inodes)
+        if len(self._counts) > self._pack_above:
+            self._pack()
+
+    def _pack(self) -> None:
+        self._packed.absorb(self._counts)
+        self._pack_above = 2 * len(self._counts) + LOOSE_COUNTS
 
     def subtract(self, forgotten: Sequence[tuple[int, int]]) -> list[int]:
         """Subtract (inode, count) pairs. Returns the inodes that the kernel does not know any more."""
         gone = []
         for inode, count in forgotten:
-            left = self._counts.get(inode, 0) - count
-            if left > 0:
-                self._counts[inode] = left
-            elif self._counts.pop(inode, None) is not None:
+            known = self._counts.pop(inode, 0) + self._packed.pop(inode)
+            if known > count:
+                self._counts[inode] = known - count
+            elif known:
                 gone.append(inode)
         return gone
 

@@ -3,18 +3,20 @@
 from pathlib import Path
 
 from benches.scale import report, stopped
-from tests.unit.node.one_node import one_node
+from tests.unit.node.one_node import STRIPE_BYTES, one_node
 from wormfs.rpc.v1 import filesystem_pb2
 
 
 async def test_a_filled_state_is_sound(tmp_path: Path) -> None:
     async with one_node(tmp_path) as world:
         machine, model = world.machine, stopped.MODEL.encode()
-        await world.write_file(b"x" * 100, [1, 2, 3])
+        await world.write_file(bytes(STRIPE_BYTES), [1, 2, 3])
         machine.execute(filesystem_pb2.MakeNodeRequest(parent=1, name=model, mode=0o40755))
         state = machine.keeper.state
         folder = state.names.get(1, model)
-        machine.execute(filesystem_pb2.RenameRequest(parent=1, name=b"file", new_parent=folder, new_name=model))
+        machine.execute(
+            filesystem_pb2.RenameRequest(parent=1, name=b"file", new_parent=folder, new_name=model)
+        )
         stopped.fill(state, 3, 40)
         assert list(machine.check_namespace()) == []
         assert len(machine.content.stripes_page().stripes) == machine.counts().stripes == 121

@@ -1,9 +1,9 @@
-"""An open directory with very many names: offsets stay exact, and take little memory."""
+"""An open directory with very many names: offsets and lookup counts stay exact, and take little memory."""
 
 import tracemalloc
 
 from fuse_client.given_names import BLOCK_NAMES
-from fuse_client.tables import Listing
+from fuse_client.tables import LOOSE_COUNTS, Listing, LookupCounts
 
 
 def name_of(number: int) -> bytes:
@@ -37,3 +37,30 @@ def test_a_long_listing_takes_little_memory() -> None:
         tracemalloc.stop()
     assert listing.offset == 50_000
     assert used_bytes < 700_000  # a plain list takes 3 MB
+
+
+def test_an_inode_is_known_until_its_last_lookup_is_forgotten() -> None:
+    lookups, often = LookupCounts(), 7
+    inodes = range(2, LOOSE_COUNTS + 100)
+    for _ in range(2):
+        lookups.add_all([often] * 200)
+        for inode in inodes:
+            lookups.add(inode)
+    assert len(lookups) == len(inodes)
+    assert all(inode in lookups for inode in inodes)
+    assert inodes.stop not in lookups
+    once = [(inode, 1) for inode in inodes]
+    assert lookups.subtract([*once, (often, 400), (inodes.stop, 1)]) == []
+    assert lookups.subtract(once) == list(inodes)
+    assert len(lookups) == 0
+
+
+def test_many_known_inodes_take_little_memory() -> None:
+    lookups = LookupCounts()
+    tracemalloc.start()
+    try:
+        lookups.add_all(range(2, 50_000))
+        used_bytes, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert used_bytes < 300_000  # a dict takes 4 MB
