@@ -365,7 +365,7 @@ class MountOperations(pyfuse3.Operations):
         fetched_anew = 0
         while True:
             if listing.used_up:
-                if listing.ends:
+                if listing.ends or len(given) >= LISTING_PAGE_DEFAULT:  # a reply has room for many pages
                     return
                 listing.forget_page()  # changes from here on are noted, so that old entries are not cached
                 listing.fetching = True

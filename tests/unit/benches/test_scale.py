@@ -3,14 +3,14 @@
 from pathlib import Path
 
 from benches.scale import report, stopped
-from tests.unit.node.one_node import STRIPE_BYTES, one_node
+from tests.unit.node.one_node import CHUNK_BYTES, one_node
 from wormfs.rpc.v1 import filesystem_pb2
 
 
 async def test_a_filled_state_is_sound(tmp_path: Path) -> None:
     async with one_node(tmp_path) as world:
         machine, model = world.machine, stopped.MODEL.encode()
-        await world.write_file(bytes(STRIPE_BYTES), [1, 2, 3])
+        await world.write_file(bytes(2 * CHUNK_BYTES), [1, 2, 3])
         machine.execute(filesystem_pb2.MakeNodeRequest(parent=1, name=model, mode=0o40755))
         state = machine.keeper.state
         folder = state.names.get(1, model)

@@ -12,7 +12,7 @@ from tests.unit.fuse_client.memory_filesystem import BrokenError, MemoryFileSyst
 from tests.unit.fuse_client.memory_mount import MountFactory
 from tests.waiting import until
 from wormfs.client.filesystem import DirPage
-from wormfs.core.limits import ROOT_INODE
+from wormfs.core.limits import LISTING_PAGE_DEFAULT, ROOT_INODE
 
 NOBODY = 65534
 
@@ -121,6 +121,18 @@ def _list_removing(point: Path) -> list[bytes]:
             seen.append(entry.name)
             os.unlink(entry.path)
     return seen
+
+
+async def test_first_name_of_a_listing_waits_for_one_page_only(mounting: MountFactory) -> None:
+    def first_name(point: Path) -> str:
+        with os.scandir(point) as listing:
+            return next(listing).name
+
+    async with mounting() as mounted:
+        for number in range(LISTING_PAGE_DEFAULT + 10):
+            await mounted.filesystem.make_node(ROOT_INODE, b"%04d" % number, stat.S_IFREG | 0o644, 0, 0)
+        assert await mounted.call(first_name, mounted.point) == "0000"
+        assert len(mounted.tables.lookups) <= LISTING_PAGE_DEFAULT
 
 
 async def test_listing_gives_the_dots(mounting: MountFactory) -> None:
