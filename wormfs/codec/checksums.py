@@ -17,6 +17,8 @@ def checksum_count(length_bytes: int) -> int:
 def block_checksums(data: Buffer) -> bytes:
     """Return the checksums of `data`, 8 bytes for each 16 KiB, in order."""
     view = memoryview(data).cast("B")
+    if 0 < len(view) <= CHECKSUM_BLOCK_BYTES:
+        return xxh3_64_digest(view)
     return b"".join(
         [
             xxh3_64_digest(view[start : start + CHECKSUM_BLOCK_BYTES])

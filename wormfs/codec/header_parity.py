@@ -6,17 +6,18 @@ first consecutive root 0, generator 2). A codeword can be repaired when at most 
 bytes are wrong; a block therefore survives 32 wrong bytes wherever they are, or any run of
 512 consecutive wrong bytes, for example one lost sector.
 
-reedsolo's encoder takes milliseconds. Encoding is linear, so here the parity of each
-(position, byte value) is looked up in tables and XORed, which gives the same bytes in tens
-of microseconds. Decoding runs on damage only and is left to reedsolo.
+reedsolo's encoder takes milliseconds. Encoding is linear: the parity of a codeword is the sum of its bytes,
+each times the parity of a 1 at its position. ISA-L computes these sums in microseconds. Decoding runs on
+damage only and is left to reedsolo.
 """
 
 from functools import cache, reduce
-from operator import getitem, xor
+from operator import xor
 from typing import Final
 
 import reedsolo
 
+from wormfs.codec import isal
 from wormfs.codec.buffers import Buffer
 from wormfs.codec.galois import multiply
 from wormfs.core.errors import ChunkCorruptError
@@ -28,46 +29,41 @@ PROTECTED_BYTES: Final = CODEWORDS * DATA_PER_CODEWORD_BYTES
 PARITY_BYTES: Final = CODEWORDS * PARITY_PER_CODEWORD_BYTES
 REPAIRABLE_PER_CODEWORD_BYTES: Final = PARITY_PER_CODEWORD_BYTES // 2
 
-_PARITY_BITS: Final = 8 * PARITY_PER_CODEWORD_BYTES
-
 
 @cache
 def _reedsolo() -> reedsolo.RSCodec:
     return reedsolo.RSCodec(PARITY_PER_CODEWORD_BYTES, nsize=255)
 
 
-class _Tables:
-    """rows[p][b]: parity, as a big-endian integer, of byte value b at data position p."""
-
-    def __init__(self) -> None:
-        generator = _reedsolo().gen[PARITY_PER_CODEWORD_BYTES]
-        # One step of polynomial division by the generator, for each value of the leading byte.
-        remainder = [
-            int.from_bytes(bytes(multiply(factor, g) for g in generator[1:]), "big") for factor in range(256)
-        ]
-        # The eight one-bit values are carried from the last position to the first: what is one
-        # position earlier is the same polynomial times x, reduced.
-        shift, mask = _PARITY_BITS - 8, (1 << _PARITY_BITS) - 1
-        step = [remainder[1 << bit] for bit in range(8)]
-        self._bits = [step]
-        for _ in range(DATA_PER_CODEWORD_BYTES - 1):
-            step = [((value << 8) & mask) ^ remainder[value >> shift] for value in step]
-            self._bits.append(step)
-        self._bits.reverse()
-        self.rows: list[list[int]] = []
-
-    def extend(self, positions: int) -> None:
-        """Make rows for data positions below `positions`; the first ones are needed most."""
-        for position in range(len(self.rows), positions):
-            row = [0]
-            for bit in self._bits[position]:
-                row += [value ^ bit for value in row]
-            self.rows.append(row)
+@cache
+def _times(factor: int) -> bytes:
+    """The table with which bytes.translate multiplies by `factor`."""
+    return bytes(multiply(factor, value) for value in range(256))
 
 
 @cache
-def _tables() -> _Tables:
-    return _Tables()
+def _unit_parities() -> list[bytes]:
+    """For each data position, the parity of the codeword that has a 1 there and zeros elsewhere."""
+    generator = bytes(_reedsolo().gen[PARITY_PER_CODEWORD_BYTES][1:])
+    rows = [generator]
+    for _ in range(DATA_PER_CODEWORD_BYTES - 1):  # one position earlier: the polynomial times x, reduced
+        lead, *rest = rows[-1]
+        rows.append(bytes(map(xor, [*rest, 0], [multiply(lead, each) for each in generator])))
+    return rows[::-1]
+
+
+@cache
+def _isal_rows() -> isal.Rows:
+    return isal.Rows(_unit_parities())
+
+
+def _parities(codewords: list[bytes]) -> bytes:
+    """The parities of codewords of one length, one after the other. Zeros at their end may be left out."""
+    if isal.library() is not None:
+        return _isal_rows().sums(codewords)
+    products = (map(bytes.translate, _unit_parities(), map(_times, codeword)) for codeword in codewords)
+    sums = (reduce(xor, map(int.from_bytes, each)) for each in products)
+    return b"".join(each.to_bytes(PARITY_PER_CODEWORD_BYTES) for each in sums)
 
 
 def parity_of(protected: Buffer, used_bytes: int = PROTECTED_BYTES) -> bytes:
@@ -75,17 +71,10 @@ def parity_of(protected: Buffer, used_bytes: int = PROTECTED_BYTES) -> bytes:
 
     Parity byte j of codeword c lies at c + 16 * j, interleaved like the data.
     """
-    depth = -(-used_bytes // CODEWORDS)
-    tables = _tables()
-    if len(tables.rows) < depth:
-        tables.extend(depth)
-    rows = tables.rows
+    depth = max(1, -(-used_bytes // CODEWORDS))
     used = bytes(memoryview(protected)[: depth * CODEWORDS])
-    parity = bytearray(PARITY_BYTES)
-    for codeword in range(CODEWORDS):
-        value = reduce(xor, map(getitem, rows, used[codeword::CODEWORDS]), 0)
-        parity[codeword::CODEWORDS] = value.to_bytes(PARITY_PER_CODEWORD_BYTES, "big")
-    return bytes(parity)
+    parities = _parities([used[codeword::CODEWORDS] for codeword in range(CODEWORDS)])
+    return b"".join([parities[j::PARITY_PER_CODEWORD_BYTES] for j in range(PARITY_PER_CODEWORD_BYTES)])
 
 
 def repair(protected: Buffer, parity: Buffer) -> tuple[bytes, int]:

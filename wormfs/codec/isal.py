@@ -140,6 +140,32 @@ class Product:
                 _release_buffer(view)
 
 
+class Rows:
+    """Fixed rows of one length, for products with factors that change. Usable from several threads."""
+
+    def __init__(self, rows: Sequence[bytes]) -> None:
+        self._row_bytes = len(rows[0])
+        self._pointers = (ctypes.c_char_p * len(rows))(*rows)
+
+    def sums(self, factors: Sequence[bytes]) -> bytes:
+        """For each string of factors: the sum of the first rows, each times its factor. The sums are joined.
+
+        Raises ValueError unless all strings have one length, from 1 to the number of rows.
+        """
+        count, k, step = len(factors), len(factors[0]), self._row_bytes
+        matrix = b"".join(factors)
+        if not 0 < k <= len(self._pointers) or len(matrix) != count * k:
+            raise ValueError(f"{len(matrix)} factors for {count} sums of {k} rows")
+        tables = ctypes.create_string_buffer(_TABLE_BYTES_PER_FACTOR * len(matrix))
+        out = ctypes.create_string_buffer(count * step)
+        first = ctypes.addressof(out)
+        targets = (ctypes.c_void_p * count)(*range(first, first + count * step, step))
+        loaded = _loaded()
+        loaded.ec_init_tables(k, count, matrix, tables)
+        loaded.ec_encode_data(step, k, count, tables, self._pointers, targets)
+        return out.raw
+
+
 def _loaded() -> ctypes.CDLL:
     loaded = library()
     if loaded is None:

@@ -31,6 +31,7 @@ from wormfs.settings import clocks
 from wormfs.sim.processes import current_process
 from wormfs.sim.seams import replaced
 from wormfs.store import chunk_reader, chunk_store
+from wormfs.store.disk_threads import DiskThreads
 
 THREAD_MAX_S = 0.02
 UPKEEP_INTERVALS_S = {"COMMIT_INTERVAL_S": 0.7, "SYNC_INTERVAL_S": 1.1, "CARE_INTERVAL_S": 3.0}
@@ -94,6 +95,7 @@ def deterministic(seed: int) -> Iterator[None]:
             (clocks, "time", machine_time),
             (keeper, "time", SimpleNamespace(monotonic=trio.current_time)),
             (stream_server, "perf_counter", trio.current_time),
+            (DiskThreads, "run", staticmethod(in_no_thread)),
             (chunk_store, "perf_counter", trio.current_time),
             (chunk_store, "PATIENCE_S", 0.0),
             (chunk_reader, "perf_counter", trio.current_time),

@@ -8,11 +8,11 @@ chunk it is. The cache (open descriptors with parsed headers) can be dropped at 
 import logging
 import resource
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from time import perf_counter
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -34,6 +34,7 @@ from wormfs.store.chunk_listing import ChunkInfo, ChunkPage
 from wormfs.store.chunk_reader import PATIENCE_S, ChunkData, OpenChunk
 from wormfs.store.chunk_writer import ChunkWriter, Put
 from wormfs.store.disk import Disk, DiskStatus
+from wormfs.store.disk_threads import DiskThreads
 
 logger = logging.getLogger(__name__)
 
@@ -41,7 +42,6 @@ _ROUND_CHUNKS_MAX: Final = 64
 _DESCRIPTOR_SHARE: Final = 4
 """The cache has at most one chunk (two descriptors) for this many descriptors that the process may open."""
 _SKIP_MAX: Final = 1024
-_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,8 +70,10 @@ class _Lane:
         self.writer = ChunkWriter(disk)
         self.waiting: list[_Waiting] = []
         self.wake = trio.Event()
-        self.committers = trio.CapacityLimiter(1)  # rounds of one disk never overlap
-        self.readers = trio.CapacityLimiter(options.readers_per_disk)
+        self.committers = DiskThreads(1)  # rounds of one disk never overlap
+        # A read may be cancelled: its thread holds the descriptors' owner, and its buffer is then freed by
+        # reference count instead of going back to the pool.
+        self.readers = DiskThreads(options.readers_per_disk)
         self.others = trio.CapacityLimiter(2)  # deletes and lists, which must not wait for reads
         self.checks = trio.CapacityLimiter(1)  # health checks: a busy disk must not look like a hanging one
         self.deletes = 0  # count of delete calls: shows a read that its chunk may be gone
@@ -236,8 +238,8 @@ class ChunkStore:
         opened = self._opened.get(name)
         if opened is None:
             deletes = lane.deletes
-            found, data = await self._in_reader(
-                lane, chunk_reader.open_and_read, lane.disk, chunk, offset_bytes, length_bytes, self.pool
+            found, data = await lane.readers.run(
+                chunk_reader.open_and_read, lane.disk, chunk, offset_bytes, length_bytes, self.pool
             )
             if lane.deletes == deletes:
                 self._remember(name, found)
@@ -246,8 +248,8 @@ class ChunkStore:
         soon = lane.read_soon(opened, offset_bytes, length_bytes, self.pool)
         if soon is not None:
             return soon
-        return await self._in_reader(
-            lane, chunk_reader.read_open, lane.disk, opened, offset_bytes, length_bytes, self.pool
+        return await lane.readers.run(
+            chunk_reader.read_open, lane.disk, opened, offset_bytes, length_bytes, self.pool
         )
 
     async def delete(self, disk: int, chunks: Sequence[ChunkKey]) -> list[ChunkKey]:
@@ -319,13 +321,6 @@ class ChunkStore:
             raise NotFoundError(f"this node has no disk {disk}")
         return lane
 
-    async def _in_reader(self, lane: _Lane, function: Callable[..., _Result], *arguments: object) -> _Result:
-        # Abandoning is safe: the thread holds the descriptors' owner, and its buffer is then freed
-        # by reference count instead of going back to the pool.
-        return await trio.to_thread.run_sync(
-            function, *arguments, limiter=lane.readers, abandon_on_cancel=True
-        )
-
     def _remember(self, name: tuple[int, ChunkKey], opened: OpenChunk) -> None:
         self._opened[name] = opened
         while len(self._opened) > self._opened_max:
@@ -340,12 +335,13 @@ class ChunkStore:
 
     async def _commit_rounds(self, lane: _Lane) -> None:
         while True:
-            await lane.wake.wait()
             if not lane.disk.online:
                 lane.fail_waiting(DiskError(f"{lane.disk.path}: offline: {lane.disk.problem}"))
             if not lane.waiting:
                 lane.wake = trio.Event()
+                await lane.wake.wait()
                 continue
+            await trio.lowlevel.checkpoint_if_cancelled()
             taken, lane.waiting = lane.waiting[:_ROUND_CHUNKS_MAX], lane.waiting[_ROUND_CHUNKS_MAX:]
             for each in taken:
                 each.started = True
@@ -353,13 +349,8 @@ class ChunkStore:
 
     async def _commit_round(self, lane: _Lane, taken: Sequence[_Waiting]) -> None:
         # A round that has begun is finished even when the node stops, but with a time limit.
-        with trio.CancelScope(shield=True), trio.move_on_after(self._options.disk_timeout_s) as patience:
-            await trio.to_thread.run_sync(
-                lane.writer.write_round,
-                [each.put for each in taken],
-                limiter=lane.committers,
-                abandon_on_cancel=True,
-            )
+        with trio.move_on_after(self._options.disk_timeout_s, shield=True) as patience:
+            await lane.committers.run(lane.writer.write_round, [each.put for each in taken])
         if patience.cancelled_caught:
             lane.disk.fail(f"no answer to a write within {self._options.disk_timeout_s:g} s")
             for each in taken:

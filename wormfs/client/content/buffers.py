@@ -1,26 +1,32 @@
 """Reused memory for stripes: fresh pages cost more than anything else on the data path."""
 
-from collections import defaultdict
-
 
 class BytesPool:
-    """Keeps released bytearrays by length, up to `limit_bytes` idle in all."""
+    """Keeps released bytearrays by length, up to `limit_bytes` idle in all.
+
+    A full pool drops buffers of the length that was released longest ago. Else the many lengths of short
+    stripes would fill it for ever.
+    """
 
     def __init__(self, limit_bytes: int) -> None:
         self._limit_bytes = limit_bytes
         self._idle_bytes = 0
-        self._idle: defaultdict[int, list[bytearray]] = defaultdict(list)
+        self._idle: dict[int, list[bytearray]] = {}  # no list is empty
 
     def acquire(self, length_bytes: int) -> bytearray:
         """Return a bytearray of exactly that length; its content is arbitrary."""
-        idle = self._idle[length_bytes]
-        if idle:
-            self._idle_bytes -= length_bytes
-            return idle.pop()
-        return bytearray(length_bytes)
+        idle = self._idle.get(length_bytes)
+        if idle is None:
+            return bytearray(length_bytes)
+        if len(idle) == 1:
+            del self._idle[length_bytes]
+        self._idle_bytes -= length_bytes
+        return idle.pop()
 
     def release(self, buffer: bytearray) -> None:
         """Take a buffer back. The caller must not use any view of the buffer afterwards."""
-        if self._idle_bytes + len(buffer) <= self._limit_bytes:
-            self._idle_bytes += len(buffer)
-            self._idle[len(buffer)].append(buffer)
+        idle = self._idle[len(buffer)] = self._idle.pop(len(buffer), [])
+        idle.append(buffer)
+        self._idle_bytes += len(buffer)
+        while self._idle_bytes > self._limit_bytes:
+            self.acquire(next(iter(self._idle)))

@@ -145,7 +145,7 @@ class DirtyStripe:
             self._run_bytes = (self._run_bytes if start_bytes == self._run_end else 0) + len(data)
             self._run_end = end
             return
-        self.buffer[start_bytes:end] = data
+        memoryview(self.buffer)[start_bytes:end] = data  # a bytearray itself would copy `data` twice
         self.ranges = merge_range(self.ranges, start_bytes, end)
 
     def cut(self, length_bytes: int) -> None:
