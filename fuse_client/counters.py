@@ -10,7 +10,7 @@ from wormfs.core.timings import Timing
 from wormfs.metrics.profile import Profile
 from wormfs.rpc import hops
 
-Quick = Callable[[int, bytes], bytes | int | None]
+Quick = Callable[[int, bytes], bytes | memoryview | int | None]
 
 
 @dataclass(slots=True)
@@ -32,7 +32,7 @@ def timed(name: str, answer: Quick) -> Quick:
     add = timings[name].add
 
     @functools.wraps(answer)
-    def counted(inode: int, body: bytes) -> bytes | int | None:
+    def counted(inode: int, body: bytes) -> bytes | memoryview | int | None:
         began_s = perf_counter()
         reply = answer(inode, body)
         if reply is not None:

@@ -13,6 +13,7 @@ from fuse_client.counters import traffic
 from fuse_client.handlers import CAPABILITY, KernelTables, MountOperations
 from fuse_client.raw_requests import Opcode, answers_at_once, flags_of_write
 from fuse_client.tables import Listing, OpenFile
+from fuse_client.turns import others_wait
 from wormfs.core.errors import WormError
 
 if TYPE_CHECKING:
@@ -32,7 +33,7 @@ _FORGET_IN = struct.Struct("=Q")  # the number of lookups to subtract
 _FORGET_ONE = struct.Struct("=QQ")  # inode, number of lookups
 _BATCH_FORGET_IN = struct.Struct("=II")  # the number of _FORGET_ONE that follow, padding
 
-Answer = bytes | int | None
+Answer = bytes | memoryview | int | None
 """The reply's body, an errno, True if the request needs no reply, or None if pyfuse3 must answer."""
 
 
@@ -83,10 +84,14 @@ class QuickAnswers:
 
     @answers_at_once(Opcode.READ)
     def read(self, inode: int, body: bytes) -> Answer:
-        """Read bytes of a small file."""
+        """Read bytes that are in memory, or a few that a fast node has."""
         number, offset_bytes, length_bytes = _READ_IN.unpack_from(body)
         opened = self._files.get(number)
-        content = self._filesystem.known_read(opened.handle, offset_bytes, length_bytes)
+        content: bytes | memoryview | None = None
+        if opened.handle.state.stripes:
+            content = self._filesystem.read_now(opened.handle, offset_bytes, length_bytes, others_wait)
+        if content is None:
+            content = self._filesystem.known_read(opened.handle, offset_bytes, length_bytes)
         if content is not None:
             self._reads.note(opened)
             traffic.read_bytes += len(content)

@@ -33,7 +33,7 @@ _INTERRUPT = struct.Struct("=Q")  # struct fuse_interrupt_in: `unique` of the re
 
 Handler = Callable[["RawRequest"], Coroutine[Any, Any, bytes]]
 Watcher = Callable[["RawRequest"], None]
-_Quick = TypeVar("_Quick", bound=Callable[[Any, int, bytes], bytes | int | None])
+_Quick = TypeVar("_Quick", bound=Callable[[Any, int, bytes], bytes | memoryview | int | None])
 _Watcher = TypeVar("_Watcher", bound=Callable[[Any, "RawRequest"], None])
 _Method = TypeVar("_Method", bound=Callable[[Any, "RawRequest"], Coroutine[Any, Any, bytes]])
 

@@ -67,6 +67,11 @@ def is_readable(descriptor: int) -> bool:
     return bool(poll.poll(0))
 
 
+def others_wait() -> bool:
+    """Whether the mount has other requests than the one that it answers at once. Needs the extension."""
+    return interrupts.is_any_running() or native.requests.is_queued()
+
+
 def _read(descriptor: int) -> bool:
     """Answer quick requests; True if there is one for pyfuse3. Never blocks while a pyfuse3 handler works."""
     return native.requests.read(descriptor, 0 if interrupts.is_any_running() else _WAIT_US)

@@ -22,6 +22,7 @@
 #define INPUT_BYTES (WRITE_MAX + 4096)
 #define AT_ONCE_BYTES (64 << 10) /* longer requests, which are writes, go to pyfuse3 */
 #define AT_A_STRETCH 16 /* requests that one call of `read` answers at most: then other Python tasks run */
+#define READ_WEIGHT 2 /* a read counts as so many of them: it copies much, or waits for a node */
 
 static unsigned char taken[OPCODES];
 static PyObject *receiver; /* called with each request of a taken opcode, see `take` */
@@ -86,6 +87,8 @@ static int is_answered(PyObject *returned)
     }
     if (PyBytes_CheckExact(returned))
         send_answer(header->unique, 0, PyBytes_AS_STRING(returned), PyBytes_GET_SIZE(returned));
+    else if (PyMemoryView_Check(returned)) /* a contiguous one */
+        send_answer(header->unique, 0, PyMemoryView_GET_BUFFER(returned)->buf, PyMemoryView_GET_BUFFER(returned)->len);
     else if (PyLong_CheckExact(returned))
         send_answer(header->unique, (int)PyLong_AsLong(returned), NULL, 0);
     else
@@ -161,6 +164,8 @@ static PyObject *read_requests(PyObject *module, PyObject *const *arguments, Py_
         if (input_size < 0 || !is_taken())
             Py_RETURN_TRUE;
         input_size = is_bulk = 0;
+        if (header->opcode == FUSE_READ && left > READ_WEIGHT)
+            left -= READ_WEIGHT - 1;
     }
     Py_RETURN_FALSE;
 }
@@ -335,6 +340,15 @@ static PyObject *times_set_to_now(PyObject *module, PyObject *nothing)
                          change->valid & FATTR_MTIME_NOW ? Py_True : Py_False);
 }
 
+PyDoc_STRVAR(is_queued_doc, "is_queued()\n\nWhether the kernel has a request that was not read yet.");
+
+static PyObject *is_queued(PyObject *module, PyObject *nothing)
+{
+    struct pollfd polled = {.fd = device, .events = POLLIN};
+
+    return PyBool_FromLong(poll(&polled, 1, 0) > 0);
+}
+
 PyDoc_STRVAR(attached_doc, "attached()\n\nWhether pyfuse3 reads its requests through this library.");
 
 static PyObject *attached(PyObject *module, PyObject *nothing)
@@ -350,6 +364,7 @@ static PyMethodDef functions[] = {
     {"asker", asker, METH_NOARGS, asker_doc},
     {"flags_of_write", flags_of_write, METH_NOARGS, flags_of_write_doc},
     {"times_set_to_now", times_set_to_now, METH_NOARGS, times_set_to_now_doc},
+    {"is_queued", is_queued, METH_NOARGS, is_queued_doc},
     {"attached", attached, METH_NOARGS, attached_doc},
     {NULL, NULL, 0, NULL},
 };

@@ -42,6 +42,7 @@ from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.client.requests.known_listings import KnownListings
 from wormfs.client.requests.names import Names
 from wormfs.client.requests.opening import Opening
+from wormfs.client.requests.quick_reading import QuickReading
 from wormfs.client.requests.reading import Reading
 from wormfs.client.requests.saving import Saving
 from wormfs.client.requests.sharing import Sharing
@@ -81,7 +82,7 @@ class FileSystem:
 
         # The bytes of files.
         pool = BytesPool(options.cache_bytes)
-        cache = StripeCache(pool, options.cache_bytes, options.block_cache_bytes)
+        self._cache = cache = StripeCache(pool, options.cache_bytes, options.block_cache_bytes)
         stripe_reader = StripeReader(self.peers, pool, options)
         keys = Keyring(session)
         stripe_content = StripeContent(stripe_reader, cache, pool, keys)
@@ -162,6 +163,7 @@ class FileSystem:
         sharing = Sharing(session, leases, sparse, locks)
         copying = Copying(maps, search, reading, writing, sparse, sharing)
         self.read = reading.read
+        self.read_now = QuickReading(self.peers, maps, self.reader, self._cache, locks).read_now
         self.write = writing.write
         self.known_write = writing.known_write
         self.flush = saving.flush

@@ -12,15 +12,17 @@ touched after their release() or after `detach`; one task receives at a time.
 """
 
 import contextlib
+import select
 import socket
 from collections import deque
 from collections.abc import Callable, Sequence
+from time import perf_counter
 from typing import NamedTuple, Protocol
 
 import trio
 
 from wormfs.core.errors import ProtocolError, UnavailableError
-from wormfs.rpc.frames import HEADER_BYTES, MESSAGE_MAX_BYTES, Buffer, FrameHeader, parse_header
+from wormfs.rpc.frames import HEADER_BYTES, KIND_REPLY, MESSAGE_MAX_BYTES, Buffer, FrameHeader, parse_header
 
 _RECEIVE_BUFFER_BYTES = 32 * 1024
 _SCRATCH = memoryview(bytearray(256 * 1024))  # where unwanted data goes; never read
@@ -129,6 +131,7 @@ class FrameLink:
         self._end = 0
         self._wanted_bytes = HEADER_BYTES
         self._drained = False  # the last receive emptied the socket
+        self._between_frames = False  # the receiving task waits in `receive`
         self._queue: deque[bytes | Outgoing | Unmade] = deque()
         self._unmade = 0  # of those in the queue
         self.queued_bytes = 0
@@ -160,7 +163,42 @@ class FrameLink:
             if frame is not None:
                 return frame
             self._make_room()
-            self._end += await self._receive_into(self._view[self._end :])
+            self._between_frames = True
+            try:
+                if self._drained:
+                    await self._wait_readable()
+                else:  # a peer that sends without pause must not keep this task running for ever
+                    await trio.lowlevel.checkpoint()
+            finally:
+                self._between_frames = False
+            if self._end < self._view.nbytes:  # `exchange` may have filled the buffer
+                self._end += self._receive_now(self._view[self._end :])
+
+    def exchange(self, frame: bytes, request_id: int, patience_ms: int) -> tuple[bytes, bytearray] | None:
+        """Send a request and block this thread until its short reply is here: returns message and raw data.
+
+        None: the link is in use, or the reply was not the next frame within `patience_ms`. All that was
+        received then stays in the buffer for the receiving task. Raises ProtocolError, UnavailableError.
+        """
+        if not self._between_frames or self._end or self._queue:
+            return None
+        self.send(frame, now=True)
+        view, poll = self._view, select.poll()
+        poll.register(self._fd, select.POLLIN)
+        until_ms = perf_counter() * 1000 + patience_ms
+        while (left_ms := until_ms - perf_counter() * 1000) > 0 and poll.poll(left_ms):
+            self._end += self._receive_now(view[self._end :])
+            if self._end < HEADER_BYTES:
+                continue
+            kind, _, answered, _, message_bytes, data_bytes = parse_header(view, 0)
+            middle = HEADER_BYTES + message_bytes
+            end = middle + data_bytes
+            if kind != KIND_REPLY or answered != request_id or not self._end <= end < view.nbytes:
+                break
+            if self._end == end:
+                self._end = 0
+                return bytes(view[HEADER_BYTES:middle]), bytearray(view[middle:end])
+        return None
 
     def _make_room(self) -> None:
         """Make room for the frame that begins at `start`. A buffer that grew for a long message shrinks."""
@@ -196,16 +234,6 @@ class FrameLink:
                 count = self._receive_now(target)
             sink.advance(count)
             remaining -= count
-
-    async def _receive_into(self, target: memoryview) -> int:
-        while True:
-            if self._drained:
-                await self._wait_readable()
-            else:  # a peer that sends without pause must not keep this task running for ever
-                await trio.lowlevel.checkpoint()
-            count = self._receive_now(target)
-            if count:
-                return count
 
     def _receive_now(self, target: memoryview) -> int:
         """Bytes received; 0 when there are none yet."""
@@ -264,17 +292,22 @@ class FrameLink:
         self._unmade += 1
 
     def send_data(
-        self, frame: bytes, data: Sequence[Buffer], release: Callable[[], None] | None = None
+        self,
+        frame: bytes,
+        data: Sequence[Buffer],
+        release: Callable[[], None] | None = None,
+        *,
+        now: bool = True,
     ) -> Outgoing:
         """Send a frame and its raw data; `release` is called when the buffers are no longer needed.
 
-        Raises UnavailableError as `send` does (`release` is then the caller's to call).
+        `now` and UnavailableError are as with `send` (`release` is then the caller's to call).
         """
         self._check()
         buffers: list[Buffer] = [frame]
         buffers.extend(memoryview(buffer).cast("B") for buffer in data)
         outgoing = Outgoing([buffer for buffer in buffers if len(buffer)], release)
-        idle = not self._queue
+        idle = now and not self._queue
         self.queued_bytes += sum(map(len, outgoing.buffers))
         self._queue.append(outgoing)
         if not (idle and self.flush()):

@@ -42,6 +42,7 @@ from wormfs.rpc.sockets import TcpAddress, UnixAddress, dial, parse_address
 from wormfs.rpc.v1 import types_pb2
 
 log = logging.getLogger(__name__)
+_NOW_TIMEOUT_MS = 1000  # the server gives up a request of `call_now` after this time
 
 
 @dataclass(slots=True)
@@ -150,7 +151,7 @@ class StreamConnection:
         call = _Call(method, into, timeout_s, trio.current_time() + timeout_s, self.pushes_seen)
         try:
             if data:
-                call.outgoing = self._link.send_data(frame, data)
+                call.outgoing = self._link.send_data(frame, data, now=False)
             else:
                 # Others are under way: let their frames and this one leave together.
                 self._link.send(frame, now=not self._pending)
@@ -194,6 +195,25 @@ class StreamConnection:
     def close(self) -> None:
         """As `aclose`, without waiting for `closed`."""
         self._scope.cancel()
+
+    def call_now(
+        self, method: Method[Request, Reply], request: Request, patience_ms: int
+    ) -> tuple[Reply, bytearray] | None:
+        """Call a method that changes nothing, and block the event loop: returns the reply and its raw data.
+
+        None: use `call`. The connection is busy or broken, or the reply is late, long or an error.
+        """
+        if self._pending or self.on_push is not None or hops.listener is not None:
+            return None
+        request_id = self._next_id
+        self._next_id += 1
+        message = request.SerializeToString()
+        frame = pack_frame(KIND_REQUEST, method.number, request_id, _NOW_TIMEOUT_MS, message, 0)
+        try:
+            found = self._link.exchange(frame, request_id, patience_ms)
+            return None if found is None else (method.reply.FromString(found[0]), found[1])
+        except (WormError, DecodeError):
+            return None
 
     def _unavailable(self) -> UnavailableError:
         reason = self._link.lost.message if self._link.lost else "the connection was closed"

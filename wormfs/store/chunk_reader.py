@@ -34,7 +34,7 @@ DIRECT_READ_MIN_BYTES: Final = 256 * 1024
 """Reads from this length on bypass the page cache: long reads are rarely cached, and faster this way."""
 INLINE_READ_MAX_BYTES: Final = 128 * 1024
 """Reads up to this length of a cached chunk are tried without a thread."""
-PATIENCE_S: Final = 150e-6
+PATIENCE_S: Final = 300e-6
 """How long such a read waits for the disk: about as long as a switch to a thread and back takes."""
 
 _opening = threading.Lock()

@@ -7,8 +7,9 @@ chunk it is. The cache (open descriptors with parsed headers) can be dropped at 
 
 import logging
 import resource
-from collections import OrderedDict
-from collections.abc import Iterable, Sequence
+import threading
+from collections import OrderedDict, deque
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from time import perf_counter
@@ -17,6 +18,7 @@ from typing import Final
 import trio
 
 from wormfs.codec.chunk_format import ChunkHeader
+from wormfs.core.backoff import Backoff
 from wormfs.core.errors import (
     ChunkSizeError,
     DiskError,
@@ -39,9 +41,9 @@ from wormfs.store.disk_threads import DiskThreads
 logger = logging.getLogger(__name__)
 
 _ROUND_CHUNKS_MAX: Final = 64
+_ROUND_MAX_BYTES: Final = 16 << 20
 _DESCRIPTOR_SHARE: Final = 4
 """The cache has at most one chunk (two descriptors) for this many descriptors that the process may open."""
-_SKIP_MAX: Final = 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +61,6 @@ class StoreOptions:
 class _Waiting:
     put: Put
     done: trio.Event = field(default_factory=trio.Event)
-    started: bool = False
 
 
 class _Lane:
@@ -68,7 +69,8 @@ class _Lane:
     def __init__(self, disk: Disk, options: StoreOptions) -> None:
         self.disk = disk
         self.writer = ChunkWriter(disk)
-        self.waiting: list[_Waiting] = []
+        self.waiting: deque[_Waiting] = deque()
+        self.lock = threading.Lock()  # held to take from `waiting`
         self.wake = trio.Event()
         self.committers = DiskThreads(1)  # rounds of one disk never overlap
         # A read may be cancelled: its thread holds the descriptors' owner, and its buffer is then freed by
@@ -77,28 +79,33 @@ class _Lane:
         self.others = trio.CapacityLimiter(2)  # deletes and lists, which must not wait for reads
         self.checks = trio.CapacityLimiter(1)  # health checks: a busy disk must not look like a hanging one
         self.deletes = 0  # count of delete calls: shows a read that its chunk may be gone
-        self._skip = 0  # this many reads do not wait for the disk
-        self._skip_next = 1
+        self._patient = Backoff()
 
     def read_soon(self, chunk: OpenChunk, offset: int, length: int, pool: BufferPool) -> ChunkData | None:
-        """As chunk_reader.read_soon(), but waits for a disk only while the disk is fast.
-
-        After each wait in vain, twice as many reads do not wait.
-        """
-        patience_s = 0.0 if self._skip else PATIENCE_S
+        """As chunk_reader.read_soon(), but waits for a disk only while the disk is fast."""
+        patience_s = PATIENCE_S if self._patient.allows() else 0.0
         began_s = perf_counter()
         found = chunk_reader.read_soon(chunk, offset, length, pool, patience_s)
-        if self._skip:
-            self._skip -= 1
-        elif found is not None:
-            self._skip_next = 1
-        elif perf_counter() - began_s >= patience_s:
-            self._skip = self._skip_next
-            self._skip_next = min(2 * self._skip_next, _SKIP_MAX)
+        if patience_s and found is not None:
+            self._patient.worked()
+        elif 0 < patience_s <= perf_counter() - began_s:
+            self._patient.failed()
         return found
 
+    def take_puts(self, taken: list[_Waiting]) -> Iterator[Put]:
+        """For the round's thread: move puts into the round, also those that arrive while it writes."""
+        size_bytes = 0
+        while len(taken) < _ROUND_CHUNKS_MAX and size_bytes < _ROUND_MAX_BYTES:
+            with self.lock:
+                if not self.waiting or not self.disk.online:
+                    return
+                taken.append(self.waiting.popleft())
+            size_bytes += taken[-1].put.header.chunk_length_bytes
+            yield taken[-1].put
+
     def fail_waiting(self, error: WormError) -> None:
-        waiting, self.waiting = self.waiting, []
+        with self.lock:
+            waiting, self.waiting = self.waiting, deque()
         for each in waiting:
             each.put.error = error
             each.done.set()
@@ -212,10 +219,11 @@ class ChunkStore:
         try:
             await waiting.done.wait()
         except trio.Cancelled:
-            if waiting.started and not waiting.done.is_set():
-                buffer.disown()  # the round's thread may still write from it
-            elif waiting in lane.waiting:
-                lane.waiting.remove(waiting)
+            with lane.lock:
+                if waiting in lane.waiting:
+                    lane.waiting.remove(waiting)
+                elif not waiting.done.is_set():
+                    buffer.disown()  # the round's thread may still write from it
             raise
         self._forget(disk, header.key)
         if waiting.put.error is not None:
@@ -342,17 +350,16 @@ class ChunkStore:
                 await lane.wake.wait()
                 continue
             await trio.lowlevel.checkpoint_if_cancelled()
-            taken, lane.waiting = lane.waiting[:_ROUND_CHUNKS_MAX], lane.waiting[_ROUND_CHUNKS_MAX:]
-            for each in taken:
-                each.started = True
-            await self._commit_round(lane, taken)
+            await self._commit_round(lane)
 
-    async def _commit_round(self, lane: _Lane, taken: Sequence[_Waiting]) -> None:
+    async def _commit_round(self, lane: _Lane) -> None:
+        taken: list[_Waiting] = []
         # A round that has begun is finished even when the node stops, but with a time limit.
         with trio.move_on_after(self._options.disk_timeout_s, shield=True) as patience:
-            await lane.committers.run(lane.writer.write_round, [each.put for each in taken])
+            await lane.committers.run(lane.writer.write_round, lane.take_puts(taken))
         if patience.cancelled_caught:
-            lane.disk.fail(f"no answer to a write within {self._options.disk_timeout_s:g} s")
+            with lane.lock:  # from now on the thread takes no put
+                lane.disk.fail(f"no answer to a write within {self._options.disk_timeout_s:g} s")
             for each in taken:
                 each.put.buffer.disown()
                 each.put.error = DiskError(f"{lane.disk.path}: offline: {lane.disk.problem}")

@@ -61,9 +61,11 @@ class ChunkWriter:
     unsynced: set[str] = field(default_factory=set)  # folders whose new entries are not durable yet
     _names: "itertools.count[int]" = field(default_factory=itertools.count)
 
-    def write_round(self, puts: Sequence[Put]) -> None:
-        """Make `puts` durable. Each put's `error` has the result. Never raises WormError."""
-        for put in puts:
+    def write_round(self, arriving: Iterable[Put]) -> None:
+        """Make the puts durable. Each put's `error` has the result. Never raises WormError."""
+        puts = []
+        for put in arriving:
+            puts.append(put)
             self._attempt(put, self._write, "writing a chunk")
         for put in puts:
             if put.error is None:

@@ -1,14 +1,44 @@
 """Reading and writing one chunk of a stripe: for clients, and for the master's background work."""
 
 from wormfs.client.master.peers import Peer
-from wormfs.codec.checksums import verify_blocks
+from wormfs.codec.checksums import block_checksums, verify_blocks
 from wormfs.core.errors import ChunkSizeError
 from wormfs.rpc.methods import CHUNKS_GET_CHUNK, CHUNKS_PUT_CHUNK
+from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.v1 import chunk_pb2, types_pb2
 
 
-def _chunk_id(inode: int, stripe: types_pb2.Stripe, index: int) -> chunk_pb2.ChunkId:
-    return chunk_pb2.ChunkId(file=stripe.file or inode, stripe_id=stripe.stripe_id, index=index)
+def _get_request(
+    inode: int, stripe: types_pb2.Stripe, index: int, start: int, length_bytes: int
+) -> chunk_pb2.GetChunkRequest:
+    request = chunk_pb2.GetChunkRequest(
+        disk=stripe.disks[index], offset_bytes=start, length_bytes=length_bytes
+    )
+    chunk = request.chunk  # filled in place: protobuf serializes a message that it is given
+    chunk.file, chunk.stripe_id, chunk.index = stripe.file or inode, stripe.stripe_id, index
+    if stripe.capability:
+        request.capability = stripe.capability
+    return request
+
+
+def get_block_now(
+    link: StreamConnection,
+    inode: int,
+    stripe: types_pb2.Stripe,
+    index: int,
+    start: int,
+    length_bytes: int,
+    patience_ms: int,
+) -> bytearray | None:
+    """Read and check one checksum block while the event loop waits. None, after any failure: use get_chunk."""
+    found = link.call_now(
+        CHUNKS_GET_CHUNK, _get_request(inode, stripe, index, start, length_bytes), patience_ms
+    )
+    if found is None:
+        return None
+    reply, data = found
+    sound = len(data) == length_bytes and reply.offset_bytes == start
+    return data if sound and block_checksums(data) == reply.checksums else None
 
 
 async def get_chunk(
@@ -27,15 +57,8 @@ async def get_chunk(
     `upkeep`: for background work, not for a user. Raises what the node raises, ChunkSizeError, and
     ChunkCorruptError.
     """
-    request = chunk_pb2.GetChunkRequest(
-        disk=stripe.disks[index],
-        chunk=_chunk_id(inode, stripe, index),
-        offset_bytes=start,
-        length_bytes=len(out),
-        upkeep=upkeep,
-    )
-    if stripe.capability:
-        request.capability = stripe.capability
+    request = _get_request(inode, stripe, index, start, len(out))
+    request.upkeep = upkeep
     answer = await peer.call(CHUNKS_GET_CHUNK, request, timeout_s=timeout_s, into=[out])
     if answer.data_bytes != len(out) or answer.message.offset_bytes != start:
         raise ChunkSizeError(
@@ -66,7 +89,7 @@ async def put_chunk(
     request = chunk_pb2.PutChunkRequest(
         cluster_id=cluster_id,
         disk=stripe.disks[index],
-        chunk=_chunk_id(inode, stripe, index),
+        chunk=chunk_pb2.ChunkId(file=stripe.file or inode, stripe_id=stripe.stripe_id, index=index),
         k=stripe.k,
         m=stripe.m,
         codec=stripe.codec,

@@ -1,5 +1,6 @@
 """Reading a file's bytes: stripes or holes, patches and extents over them, uncommitted bytes on top."""
 
+from collections import deque
 from collections.abc import Awaitable, Callable
 
 import trio
@@ -39,9 +40,13 @@ class ReadPattern:
         self.run_bytes = 0
         self._near_reads = SEQUENTIAL_READS  # a program that begins at the start probably goes on
 
+    def is_near(self, offset_bytes: int) -> bool:
+        """Whether a read there may continue the last one."""
+        return abs(offset_bytes - self.next_offset_bytes) <= SEQUENTIAL_REACH_BYTES
+
     def note(self, offset_bytes: int, length_bytes: int) -> bool:
         """Record a read; return whether it continues a sequential run."""
-        near = abs(offset_bytes - self.next_offset_bytes) <= SEQUENTIAL_REACH_BYTES
+        near = self.is_near(offset_bytes)
         self.run_bytes = self.run_bytes + length_bytes if near else 0
         self._near_reads = self._near_reads + 1 if near else 0
         self.next_offset_bytes = max(offset_bytes + length_bytes, self.next_offset_bytes if near else 0)
@@ -64,6 +69,7 @@ class FileReader:
         self._pool = pool
         self._nursery = nursery
         self._options = options
+        self._readers: deque[ReadPattern] = deque(maxlen=64)
 
     def drop(self, inode: int, index: int | None = None) -> None:
         """Forget cached content of an inode, or of one stripe of it."""
@@ -139,8 +145,8 @@ class FileReader:
         if entry is None and not (sequential or small or part.length_bytes >= WHOLE_STRIPE_READ_BYTES):
             return await self._read_blocks(state, stripe, part)
         view = await self._whole(state, part.index)
-        if sequential and pattern.run_bytes > state.stripe_size_bytes // 4:
-            self._read_ahead(state, part.index)
+        if sequential:
+            self.read_ahead(state, part.index, pattern)
         if part.end_bytes <= len(view):
             return view[part.start_bytes : part.end_bytes]
         return bytes(view[part.start_bytes : part.end_bytes]).ljust(part.length_bytes, b"\0")
@@ -208,14 +214,33 @@ class FileReader:
         for piece in pieces:
             view[piece.start_bytes : piece.end_bytes] = piece.data
 
-    def _read_ahead(self, state: InodeState, index: int) -> None:
-        last = (state.size_bytes - 1) // state.stripe_size_bytes
-        for ahead in range(index + 1, min(index + self._options.readahead_stripes, last) + 1):
-            if not state.has_map(ahead):
-                break
-            if ahead in state.stripes and self._cache.get(state.inode, ahead, state.map_version) is None:
+    def read_ahead(self, state: InodeState, index: int, pattern: ReadPattern) -> None:
+        """Start to fetch the stripes after the one that a sequential reader is in.
+
+        The window grows with the run, and all readers share the cache. It is filled when half of it is empty:
+        a node then wakes once for several chunks.
+        """
+        size = state.stripe_size_bytes
+        if pattern.run_bytes <= size // 4:
+            return
+        share = self._options.cache_bytes // (2 * size * self._count_readers(pattern))
+        window = min(self._options.readahead_stripes, 2 + pattern.run_bytes // size, max(1, share))
+        absent = [
+            ahead
+            for ahead in range(index + 1, index + window + 1)
+            if ahead in state.stripes
+            and state.has_map(ahead)
+            and self._cache.get(state.inode, ahead, state.map_version) is None
+        ]
+        if absent and absent[0] <= index + window // 2 + 1:
+            for ahead in absent:
                 entry = self._cache.begin(state.inode, ahead, state.map_version)
                 self._nursery.start_soon(self._fetch_ahead, state, ahead, entry)
+
+    def _count_readers(self, pattern: ReadPattern) -> int:
+        """Note a sequential read. Returns how many handles made the last ones."""
+        self._readers.append(pattern)
+        return len(set(self._readers))
 
     async def _fetch_ahead(self, state: InodeState, index: int, entry: CachedStripe) -> None:
         entered = state.gate.enter_read(state.map_version)

@@ -63,7 +63,7 @@ class StripeReader:
         """Return bytes [start, end) of one data chunk; both at checksum block borders or the chunk's end."""
         out = bytearray(end - start)
         disk, hedge_s = stripe.disks[chunk], self._options.hedge_s
-        if self._peers.is_connected(disk):  # the usual case: one call, without a nursery or a scope
+        if self._peers.connection_of_disk(disk):  # the usual case: one call, without a nursery or a scope
             try:
                 peer = self._peers.peer_of_disk(disk)
                 await get_chunk(peer, inode, stripe, chunk, start, memoryview(out), timeout_s=hedge_s)

@@ -7,12 +7,14 @@ committed stripe lacks a chunk from the beginning.
 
 import logging
 from collections import defaultdict
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 
 import trio
 
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.chunk_calls import put_chunk
+from wormfs.client.content.convoy import Convoy
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
@@ -67,6 +69,7 @@ class StripeWriter:
         self._pool = pool
         self._options = options
         self._ahead: defaultdict[int, _Ahead] = defaultdict(_Ahead)
+        self._convoy = Convoy(int(__import__("os").environ.get("CV", 4)))
         self._abandoned: list[int] = []
         self._allocating: defaultdict[int, trio.Lock] = defaultdict(trio.Lock)
 
@@ -208,10 +211,14 @@ class StripeWriter:
             chunks += [parity[j * length : (j + 1) * length] for j in range(stripe.m)]
             codec.encode(chunks[: stripe.k], chunks[stripe.k :])
         failures = _Failures(waiting=set(range(len(chunks))))
-        async with trio.open_nursery() as nursery:
+        checksums = [block_checksums(chunk) for chunk in chunks]  # while the processor has them cached
+        is_full = stripe.length_bytes == stripe_size_bytes
+        async with self._convoy.joined() if is_full else nullcontext(), trio.open_nursery() as nursery:
             failures.scope = nursery.cancel_scope
             for index, chunk in enumerate(chunks):
-                nursery.start_soon(self._put, inode, stripe, stripe_size_bytes, index, chunk, failures)
+                nursery.start_soon(
+                    self._put, inode, stripe, stripe_size_bytes, index, chunk, checksums[index], failures
+                )
         for index in failures.waiting:
             disk = stripe.disks[index]
             self._peers.peer_of_disk(disk).mark_suspect()
@@ -230,6 +237,7 @@ class StripeWriter:
         stripe_size_bytes: int,
         index: int,
         chunk: memoryview,
+        checksums: bytes,
         failures: _Failures,
     ) -> None:
         disk = stripe.disks[index]
@@ -240,7 +248,7 @@ class StripeWriter:
                 stripe,
                 index,
                 chunk,
-                block_checksums(chunk),
+                checksums,
                 cluster_id=self._session.cluster_id,
                 stripe_size_bytes=stripe_size_bytes,
                 timeout_s=self._options.chunk_write_s,

@@ -45,9 +45,10 @@ class Peer:
         return trio.current_time() < self._suspect_until_s
 
     @property
-    def connected(self) -> bool:
-        """Whether a call would go out at once."""
-        return self._connection is not None and not self._connection.closed.is_set()
+    def ready(self) -> StreamConnection | None:
+        """The connection, if a call would go out at once and the node has not failed lately."""
+        live = self._connection
+        return None if live is None or live.closed.is_set() or self.suspect else live
 
     def mark_suspect(self) -> None:
         """Ask this node last for a while."""
@@ -137,13 +138,10 @@ class PeerTable:
         node = self._nodes_by_disk.get(disk)
         return node is None or self._peers[node].suspect
 
-    def is_connected(self, disk: int) -> bool:
-        """Whether that disk's node can be asked at once, and will probably answer."""
+    def connection_of_disk(self, disk: int) -> StreamConnection | None:
+        """The connection to that disk's node, if it can be asked at once and will probably answer."""
         node = self._nodes_by_disk.get(disk)
-        if node is None or disk in self._offline_disks:
-            return False
-        peer = self._peers[node]
-        return peer.connected and not peer.suspect
+        return None if node is None or disk in self._offline_disks else self._peers[node].ready
 
     def knows_disk(self, disk: int) -> bool:
         """Whether the map names the disk."""

@@ -1,0 +1,46 @@
+"""Lets the stripes of fast writers leave in groups, so that a node wakes and syncs once for several chunks."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import trio
+
+WAIT_MAX_S = 0.05
+"""A slow disk must not hold up stripes that go to other disks."""
+
+
+class Convoy:
+    """While stripes are under way, further ones wait until they are `size`. TCP does so with small packets."""
+
+    def __init__(self, size: int) -> None:
+        self._size = size
+        self._members = 0  # waiting, or under way
+        self._waiting = 0
+        self._start = trio.Event()
+
+    @asynccontextmanager
+    async def joined(self) -> AsyncIterator[None]:
+        """The block sends one stripe."""
+        start = self._start
+        self._members += 1
+        self._waiting += 1
+        try:
+            self._start_if_due()
+            with trio.move_on_after(WAIT_MAX_S):
+                await start.wait()
+            if not start.is_set():
+                self._start_waiting()
+            yield
+        finally:
+            self._members -= 1
+            if not start.is_set():
+                self._waiting -= 1
+            self._start_if_due()
+
+    def _start_if_due(self) -> None:
+        if self._waiting >= min(self._size, self._members):
+            self._start_waiting()
+
+    def _start_waiting(self) -> None:
+        self._start.set()
+        self._start, self._waiting = trio.Event(), 0

@@ -1,0 +1,92 @@
+"""Reads stripes without a task: from the stripe cache, or one block straight from a fast node.
+
+No other task runs during such a read. So no recall and no write can change the file's map under it.
+"""
+
+import os
+from collections.abc import Callable
+
+from wormfs.client.content.chunk_calls import get_block_now
+from wormfs.client.content.entries import Handle
+from wormfs.client.content.file_maps import FileMaps
+from wormfs.client.content.file_reader import WHOLE_STRIPE_READ_BYTES, FileReader
+from wormfs.client.content.stripe_cache import StripeCache
+from wormfs.client.leases.file_locks import FileLocks
+from wormfs.client.master.peers import PeerTable
+from wormfs.core.backoff import Backoff
+from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
+from wormfs.rpc.v1 import types_pb2
+
+PATIENCE_MS = 2
+"""The event loop stands still for this long at most. Slower nodes are then rarely asked in this way."""
+
+
+class QuickReading:
+    """See the module."""
+
+    def __init__(
+        self, peers: PeerTable, maps: FileMaps, reader: FileReader, cache: StripeCache, locks: FileLocks
+    ) -> None:
+        self._peers = peers
+        self._trusted_s = maps.trusted_s
+        self._reader = reader
+        self._cache = cache
+        self._locks = locks
+        self._backoff = Backoff()
+
+    def read_now(
+        self, handle: Handle, offset_bytes: int, length_bytes: int, others_wait: Callable[[], bool]
+    ) -> memoryview | None:
+        """Return bytes as `Reading.read` does, valid until the next await. None: call `Reading.read`.
+
+        `others_wait()`: whether the client has other requests. Their reads should then run side by side.
+        """
+        state = handle.state
+        index, start = divmod(offset_bytes, state.stripe_size_bytes)
+        stripe = state.stripes.get(index)
+        end = start + min(length_bytes, state.size_bytes - offset_bytes)
+        if stripe is None or not start < end <= stripe.valid_bytes or not state.has_map(index):
+            return None
+        if index in state.dirty or index in state.storing or state.gate.map_recall_over is not None:
+            return None
+        if not handle.open or handle.flags & os.O_WRONLY or self._locks.has_lost(handle):
+            return None
+        if self._trusted_s(state) <= 0:
+            return None
+        entry = self._cache.get(state.inode, index, state.map_version)
+        found = None
+        if entry is not None:
+            found = None if entry.buffer is None else memoryview(entry.buffer)[start:end]
+        elif not (index in state.extents or handle.pattern.is_near(offset_bytes)):
+            found = self._from_block(state.inode, stripe, start, end, others_wait)
+        if found is not None and handle.pattern.note(offset_bytes, end - start):
+            self._reader.read_ahead(state, index, handle.pattern)
+        return found
+
+    def _from_block(
+        self, inode: int, stripe: types_pb2.Stripe, start: int, end: int, others_wait: Callable[[], bool]
+    ) -> memoryview | None:
+        """Bytes [start, end) of a stripe, if one checksum block holds them as they are."""
+        if stripe.seal or stripe.holes or stripe.length_bytes <= WHOLE_STRIPE_READ_BYTES:
+            return None
+        chunk_bytes = stripe.chunk_length_bytes
+        chunk, within = divmod(start, chunk_bytes)
+        block, low = divmod(within, CHECKSUM_BLOCK_BYTES)
+        block_bytes = min(CHECKSUM_BLOCK_BYTES, chunk_bytes - within + low)
+        high = low + end - start
+        if high > block_bytes:
+            return None
+        data = self._cache.get_block(stripe.stripe_id, chunk, block)
+        if data is None:
+            link = self._peers.connection_of_disk(stripe.disks[chunk])
+            if link is None or not self._backoff.allows():
+                return None
+            data = get_block_now(link, inode, stripe, chunk, within - low, block_bytes, PATIENCE_MS)
+            if data is None or others_wait():
+                self._backoff.failed()
+            else:
+                self._backoff.worked()
+            if data is None:
+                return None
+            self._cache.put_block(stripe.stripe_id, chunk, block, data)
+        return memoryview(data)[low:high]
