@@ -99,7 +99,7 @@ class QuickAnswers:
 
     @answers_at_once(Opcode.WRITE)
     def write(self, inode: int, body: bytes) -> Answer:
-        """Take a few bytes to be written if the client has the write lease and room for them."""
+        """Take bytes to be written if the client has the write lease and room for them."""
         number, offset_bytes = _WRITE_IN.unpack_from(body)
         opened = self._files.get(number)
         flags = flags_of_write()

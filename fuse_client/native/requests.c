@@ -20,7 +20,7 @@
 #define OPCODES 128
 #define WRITE_MAX (1 << 20) /* the largest that libfuse 3.14 asks for */
 #define INPUT_BYTES (WRITE_MAX + 4096)
-#define AT_ONCE_BYTES (64 << 10) /* longer requests, which are writes, go to pyfuse3 */
+#define COPIED_MAX_BYTES (64 << 10) /* a handler gets a longer write as a view, and must not keep it */
 #define AT_A_STRETCH 16 /* requests that one call of `read` answers at most: then other Python tasks run */
 #define READ_WEIGHT 2 /* a read counts as so many of them: it copies much, or waits for a node */
 
@@ -116,10 +116,11 @@ static int is_taken(void)
         }
         Py_DECREF(returned);
     }
-    if (!at_once[header->opcode] || size > AT_ONCE_BYTES)
+    if (!at_once[header->opcode] || (size > COPIED_MAX_BYTES && header->opcode != FUSE_WRITE))
         return 0;
     arguments[0] = PyLong_FromUnsignedLongLong(header->nodeid);
-    arguments[1] = PyBytes_FromStringAndSize(body, size);
+    arguments[1] = size > COPIED_MAX_BYTES ? PyMemoryView_FromMemory((char *)body, size, PyBUF_READ)
+                                           : PyBytes_FromStringAndSize(body, size);
     returned = arguments[0] && arguments[1]
                    ? PyObject_Vectorcall(at_once[header->opcode], arguments, 2, NULL)
                    : NULL;

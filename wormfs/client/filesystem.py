@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 import trio
 
 from wormfs.client.caches.caches import Caches
+from wormfs.client.caches.next_files import NextFiles
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.commits import Commits
 from wormfs.client.content.entries import DirPage, Entry, Handle, KernelCache, NoKernelCache
@@ -22,6 +23,7 @@ from wormfs.client.content.stripe_content import StripeContent
 from wormfs.client.content.stripe_merger import StripeMerger
 from wormfs.client.content.stripe_reader import StripeReader
 from wormfs.client.content.stripe_writer import StripeWriter
+from wormfs.client.content.stripes_ahead import StripesAhead
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.leases.open_inodes import OpenInodes
@@ -85,7 +87,8 @@ class FileSystem:
         self._cache = cache = StripeCache(pool, options.cache_bytes, options.block_cache_bytes)
         stripe_reader = StripeReader(self.peers, pool, options)
         keys = Keyring(session)
-        stripe_content = StripeContent(stripe_reader, cache, pool, keys)
+        ahead = StripesAhead(stripe_reader, nursery, options.ahead_bytes)
+        stripe_content = StripeContent(stripe_reader, ahead, cache, pool, keys)
         self.reader = reader = FileReader(stripe_content, cache, pool, nursery, options)
         self.maps = maps = FileMaps(session, reader, keys)
         self.stripe_writer = StripeWriter(self.peers, session, pool, options)
@@ -107,7 +110,7 @@ class FileSystem:
             session, inodes, leases, recalls, caches, locks, losses, kernel, nursery
         )
 
-        known = KnownAnswers(session, inodes, maps, caches, locks, kernel, nursery)
+        known = KnownAnswers(session, inodes, maps, caches, locks, kernel, nursery, NextFiles(ahead))
         self._offer_names(known)
         self._offer_content(known)
 

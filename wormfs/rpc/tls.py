@@ -7,7 +7,7 @@ import contextlib
 import errno
 import socket
 import ssl
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from fcntl import ioctl
 from termios import FIONREAD
 
@@ -58,6 +58,9 @@ class TlsSocket:
     def __init__(self, sock: ssl.SSLSocket) -> None:
         """`sock`: non-blocking, after the handshake."""
         self._sock = sock
+        # SSLSocket.recv_into wraps this in two Python calls, and is needed for each record.
+        self._read: Callable[[int, memoryview], int] = sock._sslobj.read  # type: ignore[attr-defined]
+        self._is_tcp = sock.family != socket.AF_UNIX
         self._received = bytearray(_NONE_RECEIVED)
         self._unfinished = b""  # the piece of which the kernel took a part
 
@@ -68,17 +71,19 @@ class TlsSocket:
     def recv_into(self, target: memoryview) -> int:
         """Fewer bytes than requested: OpenSSL holds none back, and the kernel had none. 0: the end."""
         wanted, count = target.nbytes, 0
-        receive = self._sock.recv_into
+        receive = self._read
         try:
-            count = got = receive(target, wanted)
+            count = got = receive(wanted, target)
             while got and count < wanted:  # one call reads one record at most
                 if got < _RECORD_BYTES and not self._has_more():
                     break
-                got = receive(target[count:], wanted - count)
+                got = receive(wanted - count, target[count:])
                 count += got
         except ssl.SSLWantReadError:
             if not count:
                 raise BlockingIOError from None
+        except ssl.SSLEOFError:
+            pass  # as SSLSocket does: frames have lengths, so a cut is noticed
         except OSError as error:
             if not count:
                 raise plain_error(error) from error
@@ -108,6 +113,16 @@ class TlsSocket:
 
     def sendmsg(self, buffers: Sequence[Buffer]) -> int:
         """As socket.sendmsg."""
+        if not self._is_tcp or sum(map(len, buffers)) <= _RECORD_BYTES:
+            return self._send_pieces(buffers)
+        # OpenSSL writes each record by itself. Uncorked, each would be a packet and wake the receiver.
+        self._sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+        try:
+            return self._send_pieces(buffers)
+        finally:
+            self._sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 0)
+
+    def _send_pieces(self, buffers: Sequence[Buffer]) -> int:
         sent = 0
         piece: Buffer = self._unfinished
         write = self._sock.write
@@ -135,6 +150,7 @@ class TlsSocket:
 
     def close(self) -> None:
         """Close the socket."""
+        self._read = lambda _size, _target: 0  # OpenSSL keeps the descriptor's number, which may be reused
         self._sock.close()
 
 

@@ -1,4 +1,4 @@
-"""Lets the stripes of fast writers leave in groups, so that a node wakes and syncs once for several chunks."""
+"""Lets the stripes of fast writers leave in groups, so a node wakes and syncs once for several chunks."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -10,7 +10,7 @@ WAIT_MAX_S = 0.05
 
 
 class Convoy:
-    """While stripes are under way, further ones wait until they are `size`. TCP does so with small packets."""
+    """While stripes are under way, further ones wait until they are `size`. Compare Nagle in TCP."""
 
     def __init__(self, size: int) -> None:
         self._size = size

@@ -7,6 +7,7 @@ from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.keyring import Keyring
 from wormfs.client.content.stripe_cache import StripeCache
 from wormfs.client.content.stripe_reader import StripeReader, block_range
+from wormfs.client.content.stripes_ahead import StripesAhead
 from wormfs.core.errors import SealBrokenError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.core.sealing import Run, Seal, runs
@@ -35,8 +36,11 @@ def _open(
 class StripeContent:
     """See the module."""
 
-    def __init__(self, stripes: StripeReader, cache: StripeCache, pool: BytesPool, keys: Keyring) -> None:
+    def __init__(
+        self, stripes: StripeReader, ahead: StripesAhead, cache: StripeCache, pool: BytesPool, keys: Keyring
+    ) -> None:
         self._stripes = stripes
+        self._ahead = ahead
         self._cache = cache
         self._pool = pool
         self._keys = keys
@@ -44,18 +48,22 @@ class StripeContent:
     async def read_whole(self, inode: int, stripe: types_pb2.Stripe, out: memoryview) -> None:
         """Fill `out`, whole_bytes() long. Raises TooFewChunksError, NoKeyError, SealBrokenError."""
         if not stripe.seal:
-            await self._stripes.read_full(inode, stripe, out)
+            await self._read_full(inode, stripe, out)
             return
         seal = Seal.unpack(stripe.seal)
         key = await self._keys.key(seal.key)
         buffer = self._pool.acquire(stripe.k * stripe.chunk_length_bytes)
         with memoryview(buffer) as sealed:
-            await self._stripes.read_full(inode, stripe, sealed)
+            await self._read_full(inode, stripe, sealed)
             for run in runs(stripe.length_bytes, seal.parts, 0, len(out)):
                 blocks = sealed[run.coded_start_bytes : run.coded_start_bytes + run.coded_length_bytes]
                 _open(inode, stripe, key, run, blocks, out[run.start_bytes : run.end_bytes])
                 blocks.release()
         self._pool.release(buffer)
+
+    async def _read_full(self, inode: int, stripe: types_pb2.Stripe, out: memoryview) -> None:
+        if not await self._ahead.take(inode, stripe, out):
+            await self._stripes.read_full(inode, stripe, out)
 
     async def read_range(
         self, inode: int, stripe: types_pb2.Stripe, start: int, end: int, out: memoryview

@@ -69,7 +69,7 @@ class StripeWriter:
         self._pool = pool
         self._options = options
         self._ahead: defaultdict[int, _Ahead] = defaultdict(_Ahead)
-        self._convoy = Convoy(int(__import__("os").environ.get("CV", 4)))
+        self._convoy = Convoy(max(1, options.stores_in_flight // 3))
         self._abandoned: list[int] = []
         self._allocating: defaultdict[int, trio.Lock] = defaultdict(trio.Lock)
 

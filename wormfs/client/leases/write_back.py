@@ -87,6 +87,10 @@ class WriteBack:
                 synced_s = trio.current_time()
                 self._nursery.start_soon(self._sync_log)
 
+    def has_room(self) -> bool:
+        """Whether `make_room` would have nothing to do."""
+        return self._weigh().excess_bytes <= 0
+
     async def make_room(self, writing: InodeState) -> None:
         """Wait while too many bytes are unsaved and this file has more than its share of them.
 

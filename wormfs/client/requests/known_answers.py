@@ -12,6 +12,7 @@ import trio
 
 from wormfs.client.caches.caches import Caches
 from wormfs.client.caches.fetched_ahead import Fetched
+from wormfs.client.caches.next_files import NextFiles
 from wormfs.client.caches.scans import Plan
 from wormfs.client.content.entries import Entry, Handle, KernelCache, held_entry
 from wormfs.client.content.file_maps import FileMaps
@@ -45,6 +46,7 @@ class KnownAnswers:
         locks: FileLocks,
         kernel: KernelCache,
         nursery: trio.Nursery,
+        next_files: NextFiles,
     ) -> None:
         self._session = session
         self._inodes = inodes
@@ -59,6 +61,7 @@ class KnownAnswers:
         self._locks = locks
         self._kernel = kernel
         self._nursery = nursery
+        self._next_files = next_files
 
     # --- answers ----------------------------------------------------------------------------------
 
@@ -137,6 +140,8 @@ class KnownAnswers:
             state = self._states[inode] = _state_of(found, extents)
             keep_cache = self._inodes.page_changes.get(inode) == state.attributes.change
             self._used(found, opening=True)
+            if not keep_cache:
+                self._next_files.opened(found)
         state.leases.opened()
         self._inodes.reports.opened(state)
         return Handle(state, flags, keep_cache=keep_cache)

@@ -107,7 +107,9 @@ class Writing:
             return False
         unchecked_bytes = self._unchecked_bytes + len(data)
         if unchecked_bytes >= self._check_bytes:
-            return False
+            if not self._write_back.has_room():
+                return False
+            unchecked_bytes = 0
         if not self._writer.write_at_once(state, offset_bytes, data):
             return False
         self._unchecked_bytes = unchecked_bytes
