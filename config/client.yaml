@@ -28,7 +28,7 @@ options:
   write_back: 2s         # written data is saved after this time, even while the file is open
   overlays: true         # random writes go together into overlay stripes; false keeps the way back to 0.3.0 open
   overlay_min: 512KiB    # fewer scattered bytes than this are saved in the metadata
-  readahead_stripes: 3   # how far a sequential read looks ahead
+  readahead_stripes: 8   # how far a sequential read looks ahead at most
   hedge: 300ms           # a chunk that takes longer is rebuilt from the others meanwhile
   early_answers: true    # false: with the engine etcd each change waits until most servers have it, not only fsync
   own_answers: true      # false: each change waits for the master, also in directories that only this mount uses
@@ -42,4 +42,4 @@ options:
   # block_cache: 16MiB     # blocks of 16 KiB kept for small random reads
   # ahead: 16MiB           # directory entries and small files that are fetched before they are asked for
   # access_times: true     # false: reading a file does not change its access time (like mount's noatime)
-  # stores_in_flight: 3    # stripes encoded and sent at one time; writers wait beyond it
+  # stores_in_flight: 12   # most stripes encoded and sent at one time; writers wait beyond it

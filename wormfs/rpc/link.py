@@ -305,13 +305,28 @@ class FrameLink:
         """
         self._check()
         buffers: list[Buffer] = [frame]
-        buffers.extend(memoryview(buffer).cast("B") for buffer in data)
-        outgoing = Outgoing([buffer for buffer in buffers if len(buffer)], release)
-        idle = now and not self._queue
-        self.queued_bytes += sum(map(len, outgoing.buffers))
+        size = len(frame)
+        for buffer in data:
+            if len(buffer):
+                buffers.append(memoryview(buffer).cast("B"))
+                size += len(buffers[-1])
+        sent = 0
+        if now and not self._queue:
+            try:
+                sent = self._sock.sendmsg(buffers[:_GATHER_MAX_BUFFERS])
+            except BlockingIOError:
+                pass
+            except OSError as error:
+                self.fail(error)  # the receiving task learns of it
+                sent = size
+        outgoing = Outgoing(buffers, release)
+        if sent == size:
+            outgoing.done()
+            return outgoing
+        self.queued_bytes += size
         self._queue.append(outgoing)
-        if not (idle and self.flush()):
-            self.wake()
+        self._sent(sent)
+        self.wake()
         return outgoing
 
     def detach(self, outgoing: Outgoing) -> bool:

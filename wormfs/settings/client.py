@@ -58,7 +58,7 @@ class ClientOptions:
     """Memory for directory entries and small files that are fetched ahead."""
     readahead_stripes: int = setting(integer(0, 64), default=8)
     stores_in_flight: int = setting(integer(1, 64), default=12)
-    """The number of stripes that are encoded and sent at one time. More writers wait."""
+    """The most stripes that are encoded and sent at one time; fewer on a slow link. More writers wait."""
     dirty_bytes: int = setting(size(1 << 20, 1 << 40), default=64 << 20)
     """Memory for unsaved bytes. When 3/4 of it is used, bytes are written back at once; when all is used,
     writers wait.

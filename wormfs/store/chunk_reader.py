@@ -47,21 +47,23 @@ class ChunkData:
     offset_bytes: int
     checksums: bytes
     data: memoryview
-    buffer: ChunkBuffer
+    buffer: ChunkBuffer | None  # None: `data` is not from the pool
 
     def release(self) -> None:
         """Give the memory back."""
-        self.buffer.release()
+        if self.buffer is not None:
+            self.buffer.release()
 
 
 class OpenChunk:
     """A chunk file with its header read and checked. The caller hands its descriptors over by `adopt`."""
 
-    __slots__ = ("_direct", "_plain", "header", "path", "repaired_bytes")
+    __slots__ = ("_direct", "_plain", "data_at", "header", "path", "repaired_bytes")
 
     def __init__(self, path: str, header: ChunkHeader, repaired_bytes: int) -> None:
         self.path = path
         self.header = header
+        self.data_at = header.header_bytes
         self.repaired_bytes = repaired_bytes
         self._plain = -1
         self._direct = -1
@@ -119,9 +121,7 @@ def block_range(chunk_length_bytes: int, offset_bytes: int, length_bytes: int) -
     return start, min(chunk_length_bytes, -(-end // CHECKSUM_BLOCK_BYTES) * CHECKSUM_BLOCK_BYTES)
 
 
-def read_soon(
-    chunk: OpenChunk, offset: int, length: int, pool: BufferPool, patience_s: float
-) -> ChunkData | None:
+def read_soon(chunk: OpenChunk, offset: int, length: int, patience_s: float) -> ChunkData | None:
     """Read from the kernel's page cache, in the caller's thread. None if that is not possible.
 
     Linux begins to read from the disk before it answers EAGAIN. So a fast disk has the data after repeated
@@ -136,23 +136,18 @@ def read_soon(
         descriptor = chunk.descriptor(False)
     except OSError:  # the read in a thread will report it
         return None
-    buffer = pool.acquire(wanted)
-    views = [buffer.data]
-    give_up_at = 0.0
+    data = memoryview(bytearray(wanted))
+    give_up_at = perf_counter() + patience_s
     while True:
+        is_last = perf_counter() >= give_up_at  # before the attempt: this process may lose the processor
         try:
-            got = os.preadv(descriptor, views, header.header_bytes + start, os.RWF_NOWAIT)
+            if os.preadv(descriptor, (data,), chunk.data_at + start, os.RWF_NOWAIT) == wanted:
+                return _verified(chunk, data, start, None)
         except BlockingIOError:
-            got = 0
+            pass
         except OSError:  # EOPNOTSUPP: no such file system; others show up in the thread
-            patience_s = got = 0
-        if got == wanted:
-            return _verified(chunk, buffer, start)
-        now = perf_counter()
-        if not give_up_at:
-            give_up_at = now + patience_s
-        if now >= give_up_at:
-            buffer.release()
+            return None
+        if is_last:
             return None
 
 
@@ -174,7 +169,7 @@ def read_open(disk: Disk, chunk: OpenChunk, offset: int, length: int, pool: Buff
     if got < end - start:
         buffer.release()
         raise ChunkSizeError(f"{chunk.path}: cut short at {header.header_bytes + start + got} bytes")
-    return _verified(chunk, buffer, start)
+    return _verified(chunk, buffer.data, start, buffer)
 
 
 def open_chunk(disk: Disk, key: ChunkKey) -> OpenChunk:
@@ -266,7 +261,7 @@ def _read_whole(
     except BaseException:
         buffer.release()
         raise
-    data = _verified(chunk, buffer, 0)  # releases the buffer when it fails
+    data = _verified(chunk, buffer.data, 0, buffer)  # releases the buffer when it fails
     chunk.adopt(descriptor, direct)
     return chunk, data
 
@@ -301,16 +296,16 @@ def _check(disk: Disk, chunk: OpenChunk, key: ChunkKey) -> None:
         raise type(error)(f"{chunk.path}: {error.message}") from None
 
 
-def _verified(chunk: OpenChunk, buffer: ChunkBuffer, start: int) -> ChunkData:
+def _verified(chunk: OpenChunk, data: memoryview, start: int, buffer: ChunkBuffer | None) -> ChunkData:
     first = start // CHECKSUM_BLOCK_BYTES * CHECKSUM_BYTES
-    count = -(-buffer.length_bytes // CHECKSUM_BLOCK_BYTES) * CHECKSUM_BYTES
-    checksums = chunk.header.checksums[first : first + count]
+    count = -(-len(data) // CHECKSUM_BLOCK_BYTES) * CHECKSUM_BYTES
+    found = ChunkData(start, chunk.header.checksums[first : first + count], data, buffer)
     try:
-        verify_blocks(buffer.data, checksums)
+        verify_blocks(data, found.checksums)
     except ChunkCorruptError as error:
-        buffer.release()
+        found.release()
         raise ChunkCorruptError(f"{chunk.path}: data from {start}: {error.message}") from None
-    return ChunkData(start, checksums, buffer.data, buffer)
+    return found
 
 
 def _read_failure(disk: Disk, error: OSError, path: str) -> Exception:

@@ -37,13 +37,17 @@ from wormfs.store.chunk_reader import PATIENCE_S, ChunkData, OpenChunk
 from wormfs.store.chunk_writer import ChunkWriter, Put
 from wormfs.store.disk import Disk, DiskStatus
 from wormfs.store.disk_threads import DiskThreads
+from wormfs.store.write_burst import WriteBurst
 
 logger = logging.getLogger(__name__)
 
 _ROUND_CHUNKS_MAX: Final = 64
 _ROUND_MAX_BYTES: Final = 16 << 20
+_AMPLE_BYTES: Final = 16 << 30  # more than a burst writes
 _DESCRIPTOR_SHARE: Final = 4
 """The cache has at most one chunk (two descriptors) for this many descriptors that the process may open."""
+_Name = tuple[int, int, int, int]
+"""A disk and the fields of a ChunkKey, whose own hash is slow."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,13 +83,14 @@ class _Lane:
         self.others = trio.CapacityLimiter(2)  # deletes and lists, which must not wait for reads
         self.checks = trio.CapacityLimiter(1)  # health checks: a busy disk must not look like a hanging one
         self.deletes = 0  # count of delete calls: shows a read that its chunk may be gone
+        self.burst = WriteBurst()
         self._patient = Backoff()
 
-    def read_soon(self, chunk: OpenChunk, offset: int, length: int, pool: BufferPool) -> ChunkData | None:
+    def read_soon(self, chunk: OpenChunk, offset: int, length: int) -> ChunkData | None:
         """As chunk_reader.read_soon(), but waits for a disk only while the disk is fast."""
         patience_s = PATIENCE_S if self._patient.allows() else 0.0
         began_s = perf_counter()
-        found = chunk_reader.read_soon(chunk, offset, length, pool, patience_s)
+        found = chunk_reader.read_soon(chunk, offset, length, patience_s)
         if patience_s and found is not None:
             self._patient.worked()
         elif 0 < patience_s <= perf_counter() - began_s:
@@ -128,7 +133,7 @@ class ChunkStore:
         soft_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         self._opened_max = max(1, min(self._options.cached_chunks, soft_limit // _DESCRIPTOR_SHARE))
         self._lanes: dict[int, _Lane] = {}
-        self._opened: OrderedDict[tuple[int, ChunkKey], OpenChunk] = OrderedDict()
+        self._opened: OrderedDict[_Name, OpenChunk] = OrderedDict()
         self._nursery: trio.Nursery | None = None
         for disk in disks:
             self.add_disk(disk)
@@ -242,7 +247,7 @@ class ChunkStore:
         """
         lane = self._lane(disk)
         lane.disk.require_online()
-        name = (disk, chunk)
+        name = (disk, chunk.file, chunk.stripe_id, chunk.index)
         opened = self._opened.get(name)
         if opened is None:
             deletes = lane.deletes
@@ -253,12 +258,18 @@ class ChunkStore:
                 self._remember(name, found)
             return data
         self._opened.move_to_end(name)
-        soon = lane.read_soon(opened, offset_bytes, length_bytes, self.pool)
+        soon = lane.read_soon(opened, offset_bytes, length_bytes)
         if soon is not None:
             return soon
         return await lane.readers.run(
             chunk_reader.read_open, lane.disk, opened, offset_bytes, length_bytes, self.pool
         )
+
+    async def let_writers_pass(self, disk: int) -> None:
+        """Wait some seconds at most for a burst of writes, unless space is short. Raises NotFoundError."""
+        lane = self._lane(disk)
+        if lane.disk.usable_bytes > _AMPLE_BYTES:
+            await lane.burst.wait()
 
     async def delete(self, disk: int, chunks: Sequence[ChunkKey]) -> list[ChunkKey]:
         """Delete chunks durably; return those that failed (all of them when the disk is offline).
@@ -329,13 +340,13 @@ class ChunkStore:
             raise NotFoundError(f"this node has no disk {disk}")
         return lane
 
-    def _remember(self, name: tuple[int, ChunkKey], opened: OpenChunk) -> None:
+    def _remember(self, name: _Name, opened: OpenChunk) -> None:
         self._opened[name] = opened
         while len(self._opened) > self._opened_max:
             self._opened.popitem(last=False)
 
     def _forget(self, disk: int, key: ChunkKey) -> None:
-        self._opened.pop((disk, key), None)
+        self._opened.pop((disk, key.file, key.stripe_id, key.index), None)
 
     def _forget_disk(self, disk: int) -> None:
         for name in [name for name in self._opened if name[0] == disk]:
@@ -363,6 +374,7 @@ class ChunkStore:
             for each in taken:
                 each.put.buffer.disown()
                 each.put.error = DiskError(f"{lane.disk.path}: offline: {lane.disk.problem}")
+        lane.burst.wrote(sum(each.put.header.chunk_length_bytes for each in taken))
         for each in taken:
             each.done.set()
 

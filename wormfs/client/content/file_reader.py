@@ -11,6 +11,7 @@ from wormfs.client.content.patch_reader import covered_bytes, lay_patches, patch
 from wormfs.client.content.stripe_cache import CachedStripe, StripeCache
 from wormfs.client.content.stripe_content import StripeContent, whole_bytes
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
+from wormfs.client.content.window import Window
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import WormError
 from wormfs.core.stripes import StripeRange
@@ -69,6 +70,7 @@ class FileReader:
         self._pool = pool
         self._nursery = nursery
         self._options = options
+        self._window = Window(options.readahead_stripes, options.cache_bytes, options.hedge_s / 2)
         self._readers: deque[ReadPattern] = deque(maxlen=64)
 
     def drop(self, inode: int, index: int | None = None) -> None:
@@ -224,7 +226,7 @@ class FileReader:
         if pattern.run_bytes <= size // 4:
             return
         share = self._options.cache_bytes // (2 * size * self._count_readers(pattern))
-        window = min(self._options.readahead_stripes, 2 + pattern.run_bytes // size, max(1, share))
+        window = min(self._window.size, 2 + pattern.run_bytes // size, max(1, share))
         absent = [
             ahead
             for ahead in range(index + 1, index + window + 1)
@@ -244,8 +246,10 @@ class FileReader:
 
     async def _fetch_ahead(self, state: InodeState, index: int, entry: CachedStripe) -> None:
         entered = state.gate.enter_read(state.map_version)
+        began_s = trio.current_time()
         try:
             await self._fetch(state, index, entry)
+            self._window.note(trio.current_time() - began_s, state.stripe_size_bytes)
         finally:
             state.gate.leave_read(entered)
 

@@ -61,7 +61,7 @@ class FileWriter:
         self._pool = pool
         self._nursery = nursery
         self._options = options
-        self._slots = trio.Semaphore(options.stores_in_flight)
+        self._slots = merger.window
         self._held: dict[int, InodeState] = {}  # inodes with dirty bytes, oldest first
         self._writes = 0
         self._overlays_from_s = float("-inf" if options.overlays else "inf")

@@ -36,6 +36,7 @@ class StripeMerger:
         keys: Keyring,
     ) -> None:
         self._stripes = stripes
+        self.window = stripes.window
         self.give_up = stripes.give_up
         self._reader = reader
         self._session = session

@@ -15,6 +15,7 @@ import trio
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.chunk_calls import put_chunk
 from wormfs.client.content.convoy import Convoy
+from wormfs.client.content.window import Window
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
@@ -69,7 +70,8 @@ class StripeWriter:
         self._pool = pool
         self._options = options
         self._ahead: defaultdict[int, _Ahead] = defaultdict(_Ahead)
-        self._convoy = Convoy(max(1, options.stores_in_flight // 3))
+        self.window = Window(options.stores_in_flight, options.dirty_bytes, options.straggler_s / 4)
+        self._convoy = Convoy(self.window)
         self._abandoned: list[int] = []
         self._allocating: defaultdict[int, trio.Lock] = defaultdict(trio.Lock)
 
@@ -213,7 +215,10 @@ class StripeWriter:
         failures = _Failures(waiting=set(range(len(chunks))))
         checksums = [block_checksums(chunk) for chunk in chunks]  # while the processor has them cached
         is_full = stripe.length_bytes == stripe_size_bytes
-        async with self._convoy.joined() if is_full else nullcontext(), trio.open_nursery() as nursery:
+        async with (
+            self._convoy.joined(stripe_size_bytes) if is_full else nullcontext(),
+            trio.open_nursery() as nursery,
+        ):
             failures.scope = nursery.cancel_scope
             for index, chunk in enumerate(chunks):
                 nursery.start_soon(

@@ -206,6 +206,7 @@ class ChunkService:
             self._deleted[request.disk, key] = None
         while len(self._deleted) > _REMEMBERED_DELETES:
             self._deleted.popitem(last=False)
+        await self._store().let_writers_pass(request.disk)
         failed = await self._store().delete(request.disk, keys)
         self.counts.deleted += len(keys) - len(failed)
         return chunk_pb2.DeleteChunksReply(failed=[id_from(key) for key in failed])
