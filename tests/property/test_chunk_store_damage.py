@@ -88,7 +88,7 @@ def test_reads_are_right_or_refused(
             assert start <= offset
             assert end >= min(length, offset + count if count else length)
             answer.release()
-            soon = read_soon(chunk, offset, count, POOL, PATIENCE_S)
+            soon = read_soon(chunk, offset, count, PATIENCE_S)
             answer = soon or read_open(disk, chunk, offset, count, POOL)
         answer.release()
     assert disk.online

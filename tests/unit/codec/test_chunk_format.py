@@ -86,7 +86,10 @@ def test_the_format_is_what_the_document_says() -> None:
     assert header_parity.PROTECTED_BYTES == 3056
 
 
-def test_parity_is_that_of_reedsolo() -> None:
+@pytest.mark.parametrize("has_isal", [True, False])
+def test_parity_is_that_of_reedsolo(has_isal: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    if not has_isal:
+        monkeypatch.setattr("wormfs.codec.isal.library", lambda: None)
     codec = reedsolo.RSCodec(64, nsize=255)
     source = random.Random(3)
     for used in (0, 1, 117, 230, 1000, 3056):

@@ -30,6 +30,12 @@ class Window:
         else:
             await self._waiting.park()
 
+    async def __aenter__(self) -> None:
+        await self.acquire()
+
+    async def __aexit__(self, *_: object) -> None:
+        self.release()
+
     def release(self) -> None:
         """Give a place back."""
         self._taken -= 1

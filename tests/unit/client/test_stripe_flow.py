@@ -1,0 +1,53 @@
+"""How many stripes are in flight, when they leave, and which buffers are kept for them."""
+
+import pytest
+import trio
+
+from wormfs.client.content.buffers import BytesPool
+from wormfs.client.content.convoy import WAIT_MAX_S, Convoy
+from wormfs.client.content.window import Window
+
+
+@pytest.mark.parametrize(("took_s", "size_bytes", "most"), [(0.1, 1, 12), (2.0, 1, 3), (0.1, 20, 5)])
+async def test_only_a_fast_link_gets_many_stripes(
+    took_s: float, size_bytes: int, most: int, autojump_clock: trio.abc.Clock
+) -> None:
+    window = Window(12, most_bytes=100, slow_s=0.5)
+    convoy, counts = Convoy(window), [0]
+
+    async def send() -> None:
+        async with window, convoy.joined(size_bytes):
+            counts.append(counts[-1] + 1)
+            await trio.sleep(took_s)
+            counts.append(counts[-1] - 1)
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(100):
+            nursery.start_soon(send)
+    assert max(counts) == most
+
+
+async def test_stripes_wait_for_company_but_not_for_a_slow_disk(autojump_clock: trio.abc.Clock) -> None:
+    window = Window(12, most_bytes=100, slow_s=0.5)
+    window.size = 9
+    convoy, left_s = Convoy(window), []
+
+    async def send(at_s: float) -> None:
+        await trio.sleep_until(at_s)
+        async with convoy.joined(1):
+            left_s.append(trio.current_time())
+            await trio.sleep(5)
+
+    async with trio.open_nursery() as nursery:
+        for at_s in (0, 0.01, 0.02, 0.03, 0.04):
+            nursery.start_soon(send, at_s)
+    assert left_s == pytest.approx([0, 0.03, 0.03, 0.03, 0.04 + WAIT_MAX_S])
+
+
+def test_odd_lengths_do_not_fill_the_pool_for_ever() -> None:
+    pool = BytesPool(1000)
+    for length_bytes in range(1, 100):
+        pool.release(bytearray(length_bytes))
+    stripe = pool.acquire(400)
+    pool.release(stripe)
+    assert pool.acquire(400) is stripe
