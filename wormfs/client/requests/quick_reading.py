@@ -58,9 +58,7 @@ class QuickReading:
         if entry is not None:
             found = None if entry.buffer is None else memoryview(entry.buffer)[start:end]
         elif not (
-            index in state.extents
-            or getattr(state, "patch_pages", None)
-            or handle.pattern.is_near(offset_bytes)
+            index in state.extents or state.patches(index).count or handle.pattern.is_near(offset_bytes)
         ):
             found = self._from_block(state.inode, stripe, start, end, others_wait)
         if found is not None and handle.pattern.note(offset_bytes, end - start):
