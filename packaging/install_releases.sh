@@ -22,7 +22,6 @@ install_old() {
   has_commit || fail "packaging/last-release names commit $commit, which this repository does not have"
   mkdir -p "$source"
   git archive "$commit" | tar -x -C "$source"
-  [ -f "$source/setup.py" ] || cp setup.py "$source"  # 0.2.0 built its extension with a shell script
   "$python" -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$source/dist" "$source"
   install_into "$releases/old" "$source/requirements.lock" "$source"/dist/*.whl
   ln -s "$PWD/.venv/bin/etcd" "$releases/old/bin/"

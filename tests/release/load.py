@@ -28,14 +28,12 @@ class Load:
         self.longest_round_s = 0.0
         self._rounds: dict[Path, int] = {}
         self._workers: list[Future[None]] = []
-        self._at_work: dict[Path, threading.Lock] = {}
         self._stop = threading.Event()
 
     @contextmanager
     def running(self, one: Path, other: Path) -> Iterator[None]:
         (one / "journal").touch()
         self._rounds = {one: 0, other: 0}
-        self._at_work = {point: threading.Lock() for point in self._rounds}
         with ThreadPoolExecutor() as pool:
             self._workers = [pool.submit(self._work, one, other), pool.submit(self._work, other, one)]
             try:
@@ -43,12 +41,6 @@ class Load:
             finally:
                 self._stop.set()
         self._raise_failures()
-
-    @contextmanager
-    def without_new_files(self) -> Iterator[None]:
-        one, other = self._at_work.values()
-        with one, other:
-            yield
 
     def goes_on(self) -> None:
         """Return when each mount has written a file of each size, from now on."""
@@ -76,9 +68,8 @@ class Load:
         random = Random(point.name)
         with (point / "journal").open("ab", buffering=0) as journal:  # stays open while all nodes restart
             while not self._stop.wait(_PAUSE_S):
-                with self._at_work[point]:
-                    began_s = time.monotonic()
-                    written = self._write(point, random)
+                began_s = time.monotonic()
+                written = self._write(point, random)
                 for name in (written, random.choice(list(self.digests))):
                     assert digest(other / name) == self.digests[name], f"wrong bytes in {other / name}"
                 fcntl.flock(journal, fcntl.LOCK_EX)

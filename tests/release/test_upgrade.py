@@ -1,7 +1,6 @@
 """A cluster of the last release is upgraded and downgraded node by node, under mounts of both versions."""
 
 from collections.abc import Callable
-from contextlib import nullcontext
 from pathlib import Path
 from random import Random
 
@@ -25,15 +24,12 @@ def restart(cluster: Cluster, node: int, release: Release, load: Load) -> None:
     file = cluster.folder / f"node-{node}/node.yaml"
     settings = yaml.safe_load(file.read_text())
     settings.pop("admin", None)
-    if release is NEW and node == 1:
+    if node == 1:
         settings["admin"] = {"listen": "127.0.0.1:7443"}  # each worker has a network of its own
     file.write_text(yaml.safe_dump(settings))
-    # A bug of 0.2.0: after its start, the only master refuses writes until the other nodes have reported.
-    refuses = release.version == "0.2.0" and settings.get("metadata") == {"engine": "embedded"}
-    with load.without_new_files() if refuses else nullcontext():
-        cluster.stop(node)
-        release.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", str(node))
-        NEW.ask(cluster, "node", "ready", "--wait", "60")
+    cluster.stop(node)
+    release.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", str(node))
+    NEW.ask(cluster, "node", "ready", "--wait", "60")
     load.goes_on()
 
 
