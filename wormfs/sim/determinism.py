@@ -16,7 +16,7 @@ import os
 import random
 import secrets
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from itertools import count
 from types import SimpleNamespace
@@ -26,6 +26,7 @@ import trio
 from trio._core import _run as trio_run
 
 from wormfs.metadata import keeper
+from wormfs.metadata.log.sync_threads import SyncThreads
 from wormfs.rpc import stream_server
 from wormfs.settings import clocks
 from wormfs.sim.processes import current_process
@@ -69,6 +70,10 @@ def deterministic(seed: int) -> Iterator[None]:
         await trio.sleep(numbers.random() * THREAD_MAX_S)
         return function(*args)
 
+    async def sync_in_no_thread(_: SyncThreads, jobs: Sequence[Callable[[], None]]) -> None:
+        for job in jobs:
+            await in_no_thread(job)
+
     def counted_uuid() -> uuid.UUID:
         return uuid.UUID(int=numbers.getrandbits(128), version=4)
 
@@ -87,6 +92,7 @@ def deterministic(seed: int) -> Iterator[None]:
             (trio_run.CancelStatus, "__init__", _make_ordered_status),
             (trio_run, "id", lambda _: next(moments)),
             (trio.to_thread, "run_sync", in_no_thread),
+            (SyncThreads, "run", sync_in_no_thread),
             (uuid, "uuid4", counted_uuid),
             (random, "random", numbers.random),
             (random, "Random", lambda: seeded(numbers.getrandbits(64))),

@@ -94,6 +94,29 @@ async def test_durable_waits_for_the_sync_and_serves_many(disks: list[Path]) -> 
     log.close()
 
 
+async def test_zeros_written_ahead_of_small_syncs_cover_no_entry(disks: list[Path]) -> None:
+    log = open_log(disks, copies=1)
+    for through in (1, 2, 3, 900, 901, 2_000, 2_001, 2_002):
+        fill(log, through)
+        await log.wait_durable(through)
+    assert all(path.stat().st_size <= SEGMENT for path in disks[0].rglob("*.log"))
+    crash(log)
+    log = open_log(disks, copies=1)
+    assert contents(log) == right(2_002)
+    log.close()
+
+
+async def test_a_failed_sync_makes_nothing_durable(disks: list[Path]) -> None:
+    log = open_log(disks[:1], copies=1)
+    fill(log, 1)
+    with Path("/dev/full").open("wb") as broken:
+        os.dup2(broken.fileno(), log.copies.all[0].open_files()[0].fd)
+    with pytest.raises(UnavailableError):
+        await log.wait_durable(1)
+    assert log.durable_sequence == 0
+    log.close()
+
+
 async def test_watch_sees_old_and_new_entries(disks: list[Path]) -> None:
     log = open_log(disks, copies=1)
     fill(log, 2)

@@ -11,6 +11,7 @@ import os
 import uuid
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -20,6 +21,7 @@ from wormfs.metadata.log import disks as files
 from wormfs.metadata.log.disks import LogCopy, SegmentFile
 from wormfs.metadata.log.recovery import Recovered
 from wormfs.metadata.log.segment import SEGMENT_HEADER_BYTES
+from wormfs.metadata.log.sync_threads import SyncThreads
 
 logger = logging.getLogger(__name__)
 
@@ -32,6 +34,7 @@ class LogCopies:
         self.segment_bytes = segment_bytes
         self.all: list[LogCopy] = []
         self.syncing: trio.Event | None = None  # set when the running sync ends
+        self._threads = SyncThreads()
         self._generation = 0
         self._doomed: list[SegmentFile] = []  # of dropped copies, closed when no sync uses them
         self._last_copies: dict[Path, str] = {}  # disks and ids of the last copies, while no copy is left
@@ -86,6 +89,8 @@ class LogCopies:
         for copy in self.all:
             self._doomed += copy.open_files()
         self.all = []
+        if self.syncing is None:
+            self._threads.close()
         self._close_doomed()
 
     # --- current copies -----------------------------------------------------------------------
@@ -269,14 +274,12 @@ class LogCopies:
             failed: dict[str, OSError] = {}
             by_device: dict[int, list[tuple[LogCopy, list[SegmentFile]]]] = {}
             for copy, open_files in work:
-                device = os.fstat(open_files[-1].fd).st_dev
-                by_device.setdefault(device, []).append((copy, open_files))
+                open_files[-1].write_zeros_ahead(self.segment_bytes)
+                by_device.setdefault(open_files[-1].device, []).append((copy, open_files))
             # One thread for each device: on one device syncs queue up anyway.
-            async with trio.open_nursery() as nursery:
-                for group in by_device.values():
-                    nursery.start_soon(trio.to_thread.run_sync, _sync_group, group, failed)
+            await self._threads.run([partial(_sync_group, group, failed) for group in by_device.values()])
             for copy, whole in sealed:
-                if copy in self.all and copy.id not in failed:
+                if whole and copy in self.all and copy.id not in failed:
                     copy.unsynced = [segment for segment in copy.unsynced if segment not in whole]
                     self._doomed += whole
             broken = [copy for copy in self.all if copy.id in failed]

@@ -24,6 +24,8 @@ from wormfs.metadata.log.segment import SEGMENT_HEADER_BYTES, segment_header
 from wormfs.settings.durable import fsync_folder, write_file
 
 FORMAT = 1
+SMALL_SYNC_BYTES = 32 << 10
+ZEROS_AHEAD_BYTES = 256 << 10
 logger = logging.getLogger(__name__)
 
 
@@ -150,9 +152,25 @@ class SegmentFile:
 
     path: Path
     fd: int
+    device: int  # st_dev
     used_bytes: int = SEGMENT_HEADER_BYTES
     sealed: bool = False  # no more appends: cut the space allocated ahead when syncing
     fresh: bool = True  # its folder entry is not durable yet
+    synced_bytes: int = 0  # `used_bytes` when the last sync began
+    zeroed_bytes: int = 0  # where the zeros of `write_zeros_ahead` end
+
+    def write_zeros_ahead(self, length_bytes: int) -> None:
+        """Before a small sync, write zeros behind the end. Only the thread that appends may call this.
+
+        The first write to an allocated block changes the file system's own metadata, and so doubles the time
+        of a sync. With the zeros, one sync pays that for many. `length_bytes`: the length of the segment.
+        """
+        is_small = self.used_bytes - self.synced_bytes <= SMALL_SYNC_BYTES
+        self.synced_bytes = self.used_bytes
+        if is_small and not self.fresh and self.zeroed_bytes <= self.used_bytes < length_bytes:
+            self.zeroed_bytes = min(self.used_bytes + ZEROS_AHEAD_BYTES, length_bytes)
+            with suppress(OSError):  # no entry depends on the zeros
+                os.pwrite(self.fd, bytes(self.zeroed_bytes - self.used_bytes), self.used_bytes)
 
     def sync(self) -> None:
         """Make the segment durable. Runs in a thread; OSError when the disk fails."""
@@ -207,6 +225,7 @@ class LogCopy:
             return  # begun before, when another disk could not: sealing it would cut off later records
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o644)
         try:
+            device = os.fstat(fd).st_dev
             os.posix_fallocate(fd, 0, length_bytes)
             os.pwrite(fd, segment_header(first_sequence, bytes.fromhex(self.log_id)), 0)
         except OSError:
@@ -217,7 +236,7 @@ class LogCopy:
         if self.segment is not None:
             self.segment.sealed = True
             self.unsynced.append(self.segment)
-        self.segment = SegmentFile(path, fd)
+        self.segment = SegmentFile(path, fd, device)
 
     def append(self, data: bytes) -> bool:
         """Write at the end; True if all bytes were written. Only `advance` moves the end."""
