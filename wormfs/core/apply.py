@@ -19,6 +19,7 @@ from wormfs.core.namespace import (
     entries_changed,
     flags_set,
     made_inode,
+    moved_to,
     relinked,
     root_inode,
 )
@@ -178,22 +179,22 @@ def _entry_renamed(state: State, event: ev.EntryRenamed, at: At) -> None:
     replaced = _inode(state, event.replaced_inode) if event.replaced_inode else None
     old_delta = -1 if row.is_dir else 0  # subdirectories the old and the new parent gain
     new_delta = 1 if row.is_dir else 0
-    state.inodes.put(
-        row._replace(parent=event.new_parent if row.is_dir else 0, ctime_ns=at.time_ns, change=at.sequence)
-    )
+    state.inodes.put(moved_to(row, event.new_parent, at))
     if replaced is not None and replaced.is_dir:
         new_delta -= 1
     if event.exchange and replaced is not None:
         state.names.put(event.parent, event.name, replaced.inode)
-        parent = event.parent if replaced.is_dir else 0
-        state.inodes.put(replaced._replace(parent=parent, ctime_ns=at.time_ns, change=at.sequence))
+        state.inodes.put(moved_to(replaced, event.parent, at))
         old_delta += 1 if replaced.is_dir else 0
     else:
         state.names.delete(event.parent, event.name)
         if replaced is not None:
             _unlinked(state, replaced, at)
     state.names.put(event.new_parent, event.new_name, event.inode)
-    state.inodes.put(entries_changed(_inode(state, event.parent), old_delta, at))
+    if event.parent == event.new_parent:
+        new_delta += old_delta
+    else:
+        state.inodes.put(entries_changed(_inode(state, event.parent), old_delta, at))
     state.inodes.put(entries_changed(_inode(state, event.new_parent), new_delta, at))
 
 

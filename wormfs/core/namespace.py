@@ -58,6 +58,7 @@ _TYPES = frozenset(
     (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK, stat.S_IFIFO, stat.S_IFSOCK, stat.S_IFCHR, stat.S_IFBLK)
 )
 _PERMISSIONS = 0o7777
+_SLASH = ord("/")  # bytes find a number much faster than other bytes
 
 
 class Granted(NamedTuple):
@@ -76,7 +77,7 @@ def check_name(name: bytes) -> None:
         raise NameTooLongError(f"a name of {len(name)} bytes; at most {NAME_MAX_BYTES}")
     if not name:
         raise NotFoundError("an empty name names nothing")
-    if b"/" in name or b"\0" in name or name in (b".", b".."):
+    if _SLASH in name or 0 in name or name in {b".", b".."}:
         raise InvalidError(f"{name!r} cannot name an entry")
 
 
@@ -145,16 +146,20 @@ def root_inode(stripe_size_bytes: int, at: At) -> Inode:
 
 def relinked(row: Inode, link_delta: int, at: At) -> Inode:
     """An inode that gained or lost names; a directory has one name, so losing it leaves no link."""
-    nlink = 0 if row.is_dir and link_delta < 0 else row.nlink + link_delta
-    parent = row.parent if row.is_dir else 0
-    return row._replace(parent=parent, nlink=nlink, ctime_ns=at.time_ns, change=at.sequence)
+    if row.is_dir:
+        nlink = 0 if link_delta < 0 else row.nlink + link_delta
+        return row.changed(row.parent, nlink, row.mtime_ns, at.time_ns, at.sequence)
+    return row.changed(0, row.nlink + link_delta, row.mtime_ns, at.time_ns, at.sequence)
+
+
+def moved_to(row: Inode, parent: int, at: At) -> Inode:
+    """An inode that was renamed into directory `parent`."""
+    return row.changed(parent if row.is_dir else 0, row.nlink, row.mtime_ns, at.time_ns, at.sequence)
 
 
 def entries_changed(row: Inode, subdirectory_delta: int, at: At) -> Inode:
     """A directory whose entries changed."""
-    return row._replace(
-        nlink=row.nlink + subdirectory_delta, mtime_ns=at.time_ns, ctime_ns=at.time_ns, change=at.sequence
-    )
+    return row.changed(row.parent, row.nlink + subdirectory_delta, at.time_ns, at.time_ns, at.sequence)
 
 
 def attributes_set(row: Inode, event: AttributesSet, at: At) -> Inode:
@@ -325,8 +330,9 @@ def decide_set_attr(
     """
     row = existing_inode(view, inode)
     events: list[Event] = []
+    sets_access = mode is not None or uid is not None or gid is not None
     dates = not touch and (atime_ns is not None or mtime_ns is not None)
-    if dates or any(value is not None for value in (mode, uid, gid, size_bytes)):
+    if dates or sets_access or size_bytes is not None:
         check_changeable(row)
     elif flags is None or any(value is not None for value in (atime_ns, mtime_ns, ctime_ns)):
         check_not_immutable(row)
@@ -337,8 +343,11 @@ def decide_set_attr(
         events.append(cut)
         change = plan_truncate(view, row, cut, at)
         row = change.inode
-    if any(value is not None for value in (mode, uid, gid, atime_ns, ctime_ns)) or (
-        mtime_ns is not None and size_bytes is None
+    if (
+        sets_access
+        or atime_ns is not None
+        or ctime_ns is not None
+        or (mtime_ns is not None and size_bytes is None)
     ):
         if mode is not None:
             mode = stat.S_IFMT(row.mode) | mode & _PERMISSIONS

@@ -43,6 +43,12 @@ class Inode(NamedTuple):
         """Whether it is a regular file."""
         return self.mode & 0o170000 == stat.S_IFREG
 
+    def changed(self, parent: int, nlink: int, mtime_ns: int, ctime_ns: int, change: int) -> "Inode":
+        """A copy with the fields that changes of names set. Much faster than `_replace`."""
+        row = list(self)
+        row[1], row[3], row[10], row[11], row[12] = parent, nlink, mtime_ns, ctime_ns, change
+        return tuple.__new__(Inode, row)
+
 
 class Span(NamedTuple):
     """A range of bytes: where an extent lies in a file, or a hole in a stripe."""

@@ -12,7 +12,14 @@ from wormfs.core.errors import (
 )
 from wormfs.core.events import EntryRenamed, Event, InodeMade
 from wormfs.core.inode_flags import check_not_immutable
-from wormfs.core.namespace import check_name, check_removable, directory, existing_child, existing_inode
+from wormfs.core.namespace import (
+    check_name,
+    check_removable,
+    directory,
+    existing_child,
+    existing_inode,
+    moved_to,
+)
 from wormfs.core.records import Inode
 from wormfs.core.shares import check_no_share, check_same_share, marked_by_move
 from wormfs.core.state import At, Decision, StateView, Touch
@@ -52,7 +59,7 @@ def decide_rename(
     if flags & ~_FLAGS or (exchange and flags != RENAME_EXCHANGE):
         raise InvalidError(f"rename flags {flags}: EXCHANGE (2), or NOREPLACE (1) and WHITEOUT (4)")
     old_holder = directory(view, parent)
-    holder = directory(view, new_parent)
+    holder = old_holder if new_parent == parent else directory(view, new_parent)
     share = check_same_share(view, old_holder, holder)
     check_name(name)
     row = existing_child(view, parent, name)
@@ -84,17 +91,14 @@ def decide_rename(
         size = old_holder.stripe_size_bytes  # of no use to a device
         number = view.inodes.next_number
         events += (InodeMade(number, parent, name, stat.S_IFCHR, 0, 0, 0, b"", size, 0, share),)
-    touched = [Touch(parent, (name,)), Touch(new_parent, (new_name,)), Touch(row.inode)]
-    if parent == new_parent:
-        touched[:2] = [Touch(parent, (name, new_name))]
+    touched = [Touch(parent, (name, new_name) if parent == new_parent else (name,)), Touch(row.inode)]
+    if parent != new_parent:
+        touched.insert(1, Touch(new_parent, (new_name,)))
     if replaced is not None:
         touched.append(Touch(replaced.inode))
-    after = row._replace(
-        parent=new_parent if row.is_dir else 0,
-        ctime_ns=at.time_ns,
-        change=at.sequence,
-        share=share or row.share,
-    )
+    after = moved_to(row, new_parent, at)
+    if share and share != row.share:
+        after = after._replace(share=share)
     return Decision(events, after, tuple(touched))
 
 

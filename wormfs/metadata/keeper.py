@@ -25,7 +25,7 @@ from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.port import EventLog
 from wormfs.metadata.log.spare_disks import SpareDisks
 from wormfs.metadata.state import files as state_files
-from wormfs.metadata.state.sqlite_state import SqliteState, move_wal
+from wormfs.metadata.state.sqlite_state import SqliteState, move_wal, wal_reaches
 
 COMMIT_INTERVAL_S = 1.0
 """With etcd, a master holds commands back during each commit, until etcd has all pending entries."""
@@ -34,6 +34,8 @@ CARE_INTERVAL_S = 1.0
 CHECKPOINT_LOG_BYTES = 64 << 20
 """A checkpoint is taken when the log since the last one is longer than this and than the state."""
 WAL_MAX_BYTES = 8 << 20
+WAL_PASSES = 3
+"""Each pass of the thread moves what came during the one before, so little is left for the event loop."""
 T = TypeVar("T")
 _NO_COPIES = "no disk holds the metadata log: bring a metadata disk back, and start the node again"
 logger = logging.getLogger(__name__)
@@ -47,6 +49,7 @@ class StateKeeper:
         self.source: EventLog = log  # the log that the state follows; on a master with etcd, the EtcdLog
         self._spare_disks = SpareDisks(log, disks)
         self._checkpointting = False
+        self._wal_moved_at = 0  # the last entry then; only the next one begins the write-ahead log anew
         self._no_rebuild_before_s = 0.0  # the last attempt failed just now
         self.short_of_space = ""  # why commands that need space are refused; empty: they are not
         self.on_loss: Callable[[str], None] | None = None  # called with the reason when the state is lost
@@ -414,12 +417,12 @@ class StateKeeper:
     async def _move_wal(self) -> None:
         """Move the write-ahead log into the database: the bulk in a thread, the rest here."""
         path = state_files.state_path(self.disk)
-        wal = path.with_name(path.name + "-wal")
-        if not wal.exists() or wal.stat().st_size < WAL_MAX_BYTES:
+        if self.state.head.applied == self._wal_moved_at or not wal_reaches(path, WAL_MAX_BYTES):
             return
+        for _ in range(WAL_PASSES):
+            await self.commit_when_settled()
+            await trio.to_thread.run_sync(move_wal, path)
         async with self.source.settled():
             self.commit()
-        await trio.to_thread.run_sync(move_wal, path)
-        async with self.source.settled():
-            self.commit()
-        self.state.cut_write_ahead_log()
+        self.state.restart_write_ahead_log()
+        self._wal_moved_at = self.state.head.applied

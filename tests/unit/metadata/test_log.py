@@ -109,8 +109,9 @@ async def test_zeros_written_ahead_of_small_syncs_cover_no_entry(disks: list[Pat
 async def test_a_failed_sync_makes_nothing_durable(disks: list[Path]) -> None:
     log = open_log(disks[:1], copies=1)
     fill(log, 1)
-    with Path("/dev/full").open("wb") as broken:
-        os.dup2(broken.fileno(), log.copies.all[0].open_files()[0].fd)
+    broken = os.open("/dev/full", os.O_WRONLY)
+    os.dup2(broken, log.copies.all[0].open_files()[0].fd)
+    os.close(broken)
     with pytest.raises(UnavailableError):
         await log.wait_durable(1)
     assert log.durable_sequence == 0

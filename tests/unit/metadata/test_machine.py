@@ -17,6 +17,7 @@ from wormfs.core.types import Policy
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state.files import state_path
+from wormfs.metadata.state.sqlite_state import wal_reaches
 from wormfs.rpc.v1 import cluster_pb2, types_pb2
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md
@@ -463,7 +464,7 @@ async def test_every_disk_deleted_while_running_loses_nothing_once_one_is_back(o
     assert len(owner.names()) == 60
 
 
-async def test_the_write_ahead_log_is_emptied(owner: Owner) -> None:
+async def test_the_write_ahead_log_begins_anew(owner: Owner) -> None:
     value = b"v" * 65536
     inode = owner.make(b"f")
     for number in range(150):
@@ -471,9 +472,13 @@ async def test_the_write_ahead_log_is_emptied(owner: Owner) -> None:
         owner.machine.execute(request)
     owner.machine.keeper.state.commit()
     wal = state_path(owner.disks[0]).with_name("state.db-wal")
-    assert wal.stat().st_size > 8 << 20
+    length_bytes = wal.stat().st_size
+    assert wal_reaches(state_path(owner.disks[0]), 8 << 20)
     await owner.machine.keeper.care()
-    assert wal.stat().st_size == 0
+    owner.make(b"g")
+    owner.machine.keeper.commit()
+    assert not wal_reaches(state_path(owner.disks[0]), 1 << 20)
+    assert wal.stat().st_size == length_bytes
 
 
 def test_a_file_longer_than_a_page_is_mapped_in_pages(owner: Owner) -> None:

@@ -79,5 +79,5 @@ def test_a_failed_write_takes_the_commands_back_for_good(
         with pytest.raises(UnavailableError), machine.together():
             make(machine, b"b", b"c", b"d")
     assert listed(machine) == [b"a"]
-    make(machine, b"e")
-    assert listed_after_restart(machine) == [b"a", b"e"]
+    make(machine, b"d")
+    assert listed_after_restart(machine) == [b"a", b"d"]

@@ -6,9 +6,12 @@ from contextlib import suppress
 from wormfs.core.errors import UnavailableError
 from wormfs.core.events import OrphanFreed
 from wormfs.core.records import GarbageChunk
+from wormfs.core.state import Decision, StateView
 from wormfs.core.writing import decide_collected, decide_free_orphan
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.master.sequencer import Sequencer
+
+SMALL_ORPHAN_BYTES = 64 << 10
 
 
 class Garbage:
@@ -36,7 +39,19 @@ class Garbage:
         """Inodes without a name, above `after`."""
         return self._read(lambda state: state.inodes.orphans(after, limit))
 
+    def free_small_orphans(self, inodes: Sequence[int]) -> list[int]:
+        """Free the small ones of these orphans, which nobody holds open, in one entry. Returns the others."""
+        events = self._change(lambda state: _decide_free_small(state, inodes)).events
+        freed = {event.inode for event in events if isinstance(event, OrphanFreed)}
+        return [inode for inode in inodes if inode not in freed]
+
     def free_orphan(self, inode: int) -> bool:
         """One bounded step (some ms) of freeing an orphan that nobody holds open; True when it is gone."""
         events = self._change(lambda state: decide_free_orphan(state, inode)).events
         return not events or isinstance(events[-1], OrphanFreed)
+
+
+def _decide_free_small(view: StateView, inodes: Sequence[int]) -> Decision:
+    rows = map(view.inodes.get, dict.fromkeys(inodes))
+    small = [row for row in rows if row and not row.nlink and row.size_bytes <= SMALL_ORPHAN_BYTES]
+    return Decision(tuple([OrphanFreed(row.inode) for row in small]))

@@ -32,7 +32,7 @@ from wormfs.metadata.master.sessions import Sessions
 from wormfs.metadata.operations.index import BY_REQUEST
 from wormfs.metadata.operations.record import Operation
 from wormfs.metadata.state import checks
-from wormfs.metadata.state.convert import attributes_message, stripe_message
+from wormfs.metadata.state.convert import fill_attributes, stripe_message
 from wormfs.metadata.state.files import state_path
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
@@ -320,7 +320,7 @@ def _tell_directories(state: SqliteState, request: NameChange, outcome: Outcome)
     reply: metadata_pb2.FileMapReply | metadata_pb2.DirectoriesReply = outcome.reply  # type: ignore[assignment]
     row = state.inodes.get(request.parent)
     if row is not None:
-        reply.parent.CopyFrom(attributes_message(row))
+        fill_attributes(reply.parent, row)
     if isinstance(reply, metadata_pb2.FileMapReply):
         return
     told = [request.parent]
@@ -328,7 +328,7 @@ def _tell_directories(state: SqliteState, request: NameChange, outcome: Outcome)
         told.append(request.new_parent)
         row = state.inodes.get(request.new_parent)
         if row is not None:
-            reply.new_parent.CopyFrom(attributes_message(row))
+            fill_attributes(reply.new_parent, row)
     reply.touched.extend([touch.inode for touch in outcome.touched if touch.inode not in told])
 
 

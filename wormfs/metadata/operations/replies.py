@@ -6,7 +6,13 @@ from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, FILE_SIZE_MAX_BYTES
 from wormfs.core.patches import overlay_indexes
 from wormfs.core.records import Inode
 from wormfs.core.state import Decision
-from wormfs.metadata.state.convert import attributes_message, extent_messages, patch_messages, stripe_message
+from wormfs.metadata.state.convert import (
+    attributes_message,
+    extent_messages,
+    fill_attributes,
+    patch_messages,
+    stripe_message,
+)
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md
 
@@ -18,7 +24,10 @@ MAP_PAGE_MAX = 4096
 
 def attr_reply(row: Inode, sequence: int) -> fs.AttrReply:
     """An inode's attributes, as they are after entry `sequence`."""
-    return fs.AttrReply(attributes=attributes_message(row), sequence=sequence)
+    reply = fs.AttrReply()
+    reply.sequence = sequence
+    fill_attributes(reply.attributes, row)
+    return reply
 
 
 def map_reply(state: "SqliteState", row: Inode, first: int = 0, count: int = 0) -> md.FileMapReply:
@@ -58,9 +67,7 @@ def opened_file(state: "SqliteState", decision: Decision, sequence: int) -> md.F
     if not decision.events:
         return map_reply(state, row)
     # A new or emptied file: no stripes, no extents.
-    return md.FileMapReply(
-        attributes=attributes_message(row),
-        count=FILE_MAP_PAGE_DEFAULT,
-        sequence=sequence,
-        created=decision.created,
-    )
+    reply = md.FileMapReply()
+    reply.count, reply.sequence, reply.created = FILE_MAP_PAGE_DEFAULT, sequence, decision.created
+    fill_attributes(reply.attributes, row)
+    return reply

@@ -23,24 +23,28 @@ from wormfs.rpc.v1 import event_pb2, job_pb2, types_pb2
 
 def attributes_message(row: Inode) -> types_pb2.Attributes:
     """An inode's attributes as clients see them."""
-    return types_pb2.Attributes(
-        inode=row[0],
-        mode=row[2],
-        nlink=row[3],
-        uid=row[4],
-        gid=row[5],
-        rdev=row[6],
-        size_bytes=row[7],
-        allocated_bytes=row[8],
-        atime_ns=row[9],
-        mtime_ns=row[10],
-        ctime_ns=row[11],
-        change=row[12],
-        stripe_size_bytes=row[13],
-        birth_ns=row[15],
-        flags=row[16],
-        share=row[18],
-    )
+    message = types_pb2.Attributes()
+    fill_attributes(message, row)
+    return message
+
+
+def fill_attributes(message: types_pb2.Attributes, row: Inode) -> None:
+    """Fill an empty message in its final place. Fields that are often 0 are set only if need be."""
+    message.inode = row.inode
+    message.mode = row.mode
+    message.nlink = row.nlink
+    message.atime_ns = row.atime_ns
+    message.mtime_ns = row.mtime_ns
+    message.ctime_ns = row.ctime_ns
+    message.change = row.change
+    message.stripe_size_bytes = row.stripe_size_bytes
+    message.birth_ns = row.birth_ns
+    if row.uid or row.gid:
+        message.uid, message.gid = row.uid, row.gid
+    if row.size_bytes or row.allocated_bytes:
+        message.size_bytes, message.allocated_bytes = row.size_bytes, row.allocated_bytes
+    if row.rdev or row.flags or row.share:
+        message.rdev, message.flags, message.share = row.rdev, row.flags, row.share
 
 
 def hole_messages(holes: Iterable[Span]) -> list[types_pb2.Hole]:
@@ -186,8 +190,8 @@ _TO_RECORD: dict[str, Callable[[Any], Any]] = {
     "disks": tuple,
     "indexes": tuple,
     "policy": policy_record,
-    "stripes": lambda messages: tuple(stripe_record(message) for message in messages),
-    "extents": extent_records,
+    "stripes": lambda messages: tuple(map(stripe_record, messages[:])),
+    "extents": lambda messages: extent_records(messages[:]),
     "patches": patch_records,
     "addresses": tuple,
     "stripe_ids": tuple,
@@ -235,12 +239,14 @@ def fill_event(message: event_pb2.Event, event: ev.Event) -> None:
     shape = _SHAPES[type(event)]
     body = getattr(message, shape.kind)
     body.SetInParent()
-    for name, value in zip(shape.names, shape.get(event), strict=True):
-        fill = _FILL.get(name)
-        if fill is not None:
-            if value:
-                fill(getattr(body, name), value)
-        elif value is not None:
+    for name in shape.names:
+        value = getattr(event, name)
+        if not value:
+            if shape.optional and value is not None:
+                setattr(body, name, value)
+        elif name in _FILL:
+            _FILL[name](getattr(body, name), value)
+        else:
             setattr(body, name, value)
 
 

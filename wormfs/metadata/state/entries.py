@@ -50,7 +50,8 @@ class Entry(NamedTuple):
 
 def pack_entry(entry: Entry) -> bytes:
     """An entry as the log holds it: a serialized LogEntry."""
-    message = event_pb2.LogEntry(sequence=entry.sequence, epoch=entry.epoch, time_ns=entry.time_ns)
+    message = event_pb2.LogEntry()
+    message.sequence, message.epoch, message.time_ns = entry.sequence, entry.epoch, entry.time_ns
     for event in entry.events:
         fill_event(message.events.add(), event)
     if entry.done is not None:
@@ -67,16 +68,16 @@ def read_entry(payload: bytes) -> Entry:
     Raises NewerProgramError when it holds an event of a newer program, DecodeError and ValueError for damage.
     """
     message = event_pb2.LogEntry.FromString(payload)
-    done, origin = message.operation, message.origin
+    done = message.operation
     return Entry(
         message.sequence,
         message.epoch,
         message.time_ns,
-        tuple([event_record(event) for event in message.events]),
+        tuple(map(event_record, message.events[:])),  # without the slice, iteration ends by a slow IndexError
         Done(done.session_id, done.operation, done.acknowledged, done.reply)
         if message.HasField("operation")
         else None,
-        Place(origin.epoch, origin.sequence) if message.HasField("origin") else None,
+        Place(message.origin.epoch, message.origin.sequence) if message.HasField("origin") else None,
     )
 
 
@@ -86,14 +87,16 @@ def apply_entry(state: SqliteState, entry: Entry, change: ContentChange | None =
     `change`: what the entry does to a file's content, if the caller has computed it for this very state.
     Raises DataLossError when the entry cannot follow this state.
     """
-    if entry.sequence != state.head.applied + 1:
-        raise DataLossError(f"entry {entry.sequence} cannot follow {state.head.applied}")
+    sequence, epoch, time_ns, events, done, origin = entry
+    head = state.head
+    if sequence != head.applied + 1:
+        raise DataLossError(f"entry {sequence} cannot follow {head.applied}")
     # A replayed entry has the effects that it had at its first place, change numbers included.
-    place = entry.place
-    at = At(place.sequence, entry.time_ns)
+    place = origin or tuple.__new__(Place, (epoch, sequence))
+    at = tuple.__new__(At, (place.sequence, time_ns))
     state.begin()
-    for event in entry.events:
-        apply(state, event, at, change if isinstance(event, ev.ContentEvent) else None)
-    if entry.done is not None:
-        state.sessions.put_reply(*entry.done)
-    state.head.set_applied(entry.sequence, entry.epoch, next_tail(state.head.tail, place, entry.events))
+    for event in events:
+        apply(state, event, at, change if change and isinstance(event, ev.ContentEvent) else None)
+    if done is not None:
+        state.sessions.put_reply(*done)
+    head.set_applied(sequence, epoch, next_tail(head.tail, place, events))

@@ -135,7 +135,7 @@ class Head:
     @property
     def tail(self) -> Place:
         """The state's tail, see core.ordering."""
-        return Place(self.numbers["tail_epoch"], self.numbers["tail_sequence"])
+        return tuple.__new__(Place, (self.numbers["tail_epoch"], self.numbers["tail_sequence"]))
 
     def set_applied(self, sequence: int, epoch: int, tail: Place) -> None:
         """Note that a whole entry was applied."""

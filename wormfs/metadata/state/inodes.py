@@ -72,12 +72,16 @@ class Inodes:
         self._rows[inode] = row
         return row
 
+    def cached(self, inode: int) -> Inode | None:
+        """The inode's row, if it is in memory."""
+        return self._rows.get(inode)
+
     def put(self, inode: Inode) -> None:
         """Make or replace."""
         number = inode.inode
         # A number above the last one used is new for certain: no need to ask the table.
-        if number > self._head.numbers["last_inode"] or (
-            number not in self._rows and self.get(number) is None
+        if number not in self._rows and (
+            number > self._head.numbers["last_inode"] or self.get(number) is None
         ):
             self._head.count("inodes", 1)
         self._rows[number] = inode

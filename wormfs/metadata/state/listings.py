@@ -7,7 +7,7 @@ from wormfs.core.errors import NotDirectoryError
 from wormfs.core.limits import LISTING_PAGE_DEFAULT
 from wormfs.core.namespace import existing_inode
 from wormfs.core.records import Inode
-from wormfs.metadata.state.convert import attributes_message, extent_messages, stripe_message
+from wormfs.metadata.state.convert import extent_messages, fill_attributes, stripe_message
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md
 
@@ -82,7 +82,9 @@ def _add_entries(
     told_bytes = 0
     add = reply.entries.add
     for name, child in page:
-        entry = add(name=name, inode=child.inode, mode=child.mode, attributes=attributes_message(child))
+        entry = add()
+        entry.name, entry.inode, entry.mode = name, child.inode, child.mode
+        fill_attributes(entry.attributes, child)
         if told_bytes < content_bytes and child.is_file:
             told_bytes += _add_content(state, child, entry)
             if stop and told_bytes >= content_bytes:

@@ -1,10 +1,16 @@
-"""Names: which inode stands behind which name of which directory."""
+"""Names: which inode stands behind which name of which directory.
+
+Directories that programs fill are also in memory, whole, so that looking for a name needs no query.
+"""
 
 import sqlite3
 
 from wormfs.core.records import Inode
 from wormfs.metadata.state.inodes import Inodes
 
+CACHED_NAMES = 32_768  # about 4 MiB
+LOADED_NAMES = 32
+"""A directory with fewer names is read whole when a name is missed in it."""
 _LISTED_COLUMNS = ", ".join(f"i.{field}" for field in Inode._fields)
 
 
@@ -14,16 +20,37 @@ class Names:
     def __init__(self, connection: sqlite3.Connection, inodes: Inodes) -> None:
         self._execute = connection.execute
         self._inodes = inodes
+        self._whole: dict[int, dict[bytes, int] | None] = {}  # by directory; None: it has too many names
+        self._cached = 0  # no fewer than the directories and names in `_whole`
+
+    def load(self) -> None:
+        """Forget all names in memory."""
+        self._whole.clear()
+        self._cached = 0
+
+    def _count_cached(self, count: int) -> None:
+        self._cached += count
+        if self._cached > CACHED_NAMES:
+            self.load()
 
     def get(self, parent: int, name: bytes) -> int | None:
         """The inode behind a name."""
-        row = self._execute(
-            "SELECT inode FROM entries WHERE parent = ? AND name = ?", (parent, name)
-        ).fetchone()
+        names = self._whole.get(parent)
+        if names is not None:
+            return names.get(name)
+        key = (parent, name)
+        row = self._execute("SELECT inode FROM entries WHERE parent = ? AND name = ?", key).fetchone()
+        if row is None and parent not in self._whole:
+            page = self.page(parent, b"", LOADED_NAMES)
+            self._whole[parent] = dict(page) if len(page) < LOADED_NAMES else None
+            self._count_cached(len(page) + 1)
         return None if row is None else row[0]
 
     def has_any(self, parent: int) -> bool:
         """Whether a directory has any entry."""
+        names = self._whole.get(parent)
+        if names is not None:
+            return bool(names)
         found = self._execute("SELECT 1 FROM entries WHERE parent = ? LIMIT 1", (parent,)).fetchone()
         return found is not None
 
@@ -35,10 +62,17 @@ class Names:
     def put(self, parent: int, name: bytes, inode: int) -> None:
         """Make or replace."""
         self._execute("INSERT OR REPLACE INTO entries VALUES (?, ?, ?)", (parent, name, inode))
+        names = self._whole.get(parent)
+        if names is not None:
+            names[name] = inode
+            self._count_cached(1)
 
     def delete(self, parent: int, name: bytes) -> None:
         """Remove the name."""
         self._execute("DELETE FROM entries WHERE parent = ? AND name = ?", (parent, name))
+        names = self._whole.get(parent)
+        if names is not None:
+            names.pop(name, None)
 
     def page(self, parent: int, after: bytes, limit: int) -> list[tuple[bytes, int]]:
         """Names behind `after` in byte order, with their inodes."""
@@ -49,10 +83,20 @@ class Names:
 
     def listing(self, parent: int, after: bytes, limit: int) -> list[tuple[bytes, Inode]]:
         """Names behind `after` in byte order, with their inodes' rows."""
+        cached = self._inodes.cached
+        page = []
+        for name, inode in self.page(parent, after, limit):
+            row = cached(inode)
+            if row is None:
+                return self._stored_listing(parent, after, limit)
+            page.append((name, row))
+        return page
+
+    def _stored_listing(self, parent: int, after: bytes, limit: int) -> list[tuple[bytes, Inode]]:
         self._inodes.flush()
         rows = self._execute(
             f"SELECT e.name, {_LISTED_COLUMNS} FROM entries e JOIN inodes i ON i.inode = e.inode "
             "WHERE e.parent = ? AND e.name > ? ORDER BY e.name LIMIT ?",
             (parent, after, limit),
         )
-        return [(row[0], Inode._make(row[1:])) for row in rows]
+        return [(row[0], tuple.__new__(Inode, row[1:])) for row in rows]

@@ -1,7 +1,7 @@
 """The state port on SQLite: one connection, one thread, an open transaction committed in batches.
 
 The state has a part for each subject: `state.names.get(...)`, `state.content.stripe(...)`. Inode rows,
-replies and the head are kept in Python, and flushed before a commit or a query that joins them. The head
+replies and the head are kept in Python, and flushed before a commit or a query needs them. The head
 holds the applied sequence, so each commit stores the changes together with it. The file is a cache of log and
 checkpoints: nothing is lost with it, or with its last batches.
 """
@@ -28,6 +28,11 @@ from wormfs.metadata.state.sessions import Sessions
 from wormfs.metadata.state.share_keys import ShareKeys
 from wormfs.metadata.state.shares import Shares
 
+WAL_KEPT_BYTES = 64 << 20
+"""The write-ahead log's file is used again, not cut: freeing its blocks would stall the event loop."""
+_WAL_HEADER_BYTES = 32
+_FRAME_HEADER_BYTES = 24
+
 
 def set_up(connection: sqlite3.Connection) -> None:
     """Our settings, for writing."""
@@ -35,8 +40,22 @@ def set_up(connection: sqlite3.Connection) -> None:
     connection.execute("PRAGMA synchronous=NORMAL")
     # Checkpoints fsync: they are made in a thread, by move_wal().
     connection.execute("PRAGMA wal_autocheckpoint=0")
+    connection.execute(f"PRAGMA journal_size_limit={WAL_KEPT_BYTES}")
     connection.execute("PRAGMA cache_size=-16384")
     connection.execute("PRAGMA temp_store=MEMORY")
+
+
+def wal_reaches(path: Path, length_bytes: int) -> bool:
+    """Whether the part in use of a state's write-ahead log is about this long, or longer. Raises OSError.
+
+    Frames in use have the salt of the header: https://www.sqlite.org/fileformat2.html#walformat
+    """
+    with suppress(FileNotFoundError), path.with_name(path.name + "-wal").open("rb", buffering=0) as wal:
+        header = wal.read(_WAL_HEADER_BYTES)
+        frame_bytes = _FRAME_HEADER_BYTES + int.from_bytes(header[8:12])
+        wal.seek(_WAL_HEADER_BYTES + length_bytes // frame_bytes * frame_bytes)
+        return bool(header) and wal.read(_FRAME_HEADER_BYTES)[8:16] == header[16:24]
+    return False
 
 
 def move_wal(path: Path) -> None:
@@ -86,6 +105,7 @@ class SqliteState:
         """Read again what is kept in Python; changes that were not flushed are lost."""
         self.head.load()
         self.inodes.load()
+        self.names.load()
         self.sessions.load()
         self.policies.load()
         self.shares.load()
@@ -134,13 +154,13 @@ class SqliteState:
             raise
         self.connection.execute("RELEASE body")
 
-    def cut_write_ahead_log(self) -> None:
+    def restart_write_ahead_log(self) -> None:
         """After `move_wal`: move the changes made since, so that the next write begins the log's file anew.
 
         Does nothing while a reader (a copy for a checkpoint) uses the log: this thread must not wait for it.
         """
         self.connection.execute("PRAGMA busy_timeout=0")
-        self.connection.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+        self.connection.execute("PRAGMA wal_checkpoint(RESTART)")
         self.connection.execute("PRAGMA busy_timeout=5000")
 
     def close(self) -> None:

@@ -28,6 +28,8 @@ DELAY_S = 1.0
 BATCH = 256
 ORPHANS = 4096
 """How many inodes one question to the sessions may name."""
+FREED_TOGETHER = 64
+"""How many small orphans one entry frees. All requests wait for that."""
 DELETE_TIMEOUT_S = 20.0
 
 
@@ -54,12 +56,14 @@ async def free_orphans(machine: Machine, master: MasterService) -> None:
         closed = [inode for inode in page if not leases.is_open(inode)]
         await machine.log.confirm()  # replies that name them may still be held back
         used = await master.removed.find_used(closed) if closed else ()
-        for inode in closed:
-            if inode in used:
-                continue
-            # A long file is freed in steps, as long as no session opens it.
-            while not leases.is_open(inode) and not machine.garbage.free_orphan(inode):
-                await trio.lowlevel.checkpoint()
+        unused = [inode for inode in closed if inode not in used]
+        for start in range(0, len(unused), FREED_TOGETHER):
+            group = [inode for inode in unused[start : start + FREED_TOGETHER] if not leases.is_open(inode)]
+            for inode in machine.garbage.free_small_orphans(group):
+                # A long file is freed in steps, as long as no session opens it.
+                while not leases.is_open(inode) and not machine.garbage.free_orphan(inode):
+                    await trio.lowlevel.checkpoint()
+            await trio.lowlevel.checkpoint()
         await trio.lowlevel.checkpoint()
 
 
