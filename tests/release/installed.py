@@ -47,7 +47,7 @@ class Release:
 
     def mount(self, cluster: Cluster, name: str) -> Path:
         point = cluster.folder.with_name(name)
-        point.mkdir()
+        point.mkdir(exist_ok=True)
         cluster.mounts.append(point)
         self.ask(cluster, "mount", point, "--log-file", cluster.folder / f"{name}.log")
         return point
