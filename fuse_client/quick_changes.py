@@ -43,19 +43,25 @@ class QuickChanges:
         self._operations = operations
         self._tables = tables
 
-    def _when_sent(self, body: bytes) -> Answer:
-        """Reply when the command has left this process: now, unless the socket is full."""
+    def _when_sent(self, body: bytes, looked_up: int = 0, opened: int = 0) -> Answer:
+        """Reply when the command has left this process: now, unless the socket is full.
+
+        `looked_up`, `opened`: the inode and the open file that the kernel gets with the reply; 0: none.
+        """
         if self._commands.is_sent:
             return body
-        self._filesystem.start_soon(self._answer_later, native.requests.asker()[0], body)
+        self._filesystem.start_soon(self._answer_later, native.requests.asker()[0], body, looked_up, opened)
         return True
 
-    async def _answer_later(self, unique: int, body: bytes) -> None:
+    async def _answer_later(self, unique: int, body: bytes, looked_up: int, opened: int) -> None:
         number = 0
         try:
             await self._filesystem.session.confirm_own()
         except WormError as error:
             number = error.errno
+            self._operations.forget_now([(looked_up, 1)] if looked_up else [])
+            if opened:
+                await self._filesystem.release(self._tables.files.remove(opened).handle)
         with suppress(OSError):  # the mount has ended
             native.requests.answer(unique, number, body)
 
@@ -63,13 +69,14 @@ class QuickChanges:
         """A late reply must not be cached: a recall may come before it."""
         return self._filesystem.session.lease_left_s() if self._commands.is_sent else 0.0
 
-    def _named(self, parent: int, row: Inode | None, opened: bytes = b"") -> Answer:
+    def _named(self, parent: int, row: Inode | None, opened: int = 0) -> Answer:
         """Reply with an inode that got a name."""
         if row is None:
             return None
         self._tables.changed((parent, row.inode))
         self._tables.lookups.add(row.inode)
-        return self._when_sent(self._pack.entry(self._own.entry(row, self._cache_s())) + opened)
+        body = self._pack.entry(self._own.entry(row, self._cache_s()))
+        return self._when_sent(body + OPEN_OUT.pack(opened, 0, 0) if opened else body, row.inode, opened)
 
     def _unnamed(self, row: Inode | None, *names: tuple[int, bytes]) -> Answer:
         """Reply to a change of these names."""
@@ -89,7 +96,7 @@ class QuickChanges:
         opened = OpenFile(handle, take_set_id=uid != 0)
         self._operations.keeps_cache(opened)
         row = self._filesystem.caches.holdings.row(handle.inode)
-        return self._named(inode, row, OPEN_OUT.pack(self._tables.files.add(opened), 0, 0))
+        return self._named(inode, row, self._tables.files.add(opened))
 
     def _make(self, parent: int, name: bytes, mode: int, target: bytes = b"") -> Answer:
         _, uid, gid = native.requests.asker()

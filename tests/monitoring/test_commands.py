@@ -103,15 +103,17 @@ def test_top_shows_the_mount_and_gives_the_terminal_back(one: Cluster) -> None:
     os.close(theirs)
 
 
-def test_profile_names_the_call_of_a_mkdir(one: Cluster) -> None:
+def test_profile_names_the_call_of_a_change_that_waits_for_the_master(one: Cluster) -> None:
     point = one.mounts[0]
-    found = json.loads(run_well("profile", point, "--json", "--run", f"cd {point} && mkdir a b c d e"))
-    (mkdir,) = (each for each in found["operations"] if each["operation"] == "mkdir")
-    (call,) = mkdir["calls"]
-    assert (mkdir["count"], call["method"], call["count"]) == (5, "Metadata/MakeNode", 5)
-    parts_us = mkdir["mount_us"], call["transit_us"], call["server_us"]
+    found = json.loads(
+        run_well("profile", point, "--json", "--run", f"cd {point} && truncate -s 1 a b c d e")
+    )
+    (change,) = (each for each in found["operations"] if each["operation"] == "setattr")
+    (call,) = change["calls"]
+    assert (change["count"], call["method"], call["count"]) == (5, "Metadata/SetAttr", 5)
+    parts_us = change["mount_us"], call["transit_us"], call["server_us"]
     assert min(parts_us) > 0
-    assert sum(parts_us) == pytest.approx(mkdir["mean_us"])
+    assert sum(parts_us) == pytest.approx(change["mean_us"])
 
 
 def test_profile_has_the_time_of_the_server_for_a_refusal_too(one: Cluster) -> None:

@@ -75,7 +75,7 @@ async def _at_once(*_: object, **__: object) -> None:
     await trio.lowlevel.checkpoint()
 
 
-def _forget(*_: object) -> None:
+def _forget(*_: object, **__: object) -> None:
     """Remember nothing."""
 
 

@@ -54,9 +54,9 @@ class _Events:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._owner, name)
 
-    def on_lost(self, inodes: frozenset[int] | None) -> None:
+    def on_lost(self, inodes: frozenset[int] | None, *, in_log: bool = True) -> None:
         _mount().changes_lost()
-        self._owner.on_lost(inodes)
+        self._owner.on_lost(inodes, in_log=in_log)
 
     def on_lapse(self) -> None:
         _mount().leases_lapsed()

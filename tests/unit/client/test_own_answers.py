@@ -275,3 +275,53 @@ async def test_fsync_of_a_small_change_is_one_request_and_durable(tmp_path: Path
             await site.fs.fsync(handle)
             assert site.made.machine.log.durable_sequence == site.made.machine.sequence
             assert site.made.asked["Sync"] + site.made.asked["CommitWrite"] == 1
+
+
+async def test_a_listing_under_way_does_not_undo_a_close(tmp_path: Path) -> None:
+    async with holding(tmp_path) as site, trio.open_nursery() as nursery:
+        fs = site.fs
+        _, handle = await fs.create(site.folder, b"file", 0o644, 0, 0, os.O_WRONLY)
+        await fs.write(handle, 0, b"x" * 100)
+        await fs.session.confirm_own()
+
+        async def close_behind_the_request() -> None:
+            while not site.made.asked["ReadDir"]:
+                await trio.lowlevel.checkpoint()
+            assert fs.own.commit(handle.state)
+            assert fs.known_release(handle)
+
+        nursery.start_soon(close_behind_the_request)
+        ((_, entry),) = (await fs.readdir(site.folder, b"", 100)).entries
+        assert entry.attributes.size_bytes == 100
+
+
+async def test_a_loss_fails_the_sync_of_any_directory_and_spares_other_files(tmp_path: Path) -> None:
+    async with holding(tmp_path) as site:
+        fs = site.fs
+        elsewhere = await mkdir(fs, ROOT_INODE, b"elsewhere")
+        _, handle = await fs.create(elsewhere, b"database", 0o644, 0, 0, os.O_WRONLY)
+        await fs.write(handle, 0, b"saved")
+        await fs.fsync(handle)
+        await fs.write(handle, 0, b"unsaved")
+        await fs.session.confirm_own()
+        site.lapse()
+        await mkdir(site.other, site.folder, b"both")
+        await mkdir(fs, site.folder, b"both")
+        await fs.fsync(handle)
+        assert await contents(site.other, elsewhere) == {b"database": b"unsaved"}
+        with pytest.raises(DataLossError):
+            await fs.fsync_directory(ROOT_INODE)
+        await fs.fsync_directory(ROOT_INODE)
+        with pytest.raises(DataLossError):
+            await fs.sync()
+
+
+async def test_a_late_change_in_a_directory_does_not_hide_a_chmod_of_others(tmp_path: Path) -> None:
+    async with holding(tmp_path) as site:
+        site.lapse()
+        await site.other.setattr(site.folder, mode=0o700)
+        await mkdir(site.fs, site.folder, b"late")
+        await site.fs.setattr(site.folder, mode=0o777)
+        with pytest.raises(DataLossError):
+            await site.fs.sync()
+        assert stat.S_IMODE((await site.other.getattr(site.folder)).attributes.mode) == 0o700

@@ -109,7 +109,6 @@ class InodeState:
         "lost",
         "map_version",
         "mtime_ns",
-        "own_count",
         "pages",
         "patch_pages",
         "size_bytes",
@@ -136,9 +135,6 @@ class InodeState:
         self.dirty: dict[int, DirtyStripe] = {}
         self.storing: dict[int, Storing] = {}
         self.unanswered: dict[int, None] = {}  # operations: commits that may have been done, and no later one
-        self.own_count = (
-            0  # OwnCommands.count after the last own change: earlier requests show older attributes
-        )
         self.version = 0
         self.map_version = 0
         self.wants_sync = False  # an fsync holds the lock, and waits for one small commit

@@ -12,6 +12,7 @@ class LostChanges:
 
     def __init__(self) -> None:
         self._any = False  # since the last sync of everything
+        self._any_for_directories = False  # since the last fsync of a directory
         self._inodes: set[int] = set()
         self._reported: set[int] | None = None  # if it is not known which inodes lost changes
         self._made: set[int] = set()  # the first inodes that were made after such a loss
@@ -19,7 +20,7 @@ class LostChanges:
 
     def add(self, inodes: frozenset[int] | None) -> None:
         """Changes of these inodes are lost. None: it is not known of which."""
-        self._any = True
+        self._any = self._any_for_directories = True
         if inodes is None or len(self._inodes) + len(inodes) > LOST_MAX:
             self._reported = set()
             self._inodes.clear()
@@ -49,6 +50,11 @@ class LostChanges:
             if len(self._reported) > LOST_MAX:
                 self._reported = None
         return lost
+
+    def take_for_directory(self, inode: int) -> bool:
+        """As `take`. Also true once for all other losses: people sync any directory to save everything."""
+        lost, self._any_for_directories = self._any_for_directories, False
+        return self.take(inode) or lost
 
     def take_any(self) -> bool:
         """Whether any change is lost. True only once: the caller reports it."""

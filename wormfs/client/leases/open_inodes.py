@@ -2,7 +2,6 @@
 
 from collections import OrderedDict
 from collections.abc import Sequence
-from math import inf
 
 from wormfs.client.content.entries import Entry, Handle, KernelCache
 from wormfs.client.content.file_maps import FileMaps
@@ -45,18 +44,13 @@ class OpenInodes:
         self.page_changes: OrderedDict[int, int] = OrderedDict()
         """The `change` of closed files whose pages the kernel may still have."""
 
-    def entry(
-        self, attributes: types_pb2.Attributes, pushes_seen: int, *directories: int, own_count: float = inf
-    ) -> Entry:
-        """Make an entry of an inode from a reply, which may also cover its name in these directories.
-
-        `own_count`: OwnCommands.count before a request that did not name the inode.
-        """
+    def entry(self, attributes: types_pb2.Attributes, pushes_seen: int, *directories: int) -> Entry:
+        """Make an entry of an inode from a reply, which may also cover its name in these directories."""
         cache_s = self._session.cacheable_s(pushes_seen, attributes.inode, *directories)
         state = self.states.get(attributes.inode)
         if state is None:
             return Entry(attributes, cache_s)
-        if attributes.change >= state.attributes.change and own_count >= state.own_count:
+        if attributes.change >= state.attributes.change:
             state.adopt_attributes(attributes)
         return Entry(state.local_attributes(), cache_s)
 

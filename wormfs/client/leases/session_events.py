@@ -123,14 +123,15 @@ class SessionEvents:
             state.attributes.change = 0
             state.drop_map()
 
-    def on_lost(self, inodes: frozenset[int] | None) -> None:
+    def on_lost(self, inodes: frozenset[int] | None, *, in_log: bool = True) -> None:
         """As SessionOwner."""
         self._losses.add(inodes)
         self._inodes.page_changes.clear()
-        for state in self._inodes.states.values():
+        states = [state for inode, state in self._inodes.states.items() if in_log or inode in (inodes or ())]
+        for state in states:
             state.lost = DataLossError(f"inode {state.inode}: {LOST}")
         self._distrust(frozenset())
-        for state in self._inodes.states.values():
+        for state in states:
             # Other changes may get the numbers of the lost changes: accept any number from now on.
             state.attributes.change = 0
             state.drop_map()

@@ -206,7 +206,7 @@ class OwnCommands:
         while self._sent:
             log.error("not confirmed: %s", _described(self._take_first().payload))
         self.must_resend = False
-        self._session.owner.on_lost(inodes)
+        self._session.owner.on_lost(inodes, in_log=False)
 
 
 def _described(payload: bytes) -> str:

@@ -83,10 +83,11 @@ class SessionOwner(Protocol):
     def on_replaced(self) -> None:
         """The session is new, and the metadata may come from a backup: old `change` numbers mean nothing."""
 
-    def on_lost(self, inodes: frozenset[int] | None) -> None:
+    def on_lost(self, inodes: frozenset[int] | None, *, in_log: bool = True) -> None:
         """Changes of these inodes (None: of unknown ones) were answered early, and are lost.
 
         Caches may still show these changes, and the next syncs must report the loss.
+        `in_log`: log entries are lost, so the change numbers of all files may be used again.
         """
 
     def on_resumed(self, write_leases: frozenset[int]) -> None:

@@ -6,7 +6,8 @@ its program before `is_sent`.
 """
 
 import stat
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any, TypeVar, cast
 
 import trio
@@ -59,6 +60,7 @@ class OwnAnswers:
         self._writer = writer
         self._keys = keys
         self._losses = losses
+        self._watchers: dict[object, dict[int, Inode]] = {}
 
     async def attempt(
         self,
@@ -96,6 +98,15 @@ class OwnAnswers:
         """The entry to answer with, after a change of this inode."""
         state = self._states.get(row.inode)
         return held_entry(row, cache_s) if state is None else Entry(state.local_attributes(), cache_s)
+
+    @contextmanager
+    def watching(self) -> Iterator[dict[int, Inode]]:
+        """Collect the rows that own answers change during a request: its reply shows older ones."""
+        key = object()
+        try:
+            yield self._watchers.setdefault(key, {})
+        finally:
+            del self._watchers[key]
 
     # --- changes --------------------------------------------------------------------------------
 
@@ -234,9 +245,10 @@ class OwnAnswers:
     def _changed(self, touch: Touch) -> None:
         """Update the other caches, and the state of an open file."""
         self._caches.changed(touch)
+        for changed in self._watchers.values():
+            changed[touch.inode] = self._held.rows[touch.inode]
         state = self._states.get(touch.inode)
         if state is not None:
             attributes = attributes_message(self._held.rows[touch.inode])
             attributes.change = state.attributes.change  # the confirmation brings the new number
             state.adopt_attributes(attributes)
-            state.own_count = self._commands.count

@@ -14,10 +14,11 @@ from wormfs.client.requests.attributes import AttributeChanges
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.client.requests.known_listings import KnownListings
 from wormfs.core.limits import ROOT_INODE
+from wormfs.core.records import Inode
 from wormfs.core.renaming import RENAME_EXCHANGE, RENAME_WHITEOUT
 from wormfs.rpc import methods
 from wormfs.rpc.stream_client import CallReply
-from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
+from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 
 
 class Names:
@@ -52,11 +53,19 @@ class Names:
             known = self._known.known_entry(parent, name)
         if known is not None:
             return known
-        own_count = self._session.own.count
         request = filesystem_pb2.LookupRequest(parent=parent, name=name)
-        reply = await self._session.query(methods.METADATA_LOOKUP, request)
+        with self._own.watching() as changed:
+            reply = await self._session.query(methods.METADATA_LOOKUP, request)
         self._scans.looked_up(reply.message.attributes.inode, parent, name)
-        return self._inodes.entry(reply.message.attributes, reply.pushes_seen, parent, own_count=own_count)
+        return self._found(reply.message.attributes, reply.pushes_seen, parent, changed)
+
+    def _found(
+        self, attributes: types_pb2.Attributes, pushes_seen: int, parent: int, changed: dict[int, Inode]
+    ) -> Entry:
+        """The entry for a reply, unless an own answer has `changed` the inode since the request."""
+        if changed and attributes.inode in changed:
+            return self._own.entry(changed[attributes.inode], 0.0)
+        return self._inodes.entry(attributes, pushes_seen, parent)
 
     async def resolve(self, path: bytes) -> Entry:
         """Walk a path from the root, not following symlinks."""
@@ -82,8 +91,7 @@ class Names:
             want_attributes=True,
             content_bytes=self._scans.listing_content_bytes(),
         )
-        own_count = self._session.own.count
-        with self._directories.listing(inode) as listing:
+        with self._directories.listing(inode) as listing, self._own.watching() as changed:
             asked = self._ahead.ask((inode,), after)
             try:
                 reply = await self._session.query(methods.METADATA_READ_DIR, request)
@@ -94,7 +102,7 @@ class Names:
                 names = [each.name for each in reply.message.entries]
                 listing.complete(names, self._session.cacheable_s(reply.pushes_seen, inode))
         entries = [
-            (each.name, self._inodes.entry(each.attributes, reply.pushes_seen, inode, own_count=own_count))
+            (each.name, self._found(each.attributes, reply.pushes_seen, inode, changed))
             for each in reply.message.entries
         ]
         return DirPage(entries, reply.message.end)

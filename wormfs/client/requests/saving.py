@@ -94,11 +94,11 @@ class Saving:
     async def fsync_directory(self, inode: int) -> None:
         """Make all changes of names so far durable, and all written bytes.
 
-        DataLossError: changes in this directory are lost; reported once.
+        DataLossError: changes in this or another directory are lost; reported once.
         """
         await self._flush_all()
         await self._session.sync()
-        if self._losses.take(inode):
+        if self._losses.take_for_directory(inode):
             raise DataLossError(f"inode {inode}: {LOST}")
 
     async def sync(self) -> None:

@@ -99,16 +99,15 @@ class OwnCommandService:
         while owed := self._exclusive.recall_inodes(session, needed):
             await self._recalls.wait_answered(owed)
             self._admission.check(session, context.connection)
-        own: set[int] = set()
+        changed = self._changed_by_others(request, needed)
         try:
             for command in commands:
                 sequence = self._result(session, command.operation)
                 if not sequence:
-                    self._check_unchanged(request, command, own)
+                    _check_unchanged(command, changed)
                     outcome = self._execute(request.again, command, self._machine.now_ns())
                     self._recalls.recall_readers(session, command.operation, outcome.touched)
                     sequence = cast("metadata_pb2.OwnResult", outcome.reply).sequence
-                own.add(sequence)
                 reply.sequences.append(sequence)
         except (UnavailableError, NoSpaceError) as error:
             self._recalls.recall_readers(session, 0, self._machine.take_unapplied())
@@ -119,17 +118,22 @@ class OwnCommandService:
         self._leases.end_exclusive(session)  # it has only those that it claimed for these commands
         await self._recalls.wait_answered(self._leases.untold_to(session, inodes))
 
-    def _check_unchanged(
-        self, request: metadata_pb2.ConfirmOwnRequest, command: metadata_pb2.OwnCommand, own: Container[int]
-    ) -> None:
-        """Raise StaleError if the command would undo a change of another session.
+    def _changed_by_others(self, request: metadata_pb2.ConfirmOwnRequest, inodes: set[int]) -> set[int]:
+        """Those of the inodes that another session writes, or changed after the commands were decided."""
+        session = request.session_id
+        own = {self._result(session, command.operation) for command in request.again.commands}
+        return {
+            row.inode
+            for row in self._machine.read(lambda state: [*filter(None, map(state.inodes.get, inodes))])
+            if (row.change > request.seen_sequence and row.change not in own)
+            or self._leases.foreign_writer(session, row.inode)
+        }
 
-        Other names in the same directories do not matter. `own`: the sequences of the commands before it.
-        """
-        change = getattr(command, command.WhichOneof("change") or "unlink")
-        parents = getattr(change, "parent", 0), getattr(change, "new_parent", 0)
-        inodes = [inode for inode in command.touched if inode not in parents]
-        for row in self._machine.read(lambda state: [*filter(None, map(state.inodes.get, inodes))]):
-            is_changed = row.change > request.seen_sequence and row.change not in own
-            if is_changed or self._leases.foreign_writer(request.session_id, row.inode):
-                raise StaleError(f"another mount changed inode {row.inode} meanwhile")
+
+def _check_unchanged(command: metadata_pb2.OwnCommand, changed: Container[int]) -> None:
+    """Raise StaleError if the command could undo a change. Other names in its directories do not matter."""
+    change = getattr(command, command.WhichOneof("change") or "unlink")
+    parents = getattr(change, "parent", 0), getattr(change, "new_parent", 0)
+    for inode in command.touched:
+        if inode in changed and inode not in parents:
+            raise StaleError(f"another mount changed inode {inode} meanwhile")

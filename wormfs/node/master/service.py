@@ -84,7 +84,12 @@ class MasterService:
         gates = Gates(self.leases)
         self.recalls = recalls = Recalls(self.leases, self._admission, gates)
         self._early = EarlyAnswers(machine, connections)
-        self.share_keys = ShareKeyService(machine, nodes, self._admission, cluster_keys or ClusterKeys(None))
+        self._exclusive = Exclusive(
+            machine, self.leases, self._admission, recalls, lambda: nodes.is_upgrading
+        )
+        self.share_keys = ShareKeyService(
+            machine, nodes, self._admission, self._exclusive, cluster_keys or ClusterKeys(None)
+        )
         self.removed = RemovedInodes(
             self.leases,
             connections,
@@ -95,9 +100,6 @@ class MasterService:
         self._gate = ShareGate(machine, Capabilities(machine, capability_keys))
         self.sessions = SessionService(
             machine, self.leases, self._admission, recalls, self.locks, self._early, self.removed, self._gate
-        )
-        self._exclusive = Exclusive(
-            machine, self.leases, self._admission, recalls, lambda: nodes.is_upgrading
         )
         self._own = OwnCommandService(machine, self.leases, self._admission, self._exclusive, recalls)
         overlays = OverlayGate(machine, nodes, self._admission)

@@ -14,6 +14,7 @@ from wormfs.core.share_keys import decide_encrypt, decide_new_key, decide_set_ke
 from wormfs.core.state import Decision, StateView
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.admission import SessionAdmission
+from wormfs.node.master.exclusive import Exclusive
 from wormfs.node.master.nodes import Nodes
 from wormfs.rpc.registry import DataBuffer, RequestContext
 from wormfs.rpc.v1 import metadata_pb2
@@ -29,11 +30,17 @@ class ShareKeyService:
     """Handlers and decisions of one mastership."""
 
     def __init__(
-        self, machine: Machine, nodes: Nodes, admission: SessionAdmission, cluster_keys: ClusterKeys
+        self,
+        machine: Machine,
+        nodes: Nodes,
+        admission: SessionAdmission,
+        exclusive: Exclusive,
+        cluster_keys: ClusterKeys,
     ) -> None:
         self._machine = machine
         self._nodes = nodes
         self._admission = admission
+        self._exclusive = exclusive
         self._cluster_keys = cluster_keys
         self._held: dict[int, frozenset[int]] = {}  # by node that may be master: the cluster keys it has
         self._heard = trio.Event()  # a node has reported its keys
@@ -71,6 +78,7 @@ class ShareKeyService:
                 raise NoKeyError("this node does not have the cluster key: import it first")
             self._make_cluster_key()
         await self._spread()
+        await self._exclusive.recall_all()  # a holder would go on with plain bytes
         self._machine.change(lambda view: decide_encrypt(view, decide(view), self._new_key))
 
     def _new_key(self, number: int) -> bytes:
