@@ -84,6 +84,7 @@ class Nodes:
         self.own_node = 0
         self._map: cluster_pb2.ClusterMap | None = None
         self._node_of: dict[int, int] = {}
+        self._uuids: dict[int, str] = {}  # of the disks in the map
         self._offline_since_s: dict[int, float] = {}
         self.drained: frozenset[int] = frozenset()
         """Disks that are emptied: new chunks go elsewhere."""
@@ -280,8 +281,8 @@ class Nodes:
         there = [disk for disk in request.disks if disk.state == cluster_pb2.DISK_STATE_ONLINE]
         if any(disk.number and disk.number not in self._disks for disk in there):
             return False
-        uuids = {disk.number: disk.uuid for disk in self.map().disks}
-        if any(disk.number and disk.uuid and disk.uuid != uuids.get(disk.number) for disk in there):
+        self.map()  # renews `_uuids` if need be
+        if any(disk.number and disk.uuid and disk.uuid != self._uuids.get(disk.number) for disk in there):
             return False  # forgotten while it was cut off; an older master may have reused its number
         version = request.version or life.version  # older programs do not send it
         if self._hear(request.node, request.disks, version, request.load):
@@ -389,6 +390,7 @@ class Nodes:
         """The cluster map; not to be changed by the caller."""
         if self._map is None:
             self._map = self._make_map()
+            self._uuids = {disk.number: disk.uuid for disk in self._map.disks}
         return self._map
 
     def _make_map(self) -> cluster_pb2.ClusterMap:
