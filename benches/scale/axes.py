@@ -70,7 +70,8 @@ def _files(folder: Path, count: int) -> Figures:
 
 def _directory(folder: Path, count: int) -> Figures:
     stat = partial(workloads.stat_at_random, files=count, files_each=count)
-    return _point(folder, _fill(1, count, 0), stat, partial(workloads.list_and_remove, names=count))
+    steps = [partial(step, names=count) for step in (workloads.list_directory, workloads.remove_directory)]
+    return _point(folder, _fill(1, count, 0), stat, *steps)
 
 
 def _mounts(folder: Path, count: int) -> Figures:

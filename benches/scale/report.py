@@ -1,5 +1,6 @@
 """The points of an axis as a Markdown table, and as plots by gnuplot."""
 
+import math
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path
@@ -50,7 +51,8 @@ def plot(title: str, points: Mapping[int, Figures], path: Path) -> None:
     ]
     for unit, lines in panels.items():
         shown = [value for values in lines.values() for value in values.values() if value > 0] or [1]
-        script.append(f"set title '{unit}' font ',13'; set yrange [{min(shown) / 4}:{max(shown) * 4}]")
+        low, high = math.floor(math.log10(min(shown))), math.floor(math.log10(max(shown))) + 1
+        script.append(f"set title '{unit}' font ',13'; set yrange [1e{low}:1e{high}]")
         script.append("plot " + ", ".join(f"'-' with linespoints title '{name}'" for name in lines))
         for values in lines.values():
             script += [*(f"{size} {value}" for size, value in values.items()), "e"]

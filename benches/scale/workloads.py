@@ -67,8 +67,8 @@ def stat_at_random(cluster: Cluster, files: int, files_each: int) -> None:
         cluster.measure("random stat", len(paths), lambda: time_each(os.stat, paths))
 
 
-def list_and_remove(cluster: Cluster, names: int) -> None:
-    """List the one directory of a filled cluster; then remove it through a new mount."""
+def list_directory(cluster: Cluster, names: int) -> None:
+    """List the one directory of a filled cluster."""
     with cluster.mounted() as mount, cluster.costs("list", names):
         began_s = time.perf_counter()
         with os.scandir(mount / (DIRECTORY_NAME % 0)) as entries:
@@ -77,6 +77,10 @@ def list_and_remove(cluster: Cluster, names: int) -> None:
             count = 1 + sum(1 for _ in entries)
     if count != names:
         raise BenchError(f"the listing has {count} names of {names}")
+
+
+def remove_directory(cluster: Cluster, names: int) -> None:
+    """Remove the one directory of a filled cluster."""
     with cluster.mounted() as mount, cluster.costs("rm -rf", names):
         run("rm", "-rf", mount / (DIRECTORY_NAME % 0), timeout_s=3600)
         sync_directory(mount)
