@@ -6,11 +6,14 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
+from typing import Any
 
 import pytest
+import trio
 
 from tests.unit.client.chunk_stand_in import STRIPE_BYTES, Stripes, add_disks
 from tests.unit.client.masters import Masters, masters
+from wormfs.client.content import pieces
 from wormfs.client.content.overlay_plan import WASTE_STRIPES
 from wormfs.client.filesystem import FileSystem, Handle, open_filesystem
 from wormfs.client.options import ClientOptions
@@ -219,3 +222,38 @@ async def test_an_older_mount_sees_no_overlays(tmp_path: Path) -> None:
         await world.scatter(after)
         assert not world.overlays(after)
         await world.check(after, world.other)
+
+
+async def test_a_read_does_not_use_the_buffer_of_a_committed_overlay(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The map shows the overlay before the commit's reply comes. Then another file gets the buffer."""
+    async with world_in(tmp_path) as world:
+        file, second = await world.file(), await world.file(b"second")
+        monkeypatch.setattr(pieces, "INLINE_MAX_BYTES", 8192)  # so short writes get a buffer
+        command, done, answer = world.one.session.command, trio.Event(), trio.Event()
+
+        async def answered_late(method: Any, request: Any) -> Any:
+            reply = await command(method, request)
+            if method is methods.METADATA_COMMIT_WRITE:
+                done.set()
+                await answer.wait()
+            return reply
+
+        async def read() -> None:
+            assert bytes(await world.one.read(file.handle, BASE_BYTES, 20_000)) == file.content[:20_000]
+
+        monkeypatch.setattr(world.one.session, "command", answered_late)
+        await world.write(file, 0, 10_000)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(world.one.fsync, file.handle)
+            await done.wait()
+            await world.one.open(file.handle.inode, os.O_RDONLY)
+            world.stripes.hold()
+            nursery.start_soon(read)
+            await world.stripes.asked.wait()
+            answer.set()
+            await world.one.fsync(file.handle)
+            await world.write(second, 0, 10_000)
+            world.stripes.go_on()
+        assert world.overlays(file)

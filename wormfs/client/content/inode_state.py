@@ -292,6 +292,7 @@ class InodeState:
         """Update the map after a commit of an overlay. Its patches replace all extents of their ranges."""
         page = self.patch_pages.setdefault(page_of(stripe.index), PatchPage())
         if overlay_number(stripe.index) in page.overlays:  # a newer map came before the commit's reply
+            self.version += 1  # reads under way may have the unsaved bytes, whose buffer is reused now
             return
         page.overlays[overlay_number(stripe.index)] = stripe
         for each in patches:
