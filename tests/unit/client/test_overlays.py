@@ -13,11 +13,11 @@ import trio
 
 from tests.unit.client.chunk_stand_in import STRIPE_BYTES, Stripes, add_disks
 from tests.unit.client.masters import Masters, masters
-from wormfs.client.content import pieces
+from wormfs.client.content import overlay_plan, pieces
 from wormfs.client.content.overlay_plan import WASTE_STRIPES
 from wormfs.client.filesystem import FileSystem, Handle, open_filesystem
 from wormfs.client.options import ClientOptions
-from wormfs.core.errors import DataLossError, NotSupportedError
+from wormfs.core.errors import DataLossError, NotSupportedError, UnavailableError
 from wormfs.core.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, ROOT_INODE
 from wormfs.core.namespace import existing_inode
@@ -257,3 +257,36 @@ async def test_a_read_does_not_use_the_buffer_of_a_committed_overlay(
             await world.write(second, 0, 10_000)
             world.stripes.go_on()
         assert world.overlays(file)
+
+
+async def test_an_unanswered_fold_is_no_change_of_another_mount(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The fold has no unsaved bytes, so no later commit tells the mount the file's `change`."""
+    async with world_in(tmp_path) as world:
+        file = await world.file()
+        await world.write(file, 5, 9000)
+        await world.one.fsync(file.handle)
+        command, saved = world.one.session.command, trio.Event()
+
+        async def folds_unanswered(method: Any, request: Any) -> Any:
+            if method is not methods.METADATA_COMMIT_WRITE:
+                return await command(method, request)
+            if request.patches:
+                reply = await command(method, request)
+                saved.set()
+                return reply
+            await saved.wait()
+            await command(method, request)
+            raise UnavailableError("no answer")
+
+        with monkeypatch.context() as patch:
+            patch.setattr(overlay_plan, "WASTE_STRIPES", -1)  # so the first overlay is emptied
+            patch.setattr(world.one.session, "command", folds_unanswered)
+            await world.write(file, STRIPE_BYTES + 5, 9000)
+            await world.one.fsync(file.handle)
+        assert len(world.overlays(file)) == 1
+        await world.write(file, 0, 100)
+        world.one.session.owner.on_lapse()
+        await world.one.fsync(file.handle)
+        await world.check(file, world.other)

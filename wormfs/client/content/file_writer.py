@@ -247,6 +247,8 @@ class FileWriter:
                 storing.error = error
                 storing.ended.set()
             else:
+                if state.unanswered:  # the commit may be done: the next write must ask for `change`
+                    state.leases.read_ended()
                 self._saved(state, index)
 
     async def stored(self, state: InodeState) -> None:
