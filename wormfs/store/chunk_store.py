@@ -75,6 +75,7 @@ class _Lane:
         self.writer = ChunkWriter(disk)
         self.waiting: deque[_Waiting] = deque()
         self.lock = threading.Lock()  # held to take from `waiting`
+        self.round: list[_Waiting] | None = None  # the puts of the only round that may take more
         self.wake = trio.Event()
         self.committers = DiskThreads(1)  # rounds of one disk never overlap
         # A read may be cancelled: its thread holds the descriptors' owner, and its buffer is then freed by
@@ -102,7 +103,7 @@ class _Lane:
         size_bytes = 0
         while len(taken) < _ROUND_CHUNKS_MAX and size_bytes < _ROUND_MAX_BYTES:
             with self.lock:
-                if not self.waiting or not self.disk.online:
+                if not self.waiting or not self.disk.online or taken is not self.round:
                     return
                 taken.append(self.waiting.popleft())
             size_bytes += taken[-1].put.header.chunk_length_bytes
@@ -365,11 +366,13 @@ class ChunkStore:
 
     async def _commit_round(self, lane: _Lane) -> None:
         taken: list[_Waiting] = []
+        lane.round = taken
         # A round that has begun is finished even when the node stops, but with a time limit.
         with trio.move_on_after(self._options.disk_timeout_s, shield=True) as patience:
             await lane.committers.run(lane.writer.write_round, lane.take_puts(taken))
         if patience.cancelled_caught:
-            with lane.lock:  # from now on the thread takes no put
+            with lane.lock:  # from now on the thread takes no put, even if the disk comes back
+                lane.round = None
                 lane.disk.fail(f"no answer to a write within {self._options.disk_timeout_s:g} s")
             for each in taken:
                 each.put.buffer.disown()

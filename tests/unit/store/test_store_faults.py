@@ -8,9 +8,11 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 import trio
+import trio.testing
 
 from tests.unit.store.samples import CLUSTER, chunk_files, content_of, get, open_disk, put
 from wormfs.core.errors import DiskError, NoSpaceError, NotFoundError, UnavailableError
@@ -216,6 +218,36 @@ async def test_a_hanging_disk_is_given_up(folder: Path, monkeypatch: pytest.Monk
         assert "no answer" in store.disks()[0].problem
         with pytest.raises(DiskError):
             await put(store, ChunkKey(1, 1, 2), 4096)
+        nursery.cancel_scope.cancel()
+    store.close()
+
+
+async def test_a_round_that_was_given_up_takes_no_later_put(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The disk's folder is gone while a write hangs. The folder is back before the write returns."""
+    disk, options = open_disk(folder), StoreOptions(health_interval_s=3600, disk_timeout_s=0.5)
+    store = ChunkStore([disk], cluster_id=CLUSTER, options=options)
+    hung, real = threading.Event(), os.open
+
+    def hang(*arguments: Any, **keywords: Any) -> int:
+        disk.fail("its folder is gone", may_return=True)
+        hung.wait(30)
+        return real(*arguments, **keywords)
+
+    async with trio.open_nursery() as nursery:
+        await nursery.start(store.run)
+        with monkeypatch.context() as patch:
+            patch.setattr(os, "open", hang)
+            with pytest.raises(DiskError, match="gone"):
+                await put(store, ChunkKey(1, 1, 1), 4096)
+        await store.check_disks()
+        with trio.fail_after(5):
+            async with trio.open_nursery() as writers:
+                writers.start_soon(put, store, KEY, 4096)
+                await trio.testing.wait_all_tasks_blocked()
+                hung.set()
+        assert await get(store, KEY) == content_of(KEY, 4096)
         nursery.cancel_scope.cancel()
     store.close()
 
