@@ -63,6 +63,7 @@ def fill(state: SqliteState, directories: int, files_each: int) -> None:
         _copy(sql, "stripes", file, files, inode=inode, stripe_id=f"{_FIRST} + i", disks="shuffled()")
         state.head.count("stripes", files)
         state.head.raise_to("last_stripe_id", _FIRST + files)
+    state.names.load()  # the names in memory lack the copies
     state.inodes.put(root._replace(nlink=root.nlink + directories))
     state.inodes.use_number(_FIRST + directories + files)
     state.head.count("inodes", directories + files)
