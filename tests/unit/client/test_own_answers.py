@@ -19,6 +19,7 @@ from wormfs.core.errors import DataLossError, NoSpaceError, NotEmptyError, NotFo
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.renaming import RENAME_EXCHANGE
 from wormfs.core.types import Policy
+from wormfs.metadata.master.handover import Handover
 
 pytestmark = pytest.mark.timeout(60)
 FOLDER = stat.S_IFDIR | 0o755
@@ -325,3 +326,23 @@ async def test_a_late_change_in_a_directory_does_not_hide_a_chmod_of_others(tmp_
         with pytest.raises(DataLossError):
             await site.fs.sync()
         assert stat.S_IMODE((await site.other.getattr(site.folder)).attributes.mode) == 0o700
+
+
+async def test_commands_wait_for_a_next_master_whose_log_is_full(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    refused = []
+
+    def refuse(*_: object, **__: object) -> None:
+        refused.append(True)
+        raise NoSpaceError("the metadata log: no space left on device")
+
+    async with holding(tmp_path) as site:
+        site.made.cut_off(0)
+        await write(site.fs, site.folder, b"answered", b"1")
+        with monkeypatch.context() as full:
+            full.setattr(Handover, "begin_serving", refuse)  # the first entry that a request needs
+            await site.made.lead(1)
+            await until(lambda: bool(refused), "a refused request")
+        await site.fs.sync()
+        assert await contents(site.other, site.folder) == {b"answered": b"1"}

@@ -14,7 +14,7 @@ import trio
 
 from wormfs.client.master.operations import Operations
 from wormfs.client.master.owner import SessionOwner
-from wormfs.core.errors import UnavailableError, WormError
+from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
 from wormfs.core.wording import counted
 from wormfs.rpc.methods import METADATA_CONFIRM_OWN, METADATA_TELL_OWN, Method, Reply, Request
 from wormfs.rpc.stream_client import StreamConnection
@@ -160,7 +160,7 @@ class OwnCommands:
             self._hurry = trio.Event()
             try:
                 await self._confirm()
-            except UnavailableError as error:
+            except (UnavailableError, NoSpaceError) as error:
                 log.debug("%d own commands are not confirmed yet: %s", len(self._sent), error.message)
                 await trio.sleep(RETRY_S)
             except WormError as error:
