@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import pytest
 import trio
@@ -15,7 +16,7 @@ from tests.waiting import until
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.master import own_commands
 from wormfs.client.own import grants
-from wormfs.core.errors import DataLossError, NoSpaceError, NotEmptyError, NotFoundError
+from wormfs.core.errors import DataLossError, NoSpaceError, NotEmptyError, NotFoundError, UnavailableError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.renaming import RENAME_EXCHANGE
 from wormfs.core.types import Policy
@@ -346,3 +347,27 @@ async def test_commands_wait_for_a_next_master_whose_log_is_full(
             await until(lambda: bool(refused), "a refused request")
         await site.fs.sync()
         assert await contents(site.other, site.folder) == {b"answered": b"1"}
+
+
+async def test_a_refused_late_command_is_refused_again_if_the_reply_is_lost(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with holding(tmp_path) as site:
+        session, ask_now = site.fs.session, site.fs.session.ask_now
+
+        async def lose_a_refusal(method: Any, make: Any) -> Any:
+            reply = await ask_now(method, make)
+            if getattr(reply, "failure", ""):
+                monkeypatch.undo()
+                session.give_up_connection()
+                raise UnavailableError("the reply is lost")
+            return reply
+
+        monkeypatch.setattr(session, "ask_now", lose_a_refusal)
+        site.lapse()
+        await site.other.setattr(site.folder, mode=0o700)
+        await mkdir(site.fs, site.folder, b"late")
+        await site.fs.setattr(site.folder, mode=0o777)
+        with pytest.raises(DataLossError):
+            await site.fs.sync()
+        assert stat.S_IMODE((await site.other.getattr(site.folder)).attributes.mode) == 0o700

@@ -41,6 +41,8 @@ class Notes:
     closes: int = 0  # number of the last CloseFiles
     allocated: int = 0  # at least as many stripes as it has allocated and not committed
     done: set[int] = field(default_factory=set)  # operations executed, above `acknowledged`
+    changed_by_others: dict[int, set[int]] = field(default_factory=dict)
+    """Inodes that own commands came too late for, by the last operation of those that were sent again."""
 
 
 class SessionAdmission:

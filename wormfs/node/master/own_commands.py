@@ -100,6 +100,10 @@ class OwnCommandService:
             await self._recalls.wait_answered(owed)
             self._admission.check(session, context.connection)
         changed = self._changed_by_others(request, needed)
+        # The same commands come again if the reply is lost. By then the first of them hide these changes.
+        notes, last = self._admission.notes[session], commands[-1].operation
+        changed |= notes.changed_by_others.get(last, set())
+        notes.changed_by_others = {last: changed}
         try:
             for command in commands:
                 sequence = self._result(session, command.operation)
