@@ -371,3 +371,19 @@ async def test_a_refused_late_command_is_refused_again_if_the_reply_is_lost(
         with pytest.raises(DataLossError):
             await site.fs.sync()
         assert stat.S_IMODE((await site.other.getattr(site.folder)).attributes.mode) == 0o700
+
+
+async def test_a_mount_that_ends_without_a_master_names_what_it_loses(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with masters(tmp_path) as made:
+        with trio.CancelScope() as stopping:
+            async with made.mount("holder") as mount:
+                await mkdir(mount.fs, ROOT_INODE, b"first")
+                await mkdir(mount.fs, ROOT_INODE, b"synced")
+                await mount.fs.session.confirm_own()
+                await made.depose()
+                await mkdir(mount.fs, ROOT_INODE, b"answered")
+                stopping.deadline = trio.current_time() + 0.1
+    assert "make node 'answered' in directory" in caplog.text
+    assert "'synced'" not in caplog.text

@@ -202,11 +202,18 @@ class OwnCommands:
         if not self._sent:
             return
         inodes = self.inodes()
-        log.error("%s that this mount answered may be lost: %s", counted(len(self._sent), "change"), why)
+        self.log_unconfirmed(why)
         while self._sent:
-            log.error("not confirmed: %s", _described(self._take_first().payload))
+            self._take_first()
         self.must_resend = False
         self._session.owner.on_lost(inodes, in_log=False)
+
+    def log_unconfirmed(self, why: str) -> None:
+        """Name each unconfirmed command in the log: it will not be sent again."""
+        if self._sent:
+            log.error("%s that this mount answered may be lost: %s", counted(len(self._sent), "change"), why)
+        for each in self._sent:
+            log.error("not confirmed: %s", _described(each.payload))
 
 
 def _described(payload: bytes) -> str:

@@ -559,9 +559,14 @@ class Session:
 
     async def close(self) -> None:
         """End the session; what it allocated and did not commit becomes garbage."""
-        link = self._link
-        if link is None or link.connection.closed.is_set():
-            return
-        request = metadata_pb2.CloseSessionRequest(session_id=self._session_id)
-        await link.connection.call(METADATA_CLOSE_SESSION, request, timeout_s=2.0)
-        link.connection.close()
+        link, has_all = self._link, False
+        try:
+            if link is None or link.connection.closed.is_set():
+                return
+            request = metadata_pb2.CloseSessionRequest(session_id=self._session_id)
+            await link.connection.call(METADATA_CLOSE_SESSION, request, timeout_s=2.0)
+            has_all = not self.own.must_resend  # the own commands went ahead of this request
+            link.connection.close()
+        finally:
+            if not has_all:
+                self.own.log_unconfirmed("the mount ends before the master has confirmed them")
