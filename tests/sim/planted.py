@@ -179,7 +179,7 @@ NAMES = Size(files=0)
 CONTENT = Size(names=1, operations=2, files=3, changes=40, reads=2)
 LOCKS = Size.of(LOCKING_FROM)
 OWN = Size.of(OWNING_FROM)
-OWN_FAILOVERS = replace(OWN, operations=6, faults=("kill", "die_with_answers"), fault_mean=3)
+OWN_CUT_OFF = replace(OWN, faults=("lose_own_commands",), fault_mean=3)
 MISSES_A_MASTER = Size(names=1, files=0, operations=40, reads=200, faults=("miss_a_master",), fault_mean=3)
 """While the only mount that changes anything is away, a master serves the reader."""
 
@@ -276,17 +276,17 @@ PLANTED: dict[str, Bug] = {
     ),
     "exclusive leases are not recalled": Bug(exclusive.Exclusive, "recall_for", lambda *_: [], OWN),
     "exclusive leases are granted over others' leases": Bug(
-        LeaseTable, "can_grant_exclusive", lambda *_: True, OWN_FAILOVERS
+        LeaseTable, "can_grant_exclusive", lambda *_: True, replace(OWN_CUT_OFF, reads=20)
     ),
-    "exclusive leases are trusted after a resume": Bug(Holdings, "clear", _forget, OWN_FAILOVERS),
+    "exclusive leases are trusted after a resume": Bug(Holdings, "clear", _forget, OWN_CUT_OFF),
     "others are served before own commands come again": Bug(
-        LeaseTable, "resume", _claim_no_exclusive, OWN_FAILOVERS
+        LeaseTable, "resume", _claim_no_exclusive, OWN_CUT_OFF, 6
     ),
-    "requests pass own commands that come again": Bug(Session, "_waited_for_own", _no_wait, OWN_FAILOVERS),
+    "requests pass own commands that come again": Bug(Session, "_waited_for_own", _no_wait, OWN_CUT_OFF),
     "own commands are not performed again": Bug(
-        OwnCommandService, "_perform_again", _perform_nothing, OWN_FAILOVERS
+        OwnCommandService, "_perform_again", _perform_nothing, OWN_CUT_OFF
     ),
-    "own answers pass ordinary commands": Bug(Holdings, "is_busy", lambda *_: False, OWN),
+    "own answers pass ordinary commands": Bug(Holdings, "is_busy", lambda *_: False, OWN, 6),
     "held inodes miss ordinary commands": Bug(Holdings, "_learn", _forget, OWN),
     "granted numbers are given out again": Bug(
         exclusive, "NumbersSkipped", lambda last: ev.NumbersSkipped(last - 60), OWN

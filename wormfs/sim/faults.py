@@ -14,6 +14,7 @@ from wormfs.sim.node import SimNode
 
 FAULTS_MEAN = 12
 USURP_MAX_S = 6.0
+OWN_ANSWER_MAX_S = 15.0
 LEASE_S = 6.0
 """Of a mount, unless a node is configured otherwise."""
 BASE_DELAYS_S = (0.0005, 0.002, 0.02, 0.1)
@@ -53,8 +54,9 @@ KINDS = {
     "jump_boot": 1,
     "compact": 1,
     "checkpoint": 2,
-    "lose_client": 0,  # this and the next: only in runs that ask for them
+    "lose_client": 0,  # this and the next ones: only in runs that ask for them
     "forget_connections": 0,
+    "lose_own_commands": 0,
 }
 
 
@@ -67,9 +69,12 @@ def plan(
     only: Sequence[str] = (),
     mean: int = FAULTS_MEAN,
 ) -> list[Fault]:
-    """The faults of a run, in order. `only`: kinds to choose from; empty: all. `mean`: of their number."""
+    """The faults of a run, in order. `mean`: of their number.
+
+    `only`: kinds to choose from; empty: all. A kind that is named twice comes twice as often.
+    """
     count = random.randrange(mean // 2, mean * 3 // 2 + 1)
-    weights = {kind: max(KINDS[kind], 1) for kind in only} or KINDS
+    weights = {kind: max(KINDS[kind], 1) * only.count(kind) for kind in only} or KINDS
     kinds = random.choices(list(weights), list(weights.values()), k=count)
     return sorted(
         (
@@ -254,6 +259,34 @@ class Faults:
     async def _forget_connections(self, fault: Fault, node: SimNode) -> None:
         """A firewall between a client and a node restarts: only new connections work."""
         self._network.lost(self._clients[fault.client].name, node.name)
+
+    async def _lose_own_commands(self, fault: Fault, node: SimNode) -> None:
+        """Cut the first client off right after an own answer, and perhaps kill the master.
+
+        The client comes back at once, when its caches have expired, or when its session has lapsed. Meanwhile
+        all mounts ask for what it has changed.
+        """
+        client, random = self._clients[0], self._random
+        with trio.move_on_after(OWN_ANSWER_MAX_S):
+            await client.answered_itself.wait()
+        links = [
+            link for each in self._nodes for link in ((client.name, each.name), (each.name, client.name))
+        ]
+        for link in links:
+            self._network.cut(*link)
+        for _wave in range(4):
+            client.stir.notify()
+            await trio.sleep(random.random() * 0.1)
+        for mount in self._clients:
+            mount.suspicion.notify()
+        async with trio.open_nursery() as nursery:
+            if fault.amount < 0.7:
+                nursery.start_soon(self._kill, fault, next((n for n in self._nodes if n.epoch), node))
+            await trio.sleep(random.random() * 2 * LEASE_S)
+            for each in self._nodes:
+                self._network.lost(client.name, each.name)
+            for link in links:
+                self._network.mend(*link)
 
     async def _isolate(self, fault: Fault, node: SimNode) -> None:
         others = [ETCD, *(client.name for client in self._clients)]

@@ -110,6 +110,9 @@ class SimMount:
         self.done = trio.Event()  # set when all programs are done
         self.stir = Signal()
         """Notified: act now."""
+        self.suspicion = Signal()
+        """Notified: look at what other mounts may have changed."""
+        self.answered_itself = Signal()
         self._addresses = addresses
         self._sockets = sockets
         self._random = random
@@ -194,10 +197,14 @@ class SimMount:
     def changes_lost(self) -> None:
         """Changes are lost that were answered early. This may only happen to a mount that was cut off."""
         self._trace.note(self.name, "loses changes")
-        if self._fs.session.lease_left_s() > 0:
+        if not self.may_lose_changes():
             self._problems.append(f"{self.alias} loses what it was answered, and has its leases still")
         self._untold_losses += 1
         self._history.lose(self.alias)
+
+    def may_lose_changes(self) -> bool:
+        """Whether the mount was cut off for so long that a loss keeps the promises."""
+        return self._fs.session.lease_left_s() <= 0
 
     def leases_lapsed(self) -> None:
         """The mount was cut off for long: others may have been given its leases."""

@@ -36,7 +36,11 @@ class NamesMount(SimMount):
         """Do one random operation."""
         random = self._random
         parent, other = random.choice(self.directories), random.choice(self.directories)
-        name, new_name = random.choice(NAMES), random.choice(NAMES)
+        await self.act_on(parent, random.choice(NAMES), other, random.choice(NAMES))
+
+    async def act_on(self, parent: int, name: bytes, other: int, new_name: bytes) -> None:
+        """Do one random operation with this name. A rename moves it to the other one."""
+        random = self._random
         kind = random.choices(list(_KINDS), list(_KINDS.values()))[0]
         if kind in ("link", "setattr", "getattr") and not self._files:
             kind = "create"

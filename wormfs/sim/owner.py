@@ -12,6 +12,8 @@ from wormfs.rpc.v1 import metadata_pb2
 from wormfs.sim.names import NamesMount
 from wormfs.sim.seams import replaced
 
+RACE_SHARE = 0.25
+
 
 class _Kernel(NoKernelCache):
     """Only mounts with a kernel get exclusive leases. This one neither caches nor orders requests."""
@@ -32,6 +34,7 @@ class OwnerMount(NamesMount):
         """Note the number of each own command, so that the checkers can look for it in the log."""
         await super().begin()
         self._moments: list[int] = []  # of the own commands, in the history
+        self._late_count = 0  # the own commands up to this one may come too late
         commands = self._fs.session.own
         send = commands.send
 
@@ -41,15 +44,39 @@ class OwnerMount(NamesMount):
             self._keys[trio.lowlevel.current_task()] = request.session_id, request.commands[0].operation
             self._moments.append(self._history.begin_sync())
             self.own_count += 1
+            self.answered_itself.notify()
             return True
 
         commands.send = send_noted  # type: ignore[method-assign]
+        for directory in self.directories:
+            self._fs.start_soon(self._witness, directory)
+
+    async def act_on(self, parent: int, name: bytes, other: int, new_name: bytes) -> None:
+        """As NamesMount. Often three operations race for the names, so own answers meet ordinary commands."""
+        act_on = super().act_on
+        async with trio.open_nursery() as nursery:
+            if self._random.random() < RACE_SHARE:
+                nursery.start_soon(act_on, parent, name, other, new_name)
+                nursery.start_soon(act_on, other, new_name, parent, name)
+            await act_on(parent, name, other, new_name)
+
+    async def _witness(self, directory: int) -> None:
+        """List a directory whenever a fault asks for it: the programs seldom look at the right moment."""
+        while True:
+            await self.suspicion.wait()
+            await self.list(directory)
 
     def session_lapsed(self, session: int) -> None:
         """A master no longer waits for a session: it serves others before the unconfirmed commands come."""
         is_ours = self._mounted.is_set() and self._fs.session.session_id == session
         if is_ours and (count := self._fs.session.own.unconfirmed_count):
             self._history.postpone(self.alias, self._moments[-count])
+            self._late_count = len(self._moments)
+
+    def may_lose_changes(self) -> bool:
+        """As SimMount. The master refuses late commands after the resume, which has renewed the leases."""
+        is_late, self._late_count = self._late_count == len(self._moments) > 0, 0
+        return is_late or super().may_lose_changes()
 
 
 @contextmanager
