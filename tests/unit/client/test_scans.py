@@ -64,6 +64,7 @@ def test_what_is_not_used_is_fetched_ever_more_rarely() -> None:
 
 def test_files_content_is_fetched_once_files_are_opened() -> None:
     scans = Scans()
+    scans.listed(1)
     assert scans.listing_content_bytes() == 0
     plans = [scans.missed(1, opening=number % 2 == 1) for number in range(3)]
     assert plans[-1] is not None
@@ -152,3 +153,11 @@ def test_too_many_changes_cost_no_memory() -> None:
         ahead.drop_inode(inode)
     assert ahead.entry_count == 0
     assert ahead.take(asked, 1, filesystem_pb2.ReadDirReply(), 5.0) is None
+
+
+def test_files_opened_without_a_listing_are_no_walk() -> None:
+    scans = Scans()
+    for _ in range(10):
+        scans.missed(5, opening=True)
+    assert not scans.wants_content(6)
+    assert scans.listing_content_bytes() == 0

@@ -61,7 +61,7 @@ class Scans:
         self._directories: OrderedDict[int, _Directory] = OrderedDict()
         self._misses_needed = MISSES_FIRST  # in a directory seen for the first time
         self._last = Use(0, judged=True)  # of the page fetched last, of any directory
-        self._opened = 0  # files opened since the last request for a listing
+        self._opened = 0  # files of listed directories, opened since the last request for a listing
         self._listed: OrderedDict[int, None] = OrderedDict()  # directories of the walk under way
         self._places: OrderedDict[int, tuple[int, bytes]] = OrderedDict()
 
@@ -90,7 +90,7 @@ class Scans:
         self._judge(seen.last)
         seen.misses += 1
         seen.opened += opening
-        self._opened += opening
+        self._opened += opening and directory in self._listed
         if seen.misses < seen.misses_needed:
             return None
         self._judge(self._last)
@@ -108,7 +108,7 @@ class Scans:
         """Count a request that a page answered. Returns what to fetch after this page now."""
         use.used += 1
         use.opened += opening
-        self._opened += opening
+        self._opened += opening and use.directory in self._listed
         if use.judged or use.used * 2 < use.count:
             return None
         self._judge(use)
