@@ -70,7 +70,7 @@ def deterministic(seed: int) -> Iterator[None]:
         await trio.sleep(numbers.random() * THREAD_MAX_S)
         return function(*args)
 
-    async def sync_in_no_thread(_: SyncThreads, jobs: Sequence[Callable[[], None]]) -> None:
+    async def sync_in_no_thread(_: SyncThreads, jobs: Sequence[Callable[[], None]], **__: bool) -> None:
         for job in jobs:
             await in_no_thread(job)
 

@@ -1,8 +1,8 @@
 """The disks of one node that hold copies of the log: every change goes to all of them.
 
 A copy whose disk fails is dropped: the other disks first get a new members.json without it (fsynced), so that
-no restart takes the dropped copy for a current one. Not thread safe: called from the trio thread; syncs run
-in threads.
+no restart takes the dropped copy for a current one. Not thread safe: called from the trio thread; most syncs
+run in threads.
 """
 
 import errno
@@ -203,6 +203,12 @@ class LogCopies:
         for copy in self.all:
             copy.advance(len(data))
 
+    def write_early(self) -> None:
+        """If a lone writer syncs each entry, let the disks write the last one while the master applies it."""
+        if self._threads.expects_sync():
+            for copy in self.all:
+                copy.open_files()[-1].begin_writing()
+
     def _append_failed(self, failed: list[LogCopy], reason: OSError, length_bytes: int) -> None:
         if not any(copy.joined for copy in self.all if copy not in failed):
             # No current copy took the bytes, and no copy's end moved. A short write may have left whole
@@ -273,11 +279,13 @@ class LogCopies:
             sealed = [(copy, list(copy.unsynced)) for copy in self.all]
             failed: dict[str, OSError] = {}
             by_device: dict[int, list[tuple[LogCopy, list[SegmentFile]]]] = {}
+            is_small = True
             for copy, open_files in work:
-                open_files[-1].write_zeros_ahead(self.segment_bytes)
+                is_small &= open_files[-1].prepare_sync(self.segment_bytes) and not copy.unsynced
                 by_device.setdefault(open_files[-1].device, []).append((copy, open_files))
             # One thread for each device: on one device syncs queue up anyway.
-            await self._threads.run([partial(_sync_group, group, failed) for group in by_device.values()])
+            jobs = [partial(_sync_group, group, failed) for group in by_device.values()]
+            await self._threads.run(jobs, is_small=is_small)
             for copy, whole in sealed:
                 if whole and copy in self.all and copy.id not in failed:
                     copy.unsynced = [segment for segment in copy.unsynced if segment not in whole]
@@ -294,7 +302,9 @@ class LogCopies:
 
 
 def _sync_group(group: list[tuple[LogCopy, list[SegmentFile]]], failed: dict[str, OSError]) -> None:
-    """Sync copies' files one after the other; runs in a thread."""
+    """Sync the files of copies on one device. Their writes go to the device together."""
+    for _, open_files in group[1:]:
+        open_files[-1].begin_writing()
     for copy, open_files in group:
         try:
             for segment in open_files:

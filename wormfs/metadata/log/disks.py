@@ -10,6 +10,7 @@ A disk gets a new copy id each time it joins. So a copy that was dropped is reco
 the newest generation of members.json does not list its id.
 """
 
+import ctypes
 import hashlib
 import json
 import logging
@@ -26,6 +27,9 @@ from wormfs.settings.durable import fsync_folder, write_file
 FORMAT = 1
 SMALL_SYNC_BYTES = 32 << 10
 ZEROS_AHEAD_BYTES = 256 << 10
+_SYNC_FILE_RANGE_WRITE = 2
+_sync_file_range = ctypes.CDLL(None).sync_file_range
+_sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint)
 logger = logging.getLogger(__name__)
 
 
@@ -157,20 +161,25 @@ class SegmentFile:
     sealed: bool = False  # no more appends: cut the space allocated ahead when syncing
     fresh: bool = True  # its folder entry is not durable yet
     synced_bytes: int = 0  # `used_bytes` when the last sync began
-    zeroed_bytes: int = 0  # where the zeros of `write_zeros_ahead` end
+    zeroed_bytes: int = 0  # where the zeros of `prepare_sync` end
 
-    def write_zeros_ahead(self, length_bytes: int) -> None:
-        """Before a small sync, write zeros behind the end. Only the thread that appends may call this.
+    def prepare_sync(self, length_bytes: int) -> bool:
+        """Return whether the sync is small; if so, write zeros behind the end. Only for the appending thread.
 
         The first write to an allocated block changes the file system's own metadata, and so doubles the time
         of a sync. With the zeros, one sync pays that for many. `length_bytes`: the length of the segment.
         """
-        is_small = self.used_bytes - self.synced_bytes <= SMALL_SYNC_BYTES
+        is_small = not self.fresh and self.used_bytes - self.synced_bytes <= SMALL_SYNC_BYTES
         self.synced_bytes = self.used_bytes
-        if is_small and not self.fresh and self.zeroed_bytes <= self.used_bytes < length_bytes:
+        if is_small and self.zeroed_bytes <= self.used_bytes < length_bytes:
             self.zeroed_bytes = min(self.used_bytes + ZEROS_AHEAD_BYTES, length_bytes)
             with suppress(OSError):  # no entry depends on the zeros
                 os.pwrite(self.fd, bytes(self.zeroed_bytes - self.used_bytes), self.used_bytes)
+        return is_small
+
+    def begin_writing(self) -> None:
+        """Have the kernel send the appended bytes to the disk now. Only `sync` makes them durable."""
+        _sync_file_range(self.fd, 0, 0, _SYNC_FILE_RANGE_WRITE)
 
     def sync(self) -> None:
         """Make the segment durable. Runs in a thread; OSError when the disk fails."""

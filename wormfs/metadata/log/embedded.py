@@ -33,7 +33,7 @@ class EmbeddedLog:
         self.last_sequence = 0
         self.durable_sequence = 0
         self.log_bytes = 0  # appended or found since the last checkpoint
-        self._appended = trio.Event()
+        self._appended: trio.Event | None = None  # made by a watcher that waits
         self.holding = False  # `append` keeps entries in memory, until `release`
         self._held: list[bytes] = []  # packed records behind `last_sequence`; all fit the open segments
         self._held_bytes = 0
@@ -119,6 +119,7 @@ class EmbeddedLog:
         self._add(sequence, payload)
         if not self.holding:
             self.release()
+            self.copies.write_early()
 
     def append_all(self, records: Sequence[LogRecord]) -> None:
         """Append the next entries, in one write to each copy unless a segment ends between them.
@@ -172,9 +173,9 @@ class EmbeddedLog:
         self.last_sequence += len(self._held)
         self.log_bytes += self._held_bytes
         self._held, self._held_bytes = [], 0
-        if self._appended.statistics().tasks_waiting:
+        if self._appended is not None:
             self._appended.set()
-            self._appended = trio.Event()
+            self._appended = None
 
     def begin_segment(self) -> None:
         """Begin a new segment now (before a checkpoint), so that trimming frees the old ones whole."""
@@ -218,6 +219,7 @@ class EmbeddedLog:
                 after = record.sequence
                 yield record
             if self.last_sequence <= after:
+                self._appended = self._appended or trio.Event()
                 await self._appended.wait()
 
     def trim(self, through: int) -> None:
