@@ -263,7 +263,8 @@ def _content_changed(state: State, change: ContentChange) -> None:
         state.content.delete_stripes(inode, [stripe.index for stripe in change.freed])
     for stripe in change.stripes:
         state.content.put_stripe(inode, stripe)
-    owners.release(state, inode, change.freed)  # last: what was put may be the same stripe again
+    if change.freed:
+        owners.release(state, inode, change.freed)  # last: what was put may be the same stripe again
     if change.removed:
         state.content.delete_extents(inode, change.removed)
     for extent in change.extents:

@@ -44,7 +44,7 @@ class _RangeEdit:
     def __init__(self, content: ContentView, inode: int, spans: Sequence[Span]) -> None:
         self._content = content
         self._inode = inode
-        self.old = {span.offset_bytes: span.length_bytes for span in spans}  # rows that stay
+        self.old: dict[int, int] = dict(spans)  # rows that stay: their lengths by offset
         self.new: dict[int, ExtentBytes] = {}
         self.removed: list[Span] = []
         self._offsets = sorted(self.old)  # offsets of `old` and `new`; there may be tens of thousands
@@ -168,21 +168,19 @@ def plan_write(view: StateView, before: Inode, event: FileWritten, at: At) -> Co
             spans = () if empty else view.content.extent_spans(before.inode, index * size, (index + 1) * size)
             edit = edits[index] = _RangeEdit(view.content, before.inode, spans)
         edit.lay(extent.offset_bytes, extent.data)
-    _check_extents_left(view, before, event, edits)
     put: list[Extent] = []
+    scattered = False
     for edit in edits.values():
+        scattered = scattered or edit.total_bytes > INLINE_MAX_BYTES
         removed += edit.removed
-        put += [Extent(offset, data) for offset, data in sorted(edit.new.items())]
-    allocated += sum(len(extent.data) for extent in put) - sum(span.length_bytes for span in removed)
-    # The mount showed this ctime before the commit, so it must not change now.
-    after = before._replace(
-        size_bytes=event.size_bytes,
-        allocated_bytes=allocated,
-        mtime_ns=event.mtime_ns,
-        ctime_ns=max(before.ctime_ns, event.mtime_ns),
-        change=at.sequence,
-    )
-    scattered = any(edit.total_bytes > INLINE_MAX_BYTES for edit in edits.values())
+        for offset, data in sorted(edit.new.items()):
+            put.append(Extent(offset, data))
+            allocated += len(data)
+    if scattered:
+        _check_extents_left(view, before, event, edits)
+    for span in removed:
+        allocated -= span.length_bytes
+    after = before.written(event.size_bytes, allocated, event.mtime_ns, at.sequence)
     change = ContentChange(after, tuple(freed), event.stripes, tuple(removed), tuple(put), scattered)
     if event.patches:
         return add_patches(view, change, event.patches)

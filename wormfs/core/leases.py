@@ -118,7 +118,8 @@ class LeaseTable:
 
     def must_wait(self, number: int) -> bool:
         """True if the session's requests must wait: for caches of others, or until the session is heard."""
-        return any(key != number or end_s == math.inf for key, end_s in self._grace.items())
+        grace = self._grace
+        return bool(grace) and any(key != number or end_s == math.inf for key, end_s in grace.items())
 
     def settle(self, now_s: float) -> bool:
         """Remove expired caches from the grace period. True if this changed the grace period."""
@@ -448,9 +449,9 @@ class LeaseTable:
 
     def is_recalled(self, number: int, inode: int, *, write_lease: bool = False) -> bool:
         """Whether the session owes an answer to a recall of `inode`, or to one of its write lease."""
-        return any(
+        return inode in self.recalls_of and any(
             self.recalls[key].session == number and (self.recalls[key].write_lease or not write_lease)
-            for key in self.recalls_of.get(inode, ())
+            for key in self.recalls_of[inode]
         )
 
     def owed_to(self, number: int, inodes: Iterable[int]) -> set[int]:

@@ -28,9 +28,10 @@ class ReadLeases:
         self._held: set[int] = set()  # open inodes: their leases do not lapse
 
     def __contains__(self, inode: int) -> bool:
-        return (
-            inode in self._fresh or inode in self._held or any(inode in inodes for _, inodes in self._sealed)
-        )
+        for _, inodes in self._sealed:
+            if inode in inodes:
+                return True
+        return inode in self._fresh or inode in self._held
 
     def __len__(self) -> int:
         """An upper bound: an inode that was granted several times may count several times."""
@@ -40,7 +41,7 @@ class ReadLeases:
         """Grant read leases now. Those of inodes in `opens` last until the inode is closed."""
         if opens:
             inodes = tuple(inodes)
-            self._held.update(inode for inode in inodes if inode in opens)
+            self._held.update(filter(opens.__contains__, inodes))
         self._fresh.update(inodes)
 
     def opened(self, inode: int) -> None:

@@ -49,6 +49,13 @@ class Inode(NamedTuple):
         row[1], row[3], row[10], row[11], row[12] = parent, nlink, mtime_ns, ctime_ns, change
         return tuple.__new__(Inode, row)
 
+    def written(self, size_bytes: int, allocated_bytes: int, mtime_ns: int, change: int) -> "Inode":
+        """A copy after a write. The ctime follows the mtime: the mount showed both before its commit."""
+        row = list(self)
+        row[7], row[8], row[10], row[12] = size_bytes, allocated_bytes, mtime_ns, change
+        row[11] = max(self.ctime_ns, mtime_ns)
+        return tuple.__new__(Inode, row)
+
 
 class Span(NamedTuple):
     """A range of bytes: where an extent lies in a file, or a hole in a stripe."""

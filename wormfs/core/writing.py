@@ -28,7 +28,7 @@ from wormfs.core.limits import ALLOCATE_MAX, FILE_SIZE_MAX_BYTES, STRIPE_WIDTH_M
 from wormfs.core.namespace import check_content, check_size, decide_set_attr, existing_inode
 from wormfs.core.overlays import check_patches
 from wormfs.core.owners import tell_owners
-from wormfs.core.records import Extent, RangePatches, Span, Stripe
+from wormfs.core.records import Extent, Inode, RangePatches, Span, Stripe
 from wormfs.core.share_keys import check_sealed
 from wormfs.core.state import At, Decision, StateView, Touch
 from wormfs.core.times import next_written_at, written_at
@@ -84,11 +84,7 @@ def decide_commit_write(
     size = max(row.size_bytes, size_bytes)
     if size > FILE_SIZE_MAX_BYTES:
         raise TooLargeError(f"inode {inode}: no file may reach past {FILE_SIZE_MAX_BYTES} bytes")
-    complete = tuple(complete_stripe(view, row, session_id, *stripe) for stripe in stripes)
-    if len({stripe.index for stripe in complete}) < len(complete) or len(
-        {stripe.stripe_id for stripe in complete}
-    ) < len(complete):
-        raise InvalidError(f"inode {inode}: a stripe is named twice in one write")
+    complete = _complete_stripes(view, row, session_id, stripes) if stripes else ()
     laid = tuple(extents)
     end = check_extents(row, laid)
     if view.share_keys.all:
@@ -108,9 +104,20 @@ def decide_commit_write(
     events: tuple[Event, ...] = (event,)
     if patches:
         events = (OverlaysUsed(), event)
-    elif change.scattered or any(stripe.holes for stripe in complete):
+    elif change.scattered or (complete and any(stripe.holes for stripe in complete)):
         events = (NewerProgramNeeded(), event)
     return Decision(events, change.inode, (Touch(inode, (), True, True),), change=change)
+
+
+def _complete_stripes(
+    view: StateView, row: Inode, session_id: int, stripes: Sequence[WrittenStripe]
+) -> tuple[Stripe, ...]:
+    complete = tuple([complete_stripe(view, row, session_id, *stripe) for stripe in stripes])
+    if len(complete) > min(
+        len({each.index for each in complete}), len({each.stripe_id for each in complete})
+    ):
+        raise InvalidError(f"inode {row.inode}: a stripe is named twice in one write")
+    return complete
 
 
 def decide_fold(

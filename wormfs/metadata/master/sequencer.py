@@ -5,8 +5,8 @@ answered, and the state can always be rebuilt from it.
 """
 
 import sqlite3
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext, suppress
 
 from google.protobuf.message import Message
 
@@ -41,7 +41,7 @@ class Sequencer:
 
     def next_place(self, now_ns: int | None = None) -> At:
         """Place and time of the next entry. `now_ns`: instead of the clock's time."""
-        return At(self.sequence + 1, self._clock() if now_ns is None else now_ns)
+        return At(self._keeper.state.head.applied + 1, self._clock() if now_ns is None else now_ns)
 
     def change(self, decide: Callable[[SqliteState], Decision]) -> Decision:
         """Log and apply a decision of the master's own; without events there is no entry.
@@ -85,23 +85,24 @@ class Sequencer:
             self._uncommitted = 0
             self._keeper.commit()
 
-    @contextmanager
-    def together(self) -> Iterator[None]:
+    def together(self) -> AbstractContextManager[None]:
         """See Machine.together."""
         log = self._keeper.log
         if log is not self._log or log.holding:  # the etcd engine sends entries together by itself
-            yield
-            return
-        log.hold()
+            return nullcontext()
+        return self
+
+    def __enter__(self) -> None:
+        self._keeper.log.hold()
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         try:
-            yield
-        finally:
-            try:
-                log.release()
-            except WormError as error:
-                self._take_back_unlogged()
-                raise UnavailableError(f"changes were taken back: {error.message}") from error
-        self._commit_if_due()
+            self._keeper.log.release()
+        except WormError as error:
+            self._take_back_unlogged()
+            raise UnavailableError(f"changes were taken back: {error.message}") from error
+        if kind is None:
+            self._commit_if_due()
 
     def _take_back_unlogged(self) -> None:
         try:

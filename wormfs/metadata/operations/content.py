@@ -119,9 +119,9 @@ def _commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest) 
         at,
         session_id=request.caller.session_id,
         inode=request.inode,
-        stripes=[_written(stripe) for stripe in request.stripes],
+        stripes=list(map(_written, request.stripes[:])),
         patches=patch_records(request.patches),
-        extents=extent_records(request.extents),
+        extents=extent_records(request.extents[:]),
         size_bytes=request.size_bytes,
         mtime_ns=request.mtime_ns,
     )

@@ -2,6 +2,7 @@
 
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from typing import Any
 
 from wormfs.core.patches import OVERLAY_FIRST_INDEX
@@ -15,6 +16,7 @@ _STRIPE_COLUMNS = (
     "stripe_index, stripe_id, codec, k, m, chunk_length_bytes, length_bytes, valid_bytes, disks, holes, "
     "policy, file, seal"
 )
+_make_span = partial(tuple.__new__, Span)  # as Span._make, without a call of Python
 
 
 def _stripe(row: Sequence[Any]) -> Stripe:
@@ -169,7 +171,7 @@ class Content:
             "WHERE inode = ? AND offset_bytes >= ? AND offset_bytes < ? ORDER BY offset_bytes",
             (inode, start_bytes, end_bytes),
         )
-        return [Span._make(row) for row in rows]
+        return list(map(_make_span, rows))
 
     def extent_bytes(self, inode: int, start_bytes: int, end_bytes: int) -> int:
         """Bytes of all extents that begin in [start, end)."""

@@ -21,7 +21,7 @@ class Inodes:
         self._connection = connection
         self._execute = connection.execute
         self._head = head
-        self._rows: dict[int, Inode | None] = {}
+        self._rows: dict[int, Inode | None] = {}  # None: there is no such inode
         self._dirty: set[int] = set()
 
     def flush(self) -> None:
@@ -64,9 +64,7 @@ class Inodes:
         except KeyError:
             pass
         found = self._execute(f"SELECT {_COLUMNS} FROM inodes WHERE inode = ?", (inode,)).fetchone()
-        if found is None:
-            return None
-        row = Inode._make(found)
+        row = None if found is None else Inode._make(found)
         if len(self._rows) >= CACHED_ROWS:
             self._rows = {number: self._rows[number] for number in self._dirty}
         self._rows[inode] = row
@@ -80,7 +78,7 @@ class Inodes:
         """Make or replace."""
         number = inode.inode
         # A number above the last one used is new for certain: no need to ask the table.
-        if number not in self._rows and (
+        if self._rows.get(number) is None and (
             number > self._head.numbers["last_inode"] or self.get(number) is None
         ):
             self._head.count("inodes", 1)

@@ -45,9 +45,9 @@ class OwnCommandService:
         await self._admission.admit_session(session, context.connection)
         holder_of, now_ns = leases.exclusive.holders.get, self._machine.now_ns()
         with self._machine.together():
-            for command in request.commands:
+            for command in request.commands[:]:  # without a slice, iteration ends by a slow IndexError
                 made = command.made
-                for inode in (*command.touched, made):
+                for inode in (*command.touched[:], made):
                     if inode and holder_of(inode) != session:
                         raise StaleError(f"session {session} has no exclusive lease of inode {inode}")
                 self._execute(request, command, now_ns)
