@@ -106,4 +106,4 @@ def parse_header(buffer: memoryview, offset: int) -> FrameHeader:
         raise ProtocolError(f"a frame of {message_bytes} + {data_bytes} bytes is too large")
     if data_bytes and kind not in _WITH_DATA:
         raise ProtocolError(f"a frame of kind {Kind(kind).name} with raw data")
-    return FrameHeader(kind, method, request_id, timeout_ms, message_bytes, data_bytes)
+    return tuple.__new__(FrameHeader, (kind, method, request_id, timeout_ms, message_bytes, data_bytes))

@@ -154,7 +154,16 @@ class FrameLink:
             self._wanted_bytes = size
             return None
         self._start = start + size
-        return Frame(header, bytes(self._view[start + HEADER_BYTES : start + size]))
+        return tuple.__new__(Frame, (header, bytes(self._view[start + HEADER_BYTES : start + size])))
+
+    def poll_socket(self) -> Frame | None:
+        """As `poll`, but also look into the socket. Raises as `receive`."""
+        frame = self.poll()
+        if frame is None:
+            self._make_room()
+            self._end += self._receive_now(self._view[self._end :])
+            return self.poll()
+        return frame
 
     async def receive(self) -> Frame:
         """The next frame. Raises ProtocolError; UnavailableError at the end of the stream."""
@@ -199,6 +208,30 @@ class FrameLink:
                 self._end = 0
                 return bytes(view[HEADER_BYTES:middle]), bytearray(view[middle:end])
         return None
+
+    def receive_in_place(
+        self, handle: Callable[[Frame], bool], busy_descriptor: int, patience_ms: int
+    ) -> None:
+        """Block this thread, and give frames to `handle` until it returns True. They must have no raw data.
+
+        Returns sooner if the link is in use, `busy_descriptor` is readable, or `patience_ms` have passed.
+        No whole frame stays in the buffer: the receiving task would not wake for it. Raises as `receive`.
+        """
+        if not self._between_frames or self._queue:
+            return
+        poll, is_done = select.poll(), False
+        poll.register(self._fd, select.POLLIN)
+        poll.register(busy_descriptor, select.POLLIN)
+        until_ms = perf_counter() * 1000 + patience_ms
+        while True:
+            if self._drained:
+                left_ms = until_ms - perf_counter() * 1000
+                if is_done or left_ms <= 0 or self._fd not in dict(poll.poll(left_ms)):
+                    return
+            self._end += self._receive_now(self._view[self._end :])
+            while frame := self.poll():
+                is_done |= handle(frame)
+            self._make_room()
 
     def _make_room(self) -> None:
         """Make room for the frame that begins at `start`. A buffer that grew for a long message shrinks."""

@@ -15,7 +15,7 @@ import weakref
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 from time import perf_counter
-from typing import Any, Generic, NoReturn
+from typing import Any, Generic
 
 import outcome
 import trio
@@ -43,6 +43,8 @@ from wormfs.rpc.v1 import types_pb2
 
 log = logging.getLogger(__name__)
 _NOW_TIMEOUT_MS = 1000  # the server gives up a request of `call_now` after this time
+IN_PLACE_MS = 2
+"""A call with `idle_until` keeps other tasks and timers waiting for this long at most."""
 
 
 @dataclass(slots=True)
@@ -67,6 +69,7 @@ class _Call:
         "outgoing",
         "pushes_seen",
         "reply_class",
+        "result",
         "served_us",
         "sink",
         "task",
@@ -87,9 +90,15 @@ class _Call:
         self.timeout_s = timeout_s
         self.deadline = deadline
         self.pushes_seen = pushes_seen
-        self.task = trio.lowlevel.current_task()
+        self.task: trio.lowlevel.Task | None = None  # while it is parked
+        self.result: outcome.Outcome[Any] | None = None
         self.served_us = 0
         self.outgoing: Outgoing | None = None
+
+    def finish(self, result: outcome.Outcome[Any]) -> None:
+        self.result = result
+        if self.task is not None:
+            trio.lowlevel.reschedule(self.task, result)
 
 
 class StreamConnection:
@@ -124,6 +133,7 @@ class StreamConnection:
         timeout_s: float,
         data: Sequence[Buffer] = (),
         into: Sequence[memoryview] = (),
+        idle_until: int | None = None,
     ) -> CallReply[Reply]:
         """Call a method and wait for its reply.
 
@@ -132,6 +142,9 @@ class StreamConnection:
         the error the server answered (a WormError subclass); DeadlineError after `timeout_s`;
         UnavailableError when the connection is lost; ProtocolError when the reply's data is longer than
         `into`.
+
+        `idle_until`: the process has no urgent work until this descriptor is readable. The call then waits
+        for a moment without a task switch. Only for connections whose replies have no raw data.
         """
         await trio.lowlevel.checkpoint_if_cancelled()
         if self.closed.is_set():
@@ -159,6 +172,30 @@ class StreamConnection:
             raise UnavailableError(f"{self.address}: {error.message}") from error
         self._next_id = request_id + 1
         self._pending[request_id] = call
+        try:
+            if idle_until is not None and len(self._pending) == 1:
+                self._wait_in_place(call, idle_until)
+            reply: CallReply[Reply] = (
+                call.result.unwrap() if call.result else await self._park(request_id, call)
+            )
+        finally:
+            if listener:
+                listener(hops.Hop(method.short_name, began_s, perf_counter(), call.served_us / 1e6))
+        return reply
+
+    def _wait_in_place(self, call: _Call, busy_descriptor: int) -> None:
+        def handle(frame: Frame) -> bool:
+            self._handle(frame)
+            return call.result is not None
+
+        try:
+            self._link.receive_in_place(handle, busy_descriptor, IN_PLACE_MS)
+        except (ProtocolError, DecodeError, UnavailableError) as error:
+            self._note_lost(error)
+            self.close()
+
+    async def _park(self, request_id: int, call: _Call) -> Any:
+        call.task = trio.lowlevel.current_task()
         if call.deadline < self._wake_at:
             self._wake_at = call.deadline
             if self._timer is not None:
@@ -168,12 +205,7 @@ class StreamConnection:
             self._abandon(request_id)
             return trio.lowlevel.Abort.SUCCEEDED
 
-        try:
-            reply: CallReply[Reply] = await trio.lowlevel.wait_task_rescheduled(abort)
-        finally:
-            if listener:
-                listener(hops.Hop(method.short_name, began_s, perf_counter(), call.served_us / 1e6))
-        return reply
+        return await trio.lowlevel.wait_task_rescheduled(abort)
 
     def notify(self, method: Method[Any, Any], request: bytes) -> None:
         """Send a serialized request that gets no reply. UnavailableError: the server will never get it."""
@@ -261,33 +293,37 @@ class StreamConnection:
     def _fail(self, request_id: int, error: WormError) -> None:
         call = self._take(request_id)
         if call is not None:
-            trio.lowlevel.reschedule(call.task, outcome.Error(type(error)(error.message)))
+            call.finish(outcome.Error(type(error)(error.message)))
 
     async def _receive_replies(self) -> None:
         try:
             while True:
                 frame = self._link.poll() or await self._link.receive()
-                kind = frame.header.kind
-                if kind == KIND_REPLY:
-                    if frame.header.data_bytes:
-                        await self._receive_with_data(frame)
-                    else:
-                        self._deliver(frame, 0, self.pushes_seen)
-                elif kind == KIND_ERROR:
-                    self._deliver_error(frame)
-                elif kind == KIND_PUSH:
-                    self._receive_push(frame)
+                if frame.header.data_bytes and frame.header.kind == KIND_REPLY:
+                    await self._receive_with_data(frame)
                 else:
-                    self._refuse(kind)
-        except (ProtocolError, DecodeError) as error:
+                    self._handle(frame)
+        except (ProtocolError, DecodeError, UnavailableError) as error:
+            self._note_lost(error)
+
+    def _handle(self, frame: Frame) -> None:
+        """Handle a frame without raw data. Raises ProtocolError, DecodeError."""
+        kind = frame.header.kind
+        if kind == KIND_REPLY and not frame.header.data_bytes:
+            self._deliver(frame, 0, self.pushes_seen)
+        elif kind == KIND_ERROR:
+            self._deliver_error(frame)
+        elif kind == KIND_PUSH:
+            self._receive_push(frame)
+        else:
+            raise ProtocolError(f"a server sent a frame of kind {kind}")
+
+    def _note_lost(self, error: ProtocolError | DecodeError | UnavailableError) -> None:
+        if isinstance(error, ProtocolError | DecodeError):
             log.warning("closing the connection to %s: %s", self.address, error)
             self._link.lost = UnavailableError(f"the peer broke the protocol: {error}")
-        except UnavailableError as error:
-            if self._link.lost is None:
-                self._link.lost = error
-
-    def _refuse(self, kind: int) -> NoReturn:
-        raise ProtocolError(f"a server sent a frame of kind {kind}")
+        elif self._link.lost is None:
+            self._link.lost = error
 
     def _check_issued(self, request_id: int) -> None:
         if not 0 < request_id < self._next_id:
@@ -303,13 +339,13 @@ class StreamConnection:
             message = call.reply_class.FromString(frame.message)
         except DecodeError as error:
             lost = ProtocolError(f"{call.method}: the reply cannot be parsed")
-            trio.lowlevel.reschedule(call.task, outcome.Error(lost))
+            call.finish(outcome.Error(lost))
             raise lost from error
         call.served_us = frame.header.timeout_ms
         if frame.header.method == HELD_BACK:
             pushes_seen = call.pushes_seen
         reply: CallReply[Message] = CallReply(message, data_bytes, pushes_seen)
-        trio.lowlevel.reschedule(call.task, outcome.Value(reply))
+        call.finish(outcome.Value(reply))
 
     async def _receive_with_data(self, frame: Frame) -> None:
         """Receive a reply with raw data. If the call ends meanwhile, the rest is dropped."""
@@ -359,7 +395,7 @@ class StreamConnection:
                 if call is not None:
                     asked = call.method.rpartition("/")[2]
                     text = f"{self.address}: no answer to {asked} within {call.timeout_s:.2g} s"
-                    trio.lowlevel.reschedule(call.task, outcome.Error(DeadlineError(text)))
+                    call.finish(outcome.Error(DeadlineError(text)))
             self._wake_at = min((call.deadline for call in self._pending.values()), default=math.inf)
 
 

@@ -245,7 +245,7 @@ class ServerConnection:
         except WormError as error:
             raise UnavailableError(f"a notice failed: {error.message}") from error
         self._registry.timings[entry.method.short_name].add(perf_counter() - began_s)
-        return frame
+        return frame or self._link.poll_socket()  # the client did not wait, so it has often sent more
 
     def _too_much(self, data_bytes: int) -> bool:
         return (
