@@ -12,6 +12,7 @@ from pyfuse3 import EntryAttributes, StatvfsData
 from fuse_client import native
 from wormfs.client.caches.access_times import AccessTimes
 from wormfs.core.limits import NAME_MAX_BYTES
+from wormfs.core.records import Inode
 from wormfs.core.times import unpack_time
 from wormfs.rpc.v1.filesystem_pb2 import StatFsReply
 from wormfs.rpc.v1.types_pb2 import Attributes
@@ -19,11 +20,19 @@ from wormfs.rpc.v1.types_pb2 import Attributes
 if TYPE_CHECKING:
     from wormfs.client.filesystem import Entry, FileSystem
 
-IO_SIZE_BYTES = 1 << 20
-"""st_blksize: what cp and cat use for their buffers; the largest request of the kernel."""
+_IO_SIZE_BYTES = 1 << 20
+_LISTING_BYTES = 1 << 17
 _BLOCK_BYTES = 4096
 ST_BLOCK_BYTES = 512
 _S_NS = 1_000_000_000
+
+
+def io_size_bytes(mode: int) -> int:
+    """st_blksize, by which programs choose their buffers. For files it is the kernel's largest request.
+
+    Directories get less: for each request of a listing, the kernel allocates a buffer like the program's.
+    """
+    return _LISTING_BYTES if stat.S_ISDIR(mode) else _IO_SIZE_BYTES
 
 
 def to_kernel(entry: "Entry", atime_ns: int) -> EntryAttributes:
@@ -37,7 +46,7 @@ def to_kernel(entry: "Entry", atime_ns: int) -> EntryAttributes:
     made.st_gid = source.gid
     made.st_rdev = source.rdev
     made.st_size = source.size_bytes
-    made.st_blksize = IO_SIZE_BYTES
+    made.st_blksize = io_size_bytes(source.mode)
     made.st_blocks = -(-source.allocated_bytes // ST_BLOCK_BYTES)
     made.st_atime_ns = unpack_time(atime_ns)
     made.st_mtime_ns = unpack_time(source.mtime_ns)
@@ -60,6 +69,7 @@ class Packer:
     """
 
     def __init__(self, times: AccessTimes) -> None:
+        native.requests.know_rows(Inode)
         self.entry = partial(native.requests.pack_entry, times.noted, times.of)
         self.attributes = partial(native.requests.pack_attributes, times.noted, times.of)
         self.listing = partial(native.requests.pack_listing, times.noted, times.of)

@@ -1,16 +1,12 @@
 """Counts the kernel's requests and their latencies. A mount is one process, so the counters are global."""
 
-import functools
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
-from time import perf_counter
 
 from wormfs.core.timings import Timing
 from wormfs.metrics.profile import Profile
 from wormfs.rpc import hops
-
-Quick = Callable[[int, bytes], bytes | memoryview | int | None]
 
 
 @dataclass(slots=True)
@@ -27,19 +23,13 @@ profile = Profile()
 """Is fed while `hops.listener` is set."""
 
 
-def timed(name: str, answer: Quick) -> Quick:
-    """Count the requests that a quick answer takes. The others are counted by pyfuse3's handler."""
+def counter(name: str) -> Callable[[float], None]:
+    """Return a function that counts a request which was answered at once, given its seconds."""
     add = timings[name].add
 
-    @functools.wraps(answer)
-    def counted(inode: int, body: bytes) -> bytes | memoryview | int | None:
-        began_s = perf_counter()
-        reply = answer(inode, body)
-        if reply is not None:
-            took_s = perf_counter() - began_s
-            add(took_s)
-            if hops.listener is not None:
-                profile.add(name, "", took_s, 0.0)
-        return reply
+    def count(took_s: float) -> None:
+        add(took_s)
+        if hops.listener is not None:
+            profile.add(name, "", took_s, 0.0)
 
-    return counted
+    return count

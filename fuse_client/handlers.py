@@ -92,6 +92,8 @@ class MountOperations(pyfuse3.Operations):
         self._directories = tables.directories
         self._pages = tables.pages
         self.reads = Reads(filesystem, tables.drop_attributes)
+        self.entries_at_once = LISTING_PAGE_DEFAULT
+        """A reply to READDIRPLUS has no more entries, even if it has room for many pages."""
 
     def _given(self, entry: "Entry") -> EntryAttributes:
         """Convert an entry for a reply that counts as one more lookup of the inode."""
@@ -363,9 +365,9 @@ class MountOperations(pyfuse3.Operations):
     async def _give_entries(self, listing: Listing, token: ReaddirToken, given: list[int]) -> None:
         now_s = trio.current_time()
         fetched_anew = 0
-        while True:
+        while len(given) < self.entries_at_once:
             if listing.used_up:
-                if listing.ends or len(given) >= LISTING_PAGE_DEFAULT:  # a reply has room for many pages
+                if listing.page.end:
                     return
                 listing.forget_page()  # changes from here on are noted, so that old entries are not cached
                 listing.fetching = True
@@ -378,17 +380,17 @@ class MountOperations(pyfuse3.Operations):
                 finally:
                     listing.fetching = False
                 now_s = trio.current_time()
-                listing.load(page.entries, ends=page.end, now_s=now_s)
+                listing.load(page, now_s)
                 continue
-            name, entry = listing.page[listing.position]
-            if listing.is_stale(name, entry) and fetched_anew < FETCHED_ANEW_MAX:
+            if not listing.count_fresh(1) and fetched_anew < FETCHED_ANEW_MAX:
                 # Do not send it, even with a timeout of 0: the kernel would take the entry for newer than the
                 # change.
                 fetched_anew += 1
                 listing.forget_page()
                 continue
-            made = self.reads.show(entry)
-            made.attr_timeout = made.entry_timeout = listing.cache_s(name, entry, now_s)
+            name = listing.page.names[listing.position]
+            made = self.reads.show(listing.page.entry(listing.position))
+            made.attr_timeout = made.entry_timeout = listing.cache_s(now_s)
             if not pyfuse3.readdir_reply(token, name, made, listing.next_offset() + len(DOTS)):
                 return
             self._lookups.add(made.st_ino)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from pyfuse3 import FUSEError
 
-from fuse_client.attributes import IO_SIZE_BYTES, ST_BLOCK_BYTES, Packer, split_time, to_statvfs
+from fuse_client.attributes import ST_BLOCK_BYTES, Packer, io_size_bytes, split_time, to_statvfs
 from fuse_client.handlers import KernelTables
 from fuse_client.raw_requests import Opcode, RawRequest, answers
 from fuse_client.tables import OpenFile
@@ -122,7 +122,7 @@ def _pack_statx(entry: "Entry", atime_ns: int) -> bytes:
             _STATX_OUT.pack(left_s, left_ns, 0),
             _STATX.pack(
                 _STATX_BASIC_AND_BIRTH if has.birth_ns else _STATX_BASIC,
-                IO_SIZE_BYTES,
+                io_size_bytes(has.mode),
                 0,
                 has.nlink,
                 has.uid,

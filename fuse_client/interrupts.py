@@ -52,6 +52,11 @@ def is_any_running() -> bool:
     return bool(_running)
 
 
+def is_alone() -> bool:
+    """Whether the current task is the only pyfuse3 handler at work. False without the extension."""
+    return len(_running) == 1 and trio.lowlevel.current_task() in _running
+
+
 def is_heard() -> bool:
     """Whether the caller still waits for the reply of the current handler."""
     return not _given_up or trio.lowlevel.current_task() not in _given_up

@@ -21,7 +21,7 @@ from pathlib import Path
 
 import trio
 
-from fuse_client import interrupts
+from fuse_client import interrupts, native
 from fuse_client.handlers import KernelTables
 from fuse_client.notify import KernelNotifier
 from fuse_client.used_inodes import UsedInodes
@@ -61,6 +61,10 @@ class MountKernelCache:
     def is_heard(self) -> bool:
         """Whether the program whose request the current task handles still waits for the reply."""
         return interrupts.is_heard()
+
+    def idle_until(self) -> int | None:
+        """The FUSE device, if the current task handles the kernel's only request."""
+        return native.requests.descriptor() if interrupts.is_alone() else None
 
     def drop_attributes(self, inode: int) -> None:
         """Drop an inode's attributes at once. Unlike other invalidations, this one cannot block on a lock."""

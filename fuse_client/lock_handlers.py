@@ -62,10 +62,11 @@ class LockHandlers:
         return _LOCK_OUT.pack(found.start, found.end, kind, found.pid)
 
     @watches(Opcode.FLUSH)
-    def closed(self, request: RawRequest) -> None:
+    def closed(self, inode: int, body: bytes) -> None:
         """A process closed a descriptor of the file: this frees all POSIX locks of the process on it."""
-        _, _, _, owner = _FLUSH_IN.unpack_from(request.body)
-        self._locks.closed_by(request.inode, LockOwner(0, owner, flock=False))
+        if self._locks.has_any(inode):
+            _, _, _, owner = _FLUSH_IN.unpack_from(body)
+            self._locks.closed_by(inode, LockOwner(0, owner, flock=False))
 
 
 def _wanted(request: RawRequest) -> tuple[int, Lock, int]:

@@ -20,6 +20,9 @@ if TYPE_CHECKING:
 _READ_IN = struct.Struct("=QQI")  # the beginning of struct fuse_read_in: handle, offset, length
 _DIRENT = struct.Struct("=QQII")  # struct fuse_dirent; the name follows, and zeros up to a multiple of 8
 _NO_ENTRY = bytes(128)  # a struct fuse_entry_out without an inode
+_ENTRY_MIN_BYTES = len(_NO_ENTRY) + _DIRENT.size + 8
+_THROUGH_PYFUSE3 = 8
+"""Entries cost far more through pyfuse3. So its handler gives only the first ones of each page."""
 
 
 class QuickListings:
@@ -31,6 +34,7 @@ class QuickListings:
         self._reads = operations.reads
         self._listings = tables.listings
         self._lookups = tables.lookups
+        operations.entries_at_once = _THROUGH_PYFUSE3
 
     @answers_at_once(Opcode.READDIRPLUS)
     def readdirplus(self, inode: int, body: bytes) -> bytes | None:
@@ -40,6 +44,9 @@ class QuickListings:
         listing.seek(max(0, offset - len(DOTS)), anew=offset == 0)
         if not self._has_entries(listing):
             return None
+        count = listing.count_fresh(left_bytes // _ENTRY_MIN_BYTES)
+        if not count and not listing.used_up:
+            return None
         if offset == 0:
             self._reads.note_inode(inode)
         found = []
@@ -47,27 +54,33 @@ class QuickListings:
             dot = _pack_name(UNKNOWN_INODE if number else inode, stat.S_IFDIR, number + 1, DOTS[number])
             found.append(_NO_ENTRY + dot)
             left_bytes -= len(found[-1])
-        if not listing.used_up:
-            age_s, first = trio.current_time() - listing.loaded_s, listing.position
-            packed, count = self._pack.listing(
-                listing.page, first, listing.next_offset() + len(DOTS), left_bytes, age_s
+        if count:
+            page, first = listing.page, listing.position
+            packed, inodes = self._pack.listing(
+                page.names,
+                page.attributes,
+                page.cache_s,
+                first,
+                first + count,
+                listing.next_offset() + len(DOTS),
+                left_bytes,
+                trio.current_time() - listing.loaded_s,
             )
-            given = listing.page[first : first + count]
-            self._lookups.add_all([entry.attributes.inode for _, entry in given])
-            listing.advance(*[name for name, _ in given])
+            self._lookups.add_all(inodes)
+            listing.advance(*page.names[first : first + len(inodes)])
             found.append(packed)
         return b"".join(found)
 
     def _has_entries(self, listing: Listing) -> bool:
-        """Whether the next entries are in memory and valid."""
-        if listing.fetching or listing.stale_inodes or listing.stale_names:
+        """Whether the next entries are in memory, or there are no more."""
+        if listing.fetching:
             return False
-        if not listing.used_up or listing.ends:
+        if not listing.used_up or listing.page.end:
             return True
         known = None if listing.cursor else self._filesystem.known_listing(listing.inode)
         if known is None:
             return False
-        listing.load(known.entries, ends=known.end, now_s=trio.current_time())
+        listing.load(known, trio.current_time())
         return True
 
 

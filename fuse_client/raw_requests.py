@@ -32,9 +32,9 @@ _AT_ONCE = "_raw_at_once"
 _INTERRUPT = struct.Struct("=Q")  # struct fuse_interrupt_in: `unique` of the request
 
 Handler = Callable[["RawRequest"], Coroutine[Any, Any, bytes]]
-Watcher = Callable[["RawRequest"], None]
+Watcher = Callable[[int, bytes], None]
 _Quick = TypeVar("_Quick", bound=Callable[[Any, int, bytes], bytes | memoryview | int | None])
-_Watcher = TypeVar("_Watcher", bound=Callable[[Any, "RawRequest"], None])
+_Watcher = TypeVar("_Watcher", bound=Callable[[Any, int, bytes], None])
 _Method = TypeVar("_Method", bound=Callable[[Any, "RawRequest"], Coroutine[Any, Any, bytes]])
 
 
@@ -71,7 +71,7 @@ def answers(*opcodes: Opcode, only: Callable[[bytes], bool] | None = None) -> Ca
 
 
 def watches(*opcodes: Opcode) -> Callable[[_Watcher], _Watcher]:
-    """Mark a method that sees these requests before pyfuse3 answers them: `def name(self, request)`."""
+    """Mark a method that sees these requests before pyfuse3 answers them: `def name(self, inode, body)`."""
 
     def mark(method: _Watcher) -> _Watcher:
         setattr(method, _WATCHED, opcodes)
@@ -102,7 +102,9 @@ def install(handlers: Sequence[object], nursery: trio.Nursery) -> None:
         return
     receiver = _Receiver(_marked(handlers, _OPCODES), _marked(handlers, _WATCHED), nursery)
     opcodes = {*receiver.handlers, *receiver.watchers, Opcode.INTERRUPT}
-    quick = {code: counters.timed(_name_of(code), each) for code, each in _marked(handlers, _AT_ONCE).items()}
+    quick = {
+        code: (each, counters.counter(_name_of(code))) for code, each in _marked(handlers, _AT_ONCE).items()
+    }
     native.requests.take(bytes(opcodes), receiver.receive, quick)
 
 
@@ -169,17 +171,16 @@ class _Receiver:
         if opcode == Opcode.INTERRUPT:
             self._nursery.start_soon(self._interrupt, *_INTERRUPT.unpack_from(body))
             return None
-        request = RawRequest(opcode, unique, inode, uid, gid, pid, body)
         watcher = self.watchers.get(opcode)
         if watcher is not None:
-            watcher(request)
+            watcher(inode, body)
         handler = self.handlers.get(opcode)
         if handler is None:
             return NotImplemented
         only = getattr(handler, _ONLY)
         if only is not None and not only(body):
             return NotImplemented
-        scope = trio.CancelScope()
+        request, scope = RawRequest(opcode, unique, inode, uid, gid, pid, body), trio.CancelScope()
         self._running[unique] = request, scope
         self._nursery.start_soon(self._answer, handler, request, scope)
         return None

@@ -4,17 +4,15 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from types import TracebackType
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import Generic, TypeVar
 
 import trio
 
 from fuse_client.given_names import GivenNames
 from fuse_client.packed_counts import PackedCounts
+from wormfs.client.content.entries import DirPage, Handle
 from wormfs.core.errors import BadHandleError
 from wormfs.core.limits import ROOT_INODE
-
-if TYPE_CHECKING:
-    from wormfs.client.filesystem import Entry, Handle
 
 _Open = TypeVar("_Open")
 LOOSE_COUNTS = 20_000
@@ -99,13 +97,14 @@ class OpenTable(Generic[_Open]):
 
 STALE_MAX = 10_000
 """If more changes of a page were noted, the page is fetched again."""
+_NO_PAGE = DirPage([], [], [], end=False)
 
 
 @dataclass(slots=True)
 class OpenFile:
     """One open file. `take_set_id`: the next write removes the set-id bits: its writer is not root."""
 
-    handle: "Handle"
+    handle: Handle
     take_set_id: bool
     was_cached: bool = False  # the kernel had its pages when it was opened
     was_read: bool = False
@@ -125,9 +124,8 @@ class Listing:
     names: GivenNames = field(default_factory=GivenNames)
     offset: int = 0  # where the listing stands
     cursor: bytes = b""  # the name given last; the page's rest follows it
-    page: "Sequence[tuple[bytes, Entry]]" = ()
+    page: DirPage = _NO_PAGE
     position: int = 0  # in the page: the first entry not given yet
-    ends: bool = False  # nothing follows the page
     loaded_s: float = 0.0  # when the page was fetched, on trio's clock
     fetching: bool = False  # the page is on its way
     stale_inodes: set[int] = field(default_factory=set)  # changed or recalled since it was asked for
@@ -145,7 +143,7 @@ class Listing:
 
     def forget_page(self) -> None:
         """Drop the page: the entries after the cursor are fetched again."""
-        self.load((), ends=False, now_s=0.0)
+        self.load(_NO_PAGE, 0.0)
         self.stale_inodes.clear()
         self.stale_names.clear()
 
@@ -158,21 +156,26 @@ class Listing:
         if len(self.stale_inodes) + len(self.stale_names) > STALE_MAX and not self.fetching:
             self.forget_page()
 
-    def is_stale(self, name: bytes, entry: "Entry") -> bool:
-        """True if `note` marked this entry of the page as old."""
-        return entry.attributes.inode in self.stale_inodes or name in self.stale_names
+    def count_fresh(self, most: int) -> int:
+        """How many of the next entries, up to `most`, come before one that `note` marked as old."""
+        page, first = self.page, self.position
+        end = min(first + most, len(page.names))
+        if self.stale_inodes or self.stale_names:
+            for at in range(first, end):
+                if page.attributes[at].inode in self.stale_inodes or page.names[at] in self.stale_names:
+                    return at - first
+        return end - first
 
-    def load(self, page: "Sequence[tuple[bytes, Entry]]", *, ends: bool, now_s: float) -> None:
+    def load(self, page: DirPage, now_s: float) -> None:
         """Take the page that follows the cursor, just fetched."""
         self.page = page
         self.position = 0
-        self.ends = ends
         self.loaded_s = now_s
 
     @property
     def used_up(self) -> bool:
         """Whether the page at hand has no entry left."""
-        return self.position >= len(self.page)
+        return self.position >= len(self.page.names)
 
     def next_offset(self) -> int:
         """The offset after the next entry."""
@@ -186,11 +189,11 @@ class Listing:
             self.cursor = names[-1]
             self.position += len(names)
 
-    def cache_s(self, name: bytes, entry: "Entry", now_s: float) -> float:
-        """How long the kernel may keep an entry of the page: not at all when it was recalled since."""
-        if self.is_stale(name, entry):
+    def cache_s(self, now_s: float) -> float:
+        """How long the kernel may keep the next entry: not at all when it was recalled since."""
+        if not self.count_fresh(1):
             return 0.0
-        return max(0.0, entry.cache_s - (now_s - self.loaded_s))
+        return max(0.0, self.page.cache_s[self.position] - (now_s - self.loaded_s))
 
 
 class HeldInodes:

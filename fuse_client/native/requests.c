@@ -14,8 +14,10 @@
 #include <fcntl.h>
 #include <linux/fuse.h>
 #include <poll.h>
+#include <sched.h>
 #include <string.h>
 #include <sys/uio.h>
+#include <time.h>
 
 #define OPCODES 128
 #define WRITE_MAX (1 << 20) /* the largest that libfuse 3.14 asks for */
@@ -27,6 +29,7 @@
 static unsigned char taken[OPCODES];
 static PyObject *receiver; /* called with each request of a taken opcode, see `take` */
 static PyObject *at_once[OPCODES];
+static PyObject *count_answer[OPCODES]; /* called with the seconds that `at_once` took, after the reply has left */
 
 static int device = -1;
 /* The request read last. It is copied out of here before the next one is read. */
@@ -35,6 +38,7 @@ static ssize_t input_size; /* 0: no request; negative: the device failed with th
 static struct fuse_in_header handled; /* the request that pyfuse3 got last, until `caller` returns it */
 static int is_bulk;                   /* the last request was a read or write for pyfuse3: its tasks have work to do */
 static int is_attached;
+static int is_prompt; /* the last wait ended with a request: a program sends one after the other */
 
 static const struct fuse_in_header *const header = (void *)input;
 
@@ -53,6 +57,14 @@ static void *libfuse(const char *name)
 }
 
 /* --- reading requests ------------------------------------------------------------------------------ */
+
+static long long now_ns(void)
+{
+    struct timespec now;
+
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return now.tv_sec * 1000000000LL + now.tv_nsec;
+}
 
 static void read_input(void)
 {
@@ -103,6 +115,8 @@ static int is_taken(void)
     const char *body = input + sizeof *header;
     Py_ssize_t size = input_size - sizeof *header;
     PyObject *returned, *arguments[2];
+    long long began_ns;
+    double took_s;
 
     if (header->opcode >= OPCODES)
         return 0;
@@ -118,6 +132,7 @@ static int is_taken(void)
     }
     if (!at_once[header->opcode] || (size > COPIED_MAX_BYTES && header->opcode != FUSE_WRITE))
         return 0;
+    began_ns = now_ns();
     arguments[0] = PyLong_FromUnsignedLongLong(header->nodeid);
     arguments[1] = size > COPIED_MAX_BYTES ? PyMemoryView_FromMemory((char *)body, size, PyBUF_READ)
                                            : PyBytes_FromStringAndSize(body, size);
@@ -126,7 +141,32 @@ static int is_taken(void)
                    : NULL;
     Py_XDECREF(arguments[0]);
     Py_XDECREF(arguments[1]);
-    return is_answered(returned);
+    took_s = (now_ns() - began_ns) / 1e9;
+    if (!is_answered(returned))
+        return 0;
+    if (!(returned = PyObject_CallFunction(count_answer[header->opcode], "d", took_s)))
+        PyErr_WriteUnraisable(NULL);
+    Py_XDECREF(returned);
+    return 1;
+}
+
+/* Returns whether a request came within this time.
+ *
+ * A thread that sleeps often wakes on another processor, where its code and data are not cached. That costs more
+ * than most requests. So this thread stays awake while requests come promptly, but lets all others run first. */
+static int wait_for_request(long wait_ns)
+{
+    struct pollfd polled = {.fd = device, .events = POLLIN};
+    struct timespec wait = {.tv_nsec = wait_ns};
+    long long until_ns = now_ns() + wait_ns;
+
+    if (!is_prompt)
+        return is_prompt = ppoll(&polled, 1, &wait, NULL) > 0;
+    do {
+        sched_yield();
+        is_prompt = poll(&polled, 1, 0) > 0;
+    } while (!is_prompt && now_ns() < until_ns);
+    return is_prompt;
 }
 
 PyDoc_STRVAR(read_doc, "read(descriptor, wait_us)\n\n"
@@ -136,14 +176,13 @@ PyDoc_STRVAR(read_doc, "read(descriptor, wait_us)\n\n"
 
 static PyObject *read_requests(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
 {
-    struct timespec wait = {0};
-    struct pollfd polled = {.events = POLLIN};
+    long wait_ns;
     int descriptor, left, ready;
 
     if (count != 2)
         return PyErr_Format(PyExc_TypeError, "read needs a descriptor and a time");
     descriptor = (int)PyLong_AsLong(arguments[0]);
-    wait.tv_nsec = PyLong_AsLong(arguments[1]) * 1000;
+    wait_ns = PyLong_AsLong(arguments[1]) * 1000;
     if (PyErr_Occurred())
         return NULL;
     if (device != descriptor) {
@@ -152,12 +191,11 @@ static PyObject *read_requests(PyObject *module, PyObject *const *arguments, Py_
     }
     for (left = AT_A_STRETCH; left; left--) {
         read_input();
-        if (!input_size && wait.tv_nsec && !is_bulk) {
-            polled.fd = device;
+        if (!input_size && wait_ns && !is_bulk) {
             Py_BEGIN_ALLOW_THREADS
-            ready = ppoll(&polled, 1, &wait, NULL);
+            ready = wait_for_request(wait_ns);
             Py_END_ALLOW_THREADS
-            if (ready > 0)
+            if (ready)
                 read_input();
         }
         if (!input_size)
@@ -250,14 +288,15 @@ int fuse_reply_err(fuse_req_t request, int error)
 PyDoc_STRVAR(take_doc, "take(opcodes, receiver, at_once)\n\n"
                        "From now on call receiver(opcode, unique, inode, uid, gid, pid, body) for requests of these\n"
                        "opcodes. It returns None if it calls `answer` later, or NotImplemented if it does not want the\n"
-                       "request. All other requests go to at_once[opcode](inode, body). This function returns\n"
-                       "the reply's body, an errno, True if the request needs no reply, or None if pyfuse3 must answer.");
+                       "request. For other requests at_once[opcode] may be a pair of functions. answer(inode, body) returns\n"
+                       "the reply's body, an errno, True if the request needs no reply, or None if pyfuse3 must answer.\n"
+                       "Unless it is None, count(took_s) follows the reply.");
 
 static PyObject *take(PyObject *module, PyObject *arguments)
 {
     const unsigned char *opcodes;
     Py_ssize_t count, i;
-    PyObject *given, *functions, *key;
+    PyObject *given, *functions, *key, *pair, *quick, *counter;
 
     if (!PyArg_ParseTuple(arguments, "y#OO!", &opcodes, &count, &given, &PyDict_Type, &functions))
         return NULL;
@@ -272,8 +311,13 @@ static PyObject *take(PyObject *module, PyObject *arguments)
         key = PyLong_FromSsize_t(i);
         if (!key)
             return NULL;
-        Py_XSETREF(at_once[i], Py_XNewRef(PyDict_GetItemWithError(functions, key)));
+        pair = PyDict_GetItemWithError(functions, key);
         Py_DECREF(key);
+        quick = counter = NULL;
+        if (pair && !PyArg_ParseTuple(pair, "OO", &quick, &counter))
+            return NULL;
+        Py_XSETREF(at_once[i], Py_XNewRef(quick));
+        Py_XSETREF(count_answer[i], Py_XNewRef(counter));
     }
     Py_RETURN_NONE;
 }
@@ -350,6 +394,13 @@ static PyObject *is_queued(PyObject *module, PyObject *nothing)
     return PyBool_FromLong(poll(&polled, 1, 0) > 0);
 }
 
+PyDoc_STRVAR(descriptor_doc, "descriptor()\n\nThe FUSE device that `read` got last; -1 before that.");
+
+static PyObject *get_descriptor(PyObject *module, PyObject *nothing)
+{
+    return PyLong_FromLong(device);
+}
+
 PyDoc_STRVAR(attached_doc, "attached()\n\nWhether pyfuse3 reads its requests through this library.");
 
 static PyObject *attached(PyObject *module, PyObject *nothing)
@@ -366,6 +417,7 @@ static PyMethodDef functions[] = {
     {"flags_of_write", flags_of_write, METH_NOARGS, flags_of_write_doc},
     {"times_set_to_now", times_set_to_now, METH_NOARGS, times_set_to_now_doc},
     {"is_queued", is_queued, METH_NOARGS, is_queued_doc},
+    {"descriptor", get_descriptor, METH_NOARGS, descriptor_doc},
     {"attached", attached, METH_NOARGS, attached_doc},
     {NULL, NULL, 0, NULL},
 };

@@ -1,4 +1,4 @@
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Container
 from typing import TypeAlias
 
 from wormfs.client.content.entries import Entry
@@ -10,7 +10,9 @@ def read(descriptor: int, wait_us: int, /) -> bool: ...
 def take(
     opcodes: bytes,
     receiver: Callable[[int, int, int, int, int, int, bytes], object],
-    at_once: dict[int, Callable[[int, bytes], bytes | memoryview | int | None]],
+    at_once: dict[
+        int, tuple[Callable[[int, bytes], bytes | memoryview | int | None], Callable[[float], None]]
+    ],
 ) -> None: ...
 def answer(unique: int, errno: int, body: bytes) -> bool: ...
 def caller() -> tuple[int, int, int]: ...
@@ -20,14 +22,19 @@ def pack_attributes(noted: Container[int], atime_of: _AtimeOf, entry: Entry, /) 
 def pack_listing(
     noted: Container[int],
     atime_of: _AtimeOf,
-    page: Sequence[tuple[bytes, Entry]],
-    position: int,
+    names: list[bytes],
+    attributes: list[Attributes],
+    cache_s: list[float],
+    first: int,
+    end: int,
     offset: int,
     size_bytes: int,
     age_s: float,
     /,
-) -> tuple[bytes, int]: ...
+) -> tuple[bytes, list[int]]: ...
+def know_rows(kind: type[tuple[object, ...]], /) -> None: ...
 def flags_of_write() -> int: ...
 def times_set_to_now() -> tuple[bool, bool]: ...
 def is_queued() -> bool: ...
+def descriptor() -> int: ...
 def attached() -> bool: ...

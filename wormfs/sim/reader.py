@@ -55,6 +55,10 @@ class SimKernel:
         """As KernelCache."""
         return True
 
+    def idle_until(self) -> int | None:
+        """As KernelCache."""
+        return None
+
     async def invalidate_inode(self, inode: int, data: bool) -> None:
         """As KernelCache."""
         del data

@@ -166,7 +166,7 @@ class MemoryFileSystem:
     async def readdir(self, inode: int, after: bytes, limit: int) -> DirPage:
         names = self._names(inode)
         wanted = sorted(name for name in names if name > after)
-        return DirPage([(name, self._entry(names[name])) for name in wanted[:limit]], len(wanted) <= limit)
+        return DirPage.of([(name, self._entry(names[name])) for name in wanted[:limit]], len(wanted) <= limit)
 
     async def readlink(self, inode: int) -> bytes:
         return self._inodes[inode].target

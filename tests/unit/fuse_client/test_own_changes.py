@@ -59,7 +59,7 @@ class RepliesFileSystem(MemoryFileSystem):
         reply = [(name, Entry(_copy(entry.attributes), entry.cache_s)) for name, entry in page.entries]
         if self.meanwhile is not None:
             await self.meanwhile()
-        return DirPage(reply, page.end)
+        return DirPage.of(reply, page.end)
 
 
 def _copy(attributes: types_pb2.Attributes) -> types_pb2.Attributes:

@@ -34,7 +34,7 @@ class KnownFolder:
             )
             for number in range(self.files)
         ]
-        return DirPage(entries, end=True) if self.known else None
+        return DirPage.of(entries, end=True) if self.known else None
 
 
 def unpack(body: bytes) -> list[tuple[int, int, int, bytes]]:
@@ -86,7 +86,11 @@ async def test_what_changed_since_it_was_fetched_is_left_to_the_other_way() -> N
     assert first
     with tables.changing(140):
         pass
-    assert quick.readdirplus(FOLDER, request(handle, unpack(first)[-1][1], 1000)) is None
+    found = unpack(first)
+    while body := quick.readdirplus(FOLDER, request(handle, found[-1][1], 1000)):
+        found += unpack(body)
+    assert body is None
+    assert found[-1][0] == 139
 
 
 async def test_the_end_of_an_empty_directory_is_not_its_beginning() -> None:

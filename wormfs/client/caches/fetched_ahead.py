@@ -237,6 +237,8 @@ class FetchedAhead:
 
     def changed(self, request: Message, reply: Message | None) -> None:
         """Drop what a change of this session affects. `reply` None: it was lost, the change may be made."""
+        if self.is_empty:
+            return
         for directory, name in (("parent", "name"), ("new_parent", "new_name")):
             if hasattr(request, directory):
                 self.drop_name(getattr(request, directory), getattr(request, name))

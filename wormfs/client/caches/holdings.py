@@ -7,6 +7,7 @@ then all inodes are busy.
 
 from collections import Counter
 from collections.abc import Iterable
+from functools import cache
 from typing import Any
 
 import trio
@@ -102,19 +103,20 @@ class Holdings:
         """As SessionOwner."""
         if isinstance(request, md.AllocateStripesRequest):
             return set()
-        inodes = {request.inode} if hasattr(request, "inode") else set()
-        needs_new_name = isinstance(request, fs.LinkRequest) or getattr(request, "exclusive", False)
+        fields = _fields_of(request.DESCRIPTOR)
+        inodes = {request.inode} if "inode" in fields else set()
+        needs_new_name = isinstance(request, fs.LinkRequest) or ("exclusive" in fields and request.exclusive)
         for parent, name in (("parent", "name"), ("new_parent", "new_name")):
-            if hasattr(request, parent):
+            if parent in fields:
                 inode = getattr(request, parent)
                 directory = self.directory(inode)
                 inodes.add(inode)
                 if not needs_new_name:
                     inodes.add(directory.names.get(getattr(request, name), inode) if directory else BLIND)
         for inode in inodes:
-            if inode in self.changing:
+            if count := self.changing.get(inode, 0):
                 self._overlapped.add(inode)
-            self.changing[inode] += 1
+            self.changing[inode] = count + 1
         return inodes
 
     def command_ended(self, inodes: set[int], request: Any, reply: Any, *, refused: bool) -> None:
@@ -166,6 +168,12 @@ class Holdings:
         if isinstance(request, fs.RenameRequest) and target is not None:
             target.names[request.new_name] = inode
         return True
+
+
+@cache
+def _fields_of(message: Any) -> frozenset[str]:
+    """The names of a kind of message's fields. `hasattr` is slow for a field that is missing."""
+    return frozenset(message.fields_by_name)
 
 
 def _count_down(counts: Counter[int], inode: int) -> int:

@@ -77,20 +77,19 @@ class Commits:
     ) -> None:
         """Commit durable stripes, extents and patches. They extend the file if they reach past its end."""
         size = state.stripe_size_bytes
-        end = max(
-            [
-                stripe.index * size + stripe.length_bytes
-                for stripe in stripes
-                if stripe.index < OVERLAY_FIRST_INDEX
-            ]
-            + [each.index * size + patches_end_bytes(each.packed) for each in patches]
-            + [extent.offset_bytes + (extent.sealed_bytes or len(extent.data)) for extent in extents]
-        )
-        request = metadata_pb2.CommitWriteRequest(
-            inode=state.inode, stripes=stripes, extents=extents, size_bytes=end, mtime_ns=state.mtime_ns
-        )
-        if patches:
-            request.patches.extend(patches)
+        request = metadata_pb2.CommitWriteRequest()
+        end = 0
+        for stripe in stripes:
+            request.stripes.append(stripe)
+            if stripe.index < OVERLAY_FIRST_INDEX:
+                end = max(end, stripe.index * size + stripe.length_bytes)
+        for each in patches:
+            request.patches.append(each)
+            end = max(end, each.index * size + patches_end_bytes(each.packed))
+        for extent in extents:
+            request.extents.append(extent)
+            end = max(end, extent.offset_bytes + (extent.sealed_bytes or len(extent.data)))
+        request.inode, request.size_bytes, request.mtime_ns = state.inode, end, state.mtime_ns
         request.caller.SetInParent()
         request.sync = state.wants_sync
         try:

@@ -1,9 +1,9 @@
 """Types that the file system returns (entries, pages, handles), and the interface to the kernel's cache."""
 
 import os
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Protocol, cast
 
 from wormfs.client.content.file_reader import ReadPattern
@@ -25,12 +25,29 @@ held_entry = cast("Callable[[Inode, float], Entry]", Entry)
 """Makes the entry of a held row. A row has all fields of Attributes, and mounts only read these."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class DirPage:
-    """Part of a directory, in byte order of the names."""
+    """Part of a directory, in byte order of the names. Three lists of one length cost less than Entries."""
 
-    entries: list[tuple[bytes, Entry]]
+    names: list[bytes]
+    attributes: list[types_pb2.Attributes]
+    cache_s: list[float]
     end: bool
+
+    @classmethod
+    def of(cls, entries: Sequence[tuple[bytes, Entry]], end: bool) -> "DirPage":
+        """Make a page of names with their entries."""
+        names, found = [name for name, _ in entries], [entry for _, entry in entries]
+        return cls(names, [each.attributes for each in found], [each.cache_s for each in found], end)
+
+    def entry(self, position: int) -> Entry:
+        """The entry of `names[position]`."""
+        return Entry(self.attributes[position], self.cache_s[position])
+
+    @cached_property
+    def entries(self) -> list[tuple[bytes, Entry]]:
+        """All names with their entries."""
+        return list(zip(self.names, map(Entry, self.attributes, self.cache_s), strict=True))
 
 
 class Handle:
@@ -56,19 +73,25 @@ class Handle:
         return self.flags & os.O_ACCMODE != os.O_RDONLY
 
 
-@asynccontextmanager
-async def locked_for_writing(
-    state: InodeState, handle: Handle | None = None, offset_bytes: int = 0
-) -> AsyncIterator[None]:
+class _LockedForWriting:
     """Hold the state's lock in a block that may need the write lease.
 
     For an append, pass `handle` and the kernel's `offset_bytes`: see InodeGate.lock_for_writing.
     """
-    await state.gate.lock_for_writing(handle, offset_bytes)
-    try:
-        yield
-    finally:
-        state.gate.lock.release()
+
+    __slots__ = ("_gate", "_handle", "_offset_bytes")
+
+    def __init__(self, state: InodeState, handle: Handle | None = None, offset_bytes: int = 0) -> None:
+        self._gate, self._handle, self._offset_bytes = state.gate, handle, offset_bytes
+
+    def __aenter__(self) -> Awaitable[None]:
+        return self._gate.lock_for_writing(self._handle, self._offset_bytes)
+
+    async def __aexit__(self, *_: object) -> None:
+        self._gate.lock.release()
+
+
+locked_for_writing = _LockedForWriting
 
 
 class KernelCache(Protocol):
@@ -80,6 +103,9 @@ class KernelCache(Protocol):
 
     def is_heard(self) -> bool:
         """Whether the program whose request the current task handles still waits for the reply."""
+
+    def idle_until(self) -> int | None:
+        """If this task handles the kernel's only request: a descriptor that the next one makes readable."""
 
     async def invalidate_inode(self, inode: int, data: bool) -> None:
         """Drop attributes, and with `data` the pages, of an inode."""
@@ -116,6 +142,10 @@ class NoKernelCache:
     def is_heard(self) -> bool:
         """Always true: a call whose caller is gone is cancelled."""
         return True
+
+    def idle_until(self) -> int | None:
+        """None: other callers may come at any time."""
+        return None
 
     async def invalidate_inode(self, inode: int, data: bool) -> None:
         """Nothing to drop."""

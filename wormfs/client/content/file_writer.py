@@ -17,7 +17,7 @@ from wormfs.client.content.extent_room import ExtentRoom
 from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.inode_state import InodeState, Storing
 from wormfs.client.content.overlay_plan import SCATTERED_SHARE, Scattered, plan_overlays
-from wormfs.client.content.pieces import PIECES_MAX, Buffer, DirtyStripe
+from wormfs.client.content.pieces import PIECES_MAX, Buffer, DirtyStripe, total_bytes
 from wormfs.client.content.stripe_merger import StripeMerger
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.master.session import Session
@@ -30,7 +30,7 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
-from wormfs.core.limits import SCATTERED_MAX_BYTES
+from wormfs.core.limits import INLINE_MAX_BYTES, SCATTERED_MAX_BYTES
 from wormfs.core.stripes import split_range
 from wormfs.core.times import next_written_at
 from wormfs.core.wording import counted
@@ -94,7 +94,7 @@ class FileWriter:
 
         False: the bytes are not taken, and `write` must take them. It may have to wait or to raise an error.
         """
-        if any(storing.error is not None for storing in state.storing.values()):
+        if state.storing and any(storing.error is not None for storing in state.storing.values()):
             return False
         size = state.stripe_size_bytes
         index, start_bytes = divmod(offset_bytes, size)
@@ -315,26 +315,22 @@ class FileWriter:
 
     async def flush(self, state: InodeState) -> None:
         """Commit all dirty bytes, under the lock. Raises the first error; failed bytes stay dirty."""
+        if self._is_small_change(state):
+            await self._flush_small(state, [*state.dirty])
+            self._clean(state)
+            return
         self.take_back_failed(state)
-        small: dict[int, Storing] = {}
+        small = []
         room = ExtentRoom(state, scattered=not self._session.master_is_older)
         await self._wait_for_earlier(state)
         self._start_overlays(state, state.dirty, behind=False)
         for index in sorted(state.dirty):
             if await self._goes_inline(state, index, state.dirty[index], room):
-                small[index] = Storing(state.dirty[index])
+                small.append(index)
             else:
                 await self._seal(state, index)
         if small:
-            for index, storing in small.items():
-                state.storing[index] = storing
-                del state.dirty[index]
-            try:
-                await self._commit_small(state, small)
-            except BaseException:
-                for index in small:
-                    self._take_back_failed(state, index)
-                raise
+            await self._flush_small(state, small)
         waited = list(state.storing.values())
         for storing in waited:
             await storing.ended.wait()
@@ -345,6 +341,31 @@ class FileWriter:
             if storing.error is not None:
                 raise type(storing.error)(storing.error.message) from storing.error
         self._clean(state)
+
+    def _is_small_change(self, state: InodeState) -> bool:
+        """Whether all unsaved bytes surely become extents, as in most fsyncs. Then no plan is needed."""
+        if state.storing or len(state.dirty) != 1:
+            return False
+        ((index, dirty),) = state.dirty.items()
+        extents = state.extents.get(index, ())
+        return (
+            dirty.buffer is None
+            and dirty.dirty_bytes < self._options.overlay_min_bytes
+            and dirty.dirty_bytes + total_bytes(extents) <= INLINE_MAX_BYTES
+            and len(dirty.pieces) + len(extents) <= PIECES_MAX
+            and state.has_map(index)
+        )
+
+    async def _flush_small(self, state: InodeState, indexes: list[int]) -> None:
+        """Commit these dirty stripes as extents. After an error they are dirty again."""
+        small = {index: Storing(state.dirty.pop(index)) for index in indexes}
+        state.storing.update(small)
+        try:
+            await self._commit_small(state, small)
+        except BaseException:
+            for index in small:
+                self._take_back_failed(state, index)
+            raise
 
     async def _wait_for_earlier(self, state: InodeState) -> None:
         """Wait until no dirty stripe is being stored: its earlier bytes must be committed first."""

@@ -38,7 +38,11 @@ class InodeGate:
         waits for that rest.
         """
         while True:
-            await self.lock.acquire()
+            if self.lock.locked():
+                await self.lock.acquire()
+            else:  # without the task switch of `acquire`
+                await trio.lowlevel.checkpoint_if_cancelled()
+                self.lock.acquire_nowait()
             if self.returning is None:
                 return
             if handle is not None and self.append_rest.is_rest(handle, offset_bytes):

@@ -18,21 +18,23 @@ PIECES_MAX = 1_000
 """The limit for one stripe, dirty and committed pieces together. With more, the stripe is written whole."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # not frozen: that triples the time to make one
 class Piece:
-    """Bytes at an offset within a stripe."""
+    """Bytes at an offset within a stripe. Never changed."""
 
     start_bytes: int
     data: bytes
+    end_bytes: int  # one past the last byte, in the stripe
 
-    @property
-    def end_bytes(self) -> int:
-        """One past the last byte, in the stripe."""
-        return self.start_bytes + len(self.data)
+    def __init__(self, start_bytes: int, data: bytes) -> None:
+        self.start_bytes = start_bytes
+        self.data = data
+        self.end_bytes = start_bytes + len(data)
 
 
 _START = attrgetter("start_bytes")
 _END = attrgetter("end_bytes")
+_DATA = attrgetter("data")
 
 
 def _laid_over(pieces: Sequence[Piece], new: Piece) -> tuple[int, int, list[Piece]]:
@@ -61,7 +63,7 @@ def overlay(pieces: Sequence[Piece], new: Piece) -> list[Piece]:
 
 def total_bytes(pieces: Sequence[Piece]) -> int:
     """Bytes in all pieces."""
-    return sum(len(piece.data) for piece in pieces)
+    return sum(map(len, map(_DATA, pieces)))
 
 
 def cut_at(pieces: Sequence[Piece], length_bytes: int) -> list[Piece]:
@@ -107,7 +109,7 @@ class DirtyStripe:
     @property
     def dirty_bytes(self) -> int:
         """How many bytes are dirty."""
-        return self._piece_bytes if self.buffer is None else sum(high - low for low, high in self.ranges)
+        return self._piece_bytes if self.buffer is None else sum([high - low for low, high in self.ranges])
 
     @property
     def held_bytes(self) -> int:
@@ -117,7 +119,10 @@ class DirtyStripe:
     @property
     def has_short_pieces(self) -> bool:
         """Whether the bytes are in pieces that are short enough for extents."""
-        return self.buffer is None and all(len(piece.data) <= INLINE_MAX_BYTES for piece in self.pieces)
+        return self.buffer is None and (
+            self._piece_bytes <= INLINE_MAX_BYTES
+            or max(map(len, map(_DATA, self.pieces))) <= INLINE_MAX_BYTES
+        )
 
     def wants_buffer(self, start_bytes: int, length_bytes: int) -> bool:
         """Whether a write needs a buffer: the writer is sequential, or there are too many pieces."""
@@ -140,7 +145,9 @@ class DirtyStripe:
         end = start_bytes + len(data)
         if self.buffer is None:
             first, last, laid = _laid_over(self.pieces, Piece(start_bytes, bytes(data)))
-            self._piece_bytes += total_bytes(laid) - total_bytes(self.pieces[first:last])
+            self._piece_bytes += (
+                len(data) if first == last else total_bytes(laid) - total_bytes(self.pieces[first:last])
+            )
             self.pieces[first:last] = laid
             self._run_bytes = (self._run_bytes if start_bytes == self._run_end else 0) + len(data)
             self._run_end = end

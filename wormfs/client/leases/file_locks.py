@@ -178,6 +178,10 @@ class FileLocks:
             if not held:
                 del self._held[inode]
 
+    def has_any(self, inode: int) -> bool:
+        """Whether programs here have, had or have lost locks of an inode that a close must free."""
+        return inode in self._used or inode in self._held or inode in self._lost
+
     def closed_by(self, inode: int, owner: LockOwner) -> None:
         """A process closed any descriptor of the file: all its POSIX locks of the file are gone."""
         used = self._used.get(inode, {})
@@ -210,7 +214,7 @@ class FileLocks:
 
     def has_lost(self, file: LockableFile) -> bool:
         """Whether a lock that was taken through this file is lost."""
-        lost = self._lost.get(file.inode)
+        lost = self._lost.get(file.inode) if self._lost else None
         if lost is None:
             return False
         used = self._used.get(file.inode, {})

@@ -49,6 +49,7 @@ class SessionEvents:
         self.finish_recall = recalls.finish
         self.recall_ended = recalls.ended
         self.on_changed = caches.ahead.changed
+        self.idle_until = kernel.idle_until
         self.held_locks = locks.claims
         self.query_begins = caches.holdings.query_begins
         self.query_ended = caches.holdings.query_ended

@@ -28,6 +28,7 @@ class SessionLease:
     """See the module. All times are trio's."""
 
     def __init__(self) -> None:
+        self._now_s = trio.lowlevel.current_clock().current_time  # a third of the cost of trio.current_time
         self.length_s = LEASE_S
         self.valid_until_s = -1e9
         self.trusted_until_s = -1e9
@@ -39,7 +40,7 @@ class SessionLease:
 
     def left_s(self) -> float:
         """How long the master's grants may still be trusted; 0 if they have ended."""
-        left_s = self.valid_until_s - trio.current_time()
+        left_s = self.valid_until_s - self._now_s()
         if left_s <= 0:
             return 0.0
         self.trusted_until_s = self.valid_until_s

@@ -65,6 +65,7 @@ class LinkWatch:
             if not self._under_way:
                 self._begun = trio.Event()
                 await self._begun.wait()
+                await trio.sleep(PATIENCE_S)  # no call hangs before that, and short calls wake nobody
                 continue
             connection, since_s = next(iter(self._under_way.values()))
             left_s = since_s + PATIENCE_S - trio.current_time()

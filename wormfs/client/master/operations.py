@@ -35,4 +35,5 @@ class Operations:
     @property
     def acknowledged(self) -> int:
         """The master may forget its replies up to this number."""
-        return min(next(iter(each), self._last + 1) for each in (self._under_way, self._unanswered)) - 1
+        following = self._last + 1
+        return min(next(iter(self._under_way), following), next(iter(self._unanswered), following)) - 1

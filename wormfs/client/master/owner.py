@@ -31,6 +31,9 @@ class SessionOwner(Protocol):
     def check_heard(self) -> None:
         """Raise CallerGoneError if the program that the current task works for was killed."""
 
+    def idle_until(self) -> int | None:
+        """As KernelCache."""
+
     def open_inodes(self) -> list[int]:
         """Inodes held open, one entry for each open."""
 

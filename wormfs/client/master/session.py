@@ -323,6 +323,7 @@ class Session:
                 method,
                 self._root.outward(method, request),
                 timeout_s=max(0.01, min(TRY_S, deadline_s - sent_s)),
+                idle_until=self.owner.idle_until(),
             )
             self._root.inward(reply.message)
         except UnavailableError:

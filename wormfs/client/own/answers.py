@@ -184,12 +184,7 @@ class OwnAnswers:
         if not self.can_commit(state):
             return None
         row, dirty, mtime_ns = self._held.rows[state.inode], state.dirty[0], state.local_mtime_ns
-        row = row._replace(
-            size_bytes=state.size_bytes,
-            allocated_bytes=dirty.dirty_bytes,
-            mtime_ns=mtime_ns,
-            ctime_ns=max(row.ctime_ns, mtime_ns),
-        )
+        row = row.written(state.size_bytes, dirty.dirty_bytes, mtime_ns, row.change)
         fields = {
             "inode": row.inode,
             "extents": [{"offset_bytes": piece.start_bytes, "data": piece.data} for piece in dirty.pieces],

@@ -6,22 +6,23 @@ fetches the listings that the program needs next: of all directories below, then
 
 import stat
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
+from typing import cast
 
 import trio
 
 from wormfs.client.caches.caches import Caches
 from wormfs.client.caches.fetched_ahead import Tree
 from wormfs.client.caches.scans import TREES, Plan, Use
-from wormfs.client.content.entries import DirPage, Entry, held_entry
+from wormfs.client.content.entries import DirPage
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.master.session import Session
 from wormfs.client.requests.known_answers import PAGE_WAIT_S, KnownAnswers
 from wormfs.core.errors import WormError
 from wormfs.core.limits import EXCLUSIVE_NAMES_MAX
 from wormfs.rpc import methods
-from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
+from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 
 _DIRECTORIES = 128
 """One request names up to this many directories that follow the first one."""
@@ -56,16 +57,12 @@ class KnownListings:
         if page is None:
             return self._held_listing(inode)
         left_s = page.until_s - trio.current_time()
-        entries = []
-        for each in page.entries:
-            entry = Entry(each.attributes, left_s)
-            state = self._states.get(each.inode)
-            if state is not None:
-                known = self._known.state_entry(state)
-                if known is None:
-                    return None
-                entry = Entry(known.attributes, min(left_s, known.cache_s))
-            entries.append((each.name, entry))
+        found = page_of(page.entries, left_s, end=page.end)
+        for position in self.positions_with_state(page.entries):
+            known = self._known.state_entry(self._states[page.entries[position].inode])
+            if known is None:
+                return None
+            found.attributes[position], found.cache_s[position] = known.attributes, min(left_s, known.cache_s)
         tree, page.tree = page.tree, None
         if tree is not None:
             plan = self._scans.answered(tree.use)
@@ -74,7 +71,12 @@ class KnownListings:
                     self._fetch_trees, [*islice(self._behind(tree.last), _DIRECTORIES)], plan
                 )
         self._scans.listed(inode)
-        return DirPage(entries, page.end)
+        return found
+
+    def positions_with_state(self, entries: Sequence[filesystem_pb2.DirEntry]) -> list[int]:
+        """Where open files are among these entries: their states may be newer."""
+        states = self._states
+        return [at for at, each in enumerate(entries) if each.inode in states] if states else []
 
     def _held_listing(self, inode: int) -> DirPage | None:
         """All of a held directory. None if programs read the files: the master's page has their bytes."""
@@ -82,17 +84,19 @@ class KnownListings:
         held, rows = holdings.directory(inode), holdings.state.rows
         if held is None or len(held.names) > EXCLUSIVE_NAMES_MAX or left_s <= 0:
             return None
-        inodes = set(held.names.values())
-        if not inodes <= rows.keys() or not inodes.isdisjoint(holdings.changing):
+        if held.names and self._scans.wants_content(inode):
             return None
-        if any(self._states[each].has_dirty for each in inodes & self._states.keys()):
-            return None
-        if inodes and self._scans.wants_content(inode):
+        if holdings.changing or self._states:
+            busy = {*holdings.changing, *[each for each, state in self._states.items() if state.has_dirty]}
+            if not busy.isdisjoint(held.names.values()):
+                return None
+        names = sorted(held.names)
+        try:
+            found = list(map(rows.__getitem__, map(held.names.__getitem__, names)))
+        except KeyError:  # another mount uses one of the files
             return None
         self._scans.listed(inode)
-        return DirPage(
-            [(name, held_entry(rows[each], left_s)) for name, each in sorted(held.names.items())], end=True
-        )
+        return DirPage(names, cast("list[types_pb2.Attributes]", found), [left_s] * len(names), end=True)
 
     async def missed(self, inode: int) -> bool:
         """Note that a listing is not cached. True if it may be there now: look again."""
@@ -152,6 +156,12 @@ class KnownListings:
             return
         finally:
             self._ahead.end(asked)
+
+
+def page_of(entries: Sequence[filesystem_pb2.DirEntry], cache_s: float, *, end: bool) -> DirPage:
+    """Make a page of the master's entries."""
+    names = [each.name for each in entries]
+    return DirPage(names, [each.attributes for each in entries], [cache_s] * len(names), end)
 
 
 def _directories_of(entries: Iterable[filesystem_pb2.DirEntry]) -> Iterator[int]:

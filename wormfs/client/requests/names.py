@@ -12,7 +12,7 @@ from wormfs.client.master.session import Session
 from wormfs.client.own.answers import OwnAnswers
 from wormfs.client.requests.attributes import AttributeChanges
 from wormfs.client.requests.known_answers import KnownAnswers
-from wormfs.client.requests.known_listings import KnownListings
+from wormfs.client.requests.known_listings import KnownListings, page_of
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.records import Inode
 from wormfs.core.renaming import RENAME_EXCHANGE, RENAME_WHITEOUT
@@ -80,7 +80,7 @@ class Names:
         known = None if after else self._listings.known_listing(inode)
         if known is None and not after and await self._listings.missed(inode):
             known = self._listings.known_listing(inode)
-        if known is not None and len(known.entries) <= limit:
+        if known is not None and len(known.names) <= limit:
             return known
         if known is None and not after:
             self._scans.listed(inode)
@@ -101,11 +101,19 @@ class Names:
             if reply.message.end and not after:
                 names = [each.name for each in reply.message.entries]
                 listing.complete(names, self._session.cacheable_s(reply.pushes_seen, inode))
-        entries = [
-            (each.name, self._found(each.attributes, reply.pushes_seen, inode, changed))
-            for each in reply.message.entries
-        ]
-        return DirPage(entries, reply.message.end)
+        return self._page(reply, inode, changed)
+
+    def _page(
+        self, reply: CallReply[filesystem_pb2.ReadDirReply], inode: int, changed: dict[int, Inode]
+    ) -> DirPage:
+        """Make a page of a reply. Most entries need no look of their own."""
+        entries, seen = reply.message.entries[:], reply.pushes_seen
+        page = page_of(entries, self._session.cacheable_s(seen, inode), end=reply.message.end)
+        is_calm = not changed and self._session.recalls.last <= seen
+        for position in self._listings.positions_with_state(entries) if is_calm else range(len(entries)):
+            entry = self._found(page.attributes[position], seen, inode, changed)
+            page.attributes[position], page.cache_s[position] = entry.attributes, entry.cache_s
+        return page
 
     async def readlink(self, inode: int) -> bytes:
         """Return a symlink's target."""
