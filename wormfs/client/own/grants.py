@@ -19,10 +19,12 @@ from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 log = logging.getLogger(__name__)
 
-ASK_AT = (2, 8, 32)
-ASK_EVERY = 128
-"""The mount asks for a directory at these counts of changes that the master had to decide there."""
-NAMES_PER_CHANGE = EXCLUSIVE_NAMES_MAX // ASK_EVERY
+ASK_AT = (2, 8, 32, 128, 256, 512, 1024)
+ASK_EVERY = 2048
+"""The mount asks for a directory at these counts of changes that the master had to decide there.
+
+The pauses grow: each refusal of a huge directory costs the master as much as 30 changes."""
+NAMES_PER_CHANGE = 32
 """Listing so many names costs less than one such change. So a lease never costs more than went before."""
 NUMBERS_FIRST = 64
 """Each further grant of inode numbers is four times as large. Unused numbers are gone for ever."""
