@@ -6,6 +6,7 @@ from contextlib import contextmanager
 import trio
 
 from wormfs.client.content.entries import KernelCache, NoKernelCache
+from wormfs.client.master.own_commands import Place
 from wormfs.client.own import grants
 from wormfs.core.leases import LeaseTable, Recall
 from wormfs.rpc.v1 import metadata_pb2
@@ -38,8 +39,10 @@ class OwnerMount(NamesMount):
         commands = self._fs.session.own
         send = commands.send
 
-        def send_noted(request: metadata_pb2.TellOwnRequest, inodes: list[int], now_s: float) -> bool:
-            if not send(request, inodes, now_s):
+        def send_noted(
+            request: metadata_pb2.TellOwnRequest, inodes: list[int], now_s: float, place: Place | None
+        ) -> bool:
+            if not send(request, inodes, now_s, place):
                 return False
             self._keys[trio.lowlevel.current_task()] = request.session_id, request.commands[0].operation
             self._moments.append(self._history.begin_sync())

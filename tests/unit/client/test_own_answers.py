@@ -387,3 +387,20 @@ async def test_a_mount_that_ends_without_a_master_names_what_it_loses(
                 stopping.deadline = trio.current_time() + 0.1
     assert "make node 'answered' in directory" in caplog.text
     assert "'synced'" not in caplog.text
+
+
+async def test_a_lost_close_and_a_lost_chmod_are_logged_by_name(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with holding(tmp_path) as site:
+        fs, folder = site.fs, site.folder
+        old = await write(fs, folder, b"old", b"1")
+        await fs.session.confirm_own()
+        await until(lambda: fs.inodes.reports.idle, "reported closes")
+        site.made.service.sessions.end(fs.session.session_id)
+        await fs.setattr(old, mode=0o600)
+        new = await write(fs, folder, b"new", b"2")
+        with pytest.raises(DataLossError):
+            await fs.sync()
+        assert f"set attr 'old' in directory {folder} (inode {old})" in caplog.text
+        assert f"commit write 'new' in directory {folder} (inode {new})" in caplog.text

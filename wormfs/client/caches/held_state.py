@@ -121,7 +121,7 @@ class HeldState:
         """Inodes that were dropped since the last request for leases. The master does not know that yet."""
 
     def place(self, inode: int) -> tuple[int, bytes] | None:
-        """A directory and a name that a held inode had. Only a hint, for fetching ahead."""
+        """A directory and a name that a held inode had. Only a hint, for fetching ahead and for the log."""
         return self.names.places.get(inode)
 
     def drop(self, inode: int) -> None:

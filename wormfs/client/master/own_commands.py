@@ -30,6 +30,9 @@ LINGER_S = 0.02
 """Commands are confirmed together after this time."""
 RETRY_S = 0.1
 
+Place = tuple[int, bytes]
+"""A directory, and a name in it."""
+
 
 class _Session(Protocol):
     """What this part needs of its Session."""
@@ -49,6 +52,7 @@ class _Sent(NamedTuple):
     payload: bytes  # a TellOwnRequest with one command
     inodes: list[int]
     sent_s: float
+    place: Place | None
 
 
 class OwnCommands:
@@ -92,8 +96,13 @@ class OwnCommands:
             and now_s - sent[0].sent_s < UNCONFIRMED_MAX_S
         )
 
-    def send(self, request: metadata_pb2.TellOwnRequest, inodes: list[int], now_s: float) -> bool:
-        """Number and send one command that changes `inodes`. False: it will never be performed."""
+    def send(
+        self, request: metadata_pb2.TellOwnRequest, inodes: list[int], now_s: float, place: Place | None
+    ) -> bool:
+        """Number and send one command that changes `inodes`. False: it will never be performed.
+
+        `place`: the name for the log, if the command is lost and has no name in it.
+        """
         if self._connection is None:
             return False
         if not self._sent:
@@ -108,7 +117,7 @@ class OwnCommands:
             return False
         if not self._sent:
             self._due.set()
-        self._sent.append(_Sent(operation, payload, inodes, now_s))
+        self._sent.append(_Sent(operation, payload, inodes, now_s, place))
         self._sent_bytes += len(payload)
         self.count += 1
         return True
@@ -213,18 +222,21 @@ class OwnCommands:
         if self._sent:
             log.error("%s that this mount answered may be lost: %s", counted(len(self._sent), "change"), why)
         for each in self._sent:
-            log.error("not confirmed: %s", _described(each.payload))
+            log.error("not confirmed: %s", _described(each))
 
 
-def _described(payload: bytes) -> str:
+def _described(sent: _Sent) -> str:
     """A command for the log, with its names."""
-    (command,) = metadata_pb2.TellOwnRequest.FromString(payload).commands
+    (command,) = metadata_pb2.TellOwnRequest.FromString(sent.payload).commands
     kind = command.WhichOneof("change") or ""
     change = getattr(command, kind)
     places = [
-        f"{os.fsdecode(getattr(change, name))!r} in directory {getattr(change, parent)}"
+        (getattr(change, parent), getattr(change, name))
         for parent, name in (("parent", "name"), ("new_parent", "new_name"))
         if hasattr(change, parent)
     ]
+    if not places and sent.place is not None:
+        places = [sent.place]
+    names = " to ".join(f"{os.fsdecode(name)!r} in directory {parent}" for parent, name in places)
     inode = command.made or command.touched[-1]
-    return " ".join(filter(None, (kind.replace("_", " "), " to ".join(places), f"(inode {inode})")))
+    return " ".join(filter(None, (kind.replace("_", " "), names, f"(inode {inode})")))

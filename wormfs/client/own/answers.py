@@ -235,7 +235,7 @@ class OwnAnswers:
         request.commands.add(time_ns=time_ns, touched=touched, **command)
         if "made" in command:
             touched.append(command["made"])
-        return self._commands.send(request, touched, now_s)
+        return self._commands.send(request, touched, now_s, self._held.place(touched[-1]))
 
     def _changed(self, touch: Touch) -> None:
         """Update the other caches, and the state of an open file."""
