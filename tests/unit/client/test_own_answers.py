@@ -13,6 +13,7 @@ import trio
 
 from tests.unit.client.masters import Masters, masters
 from tests.waiting import until
+from wormfs.client.content.entries import Handle
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.master import own_commands
 from wormfs.client.own import grants
@@ -404,3 +405,43 @@ async def test_a_lost_close_and_a_lost_chmod_are_logged_by_name(
             await fs.sync()
         assert f"set attr 'old' in directory {folder} (inode {old})" in caplog.text
         assert f"commit write 'new' in directory {folder} (inode {new})" in caplog.text
+
+
+async def lose_a_chmod_and_unsaved_bytes(site: Site) -> Handle:
+    _, handle = await site.fs.create(site.folder, b"file", 0o644, 0, 0, os.O_WRONLY)
+    await site.fs.write(handle, 0, b"saved")
+    await site.fs.fsync(handle)
+    await site.fs.session.confirm_own()
+    site.lapse()
+    await site.other.setattr(handle.inode, mode=0o600)
+    await site.fs.setattr(handle.inode, mode=0o666)
+    await site.fs.write(handle, 0, b"unsaved")
+    await site.fs.session.confirm_own()
+    return handle
+
+
+@pytest.mark.parametrize("of", ["file", "directory", "everything"])
+async def test_a_lost_change_with_unsaved_bytes_fails_one_sync(tmp_path: Path, of: str) -> None:
+    async with holding(tmp_path) as site:
+        fs, handle = site.fs, await lose_a_chmod_and_unsaved_bytes(site)
+        syncs: dict[str, Callable[[], Awaitable[None]]] = {
+            "file": lambda: fs.fsync(handle),
+            "directory": lambda: fs.fsync_directory(site.folder),
+            "everything": fs.sync,
+        }
+        for sync in (syncs.pop(of), *syncs.values()):  # none of them hides the loss from the others
+            with pytest.raises(DataLossError):
+                await sync()
+            await sync()
+
+
+async def test_a_loss_that_fsync_reported_does_not_fail_the_close_of_later_bytes(tmp_path: Path) -> None:
+    async with holding(tmp_path) as site:
+        fs, handle = site.fs, await lose_a_chmod_and_unsaved_bytes(site)
+        with pytest.raises(DataLossError):
+            await fs.fsync(handle)
+        await fs.write(handle, 0, b"again")
+        await fs.flush(handle)
+        assert await contents(site.other, site.folder) == {b"file": b"again"}
+        with pytest.raises(DataLossError):
+            await fs.sync()

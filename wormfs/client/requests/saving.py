@@ -1,5 +1,6 @@
 """Saves written bytes: close commits them, fsync makes them durable, and both report losses."""
 
+from collections.abc import Callable
 from functools import partial
 
 import trio
@@ -71,9 +72,12 @@ class Saving:
             try:
                 await self._leases.flush(state)
             except WormError as error:
-                state.failure, state.failed_s = error, trio.current_time()
-                if error is state.lost:
-                    state.take_loss()  # this error reports it
+                if error is state.lost:  # the bytes are dropped, and this error reports it
+                    state.lost = state.failure = None
+                    if sync:  # programs often ignore an error of close: it does not count for lost changes
+                        self._losses.take(state.inode)
+                else:
+                    state.failure, state.failed_s = error, trio.current_time()
                 raise
             finally:
                 was_wanted, state.wants_sync = state.wants_sync, False
@@ -96,26 +100,32 @@ class Saving:
 
         DataLossError: changes in this or another directory are lost; reported once.
         """
-        await self._flush_all()
+        take_losses = partial(self._losses.take_for_directory, inode)
+        await self._flush_all(take_losses)
         await self._session.sync()
-        if self._losses.take_for_directory(inode):
+        if take_losses():
             raise DataLossError(f"inode {inode}: {LOST}")
 
     async def sync(self) -> None:
         """Make everything written and answered so far durable."""
-        await self._flush_all()
+        await self._flush_all(self._losses.take_any)
         await self._session.sync()
         if self._losses.take_any():
             raise DataLossError(LOST)
 
-    async def _flush_all(self) -> None:
+    async def _flush_all(self, take_losses: Callable[[], bool]) -> None:
+        """Commit all unsaved bytes. An error about dropped bytes reports the lost changes, too."""
         failed: WormError | None = None
+        is_loss = False
         for state in list(self._inodes.states.values()):
             if state.has_dirty:
                 try:
                     async with locked_for_writing(state):
                         await self._leases.flush(state)
                 except WormError as error:  # the others are written nevertheless
-                    failed = failed or error
+                    if failed is None:
+                        failed, is_loss = error, error is state.lost
         if failed is not None:
+            if is_loss:
+                take_losses()
             raise failed
