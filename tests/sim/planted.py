@@ -24,7 +24,9 @@ from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master import lease as session_lease
 from wormfs.client.master.kept_entries import KeptEntries
 from wormfs.client.master.lease import SessionLease
+from wormfs.client.master.own_commands import OwnCommands
 from wormfs.client.master.session import Session
+from wormfs.client.own.answers import OwnAnswers
 from wormfs.client.requests.saving import Saving
 from wormfs.core import events as ev
 from wormfs.core import holes, overlays, owners
@@ -170,7 +172,21 @@ async def _perform_nothing(_: object, __: object, request: Any, reply: Any) -> N
     reply.sequences.extend([1] * len(request.again.commands))
 
 
+def _send_no_commit(answers: OwnAnswers, touched: list[int], time_ns: int, command: dict[str, Any]) -> bool:
+    return "commit_write" in command or SEND(answers, touched, time_ns, command)
+
+
+def _ask_again_without_bytes(commands: OwnCommands) -> Any:
+    request = QUESTION(commands)
+    for command in request.again.commands if request else ():
+        if command.HasField("commit_write"):
+            del command.commit_write.extents[:]
+    return request
+
+
 KEEP = KeptEntries.keep
+QUESTION = OwnCommands._question
+SEND = OwnAnswers._send
 PERFORM = Requests._perform
 RESUME = LeaseTable.resume
 RESUME_LOCKS = LockTable.resume
@@ -290,6 +306,10 @@ PLANTED: dict[str, Bug] = {
     "held inodes miss ordinary commands": Bug(Holdings, "_learn", _forget, OWN),
     "granted numbers are given out again": Bug(
         exclusive, "NumbersSkipped", lambda last: ev.NumbersSkipped(last - 60), OWN
+    ),
+    "an own commit is not sent": Bug(OwnAnswers, "_send", _send_no_commit, OWN),
+    "an own commit comes again without its bytes": Bug(
+        OwnCommands, "_question", _ask_again_without_bytes, OWN_CUT_OFF
     ),
     "holes leave patches": Bug(overlays, "without", lambda packed, *_: packed, OVERLAYS),
     "a mount forgets its own patches": Bug(InodeState, "committed_overlay", _forget, OVERLAYS),

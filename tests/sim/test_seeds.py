@@ -55,7 +55,7 @@ def test_no_lock_is_held_twice() -> None:
 def test_own_answers_keep_every_promise() -> None:
     done = run("wormfs.sim", "--seeds", f"{OWNING_FROM}-{OWNING_FROM + 2}")
     assert done.returncode == 0, done.stdout + done.stderr
-    assert re.search(r"; \d{2,} own answers;", done.stdout)
+    assert re.search(r"; \d{2,} own answers, [1-9]\d* with bytes;", done.stdout)
 
 
 def test_overlays_keep_every_promise() -> None:

@@ -31,6 +31,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
     """Run seeds up to the first that fails; answers the exit code."""
     begun_s = time.monotonic()
     ran = commands = faults = undecided = adopted = losses = cached = locks = own = overlays = folds = 0
+    own_commits = 0
     simulated_s = 0.0
     failed: Report | None = None
     for seed in seeds:
@@ -49,6 +50,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         folds += report.folds
         locks += report.locks
         own += report.own
+        own_commits += report.own_commits
         if report.problems:
             failed = report
             break
@@ -58,7 +60,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         f"in {took_s:.0f} s ({ran / max(took_s, 1e-9):.1f} seeds/s); {undecided} undecided\n"
         f"{adopted} entries that were answered early were replayed; {losses} mounts lost answers; "
         f"{cached} answers from caches; {overlays} overlays, {folds} folded when cold; "
-        f"{own} own answers; {locks} locks taken"
+        f"{own} own answers, {own_commits} with bytes; {locks} locks taken"
     )
     if failed is None:
         return 0

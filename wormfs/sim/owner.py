@@ -1,7 +1,8 @@
-"""Simulated programs that work on names through a mount that answers by itself (docs/own-answers.md)."""
+"""Simulated programs that work through a mount that answers by itself (docs/own-answers.md)."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 
 import trio
 
@@ -10,8 +11,8 @@ from wormfs.client.master.own_commands import Place
 from wormfs.client.own import grants
 from wormfs.core.leases import LeaseTable, Recall
 from wormfs.rpc.v1 import metadata_pb2
-from wormfs.sim.names import NamesMount
 from wormfs.sim.seams import replaced
+from wormfs.sim.small_files import SmallFilesMount
 
 RACE_SHARE = 0.25
 
@@ -22,10 +23,11 @@ class _Kernel(NoKernelCache):
     has_kernel = True
 
 
-class OwnerMount(NamesMount):
+class OwnerMount(SmallFilesMount):
     """See the module."""
 
     own_count = 0
+    own_commit_count = 0
 
     def make_kernel(self) -> KernelCache:
         """As SimMount."""
@@ -47,12 +49,14 @@ class OwnerMount(NamesMount):
             self._keys[trio.lowlevel.current_task()] = request.session_id, request.commands[0].operation
             self._moments.append(self._history.begin_sync())
             self.own_count += 1
+            self.own_commit_count += request.commands[0].HasField("commit_write")
             self.answered_itself.notify()
             return True
 
         commands.send = send_noted  # type: ignore[method-assign]
         for directory in self.directories:
-            self._fs.start_soon(self._witness, directory)
+            self._fs.start_soon(self._witness, partial(self.list, directory))
+        self._fs.start_soon(self._witness, self.read_newest)
 
     async def act_on(self, parent: int, name: bytes, other: int, new_name: bytes) -> None:
         """As NamesMount. Often three operations race for the names, so own answers meet ordinary commands."""
@@ -63,11 +67,11 @@ class OwnerMount(NamesMount):
                 nursery.start_soon(act_on, other, new_name, parent, name)
             await act_on(parent, name, other, new_name)
 
-    async def _witness(self, directory: int) -> None:
-        """List a directory whenever a fault asks for it: the programs seldom look at the right moment."""
+    async def _witness(self, look: Callable[[], Awaitable[object]]) -> None:
+        """Look whenever a fault asks for it: the programs seldom look at the right moment."""
         while True:
             await self.suspicion.wait()
-            await self.list(directory)
+            await look()
 
     def session_lapsed(self, session: int) -> None:
         """A master no longer waits for a session: it serves others before the unconfirmed commands come."""

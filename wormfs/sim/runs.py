@@ -18,7 +18,7 @@ class Size:
     names: int = 3  # mounts whose programs work on names
     files: int = 2  # mounts whose programs read and write one file
     locks: int = 0  # mounts whose programs lock files
-    owners: int = 0  # mounts whose programs work on names, and that answer by themselves
+    owners: int = 0  # mounts whose programs work on names and small files, and that answer by themselves
     own_operations: int = 250  # of a program of the first such mount
     programs: int = 2  # of a mount of names or locks, at once
     operations: int = 16  # of such a program
@@ -55,6 +55,7 @@ class Report:
     cached: int = 0  # answers from caches
     locks: int = 0  # locks that programs got
     own: int = 0  # changes that mounts answered by themselves
+    own_commits: int = 0  # those of them that saved bytes
     overlays: int = 0  # that were committed
     folds: int = 0  # by the master
     packets: int = 0

@@ -27,7 +27,7 @@ from wormfs.core.errors import ExistsError, NoSpaceError, UnavailableError
 from wormfs.core.limits import HOLE_BLOCK_BYTES, ROOT_INODE
 from wormfs.metadata.replica import Replica
 from wormfs.metadata.state import checks
-from wormfs.sim import content_model
+from wormfs.sim import content_model, small_files
 from wormfs.sim.checks import LogWatcher
 from wormfs.sim.clocks import MachineClock, Timeline
 from wormfs.sim.content_model import Block
@@ -93,6 +93,7 @@ class World:
         self._watcher = LogWatcher(self.report.problems)
         self._names = History()
         self._contents = History()
+        self._small = small_files.SmallFiles()
         self._holders = Holders(self.report.problems)
         self._rates = self._random("clocks")
         mounts = size.owners + size.names + size.locks + size.files + 1
@@ -143,6 +144,7 @@ class World:
                 self._reopen(nodes)
             nursery.cancel_scope.cancel()
         self.report.own = sum(mount.own_count for mount in mounts.owners())
+        self.report.own_commits = sum(mount.own_commit_count for mount in mounts.owners())
         self.report.cached = mounts.reader.hit_count
         self._judge(mounts.reader.directories)
 
@@ -188,6 +190,8 @@ class World:
         for files in mounts.files[1:] if size.overlays else ():  # the first one lays extents over patches
             files.kinds = SCATTERED_KINDS
             files.options = replace(files.options, overlay_min_bytes=1)
+        for owner in mounts.owners():
+            owner.small = self._small
         for mount in mounts.locks:
             mount.holders = self._holders
         self._holders.lockers = mounts.locks
@@ -207,6 +211,8 @@ class World:
                     content = await _made_file(fs, b"content", bytes(BLOCKS * HOLE_BLOCK_BYTES))
                     if mounts.files:
                         originals = await _made_file(fs, b"originals", original_bytes())
+                    if mounts.owners():
+                        self._small.directory = await _made_directory(fs, b"small")
                     break
             except (UnavailableError, NoSpaceError):  # the nodes are not all there yet
                 await trio.sleep(RESTART_S)
@@ -325,9 +331,15 @@ class World:
         self.report.folds = self._watcher.kinds["patches_folded"]
         report.losses = names.losses + contents.losses
         report.problems.extend(broken_promises(names.calls, self._watcher.done))
-        self._decide(names.calls, linearizable(names.calls, initial(tuple(directories))))
-        for block in range(BLOCKS):
-            calls = [call for call in contents.calls if call.operation.arguments[0] == block]
+        of_names = [call for call in names.calls if call.operation.kind not in small_files.KINDS]
+        self._decide(of_names, linearizable(of_names, initial(tuple(directories))))
+        of_small = [call for call in names.calls if call.operation.kind in small_files.KINDS]
+        self._judge_blocks(of_small, len(self._small.files))
+        self._judge_blocks(contents.calls, BLOCKS)
+
+    def _judge_blocks(self, of_all: list[Call], count: int) -> None:
+        for block in range(count):
+            calls = [call for call in of_all if call.operation.arguments[0] == block]
             self._decide(calls, linearizable(calls, Block(), content_model.step, lost_in_order=False))
 
     def _decide(self, calls: list[Call], verdict: Verdict) -> None:

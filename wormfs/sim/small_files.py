@@ -1,0 +1,116 @@
+"""Simulated programs that also make small files, and read those of other mounts.
+
+Each file has a new name, and is written once. So it is one block of content_model.py: its number is 0 while
+the file is missing or empty, and 1 when it has its bytes. The `write` lasts from the create to the close.
+"""
+
+import os
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from wormfs.client.content.entries import Handle
+from wormfs.core.errors import NotFoundError, WormError
+from wormfs.sim.history import Call, Operation
+from wormfs.sim.names import NamesMount
+
+KINDS = ("write", "read")
+"""Of these operations in the history. Their first argument is the file's index."""
+WRITE_SHARE = 0.15
+FSYNC_SHARE = 0.2
+READ_SHARE = 0.3
+"""The share of operations that read the newest file, if another mount has made it."""
+NEWEST = 3
+SIZE_MAX_BYTES = 300
+
+
+class SmallFile(NamedTuple):
+    """A file that a program has begun to make."""
+
+    mount: str
+    data: bytes
+
+
+@dataclass
+class SmallFiles:
+    """The directory that all mounts use. A file's name is its index in `files`."""
+
+    directory: int = 0
+    files: list[SmallFile] = field(default_factory=list)
+
+
+class SmallFilesMount(NamesMount):
+    """See the module. `small` is set before it runs."""
+
+    small: SmallFiles
+
+    async def act(self, program: int) -> None:
+        """Do one random operation."""
+        files, chance = self.small.files, self._random.random()
+        if chance < WRITE_SHARE:
+            await self._write_new()
+        elif chance < WRITE_SHARE + READ_SHARE and files and files[-1].mount != self.name:
+            await self._read(len(files) - 1)
+        else:
+            await super().act(program)
+
+    async def _write_new(self) -> None:
+        """Make a file. After an error nobody knows whether it has its bytes."""
+        fs, random, index = self._fs, self._random, len(self.small.files)
+        data = random.randbytes(random.randint(1, SIZE_MAX_BYTES))
+        self.small.files.append(SmallFile(self.name, data))
+        syncs = random.random() < FSYNC_SHARE
+        # No loss of the mount excuses a write that was synced: the history has it as another client's.
+        client = f"{self.alias} with fsync" if syncs else self.alias
+        call = self._history.begin(client, Operation("write", (index, 1)))
+        handle: Handle | None = None
+        try:
+            _, handle = await fs.create(self.small.directory, b"%d" % index, 0o644, 0, 0, os.O_WRONLY)
+            await fs.write(handle, 0, data)
+            await (fs.fsync if syncs else fs.flush)(handle)
+        except WormError as error:
+            self._trace.note(self.name, f"{call}: {type(error).__name__}")
+        else:
+            self._end(call, ())
+        if handle is not None:
+            await fs.release(handle)
+
+    async def _read(self, index: int) -> bool:
+        """Read a file, and check its bytes. Returns whether it could be read."""
+        call = self._history.begin(self.alias, Operation("read", (index,)))
+        try:
+            data = await self._content(b"%d" % index)
+        except WormError as error:
+            self._trace.note(self.name, f"{call}: {type(error).__name__}")
+            return False
+        if data not in (b"", self.small.files[index].data):
+            self._problems.append(f"{self.alias} reads {len(data)} wrong bytes from small file {index}")
+        self._end(call, (1 if data else 0,))
+        return True
+
+    async def _content(self, name: bytes) -> bytes:
+        fs = self._fs
+        try:
+            entry = await fs.lookup(self.small.directory, name)
+        except NotFoundError:
+            return b""
+        handle = await fs.open(entry.attributes.inode, os.O_RDONLY)
+        try:
+            return bytes(await fs.read(handle, 0, 2 * SIZE_MAX_BYTES))
+        finally:
+            await fs.release(handle)
+
+    def _end(self, call: Call, told: tuple[object, ...]) -> None:
+        self._history.end(call, told)
+        self._trace.note(self.name, str(call))
+
+    async def read_newest(self) -> None:
+        """Read the last files that other mounts have made."""
+        theirs = [index for index, file in enumerate(self.small.files) if file.mount != self.name]
+        for index in reversed(theirs[-NEWEST:]):
+            await self._read(index)
+
+    async def look_at_all(self) -> None:
+        """As NamesMount, and read every small file."""
+        await super().look_at_all()
+        for index in range(len(self.small.files)):
+            await self.insist(lambda index=index: self._read(index))  # type: ignore[misc]
