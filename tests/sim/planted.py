@@ -219,13 +219,13 @@ class Bug(NamedTuple):
 
 
 PLANTED: dict[str, Bug] = {
-    "no epoch in the append's compares": Bug(etcd_log, "compare_value", _compare_no(b"/epoch"), NAMES, 3),
+    "no epoch in the append's compares": Bug(etcd_log, "compare_value", _compare_no(b"/epoch"), NAMES, 4),
     "no head in the append's compares": Bug(
         etcd_log,
         "compare_value",
         _compare_no(b"/head"),
         _under(NAMES, "flap_etcd", "cut_etcd_one_way", "usurp"),
-        4,
+        7,
     ),
     "answers before the commit": Bug(EtcdLog, "confirm", _confirm_uncommitted),
     "reads after the lease": Bug(
@@ -235,37 +235,39 @@ PLANTED: dict[str, Bug] = {
         _under(NAMES, "usurp", "freeze", "cut_etcd"),
     ),
     "answers do not wait at all": Bug(EtcdLog, "confirm", _at_once, NAMES, 3),
-    "replies forgotten": Bug(Sessions, "put_reply", _forget, NAMES, 1),
+    "replies forgotten": Bug(Sessions, "put_reply", _forget, NAMES, 3),
     "replicas apply a change twice": Bug(replica, "apply_record", _apply_attributes_twice),
     "a deposed master keeps its state": Bug(Replica, "follow", _keep_what_was_not_committed, NAMES, 10),
     "late attempts are done": Bug(
-        admission, "check_connection", _forget, Size(files=0, operations=40, faults=("cut_client",)), 55
+        admission, "check_connection", _forget, Size(files=0, operations=40, faults=("cut_client",)), 94
     ),
     "a failed commit changes nothing": Bug(StateKeeper, "commit", _commit_or_not, _under(NAMES, "full_disk")),
     "a lost state stays lost": Bug(StateKeeper, "_make_again", _forget, _under(NAMES, "full_disk")),
     "entries adopted behind a gap": Bug(handover, "may_follow", _follows_always, MISSES_A_MASTER),
     "early answers over others' entries": Bug(EtcdLog, "answers_early", _early_for_all),
     "entries are not handed over": Bug(KeptEntries, "all", lambda _: []),
-    "entries settled too early": Bug(KeptEntries, "settle", _settle_too_much),
+    "entries settled too early": Bug(KeptEntries, "settle", _settle_too_much, NAMES, 24),
     "pushed entries are lost": Bug(KeptEntries, "keep", _keep_all_but_the_last),
-    "entries adopted twice": Bug(Handover, "_is_done", _never_done),
+    "entries adopted twice": Bug(Handover, "_is_done", _never_done, NAMES, 3),
     "entries adopted when others were served": Bug(
         ev, "Independent", (ev.Independent, ev.NumbersSkipped), MISSES_A_MASTER
     ),
     "numbers told are given out again": Bug(
-        handover, "skip_told", lambda _: ev.NumbersSkipped(0), _under(NAMES, "die_with_answers")
+        handover, "skip_told", lambda _: ev.NumbersSkipped(0), _under(NAMES, "die_with_answers"), 9
     ),
     "entries are not adopted": Bug(SessionAdmission, "adopt", _adopt_nothing),
-    "no grace after an election": Bug(LeaseTable, "must_wait", _no_grace, NAMES, 2),
+    "no grace after an election": Bug(LeaseTable, "must_wait", _no_grace, NAMES, 15),
     "changes do not wait for recalls": Bug(Requests, "_perform", _owe_nothing),
-    "others are told while caches still deny it": Bug(LeaseTable, "untold_to", lambda *_, **__: set()),
-    "readers are forgotten as they resume": Bug(
-        LeaseTable, "resume", _forget_readers, _under(NAMES, "forget_connections"), 8
+    "others are told while caches still deny it": Bug(
+        LeaseTable, "untold_to", lambda *_, **__: set(), _under(NAMES, "cut_client")
     ),
-    "caches are not waited for after an election": Bug(LeaseTable, "resume", _caches_not_told),
+    "readers are forgotten as they resume": Bug(
+        LeaseTable, "resume", _forget_readers, _under(NAMES, "forget_connections"), 27
+    ),
+    "caches are not waited for after an election": Bug(LeaseTable, "resume", _caches_not_told, NAMES, 15),
     "caches outlive the lease": Bug(session_lease, "LEASE_MARGIN_S", -LEASE_S, _under(NAMES, "cut_client")),
     "what was recalled on its way is cached": Bug(
-        Session, "cacheable_s", lambda session, *_: session.lease_left_s(), NAMES, 20
+        Session, "cacheable_s", lambda session, *_: session.lease_left_s(), NAMES, 27
     ),
     "a punched stripe keeps its bytes": Bug(holes, "punch_stripe", lambda stripe, *_: stripe, CONTENT),
     "a shared stripe is garbage with the first file that lets go": Bug(
@@ -279,16 +281,16 @@ PLANTED: dict[str, Bug] = {
         SessionLease, "left_s", lambda _: 1.0, _under(LOCKS, "lose_client")
     ),
     "late requests are granted locks": Bug(
-        admission, "check_connection", _forget, _under(LOCKS, "cut_client"), 22
+        admission, "check_connection", _forget, _under(LOCKS, "cut_client"), 34
     ),
-    "a recall is answered before the bytes are saved": Bug(WriteLeases, "give_back", _at_once, CONTENT),
+    "a recall is answered before the bytes are saved": Bug(WriteLeases, "give_back", _at_once, CONTENT, 2),
     "what is recalled is trusted on": Bug(recalls.Recalls, "arrived", _forget),
     "what was cached before a lapse is trusted on": Bug(
         SessionEvents, "_distrust", _forget, _under(CONTENT, "lose_client"), 11
     ),
     "bytes are saved over others' changes": Bug(InodeLeases, "may_commit_over", lambda *_: True, LAPSES, 29),
     "fsync saves nothing": Bug(
-        Saving, "_commit_dirty", _at_once, replace(CONTENT, changes=60, faults=("kill_client",)), 11
+        Saving, "_commit_dirty", _at_once, replace(CONTENT, changes=60, faults=("kill_client",)), 16
     ),
     "exclusive leases are not recalled": Bug(exclusive.Exclusive, "recall_for", lambda *_: [], OWN),
     "exclusive leases are granted over others' leases": Bug(
@@ -296,13 +298,13 @@ PLANTED: dict[str, Bug] = {
     ),
     "exclusive leases are trusted after a resume": Bug(Holdings, "clear", _forget, OWN_CUT_OFF),
     "others are served before own commands come again": Bug(
-        LeaseTable, "resume", _claim_no_exclusive, OWN_CUT_OFF, 6
+        LeaseTable, "resume", _claim_no_exclusive, OWN_CUT_OFF, 7
     ),
     "requests pass own commands that come again": Bug(Session, "_waited_for_own", _no_wait, OWN_CUT_OFF),
     "own commands are not performed again": Bug(
         OwnCommandService, "_perform_again", _perform_nothing, OWN_CUT_OFF
     ),
-    "own answers pass ordinary commands": Bug(Holdings, "is_busy", lambda *_: False, OWN, 6),
+    "own answers pass ordinary commands": Bug(Holdings, "is_busy", lambda *_: False, OWN, 21),
     "held inodes miss ordinary commands": Bug(Holdings, "_learn", _forget, OWN),
     "granted numbers are given out again": Bug(
         exclusive, "NumbersSkipped", lambda last: ev.NumbersSkipped(last - 60), OWN
@@ -311,11 +313,11 @@ PLANTED: dict[str, Bug] = {
     "an own commit comes again without its bytes": Bug(
         OwnCommands, "_question", _ask_again_without_bytes, OWN_CUT_OFF
     ),
-    "holes leave patches": Bug(overlays, "without", lambda packed, *_: packed, OVERLAYS),
-    "a mount forgets its own patches": Bug(InodeState, "committed_overlay", _forget, OVERLAYS),
+    "holes leave patches": Bug(overlays, "without", lambda packed, *_: packed, OVERLAYS, 10),
+    "a mount forgets its own patches": Bug(InodeState, "committed_overlay", _forget, OVERLAYS, 12),
     "lost changes are not told": Bug(SessionEvents, "on_lost", _forget, MISSES_A_MASTER),
     "bytes that could not be saved are dropped": Bug(
-        FileWriter, "_take_back_failed", _drop_failed, _under(CONTENT, "full_disk")
+        FileWriter, "_take_back_failed", _drop_failed, _under(CONTENT, "full_disk"), 12
     ),
 }
 
