@@ -22,6 +22,7 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.renaming import RENAME_EXCHANGE
 from wormfs.core.types import Policy
 from wormfs.metadata.master.handover import Handover
+from wormfs.rpc.methods import METADATA_LOOKUP
 
 pytestmark = pytest.mark.timeout(60)
 FOLDER = stat.S_IFDIR | 0o755
@@ -445,3 +446,28 @@ async def test_a_loss_that_fsync_reported_does_not_fail_the_close_of_later_bytes
         assert await contents(site.other, site.folder) == {b"file": b"again"}
         with pytest.raises(DataLossError):
             await fs.sync()
+
+
+async def test_a_lookup_under_way_does_not_show_a_removed_name_with_the_new_links(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with holding(tmp_path) as site:
+        fs, folder, query = site.fs, site.folder, site.fs.session.query
+        file = (await fs.make_node(folder, b"stays", stat.S_IFREG, 0, 0)).attributes.inode
+        await fs.link(file, folder, b"goes")
+        await fs.session.confirm_own()
+        fs.caches.clear()
+
+        async def unlink_before_the_reply(method: Any, request: Any) -> Any:
+            reply = await query(method, request)
+            if method is METADATA_LOOKUP:
+                monkeypatch.undo()
+                await mkdir(fs, folder, b"first")
+                await mkdir(fs, folder, b"held again")
+                await fs.unlink(folder, b"goes")
+                assert not site.made.asked["Unlink"]
+            return reply
+
+        monkeypatch.setattr(fs.session, "query", unlink_before_the_reply)
+        with pytest.raises(NotFoundError):
+            await fs.lookup(folder, b"goes")

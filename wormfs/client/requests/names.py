@@ -56,6 +56,8 @@ class Names:
         request = filesystem_pb2.LookupRequest(parent=parent, name=name)
         with self._own.watching() as changed:
             reply = await self._session.query(methods.METADATA_LOOKUP, request)
+        if parent in changed and reply.message.attributes.inode in changed:
+            return await self.lookup(parent, name)  # an own answer may have removed the name meanwhile
         self._scans.looked_up(reply.message.attributes.inode, parent, name)
         return self._found(reply.message.attributes, reply.pushes_seen, parent, changed)
 
