@@ -12,6 +12,7 @@ touched after their release() or after `detach`; one task receives at a time.
 """
 
 import contextlib
+import os
 import select
 import socket
 from collections import deque
@@ -210,12 +211,15 @@ class FrameLink:
         return None
 
     def receive_in_place(
-        self, handle: Callable[[Frame], bool], busy_descriptor: int, patience_ms: int
+        self, handle: Callable[[Frame], bool], busy_descriptor: int, patience_ms: int, *, stays_awake: bool
     ) -> None:
         """Block this thread, and give frames to `handle` until it returns True. They must have no raw data.
 
         Returns sooner if the link is in use, `busy_descriptor` is readable, or `patience_ms` have passed.
         No whole frame stays in the buffer: the receiving task would not wake for it. Raises as `receive`.
+
+        `stays_awake`: for a peer on this machine. A thread that sleeps often wakes on the peer's processor,
+        and then both find their caches cold.
         """
         if not self._between_frames or self._queue:
             return
@@ -226,7 +230,12 @@ class FrameLink:
         while True:
             if self._drained:
                 left_ms = until_ms - perf_counter() * 1000
-                if is_done or left_ms <= 0 or self._fd not in dict(poll.poll(left_ms)):
+                if is_done or left_ms <= 0:
+                    return
+                if not (ready := poll.poll(0 if stays_awake else left_ms)):
+                    os.sched_yield()
+                    continue
+                if self._fd not in dict(ready):
                     return
             self._end += self._receive_now(self._view[self._end :])
             while frame := self.poll():

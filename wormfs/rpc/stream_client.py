@@ -43,6 +43,7 @@ from wormfs.rpc.v1 import types_pb2
 
 log = logging.getLogger(__name__)
 _NOW_TIMEOUT_MS = 1000  # the server gives up a request of `call_now` after this time
+_PROMPT_S = 0.001
 IN_PLACE_MS = 2
 """A call with `idle_until` keeps other tasks and timers waiting for this long at most."""
 
@@ -110,12 +111,14 @@ class StreamConnection:
 
     def __init__(self, sock: LinkSocket, address: str, on_push: Callable[[Message], None] | None) -> None:
         self.address = address
+        self.is_local = address.startswith("unix:")
         self.closed = trio.Event()
         self.on_push = on_push
         self.pushes_seen = 0
         self._link = FrameLink(sock)
         self._pending: dict[int, _Call] = {}
         self._next_id = 1
+        self._is_prompt = False  # the server is on this machine, and the last wait in place was short
         self._wake_at = math.inf
         self._timer: trio.CancelScope | None = None
         self._scope = trio.CancelScope()
@@ -188,11 +191,13 @@ class StreamConnection:
             self._handle(frame)
             return call.result is not None
 
+        began_s = perf_counter()
         try:
-            self._link.receive_in_place(handle, busy_descriptor, IN_PLACE_MS)
+            self._link.receive_in_place(handle, busy_descriptor, IN_PLACE_MS, stays_awake=self._is_prompt)
         except (ProtocolError, DecodeError, UnavailableError) as error:
             self._note_lost(error)
             self.close()
+        self._is_prompt = self.is_local and perf_counter() - began_s < _PROMPT_S
 
     async def _park(self, request_id: int, call: _Call) -> Any:
         call.task = trio.lowlevel.current_task()
