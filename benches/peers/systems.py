@@ -107,7 +107,7 @@ PEERS: dict[str, Callable[[Host], str]] = {"gluster": _gluster, "moosefs": _moos
 def running(system: str, folder: Path) -> Iterator[Running]:
     """Start and mount a system of OURS or PEERS in `folder`; end it afterwards. Raises BenchError."""
     if system in OURS:
-        folder = folder / fs.TCP_ONLY if system == "wormfs-tls" else folder
+        folder /= fs.TCP_ONLY if system == "wormfs-tls" else system  # all mount points lie equally deep
         with fs.wormfs_mounted(folder, "--engine", "etcd" if system == "wormfs-etcd" else "embedded") as ours:
             yield Running(ours.mount, _version_in(fs.wormfs("--version")))
     else:
