@@ -18,6 +18,7 @@ from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.keyring import Keyring
+from wormfs.client.content.local_blocks import LocalBlocks
 from wormfs.client.content.stripe_cache import StripeCache
 from wormfs.client.content.stripe_content import StripeContent
 from wormfs.client.content.stripe_merger import StripeMerger
@@ -166,7 +167,8 @@ class FileSystem:
         sharing = Sharing(session, leases, sparse, locks)
         copying = Copying(maps, search, reading, writing, sparse, sharing)
         self.read = reading.read
-        self.read_now = QuickReading(self.peers, maps, self.reader, self._cache, locks).read_now
+        local = LocalBlocks() if options.local_reads else None
+        self.read_now = QuickReading(self.peers, maps, self.reader, self._cache, locks, local).read_now
         self.write = writing.write
         self.known_write = writing.known_write
         self.flush = saving.flush

@@ -45,6 +45,8 @@ class ClientOptions:
     master (docs/own-answers.md). Needs `early_answers`."""
     request_reader: bool = setting(BOOLEAN, default=True)
     """Answer the kernel's requests from memory as soon as they are read. False: pyfuse3 gets them all."""
+    local_reads: bool = setting(BOOLEAN, default=True)
+    """Small random reads open the chunk files of nodes on this machine, if the mount's user may."""
     access_times: bool = setting(BOOLEAN, default=True)
     """Reading updates access times as relatime does; False: never, as noatime."""
     connect_s: float = setting(duration(0.1, 600), default=2.0)

@@ -122,31 +122,32 @@ def block_range(chunk_length_bytes: int, offset_bytes: int, length_bytes: int) -
 
 
 def read_soon(chunk: OpenChunk, offset: int, length: int, patience_s: float) -> ChunkData | None:
-    """Read from the kernel's page cache, in the caller's thread. None if that is not possible.
+    """Read and verify a range as `read_cached` does. None if that is not possible."""
+    start, end = block_range(chunk.header.chunk_length_bytes, offset, length)
+    if end - start > INLINE_READ_MAX_BYTES:
+        return None
+    try:
+        data = read_cached(chunk.descriptor(False), chunk.data_at + start, end - start, patience_s)
+    except OSError:  # EOPNOTSUPP: no such file system; the read in a thread will report others
+        return None
+    return None if data is None else _verified(chunk, memoryview(data), start, None)
+
+
+def read_cached(descriptor: int, position: int, length: int, patience_s: float) -> bytearray | None:
+    """Read bytes from the kernel's page cache, in this thread. None: they are not there. Raises OSError.
 
     Linux begins to read from the disk before it answers EAGAIN. So a fast disk has the data after repeated
     attempts for `patience_s`, which take no longer than a thread would.
     """
-    header = chunk.header
-    start, end = block_range(header.chunk_length_bytes, offset, length)
-    wanted = end - start
-    if wanted > INLINE_READ_MAX_BYTES:
-        return None
-    try:
-        descriptor = chunk.descriptor(False)
-    except OSError:  # the read in a thread will report it
-        return None
-    data = memoryview(bytearray(wanted))
+    data = bytearray(length)
     give_up_at = perf_counter() + patience_s
     while True:
         is_last = perf_counter() >= give_up_at  # before the attempt: this process may lose the processor
         try:
-            if os.preadv(descriptor, (data,), chunk.data_at + start, os.RWF_NOWAIT) == wanted:
-                return _verified(chunk, data, start, None)
+            if os.preadv(descriptor, (data,), position, os.RWF_NOWAIT) == length:
+                return data
         except BlockingIOError:
             pass
-        except OSError:  # EOPNOTSUPP: no such file system; others show up in the thread
-            return None
         if is_last:
             return None
 

@@ -115,11 +115,13 @@ class PeerTable:
         self._options = options
         self._peers: dict[int, Peer] = {}
         self._nodes_by_disk: dict[int, int] = {}
+        self.disk_paths: dict[int, str] = {}
+        """The folder of each disk, on its node's machine."""
         self._offline_disks: frozenset[int] = frozenset()
         self._refreshed_s = -1e9
         self._refreshing = trio.Lock()
         self.map = cluster_pb2.ClusterMap()
-        self._cluster_id = cluster_id
+        self.cluster_id = cluster_id
         self._reported_strangers = False
 
     def peer_of_disk(self, disk: int) -> Peer:
@@ -163,7 +165,7 @@ class PeerTable:
 
     def learn(self, found: cluster_pb2.ClusterMap) -> None:
         """Adopt a map from another source if it is newer."""
-        if found.version > self.map.version and self._cluster_id in ("", found.cluster_id):
+        if found.version > self.map.version and self.cluster_id in ("", found.cluster_id):
             self._adopt(found)
 
     def _adopt(self, new: cluster_pb2.ClusterMap) -> None:
@@ -174,13 +176,14 @@ class PeerTable:
                 self._peers[node.number] = Peer(addresses, self._nursery, self._options)
         offline_nodes = {node.number for node in new.nodes if not node.online}
         self._nodes_by_disk = {disk.number: disk.node for disk in new.disks}
+        self.disk_paths = {disk.number: disk.path for disk in new.disks}
         self._offline_disks = frozenset(
             disk.number
             for disk in new.disks
             if disk.node in offline_nodes or disk.state == cluster_pb2.DISK_STATE_OFFLINE
         )
         self.map = new
-        self._cluster_id = new.cluster_id
+        self.cluster_id = new.cluster_id
         credentials = own()
         if new.closed and credentials is not None and credentials.plain_allowed:
             with suppress(OSError):  # then it is tried again at the next start
@@ -221,7 +224,7 @@ class PeerTable:
         return search.connection
 
     async def _search(self) -> MasterSearch:
-        search = MasterSearch(self._nursery, limit_s=self._options.connect_s, cluster_id=self._cluster_id)
+        search = MasterSearch(self._nursery, limit_s=self._options.connect_s, cluster_id=self.cluster_id)
         candidates = [self.master_addresses(), *([seed] for seed in self._seeds)]
         candidates += [peer.addresses for peer in self._peers.values()]
         try:
@@ -245,7 +248,7 @@ class PeerTable:
             log.error(
                 "this is not cluster %s any more, and is not used: %s; were that server's disks not mounted "
                 "when its node was started?",
-                self._cluster_id,
+                self.cluster_id,
                 "; ".join(search.strangers),
             )
         self._reported_strangers = bool(search.strangers)

@@ -1,4 +1,4 @@
-"""Reads stripes without a task: from the stripe cache, or one block straight from a fast node.
+"""Reads stripes without a task: from the stripe cache, or one block straight from a fast node or disk.
 
 No other task runs during such a read. So no recall and no write can change the file's map under it.
 """
@@ -10,6 +10,7 @@ from wormfs.client.content.chunk_calls import get_block_now
 from wormfs.client.content.entries import Handle
 from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.file_reader import WHOLE_STRIPE_READ_BYTES, FileReader
+from wormfs.client.content.local_blocks import LocalBlocks
 from wormfs.client.content.stripe_cache import StripeCache
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.master.peers import PeerTable
@@ -25,13 +26,20 @@ class QuickReading:
     """See the module."""
 
     def __init__(
-        self, peers: PeerTable, maps: FileMaps, reader: FileReader, cache: StripeCache, locks: FileLocks
+        self,
+        peers: PeerTable,
+        maps: FileMaps,
+        reader: FileReader,
+        cache: StripeCache,
+        locks: FileLocks,
+        local: LocalBlocks | None,
     ) -> None:
         self._peers = peers
         self._trusted_s = maps.trusted_s
         self._reader = reader
         self._cache = cache
         self._locks = locks
+        self._local = local
         self._backoff = Backoff()
 
     def read_now(
@@ -80,10 +88,13 @@ class QuickReading:
             return None
         data = self._cache.get_block(stripe.stripe_id, chunk, block)
         if data is None:
-            link = self._peers.connection_of_disk(stripe.disks[chunk])
+            peers, disk = self._peers, stripe.disks[chunk]
+            link = peers.connection_of_disk(disk)
             if link is None or not self._backoff.allows():
                 return None
-            data = get_block_now(link, inode, stripe, chunk, within - low, block_bytes, PATIENCE_MS)
+            if self._local is not None and link.is_local:
+                data = self._local.read(peers.disk_paths[disk], peers.cluster_id, inode, stripe, chunk, block)
+            data = data or get_block_now(link, inode, stripe, chunk, within - low, block_bytes, PATIENCE_MS)
             if data is None or others_wait():
                 self._backoff.failed()
             else:

@@ -1,0 +1,88 @@
+"""Blocks that a mount reads straight from chunk files are the right ones, or are left to the node."""
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from wormfs.client.content.local_blocks import NODE_EVERY, LocalBlocks
+from wormfs.codec.checksums import block_checksums
+from wormfs.codec.chunk_format import HEADER_BYTES, ChunkHeader, pack_header
+from wormfs.core.limits import CHECKSUM_BLOCK_BYTES as BLOCK
+from wormfs.core.types import ChunkKey, Codec
+from wormfs.rpc.v1 import types_pb2
+from wormfs.store import layout
+
+INODE, LENGTH = 9, 2 * BLOCK + 64
+STRIPE = types_pb2.Stripe(stripe_id=5, k=2, m=1, chunk_length_bytes=LENGTH)
+
+
+def put(disk: Path, index: int, cluster_id: str = "ours") -> tuple[Path, bytes]:
+    data = Random(index).randbytes(LENGTH)
+    header = ChunkHeader(
+        cluster_id=cluster_id,
+        file=INODE,
+        stripe_id=STRIPE.stripe_id,
+        stripe_index=0,
+        stripe_size_bytes=1 << 20,
+        chunk_index=index,
+        k=2,
+        m=1,
+        codec=int(max(Codec)),
+        stripe_length_bytes=2 * LENGTH,
+        chunk_length_bytes=LENGTH,
+        checksums=block_checksums(data),
+    )
+    path = disk / layout.CHUNKS_NAME / layout.chunk_path(ChunkKey(INODE, STRIPE.stripe_id, index))
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(pack_header(header) + data)
+    return path, data
+
+
+def read(blocks: LocalBlocks, disk: Path, block: int) -> bytearray | None:
+    return blocks.read(str(disk), "ours", INODE, STRIPE, 0, block)
+
+
+def test_all_blocks_are_read_but_some_are_left_to_the_node(tmp_path: Path) -> None:
+    path, data = put(tmp_path, 0)
+    blocks, descriptors = LocalBlocks(), len(os.listdir("/proc/self/fd"))
+    with path.open("rb"):  # other tests drop the kernel's caches: this keeps the path there
+        found = [(number % 3, read(blocks, tmp_path, number % 3)) for number in range(10 * NODE_EVERY)]
+    assert all(each in (None, data[block * BLOCK :][:BLOCK]) for block, each in found)
+    assert 10 <= sum(each is None for _, each in found) < 5 * NODE_EVERY
+    assert {block for block, each in found if each} == {0, 1, 2}
+    assert len(os.listdir("/proc/self/fd")) == descriptors
+
+
+def flip(path: Path) -> None:
+    content = bytearray(path.read_bytes())
+    content[HEADER_BYTES + BLOCK + 7] ^= 1
+    path.write_bytes(content)
+
+
+DAMAGE: dict[str, Callable[[Path, Path], object]] = {
+    "flipped bit": lambda _, path: flip(path),
+    "cut": lambda _, path: os.truncate(path, HEADER_BYTES + BLOCK + 7),
+    "deleted": lambda _, path: path.unlink(),
+    "another chunk": lambda disk, path: put(disk, 1)[0].rename(path),
+    "a pipe": lambda _, path: (path.unlink(), os.mkfifo(path)),  # type: ignore[func-returns-value]
+}
+
+
+@pytest.mark.timeout(20)
+@pytest.mark.parametrize("was_read", [False, True])
+@pytest.mark.parametrize("damage", DAMAGE)
+def test_a_damaged_block_is_left_to_the_node(tmp_path: Path, damage: str, was_read: bool) -> None:
+    path, _ = put(tmp_path, 0)
+    blocks = LocalBlocks()
+    if was_read:
+        read(blocks, tmp_path, 1)
+    DAMAGE[damage](tmp_path, path)
+    assert [read(blocks, tmp_path, 1) for _ in range(5)] == [None] * 5
+
+
+def test_a_chunk_of_another_cluster_is_left_to_the_node(tmp_path: Path) -> None:
+    put(tmp_path, 0, "theirs")
+    assert read(LocalBlocks(), tmp_path, 0) is None

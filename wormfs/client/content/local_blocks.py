@@ -1,0 +1,92 @@
+"""Reads single blocks straight from the chunk files of a node on this machine.
+
+Such a read takes half the time of a request to the node. It checks the chunk's header and the block's
+checksum, as the node does. It never waits for a slow disk, and it reports no failure: the caller then asks
+the node. Only root and the node's own user can open chunk files.
+"""
+
+import ctypes
+import errno
+import os
+import struct
+from collections import OrderedDict
+from typing import NamedTuple
+
+from wormfs.codec.checksums import CHECKSUM_BYTES, block_checksums
+from wormfs.codec.chunk_format import check_identity, header_bytes_for, parse_header
+from wormfs.core.backoff import Backoff
+from wormfs.core.errors import WormError
+from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
+from wormfs.core.types import ChunkKey
+from wormfs.rpc.v1 import types_pb2
+from wormfs.store import layout
+from wormfs.store.chunk_reader import read_cached
+
+PATIENCE_S = 500e-6
+HEADERS_MAX = 8192  # about 8 MiB
+NODE_EVERY = 32
+"""One of so many reads is left to the node. So it sees that users are busy, and background work rests."""
+
+_OPENAT2, _AT_FDCWD = 437, -100  # the same on every architecture
+_RESOLVE_CACHED = 0x20
+_FLAGS = os.O_RDONLY | os.O_CLOEXEC | os.O_NOATIME | os.O_NONBLOCK | os.O_NOFOLLOW | os.O_NOCTTY
+_HOW = struct.pack("=QQQ", _FLAGS, 0, _RESOLVE_CACHED)  # struct open_how
+_syscall = ctypes.CDLL(None, use_errno=True).syscall
+_syscall.argtypes = (ctypes.c_long, ctypes.c_long, ctypes.c_char_p, ctypes.c_char_p, ctypes.c_size_t)
+
+
+class _Chunk(NamedTuple):
+    path: bytes
+    checksums: bytes  # of all blocks; empty: the header was not read yet
+
+
+class LocalBlocks:
+    """See the module. No descriptor stays open: it would keep the space of a deleted chunk."""
+
+    def __init__(self) -> None:
+        self._chunks: OrderedDict[tuple[str, int, int], _Chunk] = OrderedDict()  # by disk, stripe id, index
+        self._backoff = Backoff()
+        self._count = 0
+
+    def read(
+        self, disk_path: str, cluster_id: str, inode: int, stripe: types_pb2.Stripe, index: int, block: int
+    ) -> bytearray | None:
+        """Return a checksum block of a stripe's chunk. None: ask the node."""
+        self._count += 1
+        if not self._count % NODE_EVERY or not self._backoff.allows():
+            return None
+        name = disk_path, stripe.stripe_id, index
+        chunk = self._chunks.get(name)
+        if chunk is None:
+            key = ChunkKey(stripe.file or inode, stripe.stripe_id, index)
+            chunk = _Chunk(os.fsencode(f"{disk_path}/{layout.CHUNKS_NAME}/{layout.chunk_path(key)}"), b"")
+        descriptor = _syscall(_OPENAT2, _AT_FDCWD, chunk.path, _HOW, len(_HOW))
+        if descriptor < 0:
+            if ctypes.get_errno() != errno.EAGAIN:  # else the kernel would have to read a folder first
+                self._backoff.failed()
+            return None
+        header_bytes, start = header_bytes_for(stripe.chunk_length_bytes), block * CHECKSUM_BLOCK_BYTES
+        length = min(CHECKSUM_BLOCK_BYTES, stripe.chunk_length_bytes - start)
+        try:
+            os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_RANDOM)
+            if not chunk.checksums:
+                os.posix_fadvise(descriptor, header_bytes + start, length, os.POSIX_FADV_WILLNEED)
+                header = parse_header(read_cached(descriptor, 0, header_bytes, PATIENCE_S) or b"").header
+                check_identity(header, key, cluster_id)
+                chunk = self._remember(name, _Chunk(chunk.path, header.checksums))
+            data = read_cached(descriptor, header_bytes + start, length, PATIENCE_S)
+        except (OSError, WormError):
+            data = None
+        finally:
+            os.close(descriptor)
+        if data is None or not chunk.checksums.startswith(block_checksums(data), block * CHECKSUM_BYTES):
+            self._backoff.failed()
+            return None
+        self._backoff.worked()
+        return data
+
+    def _remember(self, name: tuple[str, int, int], chunk: _Chunk) -> _Chunk:
+        self._chunks[name] = chunk
+        if len(self._chunks) > HEADERS_MAX:
+            self._chunks.popitem(last=False)
+        return chunk
