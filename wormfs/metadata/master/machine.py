@@ -74,6 +74,7 @@ class Machine:
         self.garbage = Garbage(keeper, self._sequencer)
         self.handover = Handover(keeper, self._sequencer)
         self._unapplied: tuple[Touch, ...] = ()
+        self.request_count = 0
 
     @classmethod
     def lead(
@@ -171,6 +172,7 @@ class Machine:
 
     def execute(self, request: Message, *, now_ns: int | None = None) -> Outcome:
         """Answer a Metadata service request. Raises WormError subclasses; a retry repeats its reply."""
+        self.request_count += 1
         try:
             return self._execute(request, now_ns)
         except sqlite3.Error as error:

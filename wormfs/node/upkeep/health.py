@@ -93,13 +93,15 @@ class Health:
     async def _count(self, offline: frozenset[int]) -> dict[int, Danger]:
         # A stripe may be committed after its disk was forgotten: such a disk is in no map.
         online = {disk.number: disk.node for disk in self._nodes.map().disks if disk.number not in offline}
-        return await count_danger(self._machine, online)
+        return await count_danger(self._machine, online, is_urgent=bool(offline))
 
 
-async def count_danger(machine: Machine, node_of: Mapping[int, int]) -> dict[int, Danger]:
+async def count_danger(
+    machine: Machine, node_of: Mapping[int, int], *, is_urgent: bool = True
+) -> dict[int, Danger]:
     """Count all stripes, by policy. `node_of`: the server of each online disk. Raises UnavailableError."""
     found: defaultdict[int, Danger] = defaultdict(Danger)
-    async for page in StripeWalk(machine):
+    async for page in StripeWalk(machine, is_urgent=is_urgent):
         for _, stripe in page:
             found[stripe.policy].add(stripe, node_of)
     return dict(found)

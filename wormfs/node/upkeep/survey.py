@@ -31,7 +31,7 @@ async def survey_stripes(machine: Machine, situation: Situation, reported: dict[
     unseen = set(reported)  # damage reported from here on may be in a stripe already passed
     registered = situation.registered or frozenset()
     sound = registered - situation.offline - situation.gone
-    async for page in StripeWalk(machine):
+    async for page in StripeWalk(machine, is_urgent=bool(reported) or sound != registered):
         # Stripes that differ only in which sound disks they use have the same need.
         needs: dict[tuple[object, ...], Need] = {}
         used_bytes: defaultdict[int, int] = defaultdict(int)

@@ -13,6 +13,8 @@ PAGE = 500
 """Stripes of one page: some milliseconds of work."""
 REST = 2.0
 """After each page the walk rests this many times as long as the page took: the master answers users then."""
+GENTLE_REST = 15.0
+"""The same for a walk that nobody waits for, while the master has requests."""
 WORK_MAX_S = 0.05
 """What the loop does about a page counts up to this time: beyond it the loop has waited, not worked."""
 Page: TypeAlias = Sequence[FileStripe]
@@ -27,13 +29,19 @@ class StripeWalk:
     """
 
     def __init__(
-        self, machine: Machine, after: tuple[int, int] | None = None, *, page_size: int = PAGE
+        self,
+        machine: Machine,
+        after: tuple[int, int] | None = None,
+        *,
+        page_size: int = PAGE,
+        is_urgent: bool = True,
     ) -> None:
         """`after`: begin behind the stripe at this place of this inode."""
         self._machine = machine
         self._after = after
         self._ended = False
         self._page_size = page_size
+        self._is_urgent = is_urgent
         self._took_s = 0.0  # to read the page before
         self._given_s = trio.current_time()  # when the loop got it
 
@@ -42,7 +50,10 @@ class StripeWalk:
 
     async def __anext__(self) -> Page:
         worked_s = min(trio.current_time() - self._given_s, WORK_MAX_S)
+        requests = self._machine.request_count
         await trio.sleep(REST * (self._took_s + worked_s))
+        if not self._is_urgent and self._machine.request_count != requests:
+            await trio.sleep((GENTLE_REST - REST) * (self._took_s + worked_s))
         if self._ended:
             raise StopAsyncIteration
         began_s = trio.current_time()
