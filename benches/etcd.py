@@ -26,7 +26,7 @@ from pathlib import Path
 import yaml
 
 from benches import fs, results
-from benches.programs import BenchError
+from benches.programs import BenchError, run
 from benches.rows import Row, medians
 
 _WANTED = {1: 2.0, 16: 5.0}
@@ -53,13 +53,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
             except BenchError as error:
                 problem = f"{error}; give --juicefs PROGRAM, or --no-peer"
                 print(f"bench: JuiceFS is not there, WormFS is measured alone: {problem}", file=sys.stderr)
-        with _cluster(folder, options.engine) as (mount, endpoints):
+        with _cluster(folder, options.engine) as (mount, members):
             for number in range(options.rounds):
                 ours.append(_rows(mount / f"round-{number}", options.threads))
                 if program is None or problem:
                     continue
                 try:
-                    with _juicefs(program, folder / f"juicefs-{number}", endpoints, number) as peer:
+                    with _juicefs(program, folder / f"juicefs-{number}", members, number) as peer:
                         theirs.append(_rows(peer / f"round-{number}", options.threads))
                 except BenchError as error:  # our own figures are worth having all the same
                     problem = str(error)
@@ -90,11 +90,14 @@ def _options(arguments: Sequence[str] | None) -> argparse.Namespace:
 
 
 @contextmanager
-def _cluster(folder: Path, engine: str) -> Iterator[tuple[Path, list[str]]]:
-    """Six nodes, three of them with an etcd member; the mount and the members' addresses."""
+def _cluster(folder: Path, engine: str) -> Iterator[tuple[Path, str]]:
+    """Six nodes, three of them with an etcd member; the mount, and JuiceFS's URL with {} for a prefix."""
     with fs.wormfs_mounted(folder, "--engine", engine) as ours:
         config = yaml.safe_load((ours.cluster / "node-1" / "node.yaml").read_text(encoding="utf-8"))
-        yield ours.mount, [str(each) for each in config.get("metadata", {}).get("endpoints", [])]
+        hosts = ",".join(config.get("metadata", {}).get("endpoints", []))
+        files = ours.cluster / "node-1" / "etcd"  # the members let only nodes in
+        tls = f"cacert={files}/trusted.pem&cert={files}/member.pem&key={files}/member.pem"
+        yield ours.mount, f"etcd://{hosts}/{{}}?{tls}&server-name=node.wormfs"
 
 
 def _installed_juicefs(folder: Path) -> Path:
@@ -107,20 +110,14 @@ def _installed_juicefs(folder: Path) -> Path:
 
 
 @contextmanager
-def _juicefs(program: Path, folder: Path, endpoints: Sequence[str], number: int) -> Iterator[Path]:
+def _juicefs(program: Path, folder: Path, members: str, number: int) -> Iterator[Path]:
     """A fresh JuiceFS volume in the etcd of the cluster, below a prefix of its own."""
     mount = folder / "mnt"
     mount.mkdir(parents=True)
-    hosts = ",".join(each.removeprefix("http://") for each in endpoints)
-    meta = f"etcd://{hosts}/bench-juicefs-{number}"
-    log = (folder / "log").open("wb")
+    meta = members.format(f"bench-juicefs-{number}")
     bucket = f"{folder / 'data'}/"
-    formatted = subprocess.run(
-        [program, "format", "--storage", "file", "--bucket", bucket, meta, "bench"],
-        check=False, stdout=log, stderr=log,
-    )  # fmt: skip
-    if formatted.returncode != 0:
-        raise BenchError(f"juicefs format: {(folder / 'log').read_text()[-500:]}")
+    run(program, "format", "--storage", "file", "--bucket", bucket, meta, "bench", timeout_s=_MOUNT_TIMEOUT_S)
+    log = (folder / "log").open("wb")
     mounted = subprocess.Popen(
         [program, "mount", "--no-usage-report", "--cache-dir", folder / "cache", meta, mount],
         stdout=log,
