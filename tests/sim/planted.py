@@ -281,7 +281,7 @@ PLANTED: dict[str, Bug] = {
         SessionLease, "left_s", lambda _: 1.0, _under(LOCKS, "lose_client")
     ),
     "late requests are granted locks": Bug(
-        admission, "check_connection", _forget, _under(LOCKS, "cut_client"), 34
+        admission, "check_connection", _forget, _under(LOCKS, "cut_client"), 36
     ),
     "a recall is answered before the bytes are saved": Bug(WriteLeases, "give_back", _at_once, CONTENT, 2),
     "what is recalled is trusted on": Bug(recalls.Recalls, "arrived", _forget),
@@ -304,7 +304,7 @@ PLANTED: dict[str, Bug] = {
     "own commands are not performed again": Bug(
         OwnCommandService, "_perform_again", _perform_nothing, OWN_CUT_OFF
     ),
-    "own answers pass ordinary commands": Bug(Holdings, "is_busy", lambda *_: False, OWN, 21),
+    "own answers pass ordinary commands": Bug(Holdings, "is_busy", lambda *_: False, OWN, 31),
     "held inodes miss ordinary commands": Bug(Holdings, "_learn", _forget, OWN),
     "granted numbers are given out again": Bug(
         exclusive, "NumbersSkipped", lambda last: ev.NumbersSkipped(last - 60), OWN
@@ -314,10 +314,10 @@ PLANTED: dict[str, Bug] = {
         OwnCommands, "_question", _ask_again_without_bytes, OWN_CUT_OFF
     ),
     "holes leave patches": Bug(overlays, "without", lambda packed, *_: packed, OVERLAYS, 10),
-    "a mount forgets its own patches": Bug(InodeState, "committed_overlay", _forget, OVERLAYS, 12),
+    "a mount forgets its own patches": Bug(InodeState, "committed_overlay", _forget, OVERLAYS, 38),
     "lost changes are not told": Bug(SessionEvents, "on_lost", _forget, MISSES_A_MASTER),
     "bytes that could not be saved are dropped": Bug(
-        FileWriter, "_take_back_failed", _drop_failed, _under(CONTENT, "full_disk"), 12
+        FileWriter, "_take_back_failed", _drop_failed, _under(CONTENT, "full_disk"), 16
     ),
 }
 
