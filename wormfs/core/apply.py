@@ -264,7 +264,7 @@ def _content_changed(state: State, change: ContentChange) -> None:
     for stripe in change.stripes:
         state.content.put_stripe(inode, stripe)
     if change.freed:
-        owners.release(state, inode, change.freed)  # last: what was put may be the same stripe again
+        owners.release(state, inode, change.freed)  # last: a freed stripe may have been put again
     if change.removed:
         state.content.delete_extents(inode, change.removed)
     for extent in change.extents:

@@ -264,7 +264,7 @@ class Faults:
         """Cut the first client off right after an own answer, and perhaps kill the master.
 
         The client comes back at once, when its caches have expired, or when its session has lapsed. Meanwhile
-        all mounts ask for what it has changed.
+        all mounts ask for the entries that this client changed.
         """
         client, random = self._clients[0], self._random
         with trio.move_on_after(OWN_ANSWER_MAX_S):

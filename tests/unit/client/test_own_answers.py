@@ -320,15 +320,20 @@ async def test_a_loss_fails_the_sync_of_any_directory_and_spares_other_files(tmp
             await fs.sync()
 
 
+async def check_that_a_late_chmod_is_refused(site: Site) -> None:
+    """The holder's session lapses, and another mount sets the directory's mode. That mode must stay."""
+    site.lapse()
+    await site.other.setattr(site.folder, mode=0o700)
+    await mkdir(site.fs, site.folder, b"late")
+    await site.fs.setattr(site.folder, mode=0o777)
+    with pytest.raises(DataLossError):
+        await site.fs.sync()
+    assert stat.S_IMODE((await site.other.getattr(site.folder)).attributes.mode) == 0o700
+
+
 async def test_a_late_change_in_a_directory_does_not_hide_a_chmod_of_others(tmp_path: Path) -> None:
     async with holding(tmp_path) as site:
-        site.lapse()
-        await site.other.setattr(site.folder, mode=0o700)
-        await mkdir(site.fs, site.folder, b"late")
-        await site.fs.setattr(site.folder, mode=0o777)
-        with pytest.raises(DataLossError):
-            await site.fs.sync()
-        assert stat.S_IMODE((await site.other.getattr(site.folder)).attributes.mode) == 0o700
+        await check_that_a_late_chmod_is_refused(site)
 
 
 async def test_commands_wait_for_a_next_master_whose_log_is_full(
@@ -366,13 +371,7 @@ async def test_a_refused_late_command_is_refused_again_if_the_reply_is_lost(
             return reply
 
         monkeypatch.setattr(session, "ask_now", lose_a_refusal)
-        site.lapse()
-        await site.other.setattr(site.folder, mode=0o700)
-        await mkdir(site.fs, site.folder, b"late")
-        await site.fs.setattr(site.folder, mode=0o777)
-        with pytest.raises(DataLossError):
-            await site.fs.sync()
-        assert stat.S_IMODE((await site.other.getattr(site.folder)).attributes.mode) == 0o700
+        await check_that_a_late_chmod_is_refused(site)
 
 
 async def test_a_mount_that_ends_without_a_master_names_what_it_loses(
