@@ -283,9 +283,9 @@ def _file_written(state: State, event: ev.FileWritten, at: At, change: ContentCh
     _content_changed(state, change)
 
 
-@_applies(ev.OverlaysUsed)
-def _overlays_used(state: State, _event: ev.OverlaysUsed, _at: At) -> None:
-    state.content.use_overlays()
+@_applies(ev.NewFormatUsed)
+def _new_format_used(state: State, _event: ev.NewFormatUsed, _at: At) -> None:
+    state.content.use_new_format()
 
 
 @_applies(ev.PatchesFolded)

@@ -245,8 +245,8 @@ class FileWritten(ContentEvent):
 
 
 @dataclass(frozen=True, slots=True)
-class OverlaysUsed(Event):
-    """Precedes each FileWritten with patches. Versions without overlays stop here, and refuse the state."""
+class NewFormatUsed(Event):
+    """Precedes what release 0.3.0 does not know. That release stops here, and refuses the state."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -154,8 +154,8 @@ class Content(ContentView, Protocol):
     def delete_stripes(self, inode: int, indexes: Iterable[int]) -> None:
         """Remove stripes that exist."""
 
-    def use_overlays(self) -> None:
-        """From now on the state may have patches, and older programs must refuse it."""
+    def use_new_format(self) -> None:
+        """From now on the state may hold what release 0.3.0 does not know, which must refuse it."""
 
     def put_patches(self, inode: int, patches: Iterable[RangePatches]) -> None:
         """Replace all patches of these stripes; empty ones remove them."""

@@ -13,8 +13,8 @@ from wormfs.core.events import (
     FileWritten,
     HolePunched,
     NewerProgramNeeded,
+    NewFormatUsed,
     OrphanFreed,
-    OverlaysUsed,
     PatchesFolded,
     SessionClosed,
     SessionOpened,
@@ -103,7 +103,7 @@ def decide_commit_write(
     change = plan_write(view, row, event, at)
     events: tuple[Event, ...] = (event,)
     if patches:
-        events = (OverlaysUsed(), event)
+        events = (NewFormatUsed(), event)
     elif change.scattered or (complete and any(stripe.holes for stripe in complete)):
         events = (NewerProgramNeeded(), event)
     return Decision(events, change.inode, (Touch(inode, (), True, True),), change=change)

@@ -327,7 +327,7 @@ class World:
         report.locks = self._holders.granted_count
         report.epochs = self._watcher.epoch_count
         report.adopted = self._watcher.adopted_count
-        self.report.overlays = self._watcher.kinds["overlays_used"]
+        self.report.overlays = self._watcher.kinds["new_format_used"]
         self.report.folds = self._watcher.kinds["patches_folded"]
         report.losses = names.losses + contents.losses
         report.problems.extend(broken_promises(names.calls, self._watcher.done))

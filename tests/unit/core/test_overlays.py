@@ -12,7 +12,7 @@ from wormfs.core.patches import overlay_index, pack, unpack, visible, without
 from wormfs.core.records import RangePatches
 from wormfs.core.writing import WrittenStripe, decide_commit_write, decide_fold
 from wormfs.metadata.state.checks import check_namespace
-from wormfs.metadata.state.schema import OVERLAYS_VERSION
+from wormfs.metadata.state.schema import NEW_FORMAT_VERSION
 
 NUMBER = 7
 INDEX = overlay_index(0, NUMBER)
@@ -87,9 +87,9 @@ def test_an_overlay_replaces_nothing_and_patches_are_limited() -> None:
 def test_older_programs_can_use_the_state_until_the_first_overlay() -> None:
     world = FileWorld()
     query = "SELECT max(version) FROM migrations"
-    assert world.state.connection.execute(query).fetchone() == (OVERLAYS_VERSION - 1,)
+    assert world.state.connection.execute(query).fetchone() == (NEW_FORMAT_VERSION - 1,)
     commit(world, GOOD)
-    assert world.state.connection.execute(query).fetchone() == (OVERLAYS_VERSION,)
+    assert world.state.connection.execute(query).fetchone() == (NEW_FORMAT_VERSION,)
 
 
 def test_a_fold_of_old_bytes_is_refused() -> None:

@@ -10,7 +10,7 @@ from wormfs.core.records import Extent, FileStripe, Inode, RangePatches, Span, S
 from wormfs.core.sealing import ExtentBytes, SealedBytes
 from wormfs.metadata.state.columns import pack_disks, pack_holes, unpack_disks, unpack_holes
 from wormfs.metadata.state.head import Head
-from wormfs.metadata.state.schema import OVERLAYS_VERSION
+from wormfs.metadata.state.schema import NEW_FORMAT_VERSION
 
 _STRIPE_COLUMNS = (
     "stripe_index, stripe_id, codec, k, m, chunk_length_bytes, length_bytes, valid_bytes, disks, holes, "
@@ -126,19 +126,19 @@ class Content:
         self._count("stripes", -len(rows))
 
     @property
-    def overlays_used(self) -> bool:
-        """Whether any file ever had an overlay."""
-        return bool(self._head.numbers["overlays_used"])
+    def new_format_used(self) -> bool:
+        """Whether the state may hold what release 0.3.0 does not know."""
+        return bool(self._head.numbers["new_format_used"])
 
-    def use_overlays(self) -> None:
-        """From now on the state may have patches, and older programs must refuse it."""
-        if not self.overlays_used:
-            self._head.set_number("overlays_used", 1)
-            self._execute("INSERT OR IGNORE INTO migrations VALUES (?)", (OVERLAYS_VERSION,))
+    def use_new_format(self) -> None:
+        """From now on the state may hold what release 0.3.0 does not know, which must refuse it."""
+        if not self.new_format_used:
+            self._head.set_number("new_format_used", 1)
+            self._execute("INSERT OR IGNORE INTO migrations VALUES (?)", (NEW_FORMAT_VERSION,))
 
     def patches(self, inode: int, first_index: int, end_index: int, limit: int = -1) -> dict[int, bytes]:
         """The packed patches of the stripes [first, end) that have some, by index, in order."""
-        if not self.overlays_used:
+        if not self.new_format_used:
             return {}
         rows = self._execute(
             "SELECT stripe_index, packed FROM patches WHERE inode = ? AND stripe_index >= ? "

@@ -17,7 +17,7 @@ _NEWER = frozenset(
     {
         "cluster_policy",
         "last_share",
-        "overlays_used",
+        "new_format_used",
         "access_version",
         "access_enforced",
         "access_closing",
@@ -44,7 +44,7 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "trusted": "",  # authorities: PEM
     "capability_key": 0,  # see core/capabilities.py
     "capability_key_ns": 0,
-    "overlays_used": 0,  # 1 from the first overlay on
+    "new_format_used": 0,  # 1: the state may hold what release 0.3.0 does not know
     "last_inode": 0,
     "last_stripe_id": 0,
     "last_session_id": 0,

@@ -33,7 +33,7 @@ _OF_SESSIONS = frozenset(
         ev.StripesAllocated,
         ev.StripesAbandoned,
         ev.FileWritten,
-        ev.OverlaysUsed,
+        ev.NewFormatUsed,
         ev.FileTruncated,
         ev.HolePunched,
         ev.RangeCopied,

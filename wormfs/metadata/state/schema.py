@@ -303,11 +303,16 @@ MIGRATIONS: tuple[str, ...] = (
     SCHEMA_JOINING,
     SCHEMA_SEALING,
     SCHEMA_ACCOUNTS,
-    SCHEMA_OVERLAYS,
 )
 """Script i takes a database from version i to i + 1. Never edit one that was released."""
-OVERLAYS_VERSION = MIGRATIONS.index(SCHEMA_OVERLAYS) + 1
-"""Only the first overlay records this step. Until then release 0.3.0 can use the state and checkpoints."""
+NEW_FORMAT: tuple[str, ...] = (
+    SCHEMA_OVERLAYS,  # each script on a line of its own
+)
+"""The step after MIGRATIONS. Its scripts only add tables and indexes (IF NOT EXISTS), and run at each start.
+
+Only the event NewFormatUsed records the step. Until then release 0.3.0 can use the state and checkpoints.
+"""
+NEW_FORMAT_VERSION = len(MIGRATIONS) + 1
 
 DIGESTED: tuple[tuple[str, str], ...] = (
     ("nodes", "SELECT * FROM nodes ORDER BY number"),
@@ -380,10 +385,12 @@ def migrate(connection: sqlite3.Connection) -> None:
     )
     row = connection.execute("SELECT coalesce(max(version), 0) FROM migrations").fetchone()
     version = int(row[0])
-    if version > len(MIGRATIONS):
+    if version > NEW_FORMAT_VERSION:
         raise NewerProgramError(
-            f"metadata schema {version} is newer than this program's {len(MIGRATIONS)}: upgrade WormFS"
+            f"metadata schema {version} is newer than this program's {NEW_FORMAT_VERSION}: upgrade WormFS"
         )
     for step in range(version, len(MIGRATIONS)):
-        record = "" if step + 1 == OVERLAYS_VERSION else f"INSERT INTO migrations VALUES ({step + 1});"
-        connection.executescript(f"BEGIN; {MIGRATIONS[step]} {record} COMMIT;")
+        connection.executescript(
+            f"BEGIN; {MIGRATIONS[step]} INSERT INTO migrations VALUES ({step + 1}); COMMIT;"
+        )
+    connection.executescript(f"BEGIN; {''.join(NEW_FORMAT)} COMMIT;")

@@ -40,8 +40,8 @@ from wormfs.metadata.operations import names
 from wormfs.metadata.operations.record import Operation
 from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.exclusive import Exclusive
+from wormfs.node.master.format_gate import FormatGate
 from wormfs.node.master.gates import Gates
-from wormfs.node.master.overlay_gate import OverlayGate
 from wormfs.node.master.recalls import Recalls
 from wormfs.rpc.registry import Connection, DataBuffer, RequestContext
 from wormfs.rpc.v1 import metadata_pb2
@@ -58,13 +58,13 @@ class Requests:
         gates: Gates,
         recalls: Recalls,
         exclusive: Exclusive,
-        overlays: OverlayGate,
+        formats: FormatGate,
     ) -> None:
         self._machine = machine
         self._leases = leases
         self._admission = admission
         self._gates = gates
-        self._overlays = overlays
+        self._formats = formats
         self._recalls = recalls
         self._holder_ahead = exclusive.holder_ahead
         self._recall_exclusive = exclusive.recall_for
@@ -119,7 +119,7 @@ class Requests:
             self._recalls.recall_readers(session, request.caller.operation, self._machine.take_unapplied())
             raise
         reply: Any = outcome.reply
-        self._overlays.check_reply(session, reply)
+        self._formats.check_reply(session, reply)
         if operation.leave_out is not None and (
             self._leases.has_foreign_writers(session) or self._leases.exclusive.has_foreign(session)
         ):
@@ -157,7 +157,7 @@ class Requests:
         Refuses holes and shared stripes while a mount of an older program, which misreads them, is connected.
         """
         if isinstance(request, metadata_pb2.CommitWriteRequest) and request.patches:
-            self._overlays.check_commit(request)
+            self._formats.check_commit(request)
         shares = isinstance(request, metadata_pb2.ShareRangeRequest)
         punches = isinstance(request, metadata_pb2.PunchHoleRequest) and request.length_bytes
         mounts = self._admission.notes.values()

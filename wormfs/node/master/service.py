@@ -31,10 +31,10 @@ from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.capabilities import Capabilities
 from wormfs.node.master.early_answers import EarlyAnswers, confirming
 from wormfs.node.master.exclusive import Exclusive
+from wormfs.node.master.format_gate import FormatGate
 from wormfs.node.master.gates import Gates
 from wormfs.node.master.locks import LockService
 from wormfs.node.master.nodes import Nodes
-from wormfs.node.master.overlay_gate import OverlayGate
 from wormfs.node.master.own_commands import OwnCommandService
 from wormfs.node.master.placing import place
 from wormfs.node.master.recalls import Recalls
@@ -102,9 +102,9 @@ class MasterService:
             machine, self.leases, self._admission, recalls, self.locks, self._early, self.removed, self._gate
         )
         self._own = OwnCommandService(machine, self.leases, self._admission, self._exclusive, recalls)
-        overlays = OverlayGate(machine, nodes, self._admission)
+        self.formats = FormatGate(machine, nodes, self._admission)
         self._requests = Requests(
-            machine, self.leases, self._admission, gates, recalls, self._exclusive, overlays
+            machine, self.leases, self._admission, gates, recalls, self._exclusive, self.formats
         )
         self._make_plain = self._requests.handler(names.MAKE_NODE)
         self._commit_plain = self._requests.handler(content.COMMIT_WRITE)
