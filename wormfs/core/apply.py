@@ -31,9 +31,11 @@ from wormfs.core.records import (
     Inode,
     NodeRecord,
     Share,
+    SpaceSettings,
     Unmarked,
     WrappedKey,
 )
+from wormfs.core.space_settings import hand_to_file
 from wormfs.core.state import At, ContentChange, State
 from wormfs.core.unnamed import unnamed_inode
 
@@ -98,6 +100,12 @@ def _policy_given(state: State, event: ev.PolicyGiven, _at: At) -> None:
         state.inodes.put(_inode(state, event.inode)._replace(policy=event.policy_number))
 
 
+@_applies(ev.SettingsGiven)
+def _settings_given(state: State, event: ev.SettingsGiven, _at: At) -> None:
+    settings = SpaceSettings(event.compression, event.dedup)
+    state.space_settings.put(event.inode, settings, is_directory=_inode(state, event.inode).is_dir)
+
+
 @_applies(ev.NodeRegistered)
 def _node_registered(state: State, event: ev.NodeRegistered, _at: At) -> None:
     state.cluster.put_node(
@@ -139,6 +147,8 @@ def _inode_made(state: State, event: ev.InodeMade, at: At) -> None:
     state.inodes.use_number(event.inode)
     state.names.put(event.parent, event.name, event.inode)
     state.inodes.put(entries_changed(parent, 1 if row.is_dir else 0, at))
+    if state.space_settings.of_directories and row.is_file:
+        hand_to_file(state, parent, event.inode)
 
 
 @_applies(ev.UnnamedMade)
@@ -146,6 +156,8 @@ def _unnamed_made(state: State, event: ev.UnnamedMade, at: At) -> None:
     state.inodes.put(unnamed_inode(event, at))
     state.inodes.use_number(event.inode)
     state.inodes.add_orphan(event.inode)
+    if state.space_settings.of_directories:
+        hand_to_file(state, _inode(state, event.parent), event.inode)
 
 
 @_applies(ev.EntryLinked)
@@ -322,6 +334,7 @@ def _orphan_freed(state: State, event: ev.OrphanFreed, at: At) -> None:
     if row.is_file:
         cut = ev.FileTruncated(event.inode, 0, row.mtime_ns)
         _content_changed(state, plan_truncate(state, row, cut, at))
+    state.space_settings.delete(event.inode)
     state.inodes.delete_xattrs(event.inode)
     state.inodes.delete_orphan(event.inode)
     state.inodes.delete(event.inode)

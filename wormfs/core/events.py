@@ -71,6 +71,15 @@ class PolicyGiven(Independent):
 
 
 @dataclass(frozen=True, slots=True)
+class SettingsGiven(Event):
+    """A directory or a file has other settings of its own: see core/space_settings.py."""
+
+    inode: int
+    compression: str
+    dedup: str
+
+
+@dataclass(frozen=True, slots=True)
 class NodeRegistered(Independent):
     """A node joined, or its addresses changed."""
 

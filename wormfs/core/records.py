@@ -118,6 +118,13 @@ class RangePatches(NamedTuple):
     packed: bytes
 
 
+class SpaceSettings(NamedTuple):
+    """Settings of a directory or a file: see core/space_settings.py. An empty value is not set."""
+
+    compression: str = ""
+    dedup: str = ""
+
+
 class Allocation(NamedTuple):
     """A stripe id given to a session for an inode, not committed yet."""
 

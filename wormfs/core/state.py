@@ -16,6 +16,7 @@ from wormfs.core.records import (
     NodeRecord,
     RangePatches,
     Share,
+    SpaceSettings,
     Span,
     Stripe,
     Unmarked,
@@ -266,6 +267,27 @@ class Policies(PoliciesView, Protocol):
         """Set the policy that the root hands down."""
 
 
+class SpaceSettingsView(Protocol):
+    """Settings for compression and dedup, as `decide` may see them."""
+
+    @property
+    def of_directories(self) -> Mapping[int, SpaceSettings]:
+        """The directories that have settings of their own."""
+
+    def own(self, inode: int) -> SpaceSettings:
+        """An inode's own settings."""
+
+
+class SpaceSettingTable(SpaceSettingsView, Protocol):
+    """Settings for compression and dedup, as `apply` may change them."""
+
+    def put(self, inode: int, settings: SpaceSettings, *, is_directory: bool) -> None:
+        """Replace an inode's own settings."""
+
+    def delete(self, inode: int) -> None:
+        """Remove an inode's own settings, if it has some."""
+
+
 class SharesView(Protocol):
     """Shares, as `decide` may see them."""
 
@@ -480,6 +502,10 @@ class StateView(Protocol):
         """Accounts and logins."""
 
     @property
+    def space_settings(self) -> SpaceSettingsView:
+        """Settings for compression and dedup."""
+
+    @property
     def policies(self) -> PoliciesView:
         """Policies of directories, files and stripes."""
 
@@ -530,6 +556,10 @@ class State(StateView, Protocol):
     @property
     def accounts(self) -> Accounts:
         """Accounts and logins."""
+
+    @property
+    def space_settings(self) -> SpaceSettingTable:
+        """Settings for compression and dedup."""
 
     @property
     def policies(self) -> Policies:

@@ -31,6 +31,10 @@ ROUTES = {
         Route("PUT /policies", m.CLUSTER_SET_POLICY, "Set a policy", _POLICY),
         Route("DELETE /policies", m.CLUSTER_SET_POLICY, "Unset a policy", _DIRECTORY),
     ),
+    "space": (
+        Route("GET /settings", m.SPACE_LIST_SETTINGS, "List settings for compression and dedup"),
+        Route("PATCH /settings", m.SPACE_SET_SETTINGS, "Change settings", _DIRECTORY),
+    ),
     "files": (
         Route("GET /files/chunks", m.CLUSTER_LOCATE, "Locate the chunks of a file", _FILE),
         Route("GET /files/locks", m.CLUSTER_LIST_LOCKS, "List the locks of a file", _FILE),

@@ -105,6 +105,10 @@ class _Shares:
     unmarked: tuple[int, ...] = ()  # the master grants nothing while it marks a share
 
 
+class _SpaceSettings:
+    of_directories = ()  # the master alone hands settings to new files
+
+
 class HeldState:
     """See the module. Each directory in `directories` has a row; its entries may have none."""
 
@@ -114,6 +118,7 @@ class HeldState:
         self.inodes = _Inodes(self.rows)
         self.names = _Names(self.directories)
         self.policies = _Policies()
+        self.space_settings = _SpaceSettings()
         self.shares = _Shares()
         self.numbers: dict[int, None] = {}
         """Granted numbers for new inodes, the next one last."""

@@ -291,6 +291,17 @@ CREATE TABLE IF NOT EXISTS patches (
 );
 """
 
+SCHEMA_SPACE_SETTINGS = """
+-- Own settings of directories and files: core/space_settings.py. An empty value is not set.
+CREATE TABLE IF NOT EXISTS space_settings (
+    inode        INTEGER PRIMARY KEY,
+    is_directory INTEGER NOT NULL,
+    compression  TEXT NOT NULL,
+    dedup        TEXT NOT NULL
+);
+CREATE INDEX IF NOT EXISTS directories_with_settings ON space_settings (inode) WHERE is_directory;
+"""
+
 MIGRATIONS: tuple[str, ...] = (
     SCHEMA_V1,
     SCHEMA_V2,
@@ -307,6 +318,7 @@ MIGRATIONS: tuple[str, ...] = (
 """Script i takes a database from version i to i + 1. Never edit one that was released."""
 NEW_FORMAT: tuple[str, ...] = (
     SCHEMA_OVERLAYS,  # each script on a line of its own
+    SCHEMA_SPACE_SETTINGS,
 )
 """The step after MIGRATIONS. Its scripts only add tables and indexes (IF NOT EXISTS), and run at each start.
 
@@ -368,6 +380,7 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ("", "SELECT * FROM api_keys ORDER BY name"),
     ("", "SELECT * FROM logins ORDER BY number"),
     ("", "SELECT * FROM patches ORDER BY inode, stripe_index"),
+    ("", "SELECT * FROM space_settings ORDER BY inode"),
 )
 """The queries for the digest, with names: all tables but head.
 

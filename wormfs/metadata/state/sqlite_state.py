@@ -27,6 +27,7 @@ from wormfs.metadata.state.schema import migrate
 from wormfs.metadata.state.sessions import Sessions
 from wormfs.metadata.state.share_keys import ShareKeys
 from wormfs.metadata.state.shares import Shares
+from wormfs.metadata.state.space_settings import SpaceSettingRows
 
 WAL_KEPT_BYTES = 64 << 20
 """The write-ahead log's file is used again, not cut: freeing its blocks would stall the event loop."""
@@ -93,6 +94,7 @@ class SqliteState:
         self.jobs = JobRows(connection)
         self.enrollment = Enrollment(connection)
         self.policies = Policies(connection, self.head)
+        self.space_settings = SpaceSettingRows(connection)
         self.shares = Shares(connection, self.head)
         self.share_keys = ShareKeys(connection)
         self.cluster = Cluster(connection, self.head)
@@ -108,6 +110,7 @@ class SqliteState:
         self.names.load()
         self.sessions.load()
         self.policies.load()
+        self.space_settings.load()
         self.shares.load()
         self.share_keys.load()
         self.cluster.load()

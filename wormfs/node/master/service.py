@@ -222,7 +222,10 @@ class MasterService:
                 stripe.policy = number
             # A retry may have been served while this request waited for disks.
             outcome = self._machine.remembered(request) or self._machine.allocate(request, placed)
-        return cast("metadata_pb2.AllocateStripesReply", outcome.reply)
+        reply = cast("metadata_pb2.AllocateStripesReply", outcome.reply)
+        settings = self._machine.read(lambda state: state.space_settings.own(request.inode))
+        reply.compress, reply.dedup = settings.compression == "zstd", settings.dedup == "on"
+        return reply
 
     def _check_allocated(self, session: int, count: int) -> None:
         """Refuse stripes to a session that has many, and does not write them: the metadata keep them all."""

@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, replication_pb2, shares_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, replication_pb2, shares_pb2, space_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -146,3 +146,5 @@ REPLICATION_FOLLOW = Method("wormfs.v1.Replication/Follow", replication_pb2.Foll
 REPLICATION_ACKNOWLEDGE = Method("wormfs.v1.Replication/Acknowledge", replication_pb2.AcknowledgeRequest, replication_pb2.AcknowledgeReply)
 REPLICATION_GET_SNAPSHOT = Method("wormfs.v1.Replication/GetSnapshot", replication_pb2.GetSnapshotRequest, replication_pb2.GetSnapshotReply)
 REPLICATION_DIGEST = Method("wormfs.v1.Replication/Digest", replication_pb2.DigestRequest, replication_pb2.DigestReply)
+SPACE_SET_SETTINGS = Method("wormfs.v1.Space/SetSettings", space_pb2.SetSettingsRequest, space_pb2.PlaceSettings)
+SPACE_LIST_SETTINGS = Method("wormfs.v1.Space/ListSettings", space_pb2.ListSettingsRequest, space_pb2.ListSettingsReply)
