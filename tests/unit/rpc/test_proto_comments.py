@@ -24,6 +24,7 @@ from wormfs.rpc.v1 import (
     people_pb2,
     replication_pb2,
     shares_pb2,
+    space_pb2,
     types_pb2,
 )
 
@@ -46,6 +47,7 @@ FILES: tuple[FileDescriptor, ...] = tuple(
         people_pb2,
         replication_pb2,
         shares_pb2,
+        space_pb2,
         types_pb2,
     )
 )
