@@ -66,9 +66,10 @@ def locate_text(reply: cluster_pb2.LocateReply, path: str) -> str:
     for place in reply.stripes:
         stripe = place.stripe
         name = f"stripe {stripe.index}" if stripe.index < OVERLAY_FIRST_INDEX else "overlay"
-        lines.append(
-            f"{name} (id {stripe.stripe_id}, {stripe.k}+{stripe.m}, {human_bytes(stripe.length_bytes)})"
-        )
+        length = human_bytes(stripe.length_bytes)
+        if stripe.compressed_bytes:
+            length += f" compressed to {human_bytes(stripe.compressed_bytes)}"
+        lines.append(f"{name} (id {stripe.stripe_id}, {stripe.k}+{stripe.m}, {length})")
         for chunk in place.chunks:
             kind = "data  " if chunk.index < stripe.k else "parity"
             state = "" if chunk.online else "  OFFLINE"

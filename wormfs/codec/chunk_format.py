@@ -26,6 +26,8 @@ FORMAT_VERSION: Final = 1
 MAGIC: Final = b"WormFSck"
 
 CLUSTER_ID_MAX_BYTES: Final = 40
+_COMPRESSED: Final = 0x80
+"""In the byte of the codec. Older programs refuse such a chunk: they know no codec with this bit."""
 
 _PREFIX = struct.Struct(">8sHBBI")
 """Magic, version, this block's number, count of blocks, CRC32 of the other protected bytes."""
@@ -62,6 +64,7 @@ class ChunkHeader:
     chunk_length_bytes: int  # data in this file, padding included
     checksums: bytes  # XXH3-64, big endian, for each 16 KiB
     version: int = FORMAT_VERSION
+    compressed: bool = False  # codec/compression.py; `stripe_length_bytes` is then the compressed length
 
     @property
     def key(self) -> ChunkKey:
@@ -146,7 +149,7 @@ def pack_header(header: ChunkHeader) -> bytes:
         header.chunk_index,
         header.k,
         header.m,
-        header.codec,
+        header.codec | (_COMPRESSED if header.compressed else 0),
         len(header.checksums) // CHECKSUM_BYTES,
     )
     in_first, *in_later = _cut_checksums(header.checksums)
@@ -238,7 +241,8 @@ def _parse_fields(first: bytes, checksums: bytes) -> ChunkHeader:
             chunk_index=chunk_index,
             k=k,
             m=m,
-            codec=codec,
+            codec=codec & ~_COMPRESSED,
+            compressed=bool(codec & _COMPRESSED),
             stripe_length_bytes=stripe_length,
             chunk_length_bytes=chunk_length,
             checksums=checksums[: checksums_count * CHECKSUM_BYTES],

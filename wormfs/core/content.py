@@ -268,6 +268,7 @@ def complete_stripe(
     valid: int,
     holes: tuple[Span, ...] = (),
     seal: bytes = b"",
+    compressed: int = 0,
 ) -> Stripe:
     """Complete the record of a committed stripe from its allocation and the lengths that the client gives.
 
@@ -282,6 +283,8 @@ def complete_stripe(
     size = before.stripe_size_bytes
     if not 0 < length <= size or not 0 < valid <= length:
         raise InvalidError(f"stripe {stripe_id}: {valid} of {length} bytes do not fit a stripe of {size}")
+    if compressed and (compressed >= length or not view.content.new_format_used):
+        raise InvalidError(f"stripe {stripe_id}: {length} bytes cannot be stored compressed in {compressed}")
     if holes:
         check_holes(stripe_id, holes, valid)
     if index < OVERLAY_FIRST_INDEX and index * size + valid > FILE_SIZE_MAX_BYTES:
@@ -292,11 +295,12 @@ def complete_stripe(
         allocation.codec,
         allocation.k,
         allocation.m,
-        chunk_length_bytes(coded_length_bytes(length, seal), allocation.k),
+        chunk_length_bytes(coded_length_bytes(compressed or length, seal), allocation.k),
         length,
         valid,
         allocation.disks,
         holes,
         allocation.policy,
         seal=seal,
+        compressed_bytes=compressed,
     )

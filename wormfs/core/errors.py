@@ -240,6 +240,10 @@ class SealBrokenError(DataLossError):
     """Encrypted bytes that their key does not open: somebody changed them, or put them elsewhere."""
 
 
+class FramesBrokenError(DataLossError):
+    """A compressed stripe that cannot be decompressed: its writer made it wrongly."""
+
+
 class TooFewChunksError(DataLossError):
     """Fewer than k chunks of a stripe can be read."""
 

@@ -40,6 +40,8 @@ def release(state: State, inode: int, stripes: Iterable[Stripe]) -> None:
     for stripe in {stripe.stripe_id: stripe for stripe in stripes}.values():  # a file may have had one twice
         if not stripe.file or not state.content.owners(stripe.stripe_id, 1):
             state.garbage.add(stripe.file or inode, stripe.stripe_id, stripe.disks)
+            if stripe.compressed_bytes:
+                state.content.forget_compressed(stripe)
 
 
 def replace(state: State, inode: int, old: Stripe, new: Stripe) -> None:

@@ -85,6 +85,7 @@ class Stripe(NamedTuple):
     policy: int = 0  # number of the policy that it was written for
     file: int = 0  # 0: it has one owner; else the inode that names its chunks: see core/owners.py
     seal: bytes = b""  # how its bytes are encrypted: see core/sealing.py; empty: they are not
+    compressed_bytes: int = 0  # what compression made of `length_bytes`; 0: the stripe is not compressed
 
     @property
     def held_bytes(self) -> int:
@@ -93,8 +94,8 @@ class Stripe(NamedTuple):
 
     @property
     def coded_bytes(self) -> int:
-        """What the erasure code got: more than `length_bytes` if the stripe is encrypted."""
-        return coded_length_bytes(self.length_bytes, self.seal)
+        """What the erasure code got: the stripe's bytes after compression and encryption."""
+        return coded_length_bytes(self.compressed_bytes or self.length_bytes, self.seal)
 
 
 class FileStripe(NamedTuple):

@@ -139,6 +139,10 @@ class ContentView(Protocol):
     def owners(self, stripe_id: int, limit: int = -1) -> list[FileStripe]:
         """The places in files that have this stripe, by inode and index; none unless its `file` is set."""
 
+    @property
+    def new_format_used(self) -> bool:
+        """Whether the state may hold what release 0.3.0 does not know."""
+
     def tail_offset(self, row: Inode, rows: int) -> int:
         """The lowest file offset after which at most `rows` stripes and `rows` extents begin."""
 
@@ -154,6 +158,9 @@ class Content(ContentView, Protocol):
 
     def delete_stripes(self, inode: int, indexes: Iterable[int]) -> None:
         """Remove stripes that exist."""
+
+    def forget_compressed(self, stripe: Stripe) -> None:
+        """A compressed stripe has lost its last owner."""
 
     def use_new_format(self) -> None:
         """From now on the state may hold what release 0.3.0 does not know, which must refuse it."""

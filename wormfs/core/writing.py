@@ -46,6 +46,7 @@ class WrittenStripe(NamedTuple):
     valid_bytes: int
     holes: tuple[Span, ...] = ()
     seal: bytes = b""
+    compressed_bytes: int = 0
 
 
 class Placement(NamedTuple):
@@ -200,7 +201,9 @@ def decide_replace_stripe(
     if row is None or old is None or old.stripe_id != old_stripe_id:
         return Decision(())
     lengths = old.length_bytes, old.valid_bytes
-    stripe = complete_stripe(view, row, holder, index, new_stripe_id, *lengths, seal=old.seal)
+    stripe = complete_stripe(
+        view, row, holder, index, new_stripe_id, *lengths, (), old.seal, old.compressed_bytes
+    )
     event = StripeReplaced(inode, (stripe._replace(holes=old.holes),), old_stripe_id)
     return Decision((event,), touched=tell_owners(view, inode, old))
 

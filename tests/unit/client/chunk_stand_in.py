@@ -11,6 +11,7 @@ import trio
 
 from tests.unit.client.masters import Masters
 from tests.unit.node.serving import POLICY, join
+from wormfs.client.content.chunk_calls import payload_bytes
 from wormfs.client.content.stripe_writer import _Failures
 from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import ChunksRefusedError, NoSpaceError, TooFewChunksError
@@ -48,6 +49,8 @@ class Stripes:
         """Stripes that are sent while this is here are stored once it is set."""
         self.reads = 0
         """How many stripes, or parts of stripes, were requested."""
+        self.read_bytes = 0
+        """How many bytes these requests asked for."""
         self.asked = trio.Event()
         """A read came while they were held, or down; or a stripe that has to wait."""
         self._go_on = trio.Event()
@@ -93,20 +96,23 @@ class Stripes:
         self.puts += 1
         if self.refusing:
             return _Failures(waiting=set(), disks=list(stripe.disks), messages=["refused"])
-        self.kept[stripe.stripe_id] = bytes(buffer[: coded_length_bytes(stripe.length_bytes, stripe.seal)])
+        self.kept[stripe.stripe_id] = bytes(buffer[: coded_length_bytes(payload_bytes(stripe), stripe.seal)])
         return _Failures(waiting=set())
 
     async def _read_range(
         self, inode: int, stripe: types_pb2.Stripe, chunk: int, start_bytes: int, end_bytes: int
     ) -> bytearray:
         whole = bytearray(stripe.k * stripe.chunk_length_bytes)
-        await self._read_full(inode, stripe, memoryview(whole))
+        await self._read_full(inode, stripe, memoryview(whole), end_bytes - start_bytes)
         start = chunk * stripe.chunk_length_bytes
         return whole[start + start_bytes : start + end_bytes]
 
-    async def _read_full(self, inode: int, stripe: types_pb2.Stripe, out: memoryview) -> None:
+    async def _read_full(
+        self, inode: int, stripe: types_pb2.Stripe, out: memoryview, part_bytes: int = 0
+    ) -> None:
         await trio.lowlevel.checkpoint()
         self.reads += 1
+        self.read_bytes += part_bytes or len(out)
         if self.down:
             self.asked.set()
             raise TooFewChunksError("0 of the 2 chunks needed can be read")

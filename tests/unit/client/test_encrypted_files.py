@@ -2,7 +2,7 @@
 
 import os
 import secrets
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -100,37 +100,44 @@ async def test_neither_disks_nor_metadata_have_a_plain_byte(tmp_path: Path) -> N
         assert SECRET in on_disk(place.made)  # else this test finds nothing
 
 
+async def change_at_random(
+    place: Place, handle: Handle, random: Random, make: Callable[[int], bytes]
+) -> None:
+    """Change a new file and a model alike, and compare them. `make`: gives so many bytes to write."""
+    model = bytearray()
+    for step in range(60):
+        at = random.randrange(3 * STRIPE_BYTES)
+        length = random.choice([1, 10, 100, 4096, 5000, 40_000, 100_000, STRIPE_BYTES])
+        what = random.random()
+        if what < 0.6:
+            at = len(model) if what < 0.2 else at  # an append
+            data = make(length)
+            await place.one.write(handle, at, data)
+            model.extend(bytes(max(0, at + length - len(model))))
+            model[at : at + length] = data
+        elif what < 0.75:
+            size = min(at, len(model))
+            await place.one.setattr(handle.inode, size_bytes=size)
+            del model[size:]
+        elif what < 0.85:
+            await place.one.allocate(handle, PUNCH_HOLE | KEEP_SIZE, at, length)
+            end = min(len(model), at + length)
+            model[at:end] = bytes(max(0, end - at))
+        elif what < 0.95:
+            await place.one.fsync(handle)
+        else:
+            assert await place.seen_by_other(handle) == model, step
+        start = random.randrange(len(model) + 1)
+        assert bytes(await place.one.read(handle, start, 4096)) == model[start : start + 4096], step
+    assert await place.seen_by_other(handle) == model
+    assert not list(place.made.machine.check_namespace())
+
+
 @pytest.mark.parametrize("seed", range(6))
 async def test_random_changes_give_what_a_plain_file_has(tmp_path: Path, seed: int) -> None:
     random = Random(seed)
     async with encrypted_share(tmp_path) as place:
-        handle, model = await place.new_file(b"f"), bytearray()
-        for step in range(60):
-            at = random.randrange(3 * STRIPE_BYTES)
-            length = random.choice([1, 10, 100, 4096, 5000, 40_000, 100_000, STRIPE_BYTES])
-            what = random.random()
-            if what < 0.6:
-                at = len(model) if what < 0.2 else at  # an append
-                data = random.randbytes(length)
-                await place.one.write(handle, at, data)
-                model.extend(bytes(max(0, at + length - len(model))))
-                model[at : at + length] = data
-            elif what < 0.75:
-                size = min(at, len(model))
-                await place.one.setattr(handle.inode, size_bytes=size)
-                del model[size:]
-            elif what < 0.85:
-                await place.one.allocate(handle, PUNCH_HOLE | KEEP_SIZE, at, length)
-                end = min(len(model), at + length)
-                model[at:end] = bytes(max(0, end - at))
-            elif what < 0.95:
-                await place.one.fsync(handle)
-            else:
-                assert await place.seen_by_other(handle) == model, step
-            start = random.randrange(len(model) + 1)
-            assert bytes(await place.one.read(handle, start, 4096)) == model[start : start + 4096], step
-        assert await place.seen_by_other(handle) == model
-        assert not list(place.made.machine.check_namespace())
+        await change_at_random(place, await place.new_file(b"f"), random, random.randbytes)
 
 
 async def test_copies_within_the_share_share_stripes_and_others_do_not(tmp_path: Path) -> None:

@@ -4,10 +4,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.node.serving import serving
-from wormfs.core.errors import NotSupportedError
+from tests.unit.node.serving import join, serving
+from wormfs.core.errors import InvalidError, NotSupportedError
+from wormfs.core.events import NewFormatUsed
+from wormfs.core.state import Decision
 from wormfs.rpc import methods as m
-from wormfs.rpc.v1 import metadata_pb2
+from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 
 pytestmark = pytest.mark.timeout(30)
 
@@ -51,3 +53,40 @@ async def test_nothing_is_shared_while_a_mount_is_there_that_knows_holes_only(tm
             await newer.command(m.METADATA_PUNCH_HOLE, metadata_pb2.PunchHoleRequest(inode=inode))
             with pytest.raises(NotSupportedError, match="older"):
                 await newer.command(m.METADATA_SHARE_RANGE, share)
+
+
+async def test_an_older_mount_never_gets_a_compressed_stripe(tmp_path: Path) -> None:
+    """It would give the compressed bytes to programs."""
+    async with serving(tmp_path) as served, served.mount(session=False) as newer:
+        join(served.nodes, "n", ["a", "b", "c"])
+        request = metadata_pb2.OpenSessionRequest(label="newer", reads_patches=True)
+        newer.session = (await newer.call(m.METADATA_OPEN_SESSION, request)).session_id
+        inode = (await newer.create(b"f")).attributes.inode
+        allocate = metadata_pb2.AllocateStripesRequest(inode=inode, count=1)
+        (stripe,) = (await newer.command(m.METADATA_ALLOCATE_STRIPES, allocate)).stripes
+
+        async def commit(compressed_bytes: int) -> None:
+            stripe.length_bytes = stripe.valid_bytes = 100_000
+            stripe.compressed_bytes = compressed_bytes
+            written = metadata_pb2.CommitWriteRequest(inode=inode, stripes=[stripe], size_bytes=100_000)
+            await newer.command(m.METADATA_COMMIT_WRITE, written)
+
+        with pytest.raises(InvalidError):  # older nodes may still follow the log
+            await commit(5000)
+        served.machine.change(lambda _: Decision((NewFormatUsed(),)))
+        with pytest.raises(InvalidError):  # chunks longer than the stripe would be
+            await commit(1 << 31)
+        await commit(5000)
+        listing = filesystem_pb2.ReadDirRequest(inode=1, want_attributes=True, content_bytes=1 << 20)
+        assert (await newer.call(m.METADATA_READ_DIR, listing)).entries[0].stripes[0].compressed_bytes == 5000
+        async with served.mount() as older:
+            with pytest.raises(NotSupportedError, match="too old"):
+                await older.call(m.METADATA_OPEN_FILE, metadata_pb2.OpenFileRequest(inode=inode))
+            with pytest.raises(NotSupportedError, match="too old"):
+                await older.take_lease(inode)
+            tree = metadata_pb2.ReadTreeRequest(inodes=[1], limit=9, content_bytes=1 << 20)
+            for page in (
+                await older.call(m.METADATA_READ_DIR, listing),
+                (await older.call(m.METADATA_READ_TREE, tree)).listings[0].page,
+            ):
+                assert [(each.has_content, len(each.stripes)) for each in page.entries] == [(False, 0)]

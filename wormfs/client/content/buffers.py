@@ -23,6 +23,10 @@ class BytesPool:
         self._idle_bytes -= length_bytes
         return idle.pop()
 
+    def acquire_room(self, length_bytes: int) -> bytearray:
+        """As `acquire`, perhaps longer. For lengths that seldom repeat, as those of compressed stripes."""
+        return self.acquire(1 << (length_bytes - 1).bit_length() if length_bytes else 0)
+
     def release(self, buffer: bytearray) -> None:
         """Take a buffer back. The caller must not use any view of the buffer afterwards."""
         idle = self._idle[len(buffer)] = self._idle.pop(len(buffer), [])

@@ -8,6 +8,11 @@ from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.v1 import chunk_pb2, types_pb2
 
 
+def payload_bytes(stripe: types_pb2.Stripe) -> int:
+    """The length of a stripe after compression, and before encryption and coding."""
+    return stripe.compressed_bytes or stripe.length_bytes
+
+
 def _get_request(
     inode: int, stripe: types_pb2.Stripe, index: int, start: int, length_bytes: int
 ) -> chunk_pb2.GetChunkRequest:
@@ -95,7 +100,8 @@ async def put_chunk(
         codec=stripe.codec,
         stripe_index=stripe.index,
         stripe_size_bytes=stripe_size_bytes,
-        stripe_length_bytes=stripe.length_bytes,
+        stripe_length_bytes=payload_bytes(stripe),
+        compressed=bool(stripe.compressed_bytes),
         checksums=checksums,
         upkeep=upkeep,
     )

@@ -1,14 +1,19 @@
-"""The file's bytes in stripes, decrypted if need be: a whole stripe, or a small range of it.
+"""The file's bytes in stripes, decrypted and decompressed if need be: a whole stripe, or a small range.
 
-Small ranges are read in checksum blocks, which are cached as the disks have them.
+Small ranges are read in checksum blocks, which are cached as the disks have them. The *payload* of a stripe
+is what gets encrypted and coded: the file's bytes, or what compression made of them.
 """
 
+from functools import partial
+
 from wormfs.client.content.buffers import BytesPool
+from wormfs.client.content.chunk_calls import payload_bytes
+from wormfs.client.content.compressed_stripes import FrameReader, decompress_stripe
 from wormfs.client.content.keyring import Keyring
 from wormfs.client.content.stripe_cache import StripeCache
 from wormfs.client.content.stripe_reader import StripeReader, block_range
 from wormfs.client.content.stripes_ahead import StripesAhead
-from wormfs.core.errors import SealBrokenError
+from wormfs.core.errors import FramesBrokenError, SealBrokenError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.core.sealing import Run, Seal, runs
 from wormfs.core.stripes import chunk_length_bytes
@@ -17,11 +22,15 @@ from wormfs.security.sealing import ShareKey, open_run
 
 
 def whole_bytes(stripe: types_pb2.Stripe) -> int:
-    """The length of a whole stripe with its padding, decrypted."""
+    """The room that `read_whole` needs: the stripe's length, perhaps with padding."""
+    return stripe.length_bytes if stripe.compressed_bytes else _padded_payload_bytes(stripe)
+
+
+def _padded_payload_bytes(stripe: types_pb2.Stripe) -> int:
     if not stripe.seal:
         return stripe.k * stripe.chunk_length_bytes
     parts = Seal.unpack(stripe.seal).parts
-    return parts * chunk_length_bytes(stripe.length_bytes, parts)
+    return parts * chunk_length_bytes(payload_bytes(stripe), parts)
 
 
 def _open(
@@ -31,6 +40,10 @@ def _open(
         open_run(key, Seal.unpack(stripe.seal), run, sealed, out)
     except SealBrokenError as error:
         raise SealBrokenError(f"stripe {stripe.stripe_id} of inode {inode}: {error.message}") from None
+
+
+def _broken(inode: int, stripe: types_pb2.Stripe, error: FramesBrokenError) -> FramesBrokenError:
+    return FramesBrokenError(f"stripe {stripe.stripe_id} of inode {inode}: {error.message}")
 
 
 class StripeContent:
@@ -44,18 +57,36 @@ class StripeContent:
         self._cache = cache
         self._pool = pool
         self._keys = keys
+        self._frames = FrameReader(cache)
 
     async def read_whole(self, inode: int, stripe: types_pb2.Stripe, out: memoryview) -> None:
-        """Fill `out`, whole_bytes() long. Raises TooFewChunksError, NoKeyError, SealBrokenError."""
+        """Fill `out`, whole_bytes() long.
+
+        Raises TooFewChunksError, NoKeyError, SealBrokenError, FramesBrokenError.
+        """
+        if not stripe.compressed_bytes:
+            await self._read_payload(inode, stripe, out)
+            return
+        padded_bytes = _padded_payload_bytes(stripe)
+        buffer = self._pool.acquire_room(padded_bytes)
+        await self._read_payload(inode, stripe, memoryview(buffer)[:padded_bytes])
+        try:
+            await decompress_stripe(memoryview(buffer)[: stripe.compressed_bytes], out)
+        except FramesBrokenError as error:
+            raise _broken(inode, stripe, error) from None
+        self._pool.release(buffer)
+
+    async def _read_payload(self, inode: int, stripe: types_pb2.Stripe, out: memoryview) -> None:
         if not stripe.seal:
             await self._read_full(inode, stripe, out)
             return
         seal = Seal.unpack(stripe.seal)
         key = await self._keys.key(seal.key)
-        buffer = self._pool.acquire(stripe.k * stripe.chunk_length_bytes)
-        with memoryview(buffer) as sealed:
+        sealed_bytes = stripe.k * stripe.chunk_length_bytes
+        buffer = (self._pool.acquire_room if stripe.compressed_bytes else self._pool.acquire)(sealed_bytes)
+        with memoryview(buffer)[:sealed_bytes] as sealed:
             await self._read_full(inode, stripe, sealed)
-            for run in runs(stripe.length_bytes, seal.parts, 0, len(out)):
+            for run in runs(payload_bytes(stripe), seal.parts, 0, len(out)):
                 blocks = sealed[run.coded_start_bytes : run.coded_start_bytes + run.coded_length_bytes]
                 _open(inode, stripe, key, run, blocks, out[run.start_bytes : run.end_bytes])
                 blocks.release()
@@ -69,6 +100,18 @@ class StripeContent:
         self, inode: int, stripe: types_pb2.Stripe, start: int, end: int, out: memoryview
     ) -> None:
         """Copy bytes [start, end) of a stripe into `out`. Raises as `read_whole`."""
+        if not stripe.compressed_bytes:
+            await self._read_payload_range(inode, stripe, start, end, out)
+            return
+        try:
+            read = partial(self._read_payload_range, inode, stripe)
+            await self._frames.read_range(stripe, start, end, out, read)
+        except FramesBrokenError as error:
+            raise _broken(inode, stripe, error) from None
+
+    async def _read_payload_range(
+        self, inode: int, stripe: types_pb2.Stripe, start: int, end: int, out: memoryview
+    ) -> None:
         if not stripe.seal:
             await self._read_coded(inode, stripe, start, end, out)
             return
@@ -76,7 +119,7 @@ class StripeContent:
             return
         seal = Seal.unpack(stripe.seal)
         key = await self._keys.key(seal.key)
-        for run in runs(stripe.length_bytes, seal.parts, start, end):
+        for run in runs(payload_bytes(stripe), seal.parts, start, end):
             sealed, opened = bytearray(run.coded_length_bytes), bytearray(run.length_bytes)
             coded_end = run.coded_start_bytes + run.coded_length_bytes
             await self._read_coded(inode, stripe, run.coded_start_bytes, coded_end, memoryview(sealed))

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 import trio
 
 from wormfs.client.content.buffers import BytesPool
-from wormfs.client.content.chunk_calls import get_chunk
+from wormfs.client.content.chunk_calls import get_chunk, payload_bytes
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.codec.erasure import get_codec
@@ -52,7 +52,7 @@ class StripeReader:
         Raises TooFewChunksError when fewer than k chunks can be read in time.
         """
         length = stripe.chunk_length_bytes
-        used = -(-coded_length_bytes(stripe.length_bytes, stripe.seal) // length)  # then only padding
+        used = -(-coded_length_bytes(payload_bytes(stripe), stripe.seal) // length)  # then only padding
         views = {j: out[j * length : (j + 1) * length] for j in range(stripe.k)}
         await self._read_chunks(inode, stripe, 0, length, {j: views[j] for j in range(used)})
         out[used * length : stripe.k * length] = bytes((stripe.k - used) * length)

@@ -13,7 +13,8 @@ from dataclasses import dataclass, field
 import trio
 
 from wormfs.client.content.buffers import BytesPool
-from wormfs.client.content.chunk_calls import put_chunk
+from wormfs.client.content.chunk_calls import payload_bytes, put_chunk
+from wormfs.client.content.compressed_stripes import compress_stripe
 from wormfs.client.content.convoy import Convoy
 from wormfs.client.content.window import Window
 from wormfs.client.master.peers import PeerTable
@@ -29,6 +30,7 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.limits import CHUNK_ALIGNMENT_BYTES, STRIPE_WIDTH_MAX
+from wormfs.core.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.sealing import sealed_length_bytes
 from wormfs.core.stripes import chunk_length_bytes
 from wormfs.rpc.methods import METADATA_ALLOCATE_STRIPES
@@ -104,7 +106,7 @@ class StripeWriter:
     ) -> types_pb2.Stripe:
         """Encode the first `length_bytes` of `buffer` and put every chunk; return the record to commit.
 
-        `key`: encrypt them first.
+        `key`: encrypt them first. If the file's settings say so, they are compressed before that.
 
         `buffer` has STRIPE_SLACK_BYTES of room after the stripe. No other task may change the buffer
         meanwhile. Raises NoSpaceError, or UnavailableError when no placement could be written within the
@@ -120,13 +122,12 @@ class StripeWriter:
                 raise UnavailableError(f"a stripe of inode {inode} got no placement from the master in time")
             stripe.index = index
             stripe.length_bytes = stripe.valid_bytes = length_bytes
-            if key is None:
-                stripe.chunk_length_bytes = chunk_length_bytes(length_bytes, stripe.k)
-                failures = await self._put_all(inode, stripe, stripe_size_bytes, buffer)
+            ahead = self._ahead.get(inode)
+            # Overlays are read in tiny pieces, and their bytes are compressed when they are folded.
+            if ahead is not None and ahead.compress and index < OVERLAY_FIRST_INDEX:
+                failures = await self._put_compressed(inode, stripe, stripe_size_bytes, buffer, key)
             else:
-                sealed = self._seal(stripe, buffer, key)
-                failures = await self._put_all(inode, stripe, stripe_size_bytes, sealed)
-                self._pool.release(sealed)
+                failures = await self._put_payload(inode, stripe, stripe_size_bytes, buffer, key)
             if not failures.disks:
                 return stripe
             self._abandoned.append(stripe.stripe_id)
@@ -147,14 +148,54 @@ class StripeWriter:
             await trio.sleep(pause_s)  # the second attempt, on other disks, follows at once
             pause_s = min(2 * pause_s or 0.05, 1.0)
 
+    async def _put_compressed(
+        self,
+        inode: int,
+        stripe: types_pb2.Stripe,
+        stripe_size_bytes: int,
+        buffer: bytearray,
+        key: ShareKey | None,
+    ) -> _Failures:
+        """Put the stripe compressed, or as it is if that saves too little."""
+        out = self._pool.acquire(stripe_size_bytes + STRIPE_SLACK_BYTES)
+        data = memoryview(buffer)[: stripe.length_bytes]
+        stripe.compressed_bytes = await compress_stripe(data, memoryview(out))
+        if not stripe.compressed_bytes:
+            self._pool.release(out)
+            return await self._put_payload(inode, stripe, stripe_size_bytes, buffer, key)
+        failures = await self._put_payload(inode, stripe, stripe_size_bytes, out, key)
+        self._pool.release(out)
+        return failures
+
+    async def _put_payload(
+        self,
+        inode: int,
+        stripe: types_pb2.Stripe,
+        stripe_size_bytes: int,
+        payload: bytearray,
+        key: ShareKey | None,
+    ) -> _Failures:
+        if key is None:
+            stripe.chunk_length_bytes = chunk_length_bytes(payload_bytes(stripe), stripe.k)
+            return await self._put_all(inode, stripe, stripe_size_bytes, payload)
+        sealed = self._seal(stripe, payload, key)
+        failures = await self._put_all(inode, stripe, stripe_size_bytes, sealed)
+        self._pool.release(sealed)
+        return failures
+
+    def _buffer_for(self, stripe: types_pb2.Stripe, length_bytes: int) -> bytearray:
+        """A buffer of at least this length."""
+        return (self._pool.acquire_room if stripe.compressed_bytes else self._pool.acquire)(length_bytes)
+
     def _seal(self, stripe: types_pb2.Stripe, buffer: bytearray, key: ShareKey) -> bytearray:
         """Encrypt a stripe into another buffer, and note in its record how."""
-        length, parts = stripe.length_bytes, stripe.k
+        length, parts = payload_bytes(stripe), stripe.k
         open_bytes = parts * chunk_length_bytes(length, parts)
         stripe.chunk_length_bytes = sealed_length_bytes(open_bytes // parts)
         buffer[length:open_bytes] = bytes(open_bytes - length)
-        sealed = self._pool.acquire(parts * stripe.chunk_length_bytes)
-        with memoryview(buffer)[:open_bytes] as data, memoryview(sealed) as out:
+        sealed_bytes = parts * stripe.chunk_length_bytes
+        sealed = self._buffer_for(stripe, sealed_bytes)
+        with memoryview(buffer)[:open_bytes] as data, memoryview(sealed)[:sealed_bytes] as out:
             stripe.seal = seal_stripe(key, data, length, parts, out).pack()
         return sealed
 
@@ -204,10 +245,10 @@ class StripeWriter:
         length = stripe.chunk_length_bytes
         data_end = stripe.k * length
         if not stripe.seal:
-            buffer[stripe.length_bytes : data_end] = bytes(data_end - stripe.length_bytes)
+            buffer[payload_bytes(stripe) : data_end] = bytes(data_end - payload_bytes(stripe))
         view = memoryview(buffer)
         codec = get_codec(stripe.codec, stripe.k, stripe.m)
-        parity_buffer = self._pool.acquire(0 if codec.makes_copies else stripe.m * length)
+        parity_buffer = self._buffer_for(stripe, 0 if codec.makes_copies else stripe.m * length)
         parity = memoryview(parity_buffer)
         chunks = [view[j * length : (j + 1) * length] for j in range(stripe.k)]
         if codec.makes_copies:

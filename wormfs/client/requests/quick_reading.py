@@ -77,7 +77,9 @@ class QuickReading:
         self, inode: int, stripe: types_pb2.Stripe, start: int, end: int, others_wait: Callable[[], bool]
     ) -> memoryview | None:
         """Bytes [start, end) of a stripe, if one checksum block holds them as they are."""
-        if stripe.seal or stripe.holes or stripe.length_bytes <= WHOLE_STRIPE_READ_BYTES:
+        if stripe.seal or stripe.compressed_bytes or stripe.holes:
+            return None
+        if stripe.length_bytes <= WHOLE_STRIPE_READ_BYTES:
             return None
         chunk_bytes = stripe.chunk_length_bytes
         chunk, within = divmod(start, chunk_bytes)

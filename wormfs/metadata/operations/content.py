@@ -110,7 +110,8 @@ ALLOCATE_STRIPES = Operation(
 
 def _written(stripe: types_pb2.Stripe) -> WrittenStripe:
     lengths = stripe.length_bytes, stripe.valid_bytes
-    return WrittenStripe(stripe.index, stripe.stripe_id, *lengths, hole_records(stripe.holes), stripe.seal)
+    form = stripe.seal, stripe.compressed_bytes
+    return WrittenStripe(stripe.index, stripe.stripe_id, *lengths, hole_records(stripe.holes), *form)
 
 
 def _commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest) -> Decision:

@@ -89,6 +89,15 @@ _PROBLEMS: tuple[tuple[str, str], ...] = (
         "AND g.file IN (s.inode, s.file) WHERE has_disk(s.disks, g.disk)",
     ),
     (
+        "stripe {0} is noted as compressed, but no file has it",
+        "SELECT stripe_id FROM compressed_stripes EXCEPT SELECT stripe_id FROM stripes "
+        "WHERE EXISTS (SELECT 1 FROM compressed_stripes)",
+    ),
+    (
+        "the settings of inode {0} outlived it",
+        "SELECT inode FROM space_settings LEFT JOIN inodes USING (inode) WHERE mode IS NULL",
+    ),
+    (
         "the owners of stripe {0} hold different records of it",
         "SELECT stripe_id FROM stripes WHERE stripe_id IN (SELECT stripe_id FROM stripes WHERE file != 0) "
         "GROUP BY stripe_id "

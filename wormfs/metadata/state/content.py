@@ -14,7 +14,8 @@ from wormfs.metadata.state.schema import NEW_FORMAT_VERSION
 
 _STRIPE_COLUMNS = (
     "stripe_index, stripe_id, codec, k, m, chunk_length_bytes, length_bytes, valid_bytes, disks, holes, "
-    "policy, file, seal"
+    "policy, file, seal, "
+    "coalesce((SELECT compressed_bytes FROM compressed_stripes c WHERE c.stripe_id = stripes.stripe_id), 0)"
 )
 _make_span = partial(tuple.__new__, Span)  # as Span._make, without a call of Python
 
@@ -104,12 +105,24 @@ class Content:
 
     def put_stripe(self, inode: int, stripe: Stripe) -> None:
         """Make or replace the stripe at its index."""
-        values = (inode, *stripe[:8], pack_disks(stripe.disks), pack_holes(stripe.holes), *stripe[10:])
+        values = (inode, *stripe[:8], pack_disks(stripe.disks), pack_holes(stripe.holes), *stripe[10:13])
         marks = ",".join("?" * len(values))
         if self._execute(f"INSERT OR IGNORE INTO stripes VALUES ({marks})", values).rowcount:
             self._count("stripes", 1)
         else:
             self._execute(f"INSERT OR REPLACE INTO stripes VALUES ({marks})", values)
+        if stripe.compressed_bytes:
+            row = stripe.stripe_id, stripe.length_bytes, stripe.compressed_bytes
+            if self._execute("INSERT OR IGNORE INTO compressed_stripes VALUES (?, ?, ?)", row).rowcount:
+                self._count("compressed_from_bytes", stripe.length_bytes)
+                self._count("compressed_to_bytes", stripe.compressed_bytes)
+
+    def forget_compressed(self, stripe: Stripe) -> None:
+        """A compressed stripe has lost its last owner."""
+        query = "DELETE FROM compressed_stripes WHERE stripe_id = ? RETURNING length_bytes, compressed_bytes"
+        for length_bytes, compressed_bytes in self._execute(query, (stripe.stripe_id,)).fetchall():
+            self._count("compressed_from_bytes", -length_bytes)
+            self._count("compressed_to_bytes", -compressed_bytes)
 
     def share_stripes(self, inode: int, first_index: int, end_index: int) -> None:
         """Set `file` of the stripes in [first, end) where it is 0: from now on they may have more owners."""

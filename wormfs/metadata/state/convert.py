@@ -73,6 +73,7 @@ def stripe_message(stripe: Stripe) -> types_pb2.Stripe:
         policy=stripe[10],
         file=stripe[11],
         seal=stripe[12],
+        compressed_bytes=stripe[13],
     )
 
 
@@ -92,6 +93,7 @@ def stripe_record(message: types_pb2.Stripe) -> Stripe:
         message.policy,
         message.file,
         message.seal,
+        message.compressed_bytes,
     )
 
 

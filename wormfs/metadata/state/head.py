@@ -16,6 +16,8 @@ _APART = frozenset({"log_id", "last_node", "last_disk"})
 _NEWER = frozenset(
     {
         "cluster_policy",
+        "compressed_from_bytes",
+        "compressed_to_bytes",
         "last_share",
         "new_format_used",
         "access_version",
@@ -45,6 +47,8 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "capability_key": 0,  # see core/capabilities.py
     "capability_key_ns": 0,
     "new_format_used": 0,  # 1: the state may hold what release 0.3.0 does not know
+    "compressed_from_bytes": 0,  # sums over the table compressed_stripes
+    "compressed_to_bytes": 0,
     "last_inode": 0,
     "last_stripe_id": 0,
     "last_session_id": 0,

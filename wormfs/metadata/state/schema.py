@@ -291,6 +291,15 @@ CREATE TABLE IF NOT EXISTS patches (
 );
 """
 
+SCHEMA_COMPRESSION = """
+-- One row for each compressed stripe, however many owners it has in `stripes`.
+CREATE TABLE IF NOT EXISTS compressed_stripes (
+    stripe_id        INTEGER PRIMARY KEY,
+    length_bytes     INTEGER NOT NULL,     -- as in stripes
+    compressed_bytes INTEGER NOT NULL      -- 1 to length_bytes - 1, before encryption
+);
+"""
+
 SCHEMA_SPACE_SETTINGS = """
 -- Own settings of directories and files: core/space_settings.py. An empty value is not set.
 CREATE TABLE IF NOT EXISTS space_settings (
@@ -319,6 +328,7 @@ MIGRATIONS: tuple[str, ...] = (
 NEW_FORMAT: tuple[str, ...] = (
     SCHEMA_OVERLAYS,  # each script on a line of its own
     SCHEMA_SPACE_SETTINGS,
+    SCHEMA_COMPRESSION,
 )
 """The step after MIGRATIONS. Its scripts only add tables and indexes (IF NOT EXISTS), and run at each start.
 
@@ -381,6 +391,7 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ("", "SELECT * FROM logins ORDER BY number"),
     ("", "SELECT * FROM patches ORDER BY inode, stripe_index"),
     ("", "SELECT * FROM space_settings ORDER BY inode"),
+    ("", "SELECT * FROM compressed_stripes ORDER BY stripe_id"),
 )
 """The queries for the digest, with names: all tables but head.
 

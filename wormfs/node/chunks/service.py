@@ -147,6 +147,7 @@ class ChunkService:
                 stripe_length_bytes=request.stripe_length_bytes,
                 chunk_length_bytes=buffer.length_bytes,
                 checksums=request.checksums,
+                compressed=request.compressed,
             )
             name = (request.disk, header.key)
             if name not in self._deleted:

@@ -1,13 +1,16 @@
 """Keeps the new format (state/schema.py) away from the programs of release 0.3.0.
 
-Such a node would stop at the first new event. Such a mount would read the old bytes under patches.
+Such a node would stop at the first new event. Such a mount would read the old bytes under patches, and
+compressed bytes as data.
 """
+
+from collections.abc import Iterable
 
 from wormfs.core.errors import NotSupportedError
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.nodes import Nodes
-from wormfs.rpc.v1 import metadata_pb2
+from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 
 
 class FormatGate:
@@ -38,9 +41,33 @@ class FormatGate:
             self.require("overlays")
 
     def check_reply(self, session: int, reply: object) -> None:
-        """Raise NotSupportedError if a map with patches is for an older mount, which connected later."""
-        if not isinstance(reply, metadata_pb2.FileMapReply) or not reply.patches:
+        """Keep content in the new format from an older mount, which connected later.
+
+        Raises NotSupportedError for a map with such content. Listings lose it: the mount then asks for maps.
+        """
+        notes = self._notes.get(session)
+        if notes is None or notes.reads_patches:
             return
-        notes, inode = self._notes.get(session), reply.attributes.inode
-        if notes is not None and not notes.reads_patches:
-            raise NotSupportedError(f"inode {inode} has overlays: upgrade the program, which is too old")
+        match reply:
+            case metadata_pb2.FileMapReply() if reply.patches or _has_new_stripes(reply.stripes):
+                what = "overlays" if reply.patches else "stripes in a newer format"
+                raise NotSupportedError(
+                    f"inode {reply.attributes.inode} has {what}: upgrade the program, which is too old"
+                )
+            case filesystem_pb2.ReadDirReply():
+                _leave_out_new_stripes(reply)
+            case metadata_pb2.ReadTreeReply():
+                for listing in reply.listings:
+                    _leave_out_new_stripes(listing.page)
+
+
+def _has_new_stripes(stripes: Iterable[types_pb2.Stripe]) -> bool:
+    return any(stripe.compressed_bytes for stripe in stripes)
+
+
+def _leave_out_new_stripes(page: filesystem_pb2.ReadDirReply) -> None:
+    for entry in page.entries:
+        if _has_new_stripes(entry.stripes):
+            entry.has_content = False
+            entry.ClearField("stripes")
+            entry.ClearField("extents")

@@ -114,6 +114,7 @@ class StripeCopier:
         whole = types_pb2.Stripe()
         whole.CopyFrom(new)
         whole.index, whole.length_bytes = old.index, old.length_bytes
+        whole.compressed_bytes = old.compressed_bytes
         await self._put_all(inode, whole, dict(enumerate(chunks)), stripe_size_bytes)
 
     async def copy(

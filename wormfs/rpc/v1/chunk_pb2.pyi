@@ -18,7 +18,7 @@ class ChunkId(_message.Message):
     def __init__(self, file: _Optional[int] = ..., stripe_id: _Optional[int] = ..., index: _Optional[int] = ...) -> None: ...
 
 class PutChunkRequest(_message.Message):
-    __slots__ = ("cluster_id", "disk", "chunk", "k", "m", "codec", "stripe_index", "stripe_size_bytes", "stripe_length_bytes", "checksums", "data", "upkeep", "capability")
+    __slots__ = ("cluster_id", "disk", "chunk", "k", "m", "codec", "stripe_index", "stripe_size_bytes", "stripe_length_bytes", "checksums", "data", "upkeep", "capability", "compressed")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     DISK_FIELD_NUMBER: _ClassVar[int]
     CHUNK_FIELD_NUMBER: _ClassVar[int]
@@ -32,6 +32,7 @@ class PutChunkRequest(_message.Message):
     DATA_FIELD_NUMBER: _ClassVar[int]
     UPKEEP_FIELD_NUMBER: _ClassVar[int]
     CAPABILITY_FIELD_NUMBER: _ClassVar[int]
+    COMPRESSED_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     disk: int
     chunk: ChunkId
@@ -45,7 +46,8 @@ class PutChunkRequest(_message.Message):
     data: bytes
     upkeep: bool
     capability: bytes
-    def __init__(self, cluster_id: _Optional[str] = ..., disk: _Optional[int] = ..., chunk: _Optional[_Union[ChunkId, _Mapping]] = ..., k: _Optional[int] = ..., m: _Optional[int] = ..., codec: _Optional[_Union[_types_pb2.Codec, str]] = ..., stripe_index: _Optional[int] = ..., stripe_size_bytes: _Optional[int] = ..., stripe_length_bytes: _Optional[int] = ..., checksums: _Optional[bytes] = ..., data: _Optional[bytes] = ..., upkeep: _Optional[bool] = ..., capability: _Optional[bytes] = ...) -> None: ...
+    compressed: bool
+    def __init__(self, cluster_id: _Optional[str] = ..., disk: _Optional[int] = ..., chunk: _Optional[_Union[ChunkId, _Mapping]] = ..., k: _Optional[int] = ..., m: _Optional[int] = ..., codec: _Optional[_Union[_types_pb2.Codec, str]] = ..., stripe_index: _Optional[int] = ..., stripe_size_bytes: _Optional[int] = ..., stripe_length_bytes: _Optional[int] = ..., checksums: _Optional[bytes] = ..., data: _Optional[bytes] = ..., upkeep: _Optional[bool] = ..., capability: _Optional[bytes] = ..., compressed: _Optional[bool] = ...) -> None: ...
 
 class PutChunkReply(_message.Message):
     __slots__ = ("users_bytes_s",)

@@ -65,7 +65,7 @@ class Attributes(_message.Message):
     def __init__(self, inode: _Optional[int] = ..., mode: _Optional[int] = ..., nlink: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., rdev: _Optional[int] = ..., size_bytes: _Optional[int] = ..., allocated_bytes: _Optional[int] = ..., atime_ns: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., ctime_ns: _Optional[int] = ..., change: _Optional[int] = ..., stripe_size_bytes: _Optional[int] = ..., birth_ns: _Optional[int] = ..., share: _Optional[int] = ..., flags: _Optional[int] = ...) -> None: ...
 
 class Stripe(_message.Message):
-    __slots__ = ("index", "stripe_id", "codec", "k", "m", "chunk_length_bytes", "length_bytes", "valid_bytes", "disks", "holes", "policy", "file", "capability", "seal")
+    __slots__ = ("index", "stripe_id", "codec", "k", "m", "chunk_length_bytes", "length_bytes", "valid_bytes", "disks", "holes", "policy", "file", "capability", "seal", "compressed_bytes")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     STRIPE_ID_FIELD_NUMBER: _ClassVar[int]
     CODEC_FIELD_NUMBER: _ClassVar[int]
@@ -80,6 +80,7 @@ class Stripe(_message.Message):
     FILE_FIELD_NUMBER: _ClassVar[int]
     CAPABILITY_FIELD_NUMBER: _ClassVar[int]
     SEAL_FIELD_NUMBER: _ClassVar[int]
+    COMPRESSED_BYTES_FIELD_NUMBER: _ClassVar[int]
     index: int
     stripe_id: int
     codec: Codec
@@ -94,7 +95,8 @@ class Stripe(_message.Message):
     file: int
     capability: bytes
     seal: bytes
-    def __init__(self, index: _Optional[int] = ..., stripe_id: _Optional[int] = ..., codec: _Optional[_Union[Codec, str]] = ..., k: _Optional[int] = ..., m: _Optional[int] = ..., chunk_length_bytes: _Optional[int] = ..., length_bytes: _Optional[int] = ..., valid_bytes: _Optional[int] = ..., disks: _Optional[_Iterable[int]] = ..., holes: _Optional[_Iterable[_Union[Hole, _Mapping]]] = ..., policy: _Optional[int] = ..., file: _Optional[int] = ..., capability: _Optional[bytes] = ..., seal: _Optional[bytes] = ...) -> None: ...
+    compressed_bytes: int
+    def __init__(self, index: _Optional[int] = ..., stripe_id: _Optional[int] = ..., codec: _Optional[_Union[Codec, str]] = ..., k: _Optional[int] = ..., m: _Optional[int] = ..., chunk_length_bytes: _Optional[int] = ..., length_bytes: _Optional[int] = ..., valid_bytes: _Optional[int] = ..., disks: _Optional[_Iterable[int]] = ..., holes: _Optional[_Iterable[_Union[Hole, _Mapping]]] = ..., policy: _Optional[int] = ..., file: _Optional[int] = ..., capability: _Optional[bytes] = ..., seal: _Optional[bytes] = ..., compressed_bytes: _Optional[int] = ...) -> None: ...
 
 class Hole(_message.Message):
     __slots__ = ("offset_bytes", "length_bytes")
