@@ -67,6 +67,9 @@ def fill(state: SqliteState, directories: int, files_each: int) -> None:
     state.inodes.put(root._replace(nlink=root.nlink + directories))
     state.inodes.use_number(_FIRST + directories + files)
     state.head.count("inodes", directories + files)
+    state.totals.distrust()
+    while not state.totals.are_counted:
+        state.totals.count_page(50_000)
     state.commit()
 
 

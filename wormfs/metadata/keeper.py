@@ -33,6 +33,10 @@ SYNC_INTERVAL_S = 0.5
 CARE_INTERVAL_S = 1.0
 CHECKPOINT_LOG_BYTES = 64 << 20
 """A checkpoint is taken when the log since the last one is longer than this and than the state."""
+COUNTED_PAGE = 500
+"""Names that are added to the totals at once, if they must be counted anew. Requests wait some ms then."""
+COUNTING_S = 2.0
+"""How long a care round counts."""
 WAL_MAX_BYTES = 8 << 20
 WAL_PASSES = 3
 """Each pass of the thread moves what came during the one before, so little is left for the event loop."""
@@ -410,6 +414,23 @@ class StateKeeper:
         elif self._log.log_bytes > CHECKPOINT_LOG_BYTES and self._log.log_bytes > self._state_bytes():
             await self.checkpoint()
         await self._move_wal()
+        await self.count_totals(COUNTING_S)
+
+    async def count_totals(self, limit_s: float) -> bool:
+        """Go on counting the totals, if an older program has used the state. True: they are complete."""
+
+        def count(state: SqliteState) -> None:
+            state.begin()
+            state.totals.count_page(COUNTED_PAGE)
+
+        until_s = trio.current_time() + limit_s
+        while not self.state.totals.are_counted:
+            began_s = trio.current_time()
+            if began_s > until_s:
+                return False
+            self.read(count)
+            await trio.sleep(trio.current_time() - began_s)  # requests get half of the time
+        return True
 
     def _state_bytes(self) -> int:
         return state_files.state_path(self.disk).stat().st_size

@@ -35,6 +35,7 @@ from wormfs.metadata.state import checks
 from wormfs.metadata.state.convert import fill_attributes, stripe_message
 from wormfs.metadata.state.files import state_path
 from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.metadata.state.totals_check import WRONG_TOTALS
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 from wormfs.settings.clocks import wall_time_ns
 
@@ -313,9 +314,12 @@ class Machine:
             self.keeper.commit()
             database = state_path(self.keeper.disk)
         try:
-            return await trio.to_thread.run_sync(_problems_of, database)
+            problems = await trio.to_thread.run_sync(_problems_of, database)
         except sqlite3.Error as error:
             raise UnavailableError(f"{database}: the metadata state cannot be read: {error}") from error
+        if any(each.startswith(WRONG_TOTALS) for each in problems):
+            self.read(lambda state: state.totals.distrust())
+        return problems
 
 
 def _tell_directories(state: SqliteState, request: NameChange, outcome: Outcome) -> None:

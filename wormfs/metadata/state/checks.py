@@ -9,6 +9,7 @@ from wormfs.core.patches import OVERLAY_FIRST_INDEX, overlay_index, page_of, pat
 from wormfs.metadata.state.columns import unpack_disks, unpack_holes
 from wormfs.metadata.state.schema import DIGESTED
 from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.metadata.state.totals_check import totals_problems
 
 _PROBLEMS: tuple[tuple[str, str], ...] = (
     (
@@ -133,6 +134,11 @@ def check_namespace(state: SqliteState) -> Iterator[str]:
     """Problems of the state's own structure, one line each. Reads every table."""
     state.begin()
     state.flush()
+    problems = list(_structure_problems(state))
+    yield from problems or totals_problems(state)  # a broken structure has no right totals
+
+
+def _structure_problems(state: SqliteState) -> Iterator[str]:
     state.connection.create_function("hole_bytes", 1, _hole_bytes, deterministic=True)
     state.connection.create_function("has_disk", 2, _has_disk, deterministic=True)
     state.connection.create_function("patched_bytes", 1, patched_bytes, deterministic=True)

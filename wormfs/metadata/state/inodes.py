@@ -23,6 +23,8 @@ class Inodes:
         self._head = head
         self._rows: dict[int, Inode | None] = {}  # None: there is no such inode
         self._dirty: set[int] = set()
+        self.replaced: dict[int, Inode | None] = {}
+        """Changed rows as they were when totals.py took its notes last; None: the inode is new."""
 
     def flush(self) -> None:
         """Write changed rows to the database."""
@@ -78,10 +80,10 @@ class Inodes:
         """Make or replace."""
         number = inode.inode
         # A number above the last one used is new for certain: no need to ask the table.
-        if self._rows.get(number) is None and (
-            number > self._head.numbers["last_inode"] or self.get(number) is None
-        ):
+        old = self._rows.get(number)
+        if old is None and (number > self._head.numbers["last_inode"] or (old := self.get(number)) is None):
             self._head.count("inodes", 1)
+        self.replaced.setdefault(number, old)
         self._rows[number] = inode
         self._dirty.add(number)
         if len(self._dirty) >= CHANGED_ROWS:
@@ -89,6 +91,7 @@ class Inodes:
 
     def delete(self, inode: int) -> None:
         """Remove the row."""
+        self.replaced.setdefault(inode, self.get(inode))
         self._rows[inode] = None
         self._dirty.add(inode)
         self._head.count("inodes", -1)

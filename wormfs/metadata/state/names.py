@@ -4,6 +4,7 @@ Directories that programs fill are also in memory, whole, so that looking for a 
 """
 
 import sqlite3
+from collections import defaultdict
 
 from wormfs.core.records import Inode
 from wormfs.metadata.state.inodes import Inodes
@@ -12,6 +13,9 @@ CACHED_NAMES = 32_768  # about 4 MiB
 LOADED_NAMES = 32
 """A directory with fewer names is read whole when a name is missed in it."""
 _LISTED_COLUMNS = ", ".join(f"i.{field}" for field in Inode._fields)
+
+NameChange = tuple[int, bytes, int]
+"""A directory, a name in it, and 1 if an inode got this name, or -1 if it lost it."""
 
 
 class Names:
@@ -22,6 +26,8 @@ class Names:
         self._inodes = inodes
         self._whole: dict[int, dict[bytes, int] | None] = {}  # by directory; None: it has too many names
         self._cached = 0  # no fewer than the directories and names in `_whole`
+        self.changes: defaultdict[int, list[NameChange]] = defaultdict(list)
+        """By inode, since totals.py took its notes last."""
 
     def load(self) -> None:
         """Forget all names in memory."""
@@ -61,7 +67,12 @@ class Names:
 
     def put(self, parent: int, name: bytes, inode: int) -> None:
         """Make or replace."""
-        self._execute("INSERT OR REPLACE INTO entries VALUES (?, ?, ?)", (parent, name, inode))
+        if not self._execute(
+            "INSERT OR IGNORE INTO entries VALUES (?, ?, ?)", (parent, name, inode)
+        ).rowcount:
+            self._note_gone(parent, name)
+            self._execute("INSERT OR REPLACE INTO entries VALUES (?, ?, ?)", (parent, name, inode))
+        self.changes[inode].append((parent, name, 1))
         names = self._whole.get(parent)
         if names is not None:
             names[name] = inode
@@ -69,10 +80,16 @@ class Names:
 
     def delete(self, parent: int, name: bytes) -> None:
         """Remove the name."""
+        self._note_gone(parent, name)
         self._execute("DELETE FROM entries WHERE parent = ? AND name = ?", (parent, name))
         names = self._whole.get(parent)
         if names is not None:
             names.pop(name, None)
+
+    def _note_gone(self, parent: int, name: bytes) -> None:
+        inode = self.get(parent, name)
+        if inode is not None:
+            self.changes[inode].append((parent, name, -1))
 
     def page(self, parent: int, after: bytes, limit: int) -> list[tuple[bytes, int]]:
         """Names behind `after` in byte order, with their inodes."""

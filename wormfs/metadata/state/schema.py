@@ -311,6 +311,36 @@ CREATE TABLE IF NOT EXISTS space_settings (
 CREATE INDEX IF NOT EXISTS directories_with_settings ON space_settings (inode) WHERE is_directory;
 """
 
+SCHEMA_TOTALS = """
+-- Derived from inodes and entries, and not in the digest: totals.py. Sums past 63 bits are decimal text.
+CREATE TABLE IF NOT EXISTS totals (        -- of directories that have entries; core/totals.py has the fields
+    directory    INTEGER PRIMARY KEY,
+    bytes        BLOB NOT NULL,
+    stored_bytes BLOB NOT NULL,
+    files        INTEGER NOT NULL,
+    directories  INTEGER NOT NULL,
+    changed_ns   INTEGER NOT NULL
+);
+CREATE TABLE IF NOT EXISTS user_totals (
+    uid    INTEGER PRIMARY KEY,
+    bytes  BLOB NOT NULL,
+    inodes INTEGER NOT NULL
+);
+CREATE TABLE IF NOT EXISTS homes (
+    inode     INTEGER NOT NULL,            -- anything but a directory
+    directory INTEGER NOT NULL,
+    names     INTEGER NOT NULL,            -- that it has there; at least 1
+    PRIMARY KEY (inode, directory)
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS counted (
+    one     INTEGER PRIMARY KEY,
+    applied INTEGER NOT NULL,              -- not the head's: an older program went on, and the sums are old
+    parent  INTEGER NOT NULL,              -- the last entry that is in the sums
+    name    BLOB NOT NULL,
+    inode   INTEGER NOT NULL               -- the last inode that is in user_totals
+);
+"""
+
 MIGRATIONS: tuple[str, ...] = (
     SCHEMA_V1,
     SCHEMA_V2,
@@ -327,6 +357,7 @@ MIGRATIONS: tuple[str, ...] = (
 """Script i takes a database from version i to i + 1. Never edit one that was released."""
 NEW_FORMAT: tuple[str, ...] = (
     SCHEMA_OVERLAYS,  # each script on a line of its own
+    SCHEMA_TOTALS,
     SCHEMA_SPACE_SETTINGS,
     SCHEMA_COMPRESSION,
 )

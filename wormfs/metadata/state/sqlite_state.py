@@ -28,6 +28,7 @@ from wormfs.metadata.state.sessions import Sessions
 from wormfs.metadata.state.share_keys import ShareKeys
 from wormfs.metadata.state.shares import Shares
 from wormfs.metadata.state.space_settings import SpaceSettingRows
+from wormfs.metadata.state.totals import TotalsTables
 
 WAL_KEPT_BYTES = 64 << 20
 """The write-ahead log's file is used again, not cut: freeing its blocks would stall the event loop."""
@@ -100,6 +101,7 @@ class SqliteState:
         self.cluster = Cluster(connection, self.head)
         self.access = Access(connection, self.head)
         self.accounts = Accounts(connection)
+        self.totals = TotalsTables(connection, self.head, self.inodes, self.names)
         self._open = False
         self._load()
 
@@ -108,6 +110,7 @@ class SqliteState:
         self.head.load()
         self.inodes.load()
         self.names.load()
+        self.totals.load()
         self.sessions.load()
         self.policies.load()
         self.space_settings.load()
@@ -118,6 +121,7 @@ class SqliteState:
 
     def flush(self) -> None:
         """Write back what is kept in Python, so that queries over tables see it."""
+        self.totals.flush()
         self.inodes.flush()
         self.sessions.flush()
         self.head.flush()

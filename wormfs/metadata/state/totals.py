@@ -1,0 +1,298 @@
+"""The totals of directories and users, and the directories in which each file has names (its *homes*).
+
+All of it is derived: no event and no digest knows of it, and each replica computes its own.
+
+- A change only leaves a note: `Inodes.replaced` has the rows as they were, `Names.changes` the names that
+  came and went. `settle` adds all notes up, so a thousand changes in a directory climb the tree once. It must
+  not be called in the middle of an event.
+- A state that another program has changed is *counted* anew, page by page, while changes go on. Only names
+  and inodes up to the count's place are in the sums, and only their changes are added.
+"""
+
+import sqlite3
+from collections import defaultdict
+from collections.abc import Sequence
+from heapq import heapify, heappop, heappush
+from operator import attrgetter
+from typing import NamedTuple
+
+from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
+from wormfs.core.records import Inode
+from wormfs.core.totals import Totals
+from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.inodes import Inodes
+from wormfs.metadata.state.names import NameChange, Names
+
+_NOTHING = Totals()
+_SUMMED = attrgetter("size_bytes", "allocated_bytes", "ctime_ns")
+
+
+class _Place(NamedTuple):
+    """The last name, and the last inode, that are counted."""
+
+    parent: int
+    name: bytes
+    inode: int
+
+
+_BEGIN = _Place(0, b"", 0)
+_END = _Place(NUMBER_MAX, b"", NUMBER_MAX)
+
+
+def _column(number: int) -> int | str:
+    """Sums of the sizes of sparse files may pass SQLite's 63 bits."""
+    return number if number <= NUMBER_MAX else str(number)
+
+
+class _Deltas:
+    """What is to be added to the three tables."""
+
+    def __init__(self) -> None:
+        self.directories: defaultdict[int, list[int]] = defaultdict(lambda: [0, 0, 0, 0, 0])  # as Totals
+        self.users: defaultdict[int, list[int]] = defaultdict(lambda: [0, 0])  # bytes, inodes
+        self.homes: list[tuple[int, int, int]] = []  # inode, directory, names
+        self.left: list[tuple[int, int]] = []  # homes that have no name any more
+
+    def add_file(self, directory: int, row: Inode, names: int) -> None:
+        sums = self.directories[directory]
+        sums[0] += names * row.size_bytes
+        sums[1] += names * row.allocated_bytes
+        sums[2] += names
+        if names > 0 and row.ctime_ns > sums[4]:
+            sums[4] = row.ctime_ns
+
+    def add_tree(self, directory: int, below: Totals, sign: int) -> None:
+        sums = self.directories[directory]
+        for at in range(4):
+            sums[at] += sign * below[at]
+        if sign > 0:
+            sums[4] = max(sums[4], below.changed_ns)
+
+    def add_owner(self, row: Inode | None, sign: int) -> None:
+        if row is not None and row.nlink:
+            sums = self.users[row.uid]
+            sums[0] += sign * row.size_bytes
+            sums[1] += sign
+
+
+class TotalsTables:
+    """See the module. Figures are right only while `are_counted`."""
+
+    def __init__(self, connection: sqlite3.Connection, head: Head, inodes: Inodes, names: Names) -> None:
+        self._connection = connection
+        self._execute = connection.execute
+        self._head = head
+        self._inodes = inodes
+        self._names = names
+        self._place: _Place | None = None  # None: the tables are of another state
+        self._stored: tuple[int, _Place | None] = (0, None)
+
+    def load(self) -> None:
+        """Find out how far the tables can be trusted. Drops all notes; writes nothing."""
+        self._inodes.replaced.clear()
+        self._names.changes.clear()
+        applied = self._head.applied
+        found = self._execute("SELECT parent, name, inode FROM counted WHERE applied = ?", (applied,))
+        row = found.fetchone()
+        self._place = _Place._make(row) if row else None if applied else _END
+        self._stored = (applied, self._place)
+
+    def flush(self) -> None:
+        """Settle, and store the entry up to which the tables are right."""
+        self.settle()
+        now = (self._head.applied, self._place)
+        if self._place is not None and now != self._stored:
+            self._execute("INSERT OR REPLACE INTO counted VALUES (1, ?, ?, ?, ?)", (now[0], *self._place))
+            self._stored = now
+
+    # --- reading ------------------------------------------------------------------------------
+
+    @property
+    def are_counted(self) -> bool:
+        """Whether all names and inodes are in the sums."""
+        return self._place == _END
+
+    def of(self, directory: int) -> Totals:
+        """A directory's totals. Its own ctime counts as a change."""
+        self.settle()
+        row = self._inodes.get(directory)
+        return self._below(directory).plus(Totals(changed_ns=row.ctime_ns if row else 0))
+
+    def of_user(self, uid: int) -> tuple[int, int]:
+        """The bytes and the number of a user's inodes that have a name. Each counts once."""
+        self.settle()
+        return self._owned(uid)
+
+    def homes(self, inode: int) -> dict[int, int]:
+        """How many names a file has in which directory. Empty for a directory: it has `parent`."""
+        homes = self._stored_homes(inode)
+        for parent, _, sign in self._names.changes.get(inode, ()):
+            homes[parent] = homes.get(parent, 0) + sign
+        return {parent: names for parent, names in homes.items() if names}
+
+    def _below(self, directory: int) -> Totals:
+        row = self._execute("SELECT * FROM totals WHERE directory = ?", (directory,)).fetchone()
+        return _NOTHING if row is None else Totals._make(map(int, row[1:]))
+
+    def _owned(self, uid: int) -> tuple[int, int]:
+        row = self._execute("SELECT bytes, inodes FROM user_totals WHERE uid = ?", (uid,)).fetchone()
+        return (0, 0) if row is None else (int(row[0]), row[1])
+
+    def _stored_homes(self, inode: int) -> dict[int, int]:
+        return dict(self._execute("SELECT directory, names FROM homes WHERE inode = ?", (inode,)).fetchall())
+
+    # --- following changes --------------------------------------------------------------------
+
+    def settle(self) -> None:
+        """Add the noted changes to the tables."""
+        replaced, changes, place = self._inodes.replaced, self._names.changes, self._place
+        if not replaced and not changes:
+            return
+        if place is not None:
+            deltas, get = _Deltas(), self._inodes.get
+            for inode in changes.keys() - replaced.keys():
+                replaced[inode] = get(inode)
+            for inode, old in replaced.items():
+                new = get(inode)
+                row = new or old
+                if row is None:
+                    continue
+                if inode <= place.inode:
+                    deltas.add_owner(old, -1)
+                    deltas.add_owner(new, 1)
+                noted = changes.get(inode, ())
+                if noted and place.parent < NUMBER_MAX:
+                    noted = [each for each in noted if each[:2] <= place[:2]]
+                if row.is_dir:
+                    self._directory_changed(deltas, old, new, noted)
+                else:
+                    self._file_changed(deltas, inode, old, new, noted)
+            self._write(deltas)
+        replaced.clear()
+        changes.clear()
+
+    def _directory_changed(
+        self, deltas: _Deltas, old: Inode | None, new: Inode | None, noted: Sequence[NameChange]
+    ) -> None:
+        for parent, _, sign in noted:
+            deltas.directories[parent][3] += sign
+        was, now = _above(old), _above(new)
+        if old is not None and was != now:  # deltas of the directory itself climb along the new way
+            below = self._below(old.inode)
+            deltas.add_tree(was, below, -1)
+            deltas.add_tree(now, below, 1)
+        if new is not None and now:
+            sums = deltas.directories[now]
+            sums[4] = max(sums[4], new.ctime_ns)
+
+    def _file_changed(
+        self, deltas: _Deltas, inode: int, old: Inode | None, new: Inode | None, noted: Sequence[NameChange]
+    ) -> None:
+        homes = {}
+        if old is not None and old.nlink:
+            if not noted and new and _SUMMED(old) == _SUMMED(new):
+                return
+            homes = self._stored_homes(inode)
+            for directory, names in homes.items():
+                deltas.add_file(directory, old, -names)
+        for parent, _, sign in noted:
+            homes[parent] = homes.get(parent, 0) + sign
+        for directory, names in homes.items():
+            if names and new is not None:
+                deltas.add_file(directory, new, names)
+                if noted:
+                    deltas.homes.append((inode, directory, names))
+            elif old is not None:
+                deltas.left.append((inode, directory))
+
+    def _write(self, deltas: _Deltas) -> None:
+        write = self._connection.executemany
+        write("INSERT OR REPLACE INTO homes VALUES (?, ?, ?)", deltas.homes)
+        write("DELETE FROM homes WHERE inode = ? AND directory = ?", deltas.left)
+        for uid, (size_bytes, count) in deltas.users.items():
+            if size_bytes or count:
+                had_bytes, had = self._owned(uid)
+                row = (uid, _column(had_bytes + size_bytes), had + count)
+                self._execute("INSERT OR REPLACE INTO user_totals VALUES (?, ?, ?)", row)
+        for directory, change in self._climbed(deltas).items():
+            totals = self._below(directory).plus(change)
+            if totals.files or totals.directories:
+                values = (directory, *map(_column, totals))
+                self._execute("INSERT OR REPLACE INTO totals VALUES (?, ?, ?, ?, ?, ?)", values)
+            else:
+                self._execute("DELETE FROM totals WHERE directory = ?", (directory,))
+
+    def _climbed(self, deltas: _Deltas) -> dict[int, Totals]:
+        """The deltas with those of all directories below.
+
+        Any order is right. High numbers go first, because most directories are younger than their parents.
+        """
+        pending, climbed = deltas.directories, dict[int, Totals]()
+        waiting = [-directory for directory in pending]
+        heapify(waiting)
+        while waiting:
+            directory = -heappop(waiting)
+            change = Totals._make(pending.pop(directory))
+            if directory:
+                climbed[directory] = climbed[directory].plus(change) if directory in climbed else change
+                if parent := _above(self._inodes.get(directory)):
+                    if parent not in pending:
+                        heappush(waiting, -parent)
+                    deltas.add_tree(parent, change, 1)
+        return climbed
+
+    # --- counting anew ------------------------------------------------------------------------
+
+    def distrust(self) -> None:
+        """Have everything counted anew."""
+        self._place = None
+        self._execute("DELETE FROM counted")
+        self._stored = (0, None)
+
+    def count_page(self, page_size: int) -> None:
+        """Count the next names, or after them the next inodes. The caller has begun a transaction."""
+        self.settle()
+        if self._place is None:
+            for table in ("totals", "user_totals", "homes"):
+                self._execute(f"DELETE FROM {table}")
+            self._place = _BEGIN
+        place, deltas = self._place, _Deltas()
+        self._inodes.flush()
+        if place.parent < NUMBER_MAX:
+            place = self._count_names(deltas, place, page_size)
+        elif place != _END:
+            place = self._count_inodes(deltas, place, page_size)
+        self._write(deltas)
+        self._place = place
+
+    def _count_names(self, deltas: _Deltas, place: _Place, page_size: int) -> _Place:
+        page = self._execute(
+            "SELECT e.parent, e.name, i.* FROM entries e JOIN inodes i USING (inode) "
+            "WHERE (e.parent, e.name) > (?, ?) ORDER BY e.parent, e.name LIMIT ?",
+            (place.parent, place.name, page_size),
+        ).fetchall()
+        linked: defaultdict[int, dict[int, int]] = defaultdict(dict)
+        for found in page:
+            parent, row = found[0], Inode._make(found[2:])
+            if row.is_dir:
+                deltas.add_tree(parent, Totals(directories=1, changed_ns=row.ctime_ns), 1)
+                continue
+            deltas.add_file(parent, row, 1)
+            homes = linked[row.inode]
+            if row.nlink > 1 and not homes:
+                homes.update(self._stored_homes(row.inode))
+            homes[parent] = homes.get(parent, 0) + 1
+            deltas.homes.append((row.inode, parent, homes[parent]))
+        return _Place(page[-1][0], page[-1][1], 0) if len(page) == page_size else _END._replace(inode=0)
+
+    def _count_inodes(self, deltas: _Deltas, place: _Place, page_size: int) -> _Place:
+        query = "SELECT * FROM inodes WHERE inode > ? ORDER BY inode LIMIT ?"
+        page = self._execute(query, (place.inode, page_size)).fetchall()
+        for found in page:
+            deltas.add_owner(Inode._make(found), 1)
+        return place._replace(inode=page[-1][0]) if len(page) == page_size else _END
+
+
+def _above(row: Inode | None) -> int:
+    """The directory that has a directory's name; 0: none."""
+    return row.parent if row is not None and row.nlink and row.inode != ROOT_INODE else 0
