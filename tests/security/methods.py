@@ -38,7 +38,7 @@ FOR_OTHERS = {
     "Monitoring": "Deliver GetActivity GetMetrics GetReport ListAlerts NoteBackup ShareLedger TestAlert",
     "People": "Admit CallFor LogOut",
     "Replication": "Acknowledge Digest Follow GetSnapshot",
-    "Space": "ListSettings SetSettings",
+    "Space": "GetUsage ListSettings SetSettings",
 }
 """Only machines with a role, administrators or nodes may call these."""
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.sim.planted import PLANTED
-from wormfs.sim.runs import LOCKING_FROM, OVERLAYS_FROM, OWNING_FROM
+from wormfs.sim.runs import COMPRESSED_FROM, LOCKING_FROM, OVERLAYS_FROM, OWNING_FROM
 
 ROOT = Path(__file__).parents[2]
 FIXED = "1-5"
@@ -62,6 +62,12 @@ def test_overlays_keep_every_promise() -> None:
     done = run("wormfs.sim", "--seeds", f"{OVERLAYS_FROM}-{OVERLAYS_FROM}")
     assert done.returncode == 0, done.stdout + done.stderr
     assert re.search(r"; [1-9]\d* overlays", done.stdout)
+
+
+def test_compressed_stripes_keep_every_promise() -> None:
+    done = run("wormfs.sim", "--seeds", f"{COMPRESSED_FROM}-{COMPRESSED_FROM + 1}")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert re.search(r"; [1-9]\d* compressed stripes", done.stdout)
 
 
 def test_fresh_seeds_keep_every_promise() -> None:

@@ -49,6 +49,7 @@ GROUPS = (
             "share": ("share", "give machines access to a directory, and to nothing else"),
             "keys": ("keys", "save, bring back and replace the keys of encrypted shares"),
             "policy": ("policy", "choose for each directory how many disks its files may lose"),
+            "usage": ("usage", "show what directories take on the disks, and what is saved"),
             "settings": ("space_settings", "turn compression and dedup on or off for a directory"),
             "fsck": ("fsck", "check the metadata against the chunks, both ways"),
             "repair": ("repair", "rebuild what lost disks held"),

@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 
 from wormfs.cli.job_text import job_text
 from wormfs.cli.output import table, time_text
+from wormfs.cli.savings_text import savings_text, snapshots_text
 from wormfs.cli.terminal import PLAIN, Paint, wrapped
 from wormfs.core.room import space_of
 from wormfs.core.wording import counted, human_bytes, human_time
@@ -81,6 +82,12 @@ def _figures(reply: cluster_pb2.StatusReply, say: Callable[[str, str], None]) ->
         f"{room}"
         f" (policy {policy.k}+{policy.m}; {human_bytes(free)} of {human_bytes(total)} on disks are free)",
     )
+    if reply.HasField("savings") and not reply.savings.counted_ns:
+        say("saved", "is still being counted, ask again")
+    elif saved := savings_text(reply.savings.saved):
+        say("saved", saved)
+    if reply.savings.snapshots_bytes:
+        say("snapshots", snapshots_text(reply.savings.snapshots_bytes))
     if reply.growth_bytes_per_day:
         say("growth", _growth_text(reply))
     files = counted(reply.inode_count, "file or directory", "files and directories")

@@ -12,6 +12,11 @@ def chunk_length_bytes(stripe_length_bytes: int, k: int) -> int:
     return -(-per_chunk // CHUNK_ALIGNMENT_BYTES) * CHUNK_ALIGNMENT_BYTES
 
 
+def with_parity_bytes(length_bytes: int, k: int, m: int) -> int:
+    """What so many bytes of a stripe take on disks, without headers and padding."""
+    return length_bytes * (k + m) // k
+
+
 @dataclass(frozen=True, slots=True)
 class StripeRange:
     """The part of a byte range that falls into one stripe."""

@@ -34,6 +34,7 @@ from wormfs.node.upkeep.jobs import Jobs
 from wormfs.node.upkeep.mover import Mover
 from wormfs.node.upkeep.repair import Repair
 from wormfs.node.upkeep.routine import Routine
+from wormfs.node.upkeep.savings import ClusterSavings
 from wormfs.node.upkeep.share_marker import ShareMarker
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.v1 import cluster_pb2
@@ -150,6 +151,7 @@ class MasterRole:
                 repair=repair,
                 jobs=jobs,
                 share_marker=share_marker,
+                savings=ClusterSavings(machine),
                 engine=parts.config.metadata.engine,
                 own_disk_count=len(parts.config.disks),
                 replication=self._replication,
@@ -171,6 +173,7 @@ class MasterRole:
             nursery.start_soon(repair.run)
             nursery.start_soon(jobs.run)
             nursery.start_soon(share_marker.run)
+            nursery.start_soon(cluster.savings.run)
             nursery.start_soon(Folding(machine, master, parts.seeds).run, parts.config.fold_after_s)
             nursery.start_soon(Routine(machine, nodes, jobs).run)
             nursery.start_soon(Collector(machine, nodes, links, master, copies=repair.mover.copies).run)

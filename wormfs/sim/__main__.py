@@ -31,7 +31,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
     """Run seeds up to the first that fails; answers the exit code."""
     begun_s = time.monotonic()
     ran = commands = faults = undecided = adopted = losses = cached = locks = own = overlays = folds = 0
-    own_commits = 0
+    own_commits = compressed = 0
     simulated_s = 0.0
     failed: Report | None = None
     for seed in seeds:
@@ -48,6 +48,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         cached += report.cached
         overlays += report.overlays
         folds += report.folds
+        compressed += report.compressed
         locks += report.locks
         own += report.own
         own_commits += report.own_commits
@@ -60,6 +61,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         f"in {took_s:.0f} s ({ran / max(took_s, 1e-9):.1f} seeds/s); {undecided} undecided\n"
         f"{adopted} entries that were answered early were replayed; {losses} mounts lost answers; "
         f"{cached} answers from caches; {overlays} overlays, {folds} folded when cold; "
+        f"{compressed} compressed stripes; "
         f"{own} own answers, {own_commits} with bytes; {locks} locks taken"
     )
     if failed is None:

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 
 from wormfs.sim.faults import FAULTS_MEAN, KINDS
 
+COMPRESSED_FROM = 1 << 28
 OVERLAYS_FROM = 1 << 29
 OWNING_FROM = 1 << 30
 LOCKING_FROM = 1 << 31
@@ -28,10 +29,13 @@ class Size:
     faults: tuple[str, ...] = ()  # their kinds; all, if empty
     fault_mean: int = FAULTS_MEAN  # of their number
     overlays: bool = False  # even single small writes go into overlays, and files are cold within seconds
+    compression: bool = False  # the files' stripes are compressed
 
     @classmethod
     def of(cls, seed: int) -> "Size":
-        """High seeds are about one subject each: overlays, own answers, or locks."""
+        """High seeds are about one subject each: compression, overlays, own answers, or locks."""
+        if COMPRESSED_FROM <= seed < OVERLAYS_FROM:
+            return cls(names=1, reads=2, files=3, changes=40, overlays=bool(seed % 2), compression=True)
         if OVERLAYS_FROM <= seed < OWNING_FROM:
             return cls(names=1, reads=2, files=3, changes=40, overlays=True)
         if OWNING_FROM <= seed < LOCKING_FROM:  # the others come seldom: else nobody gets exclusive leases
@@ -58,6 +62,7 @@ class Report:
     own_commits: int = 0  # those of them that saved bytes
     overlays: int = 0  # that were committed
     folds: int = 0  # by the master
+    compressed: int = 0  # stripes that were committed
     packets: int = 0
     undecided: bool = False
     trace_digest: str = ""

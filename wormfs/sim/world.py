@@ -13,7 +13,7 @@ import os
 import shutil
 import tempfile
 from collections.abc import Iterator, Sequence
-from contextlib import chdir, contextmanager
+from contextlib import chdir, closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -27,6 +27,8 @@ from wormfs.core.errors import ExistsError, NoSpaceError, UnavailableError
 from wormfs.core.limits import HOLE_BLOCK_BYTES, ROOT_INODE
 from wormfs.metadata.replica import Replica
 from wormfs.metadata.state import checks
+from wormfs.rpc.methods import SPACE_SET_SETTINGS
+from wormfs.rpc.v1 import space_pb2
 from wormfs.sim import content_model, small_files
 from wormfs.sim.checks import LogWatcher
 from wormfs.sim.clocks import MachineClock, Timeline
@@ -207,6 +209,8 @@ class World:
         while True:
             try:
                 async with open_filesystem(addresses, label="maker") as fs:
+                    if self.size.compression:
+                        await _compress_all(fs)
                     directories = [await _made_directory(fs, name) for name in (b"x", b"y")]
                     content = await _made_file(fs, b"content", bytes(BLOCKS * HOLE_BLOCK_BYTES))
                     if mounts.files:
@@ -329,6 +333,7 @@ class World:
         report.adopted = self._watcher.adopted_count
         self.report.overlays = self._watcher.kinds["new_format_used"]
         self.report.folds = self._watcher.kinds["patches_folded"]
+        self.report.compressed = self._watcher.compressed_count
         report.losses = names.losses + contents.losses
         report.problems.extend(broken_promises(names.calls, self._watcher.done))
         of_names = [call for call in names.calls if call.operation.kind not in small_files.KINDS]
@@ -357,6 +362,12 @@ async def _made_file(fs: FileSystem, name: bytes, content: bytes) -> int:
     await fs.flush(handle)
     await fs.release(handle)
     return entry.attributes.inode
+
+
+async def _compress_all(fs: FileSystem) -> None:
+    request = space_pb2.SetSettingsRequest(path=b"/", compression="zstd")
+    with closing(await fs.peers.reach_master()) as master:
+        await master.call(SPACE_SET_SETTINGS, request, timeout_s=PROGRESS_S)
 
 
 async def _made_directory(fs: FileSystem, name: bytes) -> int:

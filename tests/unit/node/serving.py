@@ -21,6 +21,7 @@ from wormfs.node.master.service import MasterService
 from wormfs.node.upkeep.health import Health
 from wormfs.node.upkeep.jobs import Jobs
 from wormfs.node.upkeep.repair import Repair
+from wormfs.node.upkeep.savings import ClusterSavings
 from wormfs.node.upkeep.share_marker import ShareMarker
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import StreamConnection, open_connection
@@ -235,6 +236,7 @@ def cluster_parts(machine: Machine, nodes: Nodes, master: MasterService, nursery
         repair=repair,
         jobs=Jobs(machine, nodes, links, repair),
         share_marker=ShareMarker(machine, master),
+        savings=ClusterSavings(machine),
         engine="etcd",
         own_disk_count=1,
     )

@@ -26,6 +26,7 @@ from wormfs.node.upkeep import walk
 from wormfs.node.upkeep.health import Health
 from wormfs.node.upkeep.jobs import Jobs
 from wormfs.node.upkeep.repair import Repair
+from wormfs.node.upkeep.savings import ClusterSavings
 from wormfs.node.upkeep.share_marker import ShareMarker
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_server import serve_streams
@@ -78,6 +79,7 @@ async def cluster_service(world: OneNode, repair: Repair, folder: Path) -> Async
         repair=repair,
         jobs=Jobs(world.machine, world.nodes, world.links, repair),
         share_marker=ShareMarker(world.machine, world.master),
+        savings=ClusterSavings(world.machine),
         engine="embedded",
         own_disk_count=len(world.disks),
     )

@@ -32,6 +32,7 @@ ROUTES = {
         Route("DELETE /policies", m.CLUSTER_SET_POLICY, "Unset a policy", _DIRECTORY),
     ),
     "space": (
+        Route("GET /usage", m.SPACE_GET_USAGE, "Count what a directory takes and saves", slow=True),
         Route("GET /settings", m.SPACE_LIST_SETTINGS, "List settings for compression and dedup"),
         Route("PATCH /settings", m.SPACE_SET_SETTINGS, "Change settings", _DIRECTORY),
     ),

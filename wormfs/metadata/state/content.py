@@ -8,6 +8,7 @@ from typing import Any
 from wormfs.core.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.records import Extent, FileStripe, Inode, RangePatches, Span, Stripe
 from wormfs.core.sealing import ExtentBytes, SealedBytes
+from wormfs.core.stripes import with_parity_bytes
 from wormfs.metadata.state.columns import pack_disks, pack_holes, unpack_disks, unpack_holes
 from wormfs.metadata.state.head import Head
 from wormfs.metadata.state.schema import NEW_FORMAT_VERSION
@@ -114,15 +115,18 @@ class Content:
         if stripe.compressed_bytes:
             row = stripe.stripe_id, stripe.length_bytes, stripe.compressed_bytes
             if self._execute("INSERT OR IGNORE INTO compressed_stripes VALUES (?, ?, ?)", row).rowcount:
-                self._count("compressed_from_bytes", stripe.length_bytes)
-                self._count("compressed_to_bytes", stripe.compressed_bytes)
+                self._count_compressed(stripe, 1)
 
     def forget_compressed(self, stripe: Stripe) -> None:
         """A compressed stripe has lost its last owner."""
-        query = "DELETE FROM compressed_stripes WHERE stripe_id = ? RETURNING length_bytes, compressed_bytes"
-        for length_bytes, compressed_bytes in self._execute(query, (stripe.stripe_id,)).fetchall():
-            self._count("compressed_from_bytes", -length_bytes)
-            self._count("compressed_to_bytes", -compressed_bytes)
+        if self._execute("DELETE FROM compressed_stripes WHERE stripe_id = ?", (stripe.stripe_id,)).rowcount:
+            self._count_compressed(stripe, -1)
+
+    def _count_compressed(self, stripe: Stripe, sign: int) -> None:
+        saved_bytes = with_parity_bytes(stripe.length_bytes - stripe.compressed_bytes, stripe.k, stripe.m)
+        self._count("compressed_from_bytes", sign * stripe.length_bytes)
+        self._count("compressed_to_bytes", sign * stripe.compressed_bytes)
+        self._count("compression_saved_bytes", sign * saved_bytes)
 
     def share_stripes(self, inode: int, first_index: int, end_index: int) -> None:
         """Set `file` of the stripes in [first, end) where it is 0: from now on they may have more owners."""

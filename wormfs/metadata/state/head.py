@@ -18,6 +18,7 @@ _NEWER = frozenset(
         "cluster_policy",
         "compressed_from_bytes",
         "compressed_to_bytes",
+        "compression_saved_bytes",
         "last_share",
         "new_format_used",
         "access_version",
@@ -49,6 +50,7 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "new_format_used": 0,  # 1: the state may hold what release 0.3.0 does not know
     "compressed_from_bytes": 0,  # sums over the table compressed_stripes
     "compressed_to_bytes": 0,
+    "compression_saved_bytes": 0,  # their difference, with parity
     "last_inode": 0,
     "last_stripe_id": 0,
     "last_session_id": 0,

@@ -42,6 +42,7 @@ from wormfs.node.replica.status import ReplicationStatus
 from wormfs.node.upkeep.health import Health
 from wormfs.node.upkeep.jobs import Jobs
 from wormfs.node.upkeep.repair import Repair
+from wormfs.node.upkeep.savings import ClusterSavings
 from wormfs.node.upkeep.share_marker import ShareMarker
 from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
@@ -68,6 +69,7 @@ class Cluster:
     repair: Repair
     jobs: Jobs
     share_marker: ShareMarker
+    savings: ClusterSavings
     engine: str
     """Of the metadata: `embedded` or `etcd`."""
     own_disk_count: int

@@ -2,11 +2,13 @@
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 
 import trio
 
 from wormfs.core.access import Permission, Principal
 from wormfs.core.danger import Danger, total
+from wormfs.core.errors import WormError
 from wormfs.core.placement import usable_count
 from wormfs.core.survival import ANY, Part, new_stripes, survival
 from wormfs.core.types import Policy
@@ -36,6 +38,7 @@ async def get_status(cluster: Cluster, _: Principal, __: pb.GetStatusRequest) ->
     async with trio.open_nursery() as nursery:
         if cluster.log_members is not None:
             nursery.start_soon(_add_log_members, cluster.log_members, reply)
+        nursery.start_soon(_add_savings, cluster, reply)
         danger = await cluster.health.counted(COUNT_PATIENCE_S)
     machine, nodes, leases = cluster.machine, cluster.nodes, cluster.master.leases
     counts = machine.counts()
@@ -145,6 +148,11 @@ def _add_policies(cluster: Cluster, reply: pb.StatusReply) -> None:
             stripes_one_loss_from_loss=danger.at_the_edge,
             stripes_lost=danger.lost,
         )
+
+
+async def _add_savings(cluster: Cluster, reply: pb.StatusReply) -> None:
+    with suppress(WormError):  # there is no state: the rest of the status says why
+        reply.savings.CopyFrom(await cluster.savings.recent())
 
 
 async def _add_log_members(nodes: LogMembers, reply: pb.StatusReply) -> None:

@@ -2,6 +2,7 @@ from wormfs.rpc.v1 import types_pb2 as _types_pb2
 from wormfs.rpc.v1 import chunk_pb2 as _chunk_pb2
 from wormfs.rpc.v1 import job_pb2 as _job_pb2
 from wormfs.rpc.v1 import shares_pb2 as _shares_pb2
+from wormfs.rpc.v1 import space_pb2 as _space_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
@@ -173,7 +174,7 @@ class GetStatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusReply(_message.Message):
-    __slots__ = ("map", "master", "engine", "sequence", "durable_sequence", "session_count", "inode_count", "stripe_count", "garbage_chunk_count", "missing_chunk_count", "stripes_one_loss_from_loss", "stripes_lost", "metadata_disks", "metadata_copies_wanted", "warnings", "health", "repair", "replicas", "replicas_needed", "replicas_holding", "log_floor", "log_bytes", "write_disks_needed", "write_disks_usable", "survival", "weak_points", "problems", "room_bytes", "log_members", "policies", "jobs", "growth_bytes_per_day", "full_in_s", "backup_ns")
+    __slots__ = ("map", "master", "engine", "sequence", "durable_sequence", "session_count", "inode_count", "stripe_count", "garbage_chunk_count", "missing_chunk_count", "stripes_one_loss_from_loss", "stripes_lost", "savings", "metadata_disks", "metadata_copies_wanted", "warnings", "health", "repair", "replicas", "replicas_needed", "replicas_holding", "log_floor", "log_bytes", "write_disks_needed", "write_disks_usable", "survival", "weak_points", "problems", "room_bytes", "log_members", "policies", "jobs", "growth_bytes_per_day", "full_in_s", "backup_ns")
     MAP_FIELD_NUMBER: _ClassVar[int]
     MASTER_FIELD_NUMBER: _ClassVar[int]
     ENGINE_FIELD_NUMBER: _ClassVar[int]
@@ -186,6 +187,7 @@ class StatusReply(_message.Message):
     MISSING_CHUNK_COUNT_FIELD_NUMBER: _ClassVar[int]
     STRIPES_ONE_LOSS_FROM_LOSS_FIELD_NUMBER: _ClassVar[int]
     STRIPES_LOST_FIELD_NUMBER: _ClassVar[int]
+    SAVINGS_FIELD_NUMBER: _ClassVar[int]
     METADATA_DISKS_FIELD_NUMBER: _ClassVar[int]
     METADATA_COPIES_WANTED_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
@@ -220,6 +222,7 @@ class StatusReply(_message.Message):
     missing_chunk_count: int
     stripes_one_loss_from_loss: int
     stripes_lost: int
+    savings: _space_pb2.ClusterSavings
     metadata_disks: _containers.RepeatedScalarFieldContainer[str]
     metadata_copies_wanted: int
     warnings: _containers.RepeatedScalarFieldContainer[str]
@@ -242,7 +245,7 @@ class StatusReply(_message.Message):
     growth_bytes_per_day: int
     full_in_s: int
     backup_ns: int
-    def __init__(self, map: _Optional[_Union[ClusterMap, _Mapping]] = ..., master: _Optional[str] = ..., engine: _Optional[str] = ..., sequence: _Optional[int] = ..., durable_sequence: _Optional[int] = ..., session_count: _Optional[int] = ..., inode_count: _Optional[int] = ..., stripe_count: _Optional[int] = ..., garbage_chunk_count: _Optional[int] = ..., missing_chunk_count: _Optional[int] = ..., stripes_one_loss_from_loss: _Optional[int] = ..., stripes_lost: _Optional[int] = ..., metadata_disks: _Optional[_Iterable[str]] = ..., metadata_copies_wanted: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., health: _Optional[str] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., replicas: _Optional[_Iterable[_Union[ReplicaStatus, _Mapping]]] = ..., replicas_needed: _Optional[int] = ..., replicas_holding: _Optional[int] = ..., log_floor: _Optional[int] = ..., log_bytes: _Optional[int] = ..., write_disks_needed: _Optional[int] = ..., write_disks_usable: _Optional[int] = ..., survival: _Optional[_Union[Survival, _Mapping]] = ..., weak_points: _Optional[_Iterable[_Union[WeakPoint, _Mapping]]] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., room_bytes: _Optional[int] = ..., log_members: _Optional[_Union[LogMembersReply, _Mapping]] = ..., policies: _Optional[_Iterable[_Union[PolicyStatus, _Mapping]]] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.JobReport, _Mapping]]] = ..., growth_bytes_per_day: _Optional[int] = ..., full_in_s: _Optional[int] = ..., backup_ns: _Optional[int] = ...) -> None: ...
+    def __init__(self, map: _Optional[_Union[ClusterMap, _Mapping]] = ..., master: _Optional[str] = ..., engine: _Optional[str] = ..., sequence: _Optional[int] = ..., durable_sequence: _Optional[int] = ..., session_count: _Optional[int] = ..., inode_count: _Optional[int] = ..., stripe_count: _Optional[int] = ..., garbage_chunk_count: _Optional[int] = ..., missing_chunk_count: _Optional[int] = ..., stripes_one_loss_from_loss: _Optional[int] = ..., stripes_lost: _Optional[int] = ..., savings: _Optional[_Union[_space_pb2.ClusterSavings, _Mapping]] = ..., metadata_disks: _Optional[_Iterable[str]] = ..., metadata_copies_wanted: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., health: _Optional[str] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., replicas: _Optional[_Iterable[_Union[ReplicaStatus, _Mapping]]] = ..., replicas_needed: _Optional[int] = ..., replicas_holding: _Optional[int] = ..., log_floor: _Optional[int] = ..., log_bytes: _Optional[int] = ..., write_disks_needed: _Optional[int] = ..., write_disks_usable: _Optional[int] = ..., survival: _Optional[_Union[Survival, _Mapping]] = ..., weak_points: _Optional[_Iterable[_Union[WeakPoint, _Mapping]]] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., room_bytes: _Optional[int] = ..., log_members: _Optional[_Union[LogMembersReply, _Mapping]] = ..., policies: _Optional[_Iterable[_Union[PolicyStatus, _Mapping]]] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.JobReport, _Mapping]]] = ..., growth_bytes_per_day: _Optional[int] = ..., full_in_s: _Optional[int] = ..., backup_ns: _Optional[int] = ...) -> None: ...
 
 class PolicyStatus(_message.Message):
     __slots__ = ("policy", "stripe_count", "stripes_one_loss_from_loss", "stripes_lost")

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15wormfs/v1/space.proto\x12\twormfs.v1\"j\n\x12SetSettingsRequest\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\x18\n\x0b\x63ompression\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\x12\n\x05\x64\x65\x64up\x18\x03 \x01(\tH\x01\x88\x01\x01\x42\x0e\n\x0c_compressionB\x08\n\x06_dedup\"o\n\rPlaceSettings\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\x13\n\x0b\x63ompression\x18\x02 \x01(\t\x12\r\n\x05\x64\x65\x64up\x18\x03 \x01(\t\x12\x18\n\x10\x63ompression_from\x18\x04 \x01(\x0c\x12\x12\n\ndedup_from\x18\x05 \x01(\x0c\"#\n\x13ListSettingsRequest\x12\x0c\n\x04path\x18\x01 \x01(\x0c\"=\n\x11ListSettingsReply\x12(\n\x06places\x18\x01 \x03(\x0b\x32\x18.wormfs.v1.PlaceSettings2\x9d\x01\n\x05Space\x12\x46\n\x0bSetSettings\x12\x1d.wormfs.v1.SetSettingsRequest\x1a\x18.wormfs.v1.PlaceSettings\x12L\n\x0cListSettings\x12\x1e.wormfs.v1.ListSettingsRequest\x1a\x1c.wormfs.v1.ListSettingsReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15wormfs/v1/space.proto\x12\twormfs.v1\"j\n\x12SetSettingsRequest\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\x18\n\x0b\x63ompression\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\x12\n\x05\x64\x65\x64up\x18\x03 \x01(\tH\x01\x88\x01\x01\x42\x0e\n\x0c_compressionB\x08\n\x06_dedup\"o\n\rPlaceSettings\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\x13\n\x0b\x63ompression\x18\x02 \x01(\t\x12\r\n\x05\x64\x65\x64up\x18\x03 \x01(\t\x12\x18\n\x10\x63ompression_from\x18\x04 \x01(\x0c\x12\x12\n\ndedup_from\x18\x05 \x01(\x0c\"#\n\x13ListSettingsRequest\x12\x0c\n\x04path\x18\x01 \x01(\x0c\"=\n\x11ListSettingsReply\x12(\n\x06places\x18\x01 \x03(\x0b\x32\x18.wormfs.v1.PlaceSettings\"\xa2\x01\n\x07Savings\x12\x19\n\x11\x63ompression_bytes\x18\x01 \x01(\x04\x12\x13\n\x0b\x64\x65\x64up_bytes\x18\x02 \x01(\x04\x12\x14\n\x0c\x63opies_bytes\x18\x03 \x01(\x04\x12\x15\n\rpacking_bytes\x18\x04 \x01(\x04\x12\x1d\n\x15\x63ompressed_from_bytes\x18\x05 \x01(\x04\x12\x1b\n\x13\x63ompressed_to_bytes\x18\x06 \x01(\x04\"`\n\x0e\x43lusterSavings\x12!\n\x05saved\x18\x01 \x01(\x0b\x32\x12.wormfs.v1.Savings\x12\x17\n\x0fsnapshots_bytes\x18\x02 \x01(\x04\x12\x12\n\ncounted_ns\x18\x03 \x01(\x03\".\n\x0fGetUsageRequest\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\r\n\x05limit\x18\x02 \x01(\r\"\x8c\x01\n\x05Usage\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\x12\n\nfile_count\x18\x02 \x01(\x04\x12\x12\n\ndata_bytes\x18\x03 \x01(\x04\x12\x12\n\ndisk_bytes\x18\x04 \x01(\x04\x12\x16\n\x0emetadata_bytes\x18\x05 \x01(\x04\x12!\n\x05saved\x18\x06 \x01(\x0b\x32\x12.wormfs.v1.Savings\"\x8d\x01\n\nUsageReply\x12\x1f\n\x05total\x18\x01 \x01(\x0b\x32\x10.wormfs.v1.Usage\x12%\n\x0b\x64irectories\x18\x02 \x03(\x0b\x32\x10.wormfs.v1.Usage\x12\x1e\n\x04rest\x18\x03 \x01(\x0b\x32\x10.wormfs.v1.Usage\x12\x17\n\x0fsnapshots_bytes\x18\x04 \x01(\x04\x32\xdc\x01\n\x05Space\x12\x46\n\x0bSetSettings\x12\x1d.wormfs.v1.SetSettingsRequest\x1a\x18.wormfs.v1.PlaceSettings\x12L\n\x0cListSettings\x12\x1e.wormfs.v1.ListSettingsRequest\x1a\x1c.wormfs.v1.ListSettingsReply\x12=\n\x08GetUsage\x12\x1a.wormfs.v1.GetUsageRequest\x1a\x15.wormfs.v1.UsageReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -39,6 +39,16 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_LISTSETTINGSREQUEST']._serialized_end=292
   _globals['_LISTSETTINGSREPLY']._serialized_start=294
   _globals['_LISTSETTINGSREPLY']._serialized_end=355
-  _globals['_SPACE']._serialized_start=358
-  _globals['_SPACE']._serialized_end=515
+  _globals['_SAVINGS']._serialized_start=358
+  _globals['_SAVINGS']._serialized_end=520
+  _globals['_CLUSTERSAVINGS']._serialized_start=522
+  _globals['_CLUSTERSAVINGS']._serialized_end=618
+  _globals['_GETUSAGEREQUEST']._serialized_start=620
+  _globals['_GETUSAGEREQUEST']._serialized_end=666
+  _globals['_USAGE']._serialized_start=669
+  _globals['_USAGE']._serialized_end=809
+  _globals['_USAGEREPLY']._serialized_start=812
+  _globals['_USAGEREPLY']._serialized_end=953
+  _globals['_SPACE']._serialized_start=956
+  _globals['_SPACE']._serialized_end=1176
 # @@protoc_insertion_point(module_scope)

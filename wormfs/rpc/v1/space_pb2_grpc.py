@@ -45,6 +45,11 @@ class SpaceStub:
                 request_serializer=wormfs_dot_v1_dot_space__pb2.ListSettingsRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_space__pb2.ListSettingsReply.FromString,
                 _registered_method=True)
+        self.GetUsage = channel.unary_unary(
+                '/wormfs.v1.Space/GetUsage',
+                request_serializer=wormfs_dot_v1_dot_space__pb2.GetUsageRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_space__pb2.UsageReply.FromString,
+                _registered_method=True)
 
 
 class SpaceServicer:
@@ -65,6 +70,13 @@ class SpaceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetUsage(self, request, context):
+        """counts a tree; may take minutes
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_SpaceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -77,6 +89,11 @@ def add_SpaceServicer_to_server(servicer, server):
                     servicer.ListSettings,
                     request_deserializer=wormfs_dot_v1_dot_space__pb2.ListSettingsRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_space__pb2.ListSettingsReply.SerializeToString,
+            ),
+            'GetUsage': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetUsage,
+                    request_deserializer=wormfs_dot_v1_dot_space__pb2.GetUsageRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_space__pb2.UsageReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -134,6 +151,33 @@ class Space:
             '/wormfs.v1.Space/ListSettings',
             wormfs_dot_v1_dot_space__pb2.ListSettingsRequest.SerializeToString,
             wormfs_dot_v1_dot_space__pb2.ListSettingsReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetUsage(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Space/GetUsage',
+            wormfs_dot_v1_dot_space__pb2.GetUsageRequest.SerializeToString,
+            wormfs_dot_v1_dot_space__pb2.UsageReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -1,0 +1,81 @@
+"""The rows that say what files take (node/upkeep/usage.py). Each query reads one page."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from wormfs.metadata.state.sqlite_state import SqliteState
+
+PAGE_ROWS = 400
+KEPT_FROM = 1 << 61
+"""Owners with inode numbers from here on are snapshots."""
+_OWNED = (
+    "SELECT inode, stripe_index, stripe_id, k, m, chunk_length_bytes, s.length_bytes, valid_bytes, file, "
+    "coalesce(compressed_bytes, 0) FROM stripes s LEFT JOIN compressed_stripes USING (stripe_id)"
+)
+
+
+class Owned(NamedTuple):
+    """One owner's place with a stripe. The fields are those of core.records.Stripe."""
+
+    inode: int
+    stripe_index: int
+    stripe_id: int
+    k: int
+    m: int
+    chunk_length_bytes: int
+    length_bytes: int
+    valid_bytes: int
+    file: int
+    compressed_bytes: int
+
+
+class Owners(NamedTuple):
+    """Who has a shared stripe."""
+
+    in_files: int
+    in_snapshots: int
+
+
+def _of_files(inodes: Sequence[int], after: tuple[int, int], column: str) -> tuple[str, list[int]]:
+    """The rest of a query for a page of rows, and its values. `after`: an inode and a value of `column`.
+
+    A page that goes on within a file has rows of this file only: SQLite would else read its rows anew.
+    """
+    inode, place = after
+    if place >= 0:
+        return f"WHERE inode = ? AND {column} > ? ORDER BY {column} LIMIT {PAGE_ROWS}", [inode, place]
+    later = [each for each in inodes if each > inode]
+    marks = ",".join("?" * len(later))
+    return f"WHERE inode IN ({marks}) ORDER BY inode, {column} LIMIT {PAGE_ROWS}", later
+
+
+def stripes_of(state: SqliteState, inodes: Sequence[int], after: tuple[int, int]) -> list[Owned]:
+    """A page of the stripes of these files. `after`: an inode and an index; -1: behind all of this inode."""
+    rest, values = _of_files(inodes, after, "stripe_index")
+    return list(map(Owned._make, state.connection.execute(f"{_OWNED} {rest}", values)))
+
+
+def extents_of(
+    state: SqliteState, inodes: Sequence[int], after: tuple[int, int]
+) -> list[tuple[int, int, int]]:
+    """The same for extents: the inode, offset and length of each, in bytes."""
+    rest, values = _of_files(inodes, after, "offset_bytes")
+    query = f"SELECT inode, offset_bytes, length_bytes FROM extents {rest}"
+    return state.connection.execute(query, values).fetchall()
+
+
+def shared_after(state: SqliteState, last: Owned | None) -> list[Owned]:
+    """A page of the owners of all shared stripes, by stripe id."""
+    query = (
+        f"{_OWNED} WHERE file != 0 AND (stripe_id, inode, stripe_index) > (?, ?, ?) "
+        f"ORDER BY stripe_id, inode, stripe_index LIMIT {PAGE_ROWS}"
+    )
+    after = (0, 0, 0) if last is None else (last.stripe_id, last.inode, last.stripe_index)
+    return list(map(Owned._make, state.connection.execute(query, after)))
+
+
+def owners_of(state: SqliteState, stripe_id: int) -> Owners:
+    """Count the owners of a shared stripe."""
+    query = "SELECT count(*), total(inode >= ?) FROM stripes WHERE stripe_id = ? AND file != 0"
+    count, kept = state.connection.execute(query, (KEPT_FROM, stripe_id)).fetchone()
+    return Owners(count - int(kept), int(kept))
