@@ -111,8 +111,8 @@ class Cluster:
         return self
 
     def wormfs(self, command: str, *arguments: str | Path) -> str:
-        """A command against this cluster that must succeed; its output."""
-        return run_well(command, "--cluster", self.addresses, *arguments)
+        """A command against this cluster that must succeed; its output. `command` may have two words."""
+        return run_well(*command.split(), "--cluster", self.addresses, *arguments)
 
     def master(self) -> int:
         """The number in the master's name."""

@@ -37,6 +37,7 @@ FOR_OTHERS = {
     "Enrollment": "AddEnrolled CreateToken GetAuthority GetIdentities ListTokens RevokeToken Rotate",
     "Monitoring": "Deliver GetActivity GetMetrics GetReport ListAlerts NoteBackup ShareLedger TestAlert",
     "People": "Admit CallFor LogOut",
+    "Snapshots": "Clone CreateSnapshot DeleteSnapshot Diff DiffFile ListSnapshots Restore SetSchedule",
     "Replication": "Acknowledge Digest Follow GetSnapshot",
     "Space": "GetUsage ListSettings SetSettings",
 }

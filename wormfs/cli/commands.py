@@ -39,6 +39,14 @@ GROUPS = (
         },
     ),
     Group(
+        "snapshots",
+        {
+            "snapshot": ("snapshot", "keep all files as they are now; compare, restore and back up"),
+            "undelete": ("undelete", "bring back a removed file or directory from the newest snapshot"),
+            "clone": ("clone", "make a writable copy of a tree that shares its data"),
+        },
+    ),
+    Group(
         "the cluster",
         {
             "status": (

@@ -43,7 +43,7 @@ def add_parsers(subparsers: Subparsers) -> None:
 def _cp(arguments: argparse.Namespace) -> int:
     cluster, (*sources, target) = places_of(arguments, [*arguments.source, arguments.target])
     with open_gateway(cluster) as gateway, Progress("cp", total=0) as progress:
-        copier = _Copier(Tree(gateway), progress, recursive=arguments.recursive)
+        copier = Copier(Tree(gateway), progress, recursive=arguments.recursive)
         into = copier.tree.place(target)
         check_target(into, arguments.target, len(sources))
         for source in sources:
@@ -52,7 +52,9 @@ def _cp(arguments: argparse.Namespace) -> int:
     return 0
 
 
-class _Copier:
+class Copier:
+    """Copies as `cp` does, with the caller's permissions."""
+
     def __init__(self, tree: Tree, progress: Progress, *, recursive: bool) -> None:
         self.tree = tree
         self.progress = progress

@@ -31,10 +31,12 @@ from wormfs.core.records import (
     Inode,
     NodeRecord,
     Share,
+    Snapshot,
     SpaceSettings,
     Unmarked,
     WrappedKey,
 )
+from wormfs.core.snapshot_inodes import real_inode
 from wormfs.core.space_settings import hand_to_file
 from wormfs.core.state import At, ContentChange, State
 from wormfs.core.unnamed import unnamed_inode
@@ -323,8 +325,8 @@ def _range_copied(state: State, event: ev.RangeCopied, at: At, change: ContentCh
     change = change or plan_copy(state, _inode(state, event.inode), event, at)
     size = source.stripe_size_bytes
     indexes = first // size, -(-(first + event.length_bytes) // size)
-    state.content.share_stripes(event.source, *indexes)
-    state.content.share_stripes(event.source, *overlay_indexes(*indexes))
+    state.content.share_stripes(real_inode(event.source), *indexes)  # a snapshot shows the file's rows, too
+    state.content.share_stripes(real_inode(event.source), *overlay_indexes(*indexes))
     _content_changed(state, change)
 
 
@@ -372,7 +374,7 @@ def _chunks_moved(state: State, event: ev.ChunksMoved, _at: At) -> None:
     file = stripe.file or event.inode
     state.garbage.add_chunks([(stripe.disks[at], GarbageChunk(file, event.stripe_id, at)) for at in moved])
     for inode, place in owners.owners_of(state, event.inode, stripe):
-        state.content.put_stripe(inode, place._replace(disks=event.disks))
+        state.content.move_stripe(inode, place._replace(disks=event.disks))
 
 
 @_applies(ev.DiskForgotten)
@@ -401,6 +403,29 @@ def _hole_punched(state: State, event: ev.HolePunched, at: At, change: ContentCh
 @_applies(ev.NewerProgramNeeded)
 def _newer_program_needed(_state: State, _event: ev.NewerProgramNeeded, _at: At) -> None:
     """Only older programs stop here."""
+
+
+@_applies(ev.SnapshotTaken)
+def _snapshot_taken(state: State, event: ev.SnapshotTaken, at: At) -> None:
+    last_inode = state.inodes.next_number - 1
+    state.snapshots.put(Snapshot(event.number, event.name, event.period, at.time_ns, at.sequence, last_inode))
+
+
+@_applies(ev.SnapshotDeleted)
+def _snapshot_deleted(state: State, event: ev.SnapshotDeleted, _at: At) -> None:
+    state.snapshots.delete(event.number)
+
+
+@_applies(ev.SnapshotPurged)
+def _snapshot_purged(state: State, event: ev.SnapshotPurged, _at: At) -> None:
+    released = {each.stripe.stripe_id: each for each in state.kept.purge(event.number, event.row_count)}
+    for inode, stripe in released.values():
+        owners.release(state, inode, [stripe])
+
+
+@_applies(ev.ScheduleSet)
+def _schedule_set(state: State, event: ev.ScheduleSet, _at: At) -> None:
+    state.snapshots.set_schedule(event.schedule)
 
 
 @_applies(ev.ShareMade)

@@ -380,6 +380,37 @@ class DiskForgotten(Event):
 
 
 @dataclass(frozen=True, slots=True)
+class SnapshotTaken(Event):
+    """From here on the state keeps the rows that changes replace: see core/snapshots.py."""
+
+    number: int
+    name: str
+    period: str
+
+
+@dataclass(frozen=True, slots=True)
+class SnapshotDeleted(Event):
+    """Nobody sees the snapshot any more."""
+
+    number: int
+
+
+@dataclass(frozen=True, slots=True)
+class SnapshotPurged(Event):
+    """The first `row_count` rows that were kept for a deleted snapshot go, or pass to an older snapshot."""
+
+    number: int
+    row_count: int
+
+
+@dataclass(frozen=True, slots=True)
+class ScheduleSet(Event):
+    """Snapshots have another schedule: see core/snapshot_schedule.py."""
+
+    schedule: str
+
+
+@dataclass(frozen=True, slots=True)
 class ShareMade(Event):
     """A directory became a share; InodesMarked marks it and what is below."""
 

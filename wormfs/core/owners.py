@@ -6,11 +6,15 @@ in all but `index`, `valid_bytes` and `holes`, so each of them can be truncated 
 Chunks are named by the inode that they were written for, and keep this name when that file is gone.
 `Stripe.file` is this inode. It is 0 as long as a stripe has only ever had one owner: then the owner's inode
 names the chunks, and no other owner must be searched for.
+
+A stripe that a file drops while a snapshot shows it gets an owner with a made-up inode number
+(core/snapshot_inodes.py).
 """
 
 from collections.abc import Iterable
 
 from wormfs.core.records import FileStripe, Stripe
+from wormfs.core.snapshot_inodes import MADE_UP, Shown, real_inode
 from wormfs.core.state import State, StateView, Touch
 from wormfs.core.types import ChunkKey
 
@@ -28,6 +32,8 @@ def owners_of(view: StateView, inode: int, stripe: Stripe) -> list[FileStripe]:
 def tell_owners(view: StateView, inode: int, stripe: Stripe) -> tuple[Touch, ...]:
     """The file maps that sessions must drop because a stripe's chunks change, although its bytes do not."""
     files = dict.fromkeys([owner.inode for owner in owners_of(view, inode, stripe)])
+    for real in dict.fromkeys(map(real_inode, files)):
+        files |= dict.fromkeys([Shown(real, slot).number for slot in view.snapshots.by_slot])
     return tuple([Touch(each, attributes=False, data=True) for each in files])
 
 
@@ -38,7 +44,8 @@ def release(state: State, inode: int, stripes: Iterable[Stripe]) -> None:
     of files must call this, and nothing else makes committed chunks garbage.
     """
     for stripe in {stripe.stripe_id: stripe for stripe in stripes}.values():  # a file may have had one twice
-        if not stripe.file or not state.content.owners(stripe.stripe_id, 1):
+        may_have_owners = stripe.file or state.snapshots.by_slot  # a snapshot may just have become one
+        if not may_have_owners or not state.content.owners(stripe.stripe_id, 1):
             state.garbage.add(stripe.file or inode, stripe.stripe_id, stripe.disks)
             if stripe.compressed_bytes:
                 state.content.forget_compressed(stripe)
@@ -47,8 +54,8 @@ def release(state: State, inode: int, stripes: Iterable[Stripe]) -> None:
 def replace(state: State, inode: int, old: Stripe, new: Stripe) -> None:
     """Put `new`, written for `inode` with the same bytes, in the place of `old` at all of its owners."""
     owners = owners_of(state, inode, old)
-    file = inode if len(owners) > 1 else 0
+    file = inode if len(owners) > 1 or inode >= MADE_UP else 0
     for owner, place in owners:
         here = new._replace(index=place.index, valid_bytes=place.valid_bytes, holes=place.holes, file=file)
-        state.content.put_stripe(owner, here)
+        state.content.move_stripe(owner, here)
     release(state, inode, [old])

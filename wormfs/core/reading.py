@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from wormfs.core.events import AccessTimesSet
 from wormfs.core.inode_flags import NO_ATIME
 from wormfs.core.records import Inode
+from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.core.state import At, Decision, StateView
 from wormfs.core.times import CLOCKS_APART_NS
 
@@ -18,7 +19,7 @@ def counts_as_read(atime_ns: int, mtime_ns: int, ctime_ns: int, now_ns: int) -> 
 
 def takes_access_time(row: Inode, atime_ns: int) -> bool:
     """Whether a reported read at this time becomes the inode's access time."""
-    if row.flags & NO_ATIME or atime_ns <= max(row.atime_ns, row.ctime_ns):
+    if row.flags & NO_ATIME or row.inode >= MADE_UP or atime_ns <= max(row.atime_ns, row.ctime_ns):
         return False
     return counts_as_read(row.atime_ns, row.mtime_ns, row.ctime_ns, atime_ns)
 

@@ -199,6 +199,17 @@ class WrappedKey(NamedTuple):
     wrapped: bytes  # encrypted with a cluster key: security/cluster_keys.py
 
 
+class Snapshot(NamedTuple):
+    """All files as they were at one entry of the log."""
+
+    number: int  # from 1 on, never used again; a later snapshot has a higher one
+    name: str  # no other snapshot has it, but deleted ones
+    period: str  # of the schedule that took it; empty: somebody asked for it
+    taken_ns: int
+    sequence: int  # of its log entry
+    last_inode: int  # inodes with higher numbers are not in it
+
+
 class Restored(NamedTuple):
     """The backup of the last restore; zeros if the metadata was never restored."""
 

@@ -10,6 +10,7 @@ from wormfs.core.events import Event, RightsSet
 from wormfs.core.records import Share
 from wormfs.core.rights import Rights, Role, ShareGrant
 from wormfs.core.shares import share_named, share_of
+from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.core.state import Decision, StateView
 
 
@@ -19,7 +20,7 @@ def grant_for(view: StateView, grants: Mapping[int, ShareGrant], inode: int) -> 
     Raises RefusedError for an inode outside its shares, StaleError for one that does not exist yet: somebody
     could make it, outside, before the request is performed.
     """
-    if inode >= view.inodes.next_number:
+    if inode >= view.inodes.next_number and (inode < MADE_UP or view.inodes.get(inode) is None):
         raise StaleError(f"inode {inode} does not exist")
     row = view.inodes.get(inode)
     if row is None:

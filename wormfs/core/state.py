@@ -16,6 +16,7 @@ from wormfs.core.records import (
     NodeRecord,
     RangePatches,
     Share,
+    Snapshot,
     SpaceSettings,
     Span,
     Stripe,
@@ -56,6 +57,9 @@ class InodesView(Protocol):
 
     def xattr(self, inode: int, name: bytes) -> bytes | None:
         """An extended attribute's value."""
+
+    def xattr_names(self, inode: int) -> list[bytes]:
+        """The names of an inode's extended attributes, in byte order."""
 
 
 class Inodes(InodesView, Protocol):
@@ -139,6 +143,9 @@ class ContentView(Protocol):
     def owners(self, stripe_id: int, limit: int = -1) -> list[FileStripe]:
         """The places in files that have this stripe, by inode and index; none unless its `file` is set."""
 
+    def next_held_stripe(self, row: Inode, index: int) -> int | None:
+        """The first stripe index at or after `index` where the file has data."""
+
     @property
     def new_format_used(self) -> bool:
         """Whether the state may hold what release 0.3.0 does not know."""
@@ -152,6 +159,9 @@ class Content(ContentView, Protocol):
 
     def put_stripe(self, inode: int, stripe: Stripe) -> None:
         """Make or replace the stripe at its index."""
+
+    def move_stripe(self, inode: int, stripe: Stripe) -> None:
+        """Replace the stripe at its index by one with the same bytes. Snapshots show the new one, too."""
 
     def share_stripes(self, inode: int, first_index: int, end_index: int) -> None:
         """Set `file` of the stripes in [first, end) where it is 0: from now on they may have more owners."""
@@ -293,6 +303,46 @@ class SpaceSettingTable(SpaceSettingsView, Protocol):
 
     def delete(self, inode: int) -> None:
         """Remove an inode's own settings, if it has some."""
+
+
+class SnapshotsView(Protocol):
+    """Snapshots, as `decide` may see them."""
+
+    @property
+    def by_name(self) -> Mapping[str, Snapshot]:
+        """All snapshots, the oldest first."""
+
+    @property
+    def by_slot(self) -> Mapping[int, Snapshot]:
+        """The same by their slots (core/snapshot_inodes.py)."""
+
+    @property
+    def deleted(self) -> Sequence[Snapshot]:
+        """Snapshots whose rows are not purged yet, the oldest first."""
+
+    @property
+    def last_number(self) -> int:
+        """Of the last snapshot that was taken; 0: there never was one."""
+
+
+class Snapshots(SnapshotsView, Protocol):
+    """Snapshots, as `apply` may change them."""
+
+    def put(self, snapshot: Snapshot) -> None:
+        """Add the newest snapshot."""
+
+    def delete(self, number: int) -> None:
+        """Hide a snapshot."""
+
+    def set_schedule(self, schedule: str) -> None:
+        """Replace the schedule."""
+
+
+class KeptRows(Protocol):
+    """Rows that only snapshots need. The other parts of the state keep them when they change."""
+
+    def purge(self, number: int, row_count: int) -> list[FileStripe]:
+        """Take rows away from the oldest deleted snapshot. Returns the stripes that lost an owner."""
 
 
 class SharesView(Protocol):
@@ -517,6 +567,10 @@ class StateView(Protocol):
         """Policies of directories, files and stripes."""
 
     @property
+    def snapshots(self) -> SnapshotsView:
+        """Snapshots of all files."""
+
+    @property
     def shares(self) -> SharesView:
         """Directories to which identities are given access."""
 
@@ -571,6 +625,14 @@ class State(StateView, Protocol):
     @property
     def policies(self) -> Policies:
         """Policies of directories, files and stripes."""
+
+    @property
+    def snapshots(self) -> Snapshots:
+        """Snapshots of all files."""
+
+    @property
+    def kept(self) -> KeptRows:
+        """Rows that only snapshots need."""
 
     @property
     def shares(self) -> Shares:

@@ -25,6 +25,7 @@ from wormfs.node.master.service import MasterService
 from wormfs.node.parts import NodeParts
 from wormfs.node.registration import HEARTBEAT_S, disk_info, heartbeat_message, take_number
 from wormfs.node.replica.status import ReplicationStatus
+from wormfs.node.snapshots.keeper import SnapshotKeeper
 from wormfs.node.trust.file_records import hand_over
 from wormfs.node.trust.going_over import form_authority
 from wormfs.node.upkeep.collector import Collector
@@ -151,6 +152,7 @@ class MasterRole:
                 repair=repair,
                 jobs=jobs,
                 share_marker=share_marker,
+                snapshots=SnapshotKeeper(machine, master),
                 savings=ClusterSavings(machine),
                 engine=parts.config.metadata.engine,
                 own_disk_count=len(parts.config.disks),
@@ -173,6 +175,7 @@ class MasterRole:
             nursery.start_soon(repair.run)
             nursery.start_soon(jobs.run)
             nursery.start_soon(share_marker.run)
+            nursery.start_soon(cluster.snapshots.run)
             nursery.start_soon(cluster.savings.run)
             nursery.start_soon(Folding(machine, master, parts.seeds).run, parts.config.fold_after_s)
             nursery.start_soon(Routine(machine, nodes, jobs).run)

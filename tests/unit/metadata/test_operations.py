@@ -10,14 +10,20 @@ import pytest
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 
 from wormfs.core.access import Permission
-from wormfs.metadata.operations import content, own
+from wormfs.metadata.operations import cloning, content, own
 from wormfs.metadata.operations.index import BY_REQUEST, OPERATIONS
 from wormfs.metadata.operations.record import Operation
 from wormfs.node.gateway import Gateway
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.v1 import metadata_pb2 as md
 
-INTERNAL = {content.REPLACE_STRIPE, content.MOVE_CHUNKS, content.FOLD_PATCHES, own.OWN_COMMAND}
+INTERNAL = {
+    content.REPLACE_STRIPE,
+    content.MOVE_CHUNKS,
+    content.FOLD_PATCHES,
+    cloning.CLONE_STEP,
+    own.OWN_COMMAND,
+}
 """Operations that no client can ask for."""
 
 

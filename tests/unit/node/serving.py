@@ -18,6 +18,7 @@ from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.node_service import NodeService
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.master.service import MasterService
+from wormfs.node.snapshots.keeper import SnapshotKeeper
 from wormfs.node.upkeep.health import Health
 from wormfs.node.upkeep.jobs import Jobs
 from wormfs.node.upkeep.repair import Repair
@@ -236,6 +237,7 @@ def cluster_parts(machine: Machine, nodes: Nodes, master: MasterService, nursery
         repair=repair,
         jobs=Jobs(machine, nodes, links, repair),
         share_marker=ShareMarker(machine, master),
+        snapshots=SnapshotKeeper(machine, master),
         savings=ClusterSavings(machine),
         engine="etcd",
         own_disk_count=1,

@@ -21,6 +21,7 @@ from wormfs.node import registration as registration_module
 from wormfs.node.admin import status as admin_status
 from wormfs.node.admin.operations import Cluster
 from wormfs.node.registration import DAMAGED_AT_ONCE, Registration, damaged_message, heartbeat_message
+from wormfs.node.snapshots.keeper import SnapshotKeeper
 from wormfs.node.upkeep import repair as repair_module
 from wormfs.node.upkeep import walk
 from wormfs.node.upkeep.health import Health
@@ -79,6 +80,7 @@ async def cluster_service(world: OneNode, repair: Repair, folder: Path) -> Async
         repair=repair,
         jobs=Jobs(world.machine, world.nodes, world.links, repair),
         share_marker=ShareMarker(world.machine, world.master),
+        snapshots=SnapshotKeeper(world.machine, world.master),
         savings=ClusterSavings(world.machine),
         engine="embedded",
         own_disk_count=len(world.disks),

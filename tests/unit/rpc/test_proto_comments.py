@@ -24,6 +24,8 @@ from wormfs.rpc.v1 import (
     people_pb2,
     replication_pb2,
     shares_pb2,
+    snapshot_stream_pb2,
+    snapshots_pb2,
     space_pb2,
     types_pb2,
 )
@@ -47,6 +49,8 @@ FILES: tuple[FileDescriptor, ...] = tuple(
         people_pb2,
         replication_pb2,
         shares_pb2,
+        snapshot_stream_pb2,
+        snapshots_pb2,
         space_pb2,
         types_pb2,
     )

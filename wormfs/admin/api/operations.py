@@ -48,6 +48,14 @@ ROUTES = {
         Route("DELETE /shares/{name}/grants/{identity:path}", m.CLUSTER_REVOKE_SHARE, "Revoke a grant"),
         Route("POST /keys/rotate", m.CLUSTER_ROTATE_KEY, "Rotate an encryption key"),
     ),
+    "snapshots": (
+        Route("GET /snapshots", m.SNAPSHOTS_LIST_SNAPSHOTS, "List snapshots"),
+        Route("POST /snapshots", m.SNAPSHOTS_CREATE_SNAPSHOT, "Take a snapshot", {"name": "v1"}, slow=True),
+        Route("DELETE /snapshots/{name}", m.SNAPSHOTS_DELETE_SNAPSHOT, "Delete a snapshot", slow=True),
+        Route(
+            "PUT /snapshot-schedule", m.SNAPSHOTS_SET_SCHEDULE, "Set the schedule", {"schedule": "daily=7"}
+        ),
+    ),
     "machines": (
         Route("GET /tokens", m.ENROLLMENT_LIST_TOKENS, "List join tokens"),
         Route("POST /tokens", m.ENROLLMENT_CREATE_TOKEN, "Create a join token", _TOKEN),

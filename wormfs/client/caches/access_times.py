@@ -16,6 +16,7 @@ from wormfs.client.master.session import Session
 from wormfs.core.errors import WormError
 from wormfs.core.inode_flags import NO_ATIME
 from wormfs.core.reading import counts_as_read
+from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.rpc.methods import METADATA_TELL_READS
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
@@ -39,7 +40,7 @@ class AccessTimes:
 
     def read(self, has: types_pb2.Attributes) -> bool:
         """Note a read of an inode with these attributes. True if the read changes the access time."""
-        if not self._kept or has.flags & NO_ATIME:
+        if not self._kept or has.flags & NO_ATIME or has.inode >= MADE_UP:
             return False
         now_ns = self._session.clock.now_ns()
         if not counts_as_read(self.of(has), has.mtime_ns, has.ctime_ns, now_ns):
@@ -49,7 +50,7 @@ class AccessTimes:
 
     def read_unknown(self, inode: int) -> None:
         """Note a read of an inode whose attributes are not known here. The master decides if it counts."""
-        if self._kept and inode not in self.noted:
+        if self._kept and inode < MADE_UP and inode not in self.noted:
             self._note(inode, self._session.clock.now_ns())
 
     def _note(self, inode: int, now_ns: int) -> None:

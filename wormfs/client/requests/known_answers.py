@@ -24,10 +24,12 @@ from wormfs.core.errors import NotFoundError, WormError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NAME_MAX_BYTES
 from wormfs.core.namespace import check_name
 from wormfs.core.records import Extent
+from wormfs.core.snapshot_inodes import LIST_NAME
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 
 DOTS = (b".", b"..")
+_UNLISTED = frozenset((*DOTS, LIST_NAME))
 PAGE_WAIT_S = 0.25
 """How long to wait for a requested page. The master may delay it until other sessions answer recalls."""
 OPEN_LEFT_S = 1.0
@@ -72,7 +74,7 @@ class KnownAnswers:
             is_missing = self._directories.lacks(parent, name)
         else:
             is_missing = name not in held.names and self._session.lease_left_s() > 0
-        return is_missing and name not in DOTS and len(name) <= NAME_MAX_BYTES
+        return is_missing and name not in _UNLISTED and len(name) <= NAME_MAX_BYTES
 
     def known_entry(self, parent: int, name: bytes) -> Entry | None:
         """Find a name in a directory. Raises NotFoundError if the name certainly does not exist."""

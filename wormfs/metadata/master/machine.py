@@ -184,6 +184,8 @@ class Machine:
     def _execute(self, request: Message, now_ns: int | None) -> Outcome:
         operation = BY_REQUEST[type(request)]
         state = self.keeper.state
+        if state.snapshots.last_number:
+            operation.check_real(request)
         if operation.answer is not None:
             return Outcome(operation.answer(state, request), state.head.applied)
         if operation.decide is None:

@@ -17,6 +17,7 @@ from wormfs.core.namespace import (
 )
 from wormfs.core.records import Inode
 from wormfs.core.renaming import decide_rename
+from wormfs.core.snapshot_inodes import LIST_NAME, REAL_END, Shown
 from wormfs.core.state import At, Decision
 from wormfs.core.unnamed import decide_make_unnamed
 from wormfs.metadata.operations.record import Operation
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
 
 
 def resolve_child(state: "SqliteState", parent: int, name: bytes) -> Inode:
-    """The inode behind a name, '.' and '..' included.
+    """The inode behind a name, '.', '..' and `.snapshots` included.
 
     "." also works for files: kernels look it up to turn a file handle (of NFS, for example) into an inode.
     """
@@ -44,6 +45,8 @@ def resolve_child(state: "SqliteState", parent: int, name: bytes) -> Inode:
     if name == b"..":
         return directory(state, holder.parent)
     found = state.names.get(parent, name)
+    if found is None and name == LIST_NAME and parent < REAL_END:
+        found = Shown(parent).number
     row = None if found is None else state.inodes.get(found)
     if row is None:
         check_name(name)

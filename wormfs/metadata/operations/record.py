@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Generic
 
 from wormfs.core.access import Permission
+from wormfs.core.snapshot_inodes import check_real
 from wormfs.core.state import At, Decision
 from wormfs.rpc.methods import Method, Reply, Request
 
@@ -87,3 +88,14 @@ class Operation(Generic[Request, Reply]):
     """Uses leases or stripes of its session. The client never repeats the request in another session."""
     program_waits: bool = False
     """A program waits for the reply. In a long outage it gets an error soon."""
+
+    def changes(self, request: Request) -> bool:
+        """Whether the request changes `inodes`, apart from `only_reads`, or asks for the right to."""
+        return Permission.WRITE in self.permission or (self.writes is not None and self.writes(request))
+
+    def check_real(self, request: Request) -> None:
+        """Check that the request changes nothing in a snapshot. Raises ReadOnlyError."""
+        if self.changes(request):
+            for field in self.inodes:
+                if field not in self.only_reads:
+                    check_real(getattr(request, field))

@@ -6,6 +6,7 @@ import xxhash
 
 from wormfs.core.limits import INLINE_MAX_BYTES, ROOT_INODE
 from wormfs.core.patches import OVERLAY_FIRST_INDEX, overlay_index, page_of, patched_bytes, unpack
+from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.metadata.state.columns import unpack_disks, unpack_holes
 from wormfs.metadata.state.schema import DIGESTED
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -52,7 +53,19 @@ _PROBLEMS: tuple[tuple[str, str], ...] = (
     (
         "a stripe or extent belongs to inode {0}, which is not a file",
         "SELECT DISTINCT s.inode FROM (SELECT inode FROM stripes UNION SELECT inode FROM extents) s "
-        "LEFT JOIN inodes i USING (inode) WHERE i.inode IS NULL OR i.mode & 61440 != 32768",
+        f"LEFT JOIN inodes i USING (inode) WHERE s.inode < {MADE_UP} "
+        "AND (i.inode IS NULL OR i.mode & 61440 != 32768)",
+    ),
+    (
+        "a snapshot shows stripe {1} of inode {0}, which is gone",
+        "SELECT k.inode, k.stripe_index FROM kept_stripes k LEFT JOIN stripes s "
+        f"ON s.inode = k.inode + {MADE_UP} AND s.stripe_index = k.kept_index "
+        "WHERE k.kept_index IS NOT NULL AND s.inode IS NULL",
+    ),
+    (
+        "stripe {0} is kept, but for no snapshot",
+        f"SELECT stripe_id FROM stripes WHERE inode >= {MADE_UP} AND (inode - {MADE_UP}, stripe_index) "
+        "NOT IN (SELECT inode, kept_index FROM kept_stripes WHERE kept_index IS NOT NULL)",
     ),
     (
         "inode {0} holds {2} bytes, but allocated_bytes is {1}",

@@ -11,6 +11,8 @@ from wormfs.core.sealing import ExtentBytes, SealedBytes
 from wormfs.core.stripes import with_parity_bytes
 from wormfs.metadata.state.columns import pack_disks, pack_holes, unpack_disks, unpack_holes
 from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.kept_rows import KeptRows
+from wormfs.metadata.state.kept_tables import EXTENTS, PATCHES, STRIPES
 from wormfs.metadata.state.schema import NEW_FORMAT_VERSION
 
 _STRIPE_COLUMNS = (
@@ -29,7 +31,10 @@ def _stripe(row: Sequence[Any]) -> Stripe:
 class Content:
     """Implements wormfs.core.state.Content."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head) -> None:
+    def __init__(self, connection: sqlite3.Connection, head: Head, kept: KeptRows) -> None:
+        self._select = kept.select  # for queries about one inode, which may be in a snapshot
+        self._keep = kept.keep
+        self._snapshots = kept.snapshots
         self._execute = connection.execute
         self._executemany = connection.executemany
         self._head = head
@@ -37,7 +42,7 @@ class Content:
 
     def stripe(self, inode: int, index: int) -> Stripe | None:
         """The stripe at an index."""
-        row = self._execute(
+        row = self._select(
             f"SELECT {_STRIPE_COLUMNS} FROM stripes WHERE inode = ? AND stripe_index = ?", (inode, index)
         ).fetchone()
         return None if row is None else _stripe(row)
@@ -46,7 +51,7 @@ class Content:
         self, inode: int, first_index: int, limit: int = -1, end_index: int = OVERLAY_FIRST_INDEX
     ) -> Iterator[Stripe]:
         """Stripes in [first, end), in order. The usual end leaves overlays out."""
-        rows = self._execute(
+        rows = self._select(
             f"SELECT {_STRIPE_COLUMNS} FROM stripes WHERE inode = ? AND stripe_index >= ? "
             "AND stripe_index < ? ORDER BY stripe_index LIMIT ?",
             (inode, first_index, end_index, limit),
@@ -57,7 +62,7 @@ class Content:
     def stripe_count(self, inode: int, first_index: int, end_index: int) -> int:
         """How many stripes or overlays a file has in [first, end)."""
         query = "SELECT count(*) FROM stripes WHERE inode = ? AND stripe_index >= ? AND stripe_index < ?"
-        return int(self._execute(query, (inode, first_index, end_index)).fetchone()[0])
+        return int(self._select(query, (inode, first_index, end_index)).fetchone()[0])
 
     def stripe_by_id(self, inode: int, stripe_id: int) -> Stripe | None:
         """A file's stripe of that id; looks at every stripe of the file."""
@@ -106,6 +111,14 @@ class Content:
 
     def put_stripe(self, inode: int, stripe: Stripe) -> None:
         """Make or replace the stripe at its index."""
+        if self._snapshots.by_name:
+            self._keep(STRIPES, inode, [stripe.index])
+            if not stripe.file and self.owners(stripe.stripe_id, 1):  # cut or punched: a snapshot has it, too
+                stripe = stripe._replace(file=inode)
+        self.move_stripe(inode, stripe)
+
+    def move_stripe(self, inode: int, stripe: Stripe) -> None:
+        """As `put_stripe`, for a stripe with the same bytes. Snapshots show the new one, too."""
         values = (inode, *stripe[:8], pack_disks(stripe.disks), pack_holes(stripe.holes), *stripe[10:13])
         marks = ",".join("?" * len(values))
         if self._execute(f"INSERT OR IGNORE INTO stripes VALUES ({marks})", values).rowcount:
@@ -139,8 +152,16 @@ class Content:
     def delete_stripes(self, inode: int, indexes: Iterable[int]) -> None:
         """Remove stripes that exist."""
         rows = [(inode, index) for index in indexes]
+        self._keep(STRIPES, inode, [index for _, index in rows])
         self._executemany("DELETE FROM stripes WHERE inode = ? AND stripe_index = ?", rows)
         self._count("stripes", -len(rows))
+
+    def take_stripe(self, inode: int, index: int) -> Stripe:
+        """Remove a row that was kept for a snapshot, and return it."""
+        query = f"DELETE FROM stripes WHERE inode = ? AND stripe_index = ? RETURNING {_STRIPE_COLUMNS}"
+        (row,) = self._execute(query, (inode, index)).fetchall()
+        self._count("stripes", -1)
+        return _stripe(row)
 
     @property
     def new_format_used(self) -> bool:
@@ -157,7 +178,7 @@ class Content:
         """The packed patches of the stripes [first, end) that have some, by index, in order."""
         if not self.new_format_used:
             return {}
-        rows = self._execute(
+        rows = self._select(
             "SELECT stripe_index, packed FROM patches WHERE inode = ? AND stripe_index >= ? "
             "AND stripe_index < ? ORDER BY stripe_index LIMIT ?",
             (inode, first_index, end_index, limit),
@@ -176,6 +197,7 @@ class Content:
     def put_patches(self, inode: int, patches: Iterable[RangePatches]) -> None:
         """Replace all patches of these stripes; empty ones remove them."""
         for index, packed in patches:
+            self._keep(PATCHES, inode, [index])
             if packed:
                 self._execute("INSERT OR REPLACE INTO patches VALUES (?, ?, ?)", (inode, index, packed))
             else:
@@ -183,7 +205,7 @@ class Content:
 
     def extent_spans(self, inode: int, start_bytes: int, end_bytes: int) -> list[Span]:
         """Extents that begin in [start, end), in order."""
-        rows = self._execute(
+        rows = self._select(
             "SELECT offset_bytes, length_bytes FROM extents "
             "WHERE inode = ? AND offset_bytes >= ? AND offset_bytes < ? ORDER BY offset_bytes",
             (inode, start_bytes, end_bytes),
@@ -192,7 +214,7 @@ class Content:
 
     def extent_bytes(self, inode: int, start_bytes: int, end_bytes: int) -> int:
         """Bytes of all extents that begin in [start, end)."""
-        (total_bytes,) = self._execute(
+        (total_bytes,) = self._select(
             "SELECT coalesce(sum(length_bytes), 0) FROM extents "
             "WHERE inode = ? AND offset_bytes >= ? AND offset_bytes < ?",
             (inode, start_bytes, end_bytes),
@@ -201,7 +223,7 @@ class Content:
 
     def extent_spans_from(self, inode: int, start_bytes: int) -> Iterator[Span]:
         """Extents that begin at `start_bytes` or beyond, in order."""
-        rows = self._execute(
+        rows = self._select(
             "SELECT offset_bytes, length_bytes FROM extents "
             "WHERE inode = ? AND offset_bytes >= ? ORDER BY offset_bytes",
             (inode, start_bytes),
@@ -211,7 +233,7 @@ class Content:
 
     def extents(self, inode: int, start_bytes: int, end_bytes: int) -> list[Extent]:
         """Extents that begin in [start, end), in order, with their bytes."""
-        rows = self._execute(
+        rows = self._select(
             "SELECT offset_bytes, data, length_bytes, sealed_start FROM extents "
             "WHERE inode = ? AND offset_bytes >= ? AND offset_bytes < ? ORDER BY offset_bytes",
             (inode, start_bytes, end_bytes),
@@ -223,7 +245,7 @@ class Content:
 
     def extent_data(self, inode: int, offset_bytes: int) -> ExtentBytes:
         """The bytes of the extent that begins there."""
-        row = self._execute(
+        row = self._select(
             "SELECT data, length_bytes, sealed_start FROM extents WHERE inode = ? AND offset_bytes = ?",
             (inode, offset_bytes),
         ).fetchone()
@@ -234,6 +256,8 @@ class Content:
         """Make; none begins there."""
         stored, start = (data, None) if isinstance(data, bytes) else (data.sealed, data.start_bytes)
         values = (inode, offset_bytes, len(data), stored, start)
+        if self._snapshots.by_name:
+            self._keep(EXTENTS, inode, [offset_bytes])
         self._execute("INSERT INTO extents VALUES (?, ?, ?, ?, ?)", values)
         self._count("extents", 1)
         self._count("inline_bytes", len(data))
@@ -242,6 +266,7 @@ class Content:
         """Remove extents that exist."""
         gone = list(spans)
         rows = [(inode, span.offset_bytes) for span in gone]
+        self._keep(EXTENTS, inode, [offset_bytes for _, offset_bytes in rows])
         self._executemany("DELETE FROM extents WHERE inode = ? AND offset_bytes = ?", rows)
         self._count("extents", -len(rows))
         self._count("inline_bytes", -sum(span.length_bytes for span in gone))

@@ -20,6 +20,8 @@ _NEWER = frozenset(
         "compressed_to_bytes",
         "compression_saved_bytes",
         "last_share",
+        "last_snapshot",
+        "snapshot_schedule",
         "new_format_used",
         "access_version",
         "access_enforced",
@@ -55,6 +57,8 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "last_stripe_id": 0,
     "last_session_id": 0,
     "last_share": 0,
+    "last_snapshot": 0,
+    "snapshot_schedule": "",  # see core/snapshot_schedule.py
     "last_node": 0,  # the highest number ever given out: none is used again
     "last_disk": 0,
     "restored_sequence": 0,  # last entry of the backup that the metadata was restored from; else 0

@@ -6,7 +6,11 @@ Rows are kept in memory and written back by `flush`, so that a hot directory cos
 import sqlite3
 
 from wormfs.core.records import Inode
+from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.kept_rows import KeptRows
+from wormfs.metadata.state.kept_tables import XATTRS
+from wormfs.metadata.state.shown_inodes import shown_row
 
 CACHED_ROWS = 16_384  # about 10 MiB
 CHANGED_ROWS = 1_000
@@ -17,7 +21,9 @@ _COLUMNS = ", ".join(Inode._fields)
 class Inodes:
     """Implements wormfs.core.state.Inodes."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head) -> None:
+    def __init__(self, connection: sqlite3.Connection, head: Head, kept: KeptRows) -> None:
+        self._kept = kept
+        self._snapshots = kept.snapshots
         self._connection = connection
         self._execute = connection.execute
         self._head = head
@@ -64,7 +70,8 @@ class Inodes:
         try:
             return self._rows[inode]
         except KeyError:
-            pass
+            if inode >= MADE_UP:
+                return shown_row(self._kept, inode)
         found = self._execute(f"SELECT {_COLUMNS} FROM inodes WHERE inode = ?", (inode,)).fetchone()
         row = None if found is None else Inode._make(found)
         if len(self._rows) >= CACHED_ROWS:
@@ -79,6 +86,8 @@ class Inodes:
     def put(self, inode: Inode) -> None:
         """Make or replace."""
         number = inode.inode
+        if self._snapshots.by_name:
+            self._kept.keep_inode(number)
         # A number above the last one used is new for certain: no need to ask the table.
         old = self._rows.get(number)
         if old is None and (number > self._head.numbers["last_inode"] or (old := self.get(number)) is None):
@@ -91,6 +100,8 @@ class Inodes:
 
     def delete(self, inode: int) -> None:
         """Remove the row."""
+        if self._snapshots.by_name:
+            self._kept.keep_inode(inode)
         self.replaced.setdefault(inode, self.get(inode))
         self._rows[inode] = None
         self._dirty.add(inode)
@@ -100,24 +111,29 @@ class Inodes:
 
     def xattr(self, inode: int, name: bytes) -> bytes | None:
         """An extended attribute's value."""
-        row = self._execute("SELECT value FROM xattrs WHERE inode = ? AND name = ?", (inode, name)).fetchone()
+        query = "SELECT value FROM xattrs WHERE inode = ? AND name = ?"
+        row = self._kept.select(query, (inode, name)).fetchone()
         return None if row is None else row[0]
 
     def xattr_names(self, inode: int) -> list[bytes]:
         """Names in byte order."""
-        rows = self._execute("SELECT name FROM xattrs WHERE inode = ? ORDER BY name", (inode,))
+        rows = self._kept.select("SELECT name FROM xattrs WHERE inode = ? ORDER BY name", (inode,))
         return [row[0] for row in rows]
 
     def put_xattr(self, inode: int, name: bytes, value: bytes) -> None:
         """Make or replace."""
+        self._kept.keep(XATTRS, inode, [name])
         self._execute("INSERT OR REPLACE INTO xattrs VALUES (?, ?, ?)", (inode, name, value))
 
     def delete_xattr(self, inode: int, name: bytes) -> None:
         """Remove one."""
+        self._kept.keep(XATTRS, inode, [name])
         self._execute("DELETE FROM xattrs WHERE inode = ? AND name = ?", (inode, name))
 
     def delete_xattrs(self, inode: int) -> None:
         """Remove all of an inode."""
+        if self._snapshots.by_name:
+            self._kept.keep(XATTRS, inode, self.xattr_names(inode))
         self._execute("DELETE FROM xattrs WHERE inode = ?", (inode,))
 
     # --- inodes without a name ----------------------------------------------------------------

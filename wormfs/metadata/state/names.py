@@ -7,7 +7,11 @@ import sqlite3
 from collections import defaultdict
 
 from wormfs.core.records import Inode
+from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.metadata.state.inodes import Inodes
+from wormfs.metadata.state.kept_rows import KeptRows
+from wormfs.metadata.state.kept_tables import ENTRIES
+from wormfs.metadata.state.shown_inodes import shown_entry, shown_page
 
 CACHED_NAMES = 32_768  # about 4 MiB
 LOADED_NAMES = 32
@@ -21,7 +25,9 @@ NameChange = tuple[int, bytes, int]
 class Names:
     """Implements wormfs.core.state.Names."""
 
-    def __init__(self, connection: sqlite3.Connection, inodes: Inodes) -> None:
+    def __init__(self, connection: sqlite3.Connection, inodes: Inodes, kept: KeptRows) -> None:
+        self._kept = kept
+        self._snapshots = kept.snapshots
         self._execute = connection.execute
         self._inodes = inodes
         self._whole: dict[int, dict[bytes, int] | None] = {}  # by directory; None: it has too many names
@@ -44,6 +50,8 @@ class Names:
         names = self._whole.get(parent)
         if names is not None:
             return names.get(name)
+        if parent >= MADE_UP:
+            return shown_entry(self._kept, parent, name)
         key = (parent, name)
         row = self._execute("SELECT inode FROM entries WHERE parent = ? AND name = ?", key).fetchone()
         if row is None and parent not in self._whole:
@@ -67,6 +75,8 @@ class Names:
 
     def put(self, parent: int, name: bytes, inode: int) -> None:
         """Make or replace."""
+        if self._snapshots.by_name:
+            self._kept.keep(ENTRIES, parent, [name])
         if not self._execute(
             "INSERT OR IGNORE INTO entries VALUES (?, ?, ?)", (parent, name, inode)
         ).rowcount:
@@ -80,6 +90,8 @@ class Names:
 
     def delete(self, parent: int, name: bytes) -> None:
         """Remove the name."""
+        if self._snapshots.by_name:
+            self._kept.keep(ENTRIES, parent, [name])
         self._note_gone(parent, name)
         self._execute("DELETE FROM entries WHERE parent = ? AND name = ?", (parent, name))
         names = self._whole.get(parent)
@@ -93,6 +105,8 @@ class Names:
 
     def page(self, parent: int, after: bytes, limit: int) -> list[tuple[bytes, int]]:
         """Names behind `after` in byte order, with their inodes."""
+        if parent >= MADE_UP:
+            return shown_page(self._kept, parent, after, limit)
         return self._execute(
             "SELECT name, inode FROM entries WHERE parent = ? AND name > ? ORDER BY name LIMIT ?",
             (parent, after, limit),
@@ -100,7 +114,7 @@ class Names:
 
     def listing(self, parent: int, after: bytes, limit: int) -> list[tuple[bytes, Inode]]:
         """Names behind `after` in byte order, with their inodes' rows."""
-        cached = self._inodes.cached
+        cached = self._inodes.cached if parent < MADE_UP else self._inodes.get
         page = []
         for name, inode in self.page(parent, after, limit):
             row = cached(inode)

@@ -281,6 +281,53 @@ CREATE TABLE logins (
 ) WITHOUT ROWID;
 """
 
+SCHEMA_SNAPSHOTS = """
+CREATE TABLE IF NOT EXISTS snapshots (     -- core/records.py has the fields
+    number     INTEGER PRIMARY KEY,
+    name       TEXT NOT NULL,
+    period     TEXT NOT NULL,
+    taken_ns   INTEGER NOT NULL,
+    sequence   INTEGER NOT NULL,
+    last_inode INTEGER NOT NULL,
+    deleted    INTEGER NOT NULL            -- 1: hidden; the row goes when its kept rows are purged
+);
+-- Rows as snapshots show them: the real table's key, a snapshot, the real table's values. See kept_tables.py.
+CREATE TABLE IF NOT EXISTS kept_inodes (
+    inode INTEGER, snapshot INTEGER,
+    parent, mode, nlink, uid, gid, rdev, size_bytes, allocated_bytes, atime_ns, mtime_ns,
+    ctime_ns, change, stripe_size_bytes, target, birth_ns, flags, policy, share,
+    PRIMARY KEY (inode, snapshot)
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS kept_entries (
+    parent INTEGER, name BLOB, snapshot INTEGER, inode INTEGER,
+    PRIMARY KEY (parent, name, snapshot)
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS kept_xattrs (
+    inode INTEGER, name BLOB, snapshot INTEGER, value BLOB,
+    UNIQUE (inode, name, snapshot)
+);
+CREATE TABLE IF NOT EXISTS kept_stripes (
+    inode INTEGER, stripe_index INTEGER, snapshot INTEGER,
+    kept_index INTEGER,                    -- of its row in `stripes`, whose inode is 2^62 higher
+    PRIMARY KEY (inode, stripe_index, snapshot)
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS kept_extents (
+    inode INTEGER, offset_bytes INTEGER, snapshot INTEGER, length_bytes INTEGER, data BLOB,
+    sealed_start INTEGER,
+    UNIQUE (inode, offset_bytes, snapshot)
+);
+CREATE TABLE IF NOT EXISTS kept_patches (
+    inode INTEGER, stripe_index INTEGER, snapshot INTEGER, packed BLOB,
+    UNIQUE (inode, stripe_index, snapshot)
+);
+CREATE INDEX IF NOT EXISTS inodes_to_purge ON kept_inodes (snapshot, inode);
+CREATE INDEX IF NOT EXISTS entries_to_purge ON kept_entries (snapshot, parent, name);
+CREATE INDEX IF NOT EXISTS xattrs_to_purge ON kept_xattrs (snapshot, inode, name);
+CREATE INDEX IF NOT EXISTS stripes_to_purge ON kept_stripes (snapshot, inode, stripe_index);
+CREATE INDEX IF NOT EXISTS extents_to_purge ON kept_extents (snapshot, inode, offset_bytes);
+CREATE INDEX IF NOT EXISTS patches_to_purge ON kept_patches (snapshot, inode, stripe_index);
+"""
+
 SCHEMA_OVERLAYS = """
 -- Bytes of overlays over a stripe (core/overlays.py). Overlays are rows of `stripes`, from index 2^62 on.
 CREATE TABLE IF NOT EXISTS patches (
@@ -356,7 +403,8 @@ MIGRATIONS: tuple[str, ...] = (
 )
 """Script i takes a database from version i to i + 1. Never edit one that was released."""
 NEW_FORMAT: tuple[str, ...] = (
-    SCHEMA_OVERLAYS,  # each script on a line of its own
+    SCHEMA_SNAPSHOTS,
+    SCHEMA_OVERLAYS,
     SCHEMA_TOTALS,
     SCHEMA_SPACE_SETTINGS,
     SCHEMA_COMPRESSION,
@@ -420,6 +468,13 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ("", "SELECT * FROM accounts ORDER BY name"),
     ("", "SELECT * FROM api_keys ORDER BY name"),
     ("", "SELECT * FROM logins ORDER BY number"),
+    ("", "SELECT * FROM snapshots ORDER BY number"),
+    ("", "SELECT * FROM kept_inodes ORDER BY 1, 2"),
+    ("", "SELECT * FROM kept_entries ORDER BY 1, 2, 3"),
+    ("", "SELECT * FROM kept_xattrs ORDER BY 1, 2, 3"),
+    ("", "SELECT * FROM kept_stripes ORDER BY 1, 2, 3"),
+    ("", "SELECT * FROM kept_extents ORDER BY 1, 2, 3"),
+    ("", "SELECT * FROM kept_patches ORDER BY 1, 2, 3"),
     ("", "SELECT * FROM patches ORDER BY inode, stripe_index"),
     ("", "SELECT * FROM space_settings ORDER BY inode"),
     ("", "SELECT * FROM compressed_stripes ORDER BY stripe_id"),

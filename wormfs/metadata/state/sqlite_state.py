@@ -21,12 +21,14 @@ from wormfs.metadata.state.garbage import Garbage
 from wormfs.metadata.state.head import Head
 from wormfs.metadata.state.inodes import Inodes
 from wormfs.metadata.state.jobs import JobRows
+from wormfs.metadata.state.kept_rows import KeptRows
 from wormfs.metadata.state.names import Names
 from wormfs.metadata.state.policies import Policies
 from wormfs.metadata.state.schema import migrate
 from wormfs.metadata.state.sessions import Sessions
 from wormfs.metadata.state.share_keys import ShareKeys
 from wormfs.metadata.state.shares import Shares
+from wormfs.metadata.state.snapshots import SnapshotRows
 from wormfs.metadata.state.space_settings import SpaceSettingRows
 from wormfs.metadata.state.totals import TotalsTables
 
@@ -86,9 +88,17 @@ class SqliteState:
         migrate(connection)
         self.connection = connection
         self.head = Head(connection)
-        self.inodes = Inodes(connection, self.head)
-        self.names = Names(connection, self.inodes)
-        self.content = Content(connection, self.head)
+        self.snapshots = SnapshotRows(connection, self.head)
+        self.kept: KeptRows = KeptRows(
+            connection,
+            self.head,
+            self.snapshots,
+            lambda inode: self.inodes.get(inode),  # noqa: PLW0108  # made below
+            lambda inode, index: self.content.take_stripe(inode, index),  # noqa: PLW0108
+        )
+        self.inodes: Inodes = Inodes(connection, self.head, self.kept)
+        self.names = Names(connection, self.inodes, self.kept)
+        self.content: Content = Content(connection, self.head, self.kept)
         self.allocations = Allocations(connection, self.head)
         self.garbage = Garbage(connection, self.head)
         self.sessions = Sessions(connection, self.head)
@@ -108,6 +118,7 @@ class SqliteState:
     def _load(self) -> None:
         """Read again what is kept in Python; changes that were not flushed are lost."""
         self.head.load()
+        self.snapshots.load()
         self.inodes.load()
         self.names.load()
         self.totals.load()

@@ -39,6 +39,7 @@ from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.master.service import MasterService
 from wormfs.node.replica.status import ReplicationStatus
+from wormfs.node.snapshots.keeper import SnapshotKeeper
 from wormfs.node.upkeep.health import Health
 from wormfs.node.upkeep.jobs import Jobs
 from wormfs.node.upkeep.repair import Repair
@@ -69,6 +70,7 @@ class Cluster:
     repair: Repair
     jobs: Jobs
     share_marker: ShareMarker
+    snapshots: SnapshotKeeper
     savings: ClusterSavings
     engine: str
     """Of the metadata: `embedded` or `etcd`."""

@@ -8,9 +8,10 @@ import trio
 
 from wormfs.core.events import NumbersSkipped
 from wormfs.core.leases import LeaseTable
-from wormfs.core.limits import EXCLUSIVE_NAMES_MAX, GRANTED_NUMBERS_MAX, NUMBER_MAX
+from wormfs.core.limits import EXCLUSIVE_NAMES_MAX, GRANTED_NUMBERS_MAX
 from wormfs.core.policies import policy_below
 from wormfs.core.shares import share_of
+from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.core.state import Decision
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state.convert import attributes_message, policy_message
@@ -65,7 +66,7 @@ class Exclusive:
             # Others may learn such a number from a program, before the command that makes the inode is here.
             self._leases.exclusive.grant(session, numbers)
             reply.first_number, reply.end_number = numbers.start, numbers.stop
-            if 0 < request.inode <= NUMBER_MAX:
+            if 0 < request.inode < MADE_UP:
                 machine.read(lambda state: self._grant(state, request, reply))
         reply.sequence, reply.time_ns = machine.sequence, machine.now_ns()
         return reply

@@ -23,6 +23,7 @@ from wormfs.core.limits import ALLOCATE_MAX, RECALL_LIMIT_S, ROOT_INODE
 from wormfs.core.policies import policy_for
 from wormfs.core.rights import CapabilityKey
 from wormfs.core.shares import share_with
+from wormfs.core.state import Touch
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.operations import attributes, content, names, own, sessions
 from wormfs.metadata.operations.index import OPERATIONS
@@ -43,7 +44,7 @@ from wormfs.node.master.requests import Requests
 from wormfs.node.master.sessions import SessionService
 from wormfs.node.master.share_gate import ShareGate
 from wormfs.node.master.share_keys import ShareKeyService
-from wormfs.rpc.methods import METHODS
+from wormfs.rpc.methods import METHODS, Reply, Request
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 from wormfs.security.cluster_keys import ClusterKeys
@@ -170,6 +171,27 @@ class MasterService:
         await self.admit()
         await self._exclusive.recall_all()
 
+    async def admit_to_content(self) -> None:
+        """As `admit_to_names`, and have all sessions save the bytes that programs have written so far."""
+        await self.admit_to_names()
+        now_s = trio.current_time()
+        owed: set[int] = set()
+        for inode in list(self.leases.writers):
+            if (recall := self.leases.recall_writer(inode, now_s, (0, 0))) is not None:
+                self.recalls.push(recall)
+            owed |= self.leases.owed_to(0, [inode])
+        await self.recalls.wait_answered(owed)
+
+    async def recall(self, touched: Sequence[Touch]) -> None:
+        """Recall what a change of the master's own has touched, and wait for the answers."""
+        for touch in touched:  # one by one: each recall lists all inodes of its change
+            self.recalls.recall_readers(0, 0, [touch])
+        await self.recalls.wait_answered(self.leases.owed_to(0, [touch.inode for touch in touched]))
+
+    async def perform(self, operation: Operation[Request, Reply], request: Request) -> Reply:
+        """Perform a request of the master's own, under leases like any other. Raises what its rule raises."""
+        return cast("Reply", await self._requests.handler(operation)(_OURSELVES, request, None))
+
     async def wait_kept_entries(self) -> None:
         """Return when no session can replay kept entries any more: they come before all other changes."""
         await self._admission.wait_kept_entries()
@@ -211,6 +233,7 @@ class MasterService:
         self, context: RequestContext, request: metadata_pb2.AllocateStripesRequest, _: DataBuffer | None
     ) -> metadata_pb2.AllocateStripesReply:
         await self._admission.admit(request.caller.session_id, context.connection)
+        content.ALLOCATE_STRIPES.check_real(request)
         if not 1 <= request.count <= ALLOCATE_MAX:
             raise InvalidError(f"between 1 and {ALLOCATE_MAX} stripes can be allocated at once")
         outcome = self._machine.remembered(request)

@@ -85,10 +85,7 @@ class ShareGate:
         grants = principal.grants
         if grants is None:
             return
-        writes = Permission.WRITE in operation.permission or (
-            operation.writes is not None and operation.writes(request)
-        )
-
+        writes = operation.changes(request)
         for path in operation.inodes:
             changes = writes and path not in operation.only_reads
             missing: set[int] = set()

@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, replication_pb2, shares_pb2, space_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, replication_pb2, shares_pb2, snapshots_pb2, space_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -149,3 +149,11 @@ REPLICATION_FOLLOW = Method("wormfs.v1.Replication/Follow", replication_pb2.Foll
 REPLICATION_ACKNOWLEDGE = Method("wormfs.v1.Replication/Acknowledge", replication_pb2.AcknowledgeRequest, replication_pb2.AcknowledgeReply)
 REPLICATION_GET_SNAPSHOT = Method("wormfs.v1.Replication/GetSnapshot", replication_pb2.GetSnapshotRequest, replication_pb2.GetSnapshotReply)
 REPLICATION_DIGEST = Method("wormfs.v1.Replication/Digest", replication_pb2.DigestRequest, replication_pb2.DigestReply)
+SNAPSHOTS_CREATE_SNAPSHOT = Method("wormfs.v1.Snapshots/CreateSnapshot", snapshots_pb2.CreateSnapshotRequest, snapshots_pb2.Snapshot)
+SNAPSHOTS_LIST_SNAPSHOTS = Method("wormfs.v1.Snapshots/ListSnapshots", snapshots_pb2.ListSnapshotsRequest, snapshots_pb2.ListSnapshotsReply)
+SNAPSHOTS_DELETE_SNAPSHOT = Method("wormfs.v1.Snapshots/DeleteSnapshot", snapshots_pb2.DeleteSnapshotRequest, types_pb2.Empty)
+SNAPSHOTS_SET_SCHEDULE = Method("wormfs.v1.Snapshots/SetSchedule", snapshots_pb2.SetScheduleRequest, snapshots_pb2.ListSnapshotsReply)
+SNAPSHOTS_DIFF = Method("wormfs.v1.Snapshots/Diff", snapshots_pb2.DiffRequest, snapshots_pb2.DiffReply, server_streaming=True)
+SNAPSHOTS_DIFF_FILE = Method("wormfs.v1.Snapshots/DiffFile", snapshots_pb2.DiffFileRequest, snapshots_pb2.DiffFileReply)
+SNAPSHOTS_RESTORE = Method("wormfs.v1.Snapshots/Restore", snapshots_pb2.RestoreRequest, snapshots_pb2.CopyProgress, server_streaming=True)
+SNAPSHOTS_CLONE = Method("wormfs.v1.Snapshots/Clone", snapshots_pb2.CloneRequest, snapshots_pb2.CopyProgress, server_streaming=True)

@@ -1,0 +1,66 @@
+"""`wormfs clone`: a writable copy of a tree, which the master makes without moving any data."""
+
+import argparse
+import os
+import sys
+
+from wormfs.cli.connection import add_cluster_options
+from wormfs.cli.gateway import Gateway, open_gateway
+from wormfs.cli.output import print_json, printable
+from wormfs.cli.parsing import Subparsers, command
+from wormfs.cli.paths import places_of
+from wormfs.cli.progress import Progress
+from wormfs.cli.snapshot_changes import REPLY_TIMEOUT_S
+from wormfs.core.errors import UnavailableError
+from wormfs.core.wording import counted
+from wormfs.rpc import methods
+from wormfs.rpc.methods import Method, Request
+from wormfs.rpc.v1 import snapshots_pb2 as pb
+
+
+def add_parsers(subparsers: Subparsers) -> None:
+    """Add `clone`."""
+    parser = command(
+        subparsers,
+        "clone",
+        _clone,
+        examples=["wormfs clone /vm/base /vm/test", "wormfs clone /db/.snapshots/monday /db-of-monday"],
+    )
+    parser.add_argument("source", metavar="SRC", help="a directory or a file; also one in a snapshot")
+    parser.add_argument("target", metavar="DST", help="a path that does not exist yet")
+    parser.add_argument("--json", action="store_true", help="for programs; the fields are in docs/api.md")
+    add_cluster_options(parser)
+
+
+def _clone(arguments: argparse.Namespace) -> int:
+    cluster, (source, target) = places_of(arguments, [arguments.source, arguments.target])
+    request = pb.CloneRequest(source=os.fsencode(source), target=os.fsencode(target))
+    with open_gateway(cluster) as gateway:
+        return follow_copy(gateway, methods.SNAPSHOTS_CLONE, request, "cloned", as_json=arguments.json)
+
+
+def follow_copy(
+    gateway: Gateway, method: Method[Request, pb.CopyProgress], request: Request, done: str, *, as_json: bool
+) -> int:
+    """Run a clone or a restore, show how it goes, and return the exit code. `done`: the verb for the end."""
+    last = pb.CopyProgress()
+    problems: list[str] = []
+    with Progress("copying", unit="paths") as progress:
+        for report in gateway.stream(method, request, timeout_s=REPLY_TIMEOUT_S):
+            if report.before != last.before and not as_json:
+                print(f"the snapshot {report.before} keeps all files as they were before", flush=True)
+            last = report
+            progress.update(report.compared)
+            problems += report.problems
+            for problem in report.problems:
+                print(f"wormfs: {printable(problem.encode())}", file=sys.stderr)
+    if not last.end:
+        raise UnavailableError(f"the copy ended after {counted(last.changed, 'path')}, and is not complete")
+    if as_json:
+        print_json(
+            {"compared": last.compared, "changed": last.changed, "problems": problems, "before": last.before}
+        )
+    else:
+        failed = f"; {counted(len(problems), 'path')} failed" if problems else ""
+        print(f"{done} {counted(last.changed, 'path')}{failed}")
+    return 1 if problems else 0

@@ -1,0 +1,64 @@
+"""The changes between two snapshots: as the master lists them, and as people read them."""
+
+import os
+import stat
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from wormfs.cli.gateway import Gateway
+from wormfs.cli.progress import Progress
+from wormfs.core.errors import UnavailableError
+from wormfs.core.snapshot_inodes import real_inode
+from wormfs.rpc import methods
+from wormfs.rpc.v1 import snapshots_pb2 as pb
+
+REPLY_TIMEOUT_S = 120.0
+"""The master's time for each reply. It may have to wait until a dead mount has lost its leases."""
+
+
+class Line(NamedTuple):
+    """One line of a diff. Paths are below the compared directory."""
+
+    kind: str  # added, removed, modified or renamed
+    path: bytes
+    is_directory: bool
+    old_path: bytes = b""  # of a renamed one
+
+
+def changes_between(gateway: Gateway, request: pb.DiffRequest) -> Iterator[pb.PathChange]:
+    """All changes, in the master's order. Raises what the master does, UnavailableError."""
+    with Progress("comparing", unit="paths") as progress:
+        for reply in gateway.stream(methods.SNAPSHOTS_DIFF, request, timeout_s=REPLY_TIMEOUT_S):
+            progress.update(reply.compared)
+            yield from reply.changes
+            if reply.end:
+                return
+    raise UnavailableError("the comparison ended before it was through; run it again")
+
+
+def lines_of(changes: Iterable[pb.PathChange]) -> Iterator[Line]:
+    """Join the removal and the addition of one inode to a rename. Entries that moved along are left out."""
+    listed = list(changes)
+    replaced = [each for each in listed if real_inode(each.old.inode) != real_inode(each.new.inode)]
+    gone = {real_inode(each.old.inode): each for each in replaced if each.old.inode}
+    sources = {
+        each.path: source for each in replaced if (source := gone.pop(real_inode(each.new.inode), None))
+    }
+    moved_away = {source.path for source in sources.values()}
+    for change in listed:
+        path, is_directory = change.path, stat.S_ISDIR(change.new.mode or change.old.mode)
+        if not change.new.inode:
+            if path not in moved_away:
+                yield Line("removed", path, is_directory)
+        elif (source := sources.get(path)) is None:
+            is_new = not change.old.inode or path in moved_away
+            yield Line("added" if is_new else "modified", path, is_directory)
+        else:
+            above, name = os.path.split(path)
+            moved_along = above in sources and source.path == os.path.join(sources[above].path, name)
+            if not moved_along:
+                yield Line("renamed", path, is_directory, source.path)
+            # A rename changes the inode, too: then only a write can be told from it.
+            is_written = source.old.mtime_ns != change.new.mtime_ns
+            if is_written or (moved_along and source.old.change != change.new.change):
+                yield Line("modified", path, is_directory)

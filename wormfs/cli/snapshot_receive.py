@@ -1,0 +1,238 @@
+"""`wormfs snapshot receive`: makes a directory equal to a snapshot of another cluster, and snapshots it.
+
+The directory's attribute OWN_XATTR holds a `Receipt`. It moves on only when everything before is durable, so
+a receive that was cut off goes on from there. A receipt is complete when its snapshot exists.
+"""
+
+import argparse
+import json
+import os
+import posixpath
+import stat
+import sys
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+
+import trio
+
+from wormfs.cli.connection import Target, add_cluster_options, target_of
+from wormfs.cli.gateway import Gateway, open_gateway
+from wormfs.cli.output import printable
+from wormfs.cli.parsing import Subparsers, command
+from wormfs.cli.paths import places_of
+from wormfs.cli.progress import Progress
+from wormfs.cli.snapshot_changes import REPLY_TIMEOUT_S, changes_between
+from wormfs.cli.snapshot_stream import OWN_XATTR, StreamReader, order_of, token_of
+from wormfs.cli.snapshot_writer import TreeWriter
+from wormfs.cli.tree import Tree, clean_path, is_directory
+from wormfs.client.filesystem import open_filesystem
+from wormfs.core.errors import (
+    ExistsError,
+    InvalidError,
+    NotEmptyError,
+    NotFoundError,
+    NoXattrError,
+    WormError,
+)
+from wormfs.core.snapshot_inodes import LIST_NAME
+from wormfs.core.snapshots import check_snapshot_name
+from wormfs.rpc import methods
+from wormfs.rpc.v1 import filesystem_pb2, snapshots_pb2
+from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamPlace, StreamRecord
+
+RECEIPT_S = 2.0
+"""A receive that is killed repeats at most so much of its work."""
+
+
+@dataclass(slots=True)
+class Receipt:
+    """Which stream a directory receives, or received last."""
+
+    cluster_id: str  # of the sender, as the next three
+    path: str
+    since: int
+    snapshot: int
+    base_name: str  # of the snapshot here that equals `since`
+    name: str  # of the snapshot here that is taken at the end
+    change: int = 0  # with the next field: a StreamPlace
+    offset_bytes: int = 0
+    is_through: bool = False  # only the snapshot may be missing
+
+    @property
+    def token(self) -> str:
+        """For `send --resume`."""
+        place = StreamPlace(change=self.change, offset_bytes=self.offset_bytes)
+        return token_of(self.since, self.snapshot, place)
+
+
+def add_parser(actions: Subparsers) -> None:
+    """Add `snapshot receive`."""
+    parser = command(
+        actions,
+        "receive",
+        _receive,
+        "make a directory equal to the snapshot on standard input, and take a snapshot of that name",
+        examples=[
+            "ssh main wormfs snapshot send --since monday tuesday | wormfs snapshot receive /copy",
+            "wormfs snapshot receive /copy --token   # after a break: for `snapshot send --resume`",
+        ],
+    )
+    parser.add_argument(
+        "path", nargs="?", metavar="PATH", help="empty or missing, the first time (the path that was sent)"
+    )
+    parser.add_argument(
+        "--name", default="", help="of the snapshot here (the name that it has at the sender)"
+    )
+    parser.add_argument("--token", action="store_true", help="only print where an interrupted receive stands")
+    add_cluster_options(parser)
+
+
+def _receive(arguments: argparse.Namespace) -> int:
+    target, paths = places_of(arguments, [arguments.path]) if arguments.path else (target_of(arguments), [])
+    with open_gateway(target) as gateway:
+        if arguments.token:
+            last = _receipt(Tree(gateway), clean_path(paths[0] if paths else "/"))
+            if last is None or last.name in _snapshot_names(gateway):
+                raise NotFoundError(f"no receive into {arguments.path or '/'} is interrupted")
+            print(last.token)
+            return 0
+        if sys.stdin.isatty():
+            raise InvalidError("pipe the output of `wormfs snapshot send` into this command")
+        reader = StreamReader(sys.stdin.buffer)
+        head = reader.read().head
+        path = clean_path(paths[0] if paths else head.path)
+        receipt = _prepare(gateway, head, path, arguments.name or head.snapshot.name)
+        try:
+            with Progress("receiving") as progress:
+                trio.run(_write_all, target, Tree(gateway).place(path).path, reader, receipt, progress)
+        except WormError as error:
+            raise type(error)(
+                f"{error.message}; go on with `snapshot send --resume {receipt.token}`"
+            ) from error
+        request = snapshots_pb2.CreateSnapshotRequest(name=receipt.name)
+        gateway.call(methods.SNAPSHOTS_CREATE_SNAPSHOT, request, timeout_s=REPLY_TIMEOUT_S)
+    print(f"received {head.snapshot.name} into {printable(path)}; the snapshot {receipt.name} keeps it")
+    return 0
+
+
+def _snapshot_names(gateway: Gateway) -> set[str]:
+    reply = gateway.call(methods.SNAPSHOTS_LIST_SNAPSHOTS, snapshots_pb2.ListSnapshotsRequest())
+    return {each.name for each in reply.snapshots}
+
+
+def _receipt(tree: Tree, path: bytes) -> Receipt | None:
+    try:
+        request = filesystem_pb2.GetXattrRequest(inode=tree.resolve(path).inode, name=OWN_XATTR)
+        return Receipt(**json.loads(tree.gateway.call(methods.FILESYSTEM_GET_XATTR, request).value))
+    except (NotFoundError, NoXattrError, ValueError, TypeError):
+        return None
+
+
+def _prepare(gateway: Gateway, head: StreamHead, path: bytes, name: str) -> Receipt:
+    """Check that the stream fits the directory, which is made if need be. Returns its receipt."""
+    tree, names, shown = Tree(gateway), _snapshot_names(gateway), printable(path)
+    check_snapshot_name(name)
+    last = _receipt(tree, path)
+    if last is not None and (last.cluster_id, last.path) != (head.cluster_id, os.fsdecode(head.path)):
+        last = None
+    is_cut_off = last is not None and last.name not in names
+    if (
+        last is not None
+        and is_cut_off
+        and (last.since, last.snapshot) == (head.since.number, head.snapshot.number)
+    ):
+        if order_of(head.start) > (last.change, last.offset_bytes):
+            raise InvalidError(f"the stream leaves out too much: send it with --resume {last.token}")
+        return last
+    if last is not None and is_cut_off and not last.is_through:
+        raise InvalidError(f"the receive of {last.name} into {shown} was cut off: send that snapshot again")
+    if name in names:
+        raise ExistsError(f"there is a snapshot {name} here already: --name chooses another name")
+    if order_of(head.start) > (0, 0):
+        raise InvalidError(f"no receive of this stream into {shown} was cut off: send it without --resume")
+    base_name = ""
+    if not head.HasField("since"):
+        _make_empty(tree, path)
+    elif last is None or last.snapshot != head.since.number or is_cut_off:
+        has = (
+            f"its last one is {last.name}"
+            if last is not None and not is_cut_off
+            else "send one without --since"
+        )
+        raise InvalidError(
+            f"{shown} does not have the snapshot {head.since.name} that the stream needs: {has}"
+        )
+    else:
+        base_name = last.name
+        _check_unchanged(gateway, base_name, path)
+    return Receipt(
+        head.cluster_id, os.fsdecode(head.path), head.since.number, head.snapshot.number, base_name, name
+    )
+
+
+def _make_empty(tree: Tree, path: bytes) -> None:
+    place = tree.place(path)
+    if place.attributes is None:
+        tree.make_directory(place.parent, place.name, stat.S_IRWXU)
+    elif not is_directory(place.attributes) or next(tree.entries(place.attributes.inode), None) is not None:
+        raise NotEmptyError(f"{printable(path)} is no empty directory, and the stream is a whole snapshot")
+
+
+def _check_unchanged(gateway: Gateway, name: str, path: bytes) -> None:
+    """Compare by content: a restore has made new inodes, which keep the modification times."""
+    for change in changes_between(gateway, snapshots_pb2.DiffRequest(old=name, path=path)):
+        old, new = (
+            (each.mode, each.uid, each.gid, each.size_bytes, each.mtime_ns)
+            for each in (change.old, change.new)
+        )
+        if old != new:
+            raise InvalidError(
+                f"{printable(posixpath.join(path, change.path))} was changed since the last receive: "
+                f"`wormfs snapshot restore {name} {printable(path)}` takes that back"
+            )
+
+
+def _makes_file(record: StreamRecord) -> bool:
+    begin = record.begin
+    return begin.change.HasField("new") and not begin.link and not stat.S_ISDIR(begin.change.new.mode)
+
+
+async def _write_all(
+    target: Target, path: bytes, reader: StreamReader, receipt: Receipt, progress: Progress
+) -> None:
+    async with open_filesystem(target.addresses, label="snapshot receive") as filesystem:
+        top = (await filesystem.resolve(path)).attributes.inode
+        base = posixpath.join(LIST_NAME, receipt.base_name.encode()) + path
+        writer = TreeWriter(
+            filesystem, top, (await filesystem.resolve(base)).attributes.inode if receipt.base_name else 0
+        )
+        start = done = (receipt.change, receipt.offset_bytes)
+
+        async def save(*, is_through: bool = False) -> None:
+            await writer.sync()
+            receipt.is_through = is_through
+            saved = asdict(receipt) | {"change": done[0], "offset_bytes": done[1]}
+            await filesystem.setxattr(top, OWN_XATTR, json.dumps(saved).encode(), 0)
+            await filesystem.fsync_directory(top)
+            receipt.change, receipt.offset_bytes = done
+
+        await save()
+        saved_s = trio.current_time()
+        while True:
+            try:
+                record: StreamRecord = await trio.to_thread.run_sync(reader.read, abandon_on_cancel=True)
+            except WormError:
+                with suppress(WormError):  # the stream's error says more
+                    await save()
+                raise
+            if record.end:
+                return await save(is_through=True)
+            after = order_of(record.after)
+            # The record that makes a file moves the place no further: it is repeated until bytes follow it.
+            if after > start or (after == start and _makes_file(record)):
+                await writer.follow(record)
+                done = after
+            progress.update(reader.read_bytes)
+            if trio.current_time() > saved_s + RECEIPT_S:
+                await save()
+                saved_s = trio.current_time()

@@ -1,0 +1,152 @@
+"""Does to a directory what the records of a snapshot stream say.
+
+Each record may come a second time, after later ones: a receive that was cut off repeats its last seconds. The
+stream's paths never leave the directory: no symlink is followed, and `..` is no name.
+"""
+
+import os
+import stat
+from contextlib import suppress
+
+from wormfs.cli.snapshot_stream import OWN_XATTR
+from wormfs.client.filesystem import FileSystem, Handle
+from wormfs.core.errors import (
+    DataLossError,
+    ExistsError,
+    IsADirectoryWormError,
+    NotDirectoryError,
+    NotFoundError,
+    WormError,
+)
+from wormfs.core.namespace import check_name
+from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamChange, StreamRecord
+from wormfs.rpc.v1.snapshots_pb2 import PathChange
+
+_PUNCH_HOLE = 3  # FALLOC_FL_KEEP_SIZE | FALLOC_FL_PUNCH_HOLE
+
+
+class TreeWriter:
+    """See the module. Its methods raise what the file system does."""
+
+    def __init__(self, filesystem: FileSystem, top: int, base: int) -> None:
+        """`base`: the directory `top` in the snapshot that the stream builds on; 0: there is none."""
+        self._fs = filesystem
+        self._top = top
+        self._base = base
+        self._open: tuple[bytes, Handle] | None = None  # the file that is being written
+        self._directory = (b"", top)  # the one that was used last
+
+    async def follow(self, record: StreamRecord) -> None:
+        """Do what one record says. An error names the path."""
+        try:
+            if record.HasField("begin"):
+                await self._begin(record.begin)
+            elif record.HasField("content"):
+                await self._write(record.content)
+            elif record.HasField("finish"):
+                await self._finish(record.finish)
+            else:
+                raise DataLossError("a record of a newer program: upgrade WormFS")
+        except WormError as error:
+            path = record.begin.change.path or record.content.path or record.finish.path
+            raise type(error)(f"{path.decode(errors='replace') or '.'}: {error.message}") from error
+
+    async def sync(self) -> None:
+        """Make durable what the records so far have done."""
+        if self._open is not None:
+            await self._fs.fsync(self._open[1])
+        await self._fs.sync()
+
+    async def _find(self, top: int, path: bytes) -> int:
+        for name in path.split(b"/") if path else ():
+            check_name(name)
+            top = (await self._fs.lookup(top, name)).attributes.inode
+        return top
+
+    async def _place(self, path: bytes) -> tuple[int, bytes]:
+        above, _, name = path.rpartition(b"/")
+        check_name(name)
+        if self._directory[0] != above:
+            self._directory = above, await self._find(self._top, above)
+        return self._directory[1], name
+
+    async def _close(self) -> None:
+        if self._open is not None:
+            (_, handle), self._open = self._open, None
+            try:
+                await self._fs.flush(handle)
+            finally:
+                await self._fs.release(handle)
+
+    async def _begin(self, begin: StreamChange) -> None:
+        change, new, fs = begin.change, begin.change.new, self._fs
+        await self._close()
+        if not change.HasField("new"):
+            with suppress(NotFoundError, NotDirectoryError, IsADirectoryWormError):  # removed before
+                await (fs.rmdir if change.leaves else fs.unlink)(*await self._place(change.path))
+            self._directory = (b"", self._top)
+            return
+        if not change.path:
+            return
+        parent, name = await self._place(change.path)
+        if stat.S_ISDIR(new.mode):
+            with suppress(ExistsError):
+                await fs.make_node(parent, name, new.mode, new.uid, new.gid)
+            return
+        with suppress(NotFoundError):
+            await fs.unlink(parent, name)
+        if begin.link:
+            await fs.link(await self._find(self._top, begin.link), parent, name)
+        elif stat.S_ISREG(new.mode):
+            mode = new.mode & 0o777  # no set-id bits before the content is whole
+            _, handle = await fs.create(parent, name, mode, new.uid, new.gid, os.O_WRONLY | os.O_EXCL)
+            self._open = change.path, handle
+            if begin.base:
+                await self._copy_base(begin.base, handle, new.size_bytes)
+        else:
+            await fs.make_node(parent, name, new.mode, new.uid, new.gid, rdev=new.rdev, target=change.target)
+
+    async def _copy_base(self, path: bytes, handle: Handle, size_bytes: int) -> None:
+        source = await self._fs.open(await self._find(self._base, path), os.O_RDONLY)
+        try:
+            offset = 0
+            while offset < size_bytes and (
+                copied := await self._fs.copy_range(source, offset, handle, offset, size_bytes - offset)
+            ):
+                offset += copied
+        finally:
+            await self._fs.release(source)
+
+    async def _write(self, content: StreamBytes) -> None:
+        if self._open is None or self._open[0] != content.path:  # the receive is resumed within this file
+            await self._close()
+            self._open = (
+                content.path,
+                await self._fs.open(await self._find(self._top, content.path), os.O_WRONLY),
+            )
+        handle, offset = self._open[1], content.offset_bytes
+        if content.zero_bytes and offset < handle.state.size_bytes:
+            await self._fs.allocate(handle, _PUNCH_HOLE, offset, content.zero_bytes)
+        data = content.data
+        while data:
+            written = await self._fs.write(handle, offset, data)
+            offset, data = offset + written, data[written:]
+
+    async def _finish(self, change: PathChange) -> None:
+        new, fs = change.new, self._fs
+        is_new = self._open is not None and not change.HasField("old")
+        await self._close()
+        found = await (fs.lookup(*await self._place(change.path)) if change.path else fs.getattr(self._top))
+        inode = found.attributes.inode
+        if stat.S_ISREG(new.mode) and found.attributes.size_bytes != new.size_bytes:
+            await fs.setattr(inode, size_bytes=new.size_bytes)
+        if not is_new:
+            for name in {*await fs.listxattrs(inode)} - {OWN_XATTR, *[each.name for each in change.xattrs]}:
+                await fs.removexattr(inode, name)
+        for each in change.xattrs:
+            if each.name != OWN_XATTR:
+                await fs.setxattr(inode, each.name, each.value, 0)
+        mode = None if stat.S_ISLNK(new.mode) else stat.S_IMODE(new.mode)
+        await fs.setattr(
+            inode, mode=mode, uid=new.uid, gid=new.gid, atime_ns=new.atime_ns, mtime_ns=new.mtime_ns
+        )

@@ -1,0 +1,106 @@
+"""Rules for copying inodes out of a snapshot. The copy shares all stripes, and has the source's attributes.
+
+A file takes one step for each page of its map that holds data, so most files appear whole, in one entry. A
+directory takes two steps: one before its entries are copied, and one for its attributes after that.
+"""
+
+from wormfs.core import events as ev
+from wormfs.core.copying import plan_copy
+from wormfs.core.errors import BusyError, CrossShareError, ExistsError, NotFoundError
+from wormfs.core.inode_flags import check_changeable, check_not_immutable
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
+from wormfs.core.namespace import check_name, decide_unlink, directory, existing_inode, made_inode
+from wormfs.core.overlays import has_room
+from wormfs.core.patches import OVERLAY_FIRST_INDEX
+from wormfs.core.records import Inode
+from wormfs.core.share_keys import newest_key
+from wormfs.core.shares import share_below
+from wormfs.core.state import At, Decision, StateView, Touch
+
+
+def decide_clone(
+    view: StateView, at: At, *, source: int, parent: int, name: bytes, replace: bool
+) -> Decision:
+    """The first step: make the copy. It has the policy of its source, because it has the source's stripes.
+
+    Raises as decide_make_node and decide_unlink; CrossShareError if only one side is encrypted, or each with
+    its own key.
+    """
+    row, holder = existing_inode(view, source), directory(view, parent)
+    check_name(name)
+    check_not_immutable(holder)
+    if not holder.nlink:
+        raise NotFoundError(f"directory {parent} was removed")
+    share = share_below(view, holder)
+    if row.allocated_bytes and newest_key(view, row.share) != newest_key(view, share):
+        raise CrossShareError("a file cannot share its data across the border of an encrypted share: use cp")
+    removal = Decision((), touched=(Touch(parent, (name,)),))
+    if view.names.get(parent, name) is not None:
+        if not replace:
+            raise ExistsError(f"{name!r} in directory {parent} exists")
+        removal = decide_unlink(view, at, parent=parent, name=name)
+    owner = row.mode, row.uid, row.gid
+    layout = row.stripe_size_bytes, row.policy, share
+    made = ev.InodeMade(view.inodes.next_number, parent, name, *owner, row.rdev, row.target, *layout)
+    copy = made_inode(made, at)
+    rest = () if row.is_dir else _step(view, at, row, copy, 0)
+    return Decision((*removal.events, made, *rest), copy, removal.touched, created=True)
+
+
+def decide_clone_more(view: StateView, at: At, *, source: int, inode: int, first_index: int) -> Decision:
+    """A later step: a page of a file's map, or a directory's attributes. No events: it has them already.
+
+    Raises StaleError, NotPermittedError; BusyError if somebody wrote to the copy meanwhile.
+    """
+    row, copy = existing_inode(view, source), existing_inode(view, inode)
+    events = _step(view, at, row, copy, first_index)
+    if events:
+        check_changeable(copy)
+    for event in events:
+        if isinstance(event, ev.RangeCopied):
+            stripes = plan_copy(view, copy, event, at).stripes
+            overlays = [each for each in stripes if each.index >= OVERLAY_FIRST_INDEX]
+            if copy.size_bytes > event.offset_bytes or not has_room(view, inode, overlays):
+                raise BusyError(f"inode {inode} was written while it was being copied")
+    return Decision(events, copy, (Touch(inode, (), True, row.is_file),) if events else ())
+
+
+def next_index(view: StateView, source: Inode, first_index: int) -> int:
+    """The stripe with which the step after the one at `first_index` begins; 0: there is none."""
+    if (
+        not source.is_file
+        or source.size_bytes <= (first_index + FILE_MAP_PAGE_DEFAULT) * source.stripe_size_bytes
+    ):
+        return 0
+    held = view.content.next_held_stripe(source, first_index + FILE_MAP_PAGE_DEFAULT)
+    return 0 if held is None else held - held % FILE_MAP_PAGE_DEFAULT
+
+
+def _step(view: StateView, at: At, row: Inode, copy: Inode, first_index: int) -> tuple[ev.Event, ...]:
+    if not row.is_file or not row.size_bytes:
+        return _attributes(view, at, row, copy)
+    offset = first_index * row.stripe_size_bytes
+    length = min(FILE_MAP_PAGE_DEFAULT * row.stripe_size_bytes, row.size_bytes - offset)
+    is_last = not next_index(view, row, first_index)
+    size = row.size_bytes if is_last else offset + length  # an unfinished copy must not look whole
+    copied = ev.RangeCopied(copy.inode, offset, row.inode, offset, length, size, at.time_ns)
+    written = copy._replace(mtime_ns=at.time_ns)
+    return (copied, *_attributes(view, at, row, written)) if is_last else (copied,)
+
+
+def _attributes(view: StateView, at: At, row: Inode, copy: Inode) -> tuple[ev.Event, ...]:
+    """Events that give the copy the source's extended attributes, mode, owner, times and flags."""
+    events: list[ev.Event] = []
+    wanted = view.inodes.xattr_names(row.inode)
+    for name in sorted({*wanted, *view.inodes.xattr_names(copy.inode)}):
+        value = view.inodes.xattr(row.inode, name)
+        if value is None:
+            events.append(ev.XattrRemoved(copy.inode, name))
+        elif value != view.inodes.xattr(copy.inode, name):
+            events.append(ev.XattrSet(copy.inode, name, value))
+    if (row.mode, row.uid, row.gid, row.mtime_ns) != (copy.mode, copy.uid, copy.gid, copy.mtime_ns):
+        times = row.atime_ns, row.mtime_ns, at.time_ns
+        events.append(ev.AttributesSet(copy.inode, row.mode, row.uid, row.gid, *times))
+    if row.flags != copy.flags:
+        events.append(ev.FlagsSet(copy.inode, row.flags))
+    return tuple(events)

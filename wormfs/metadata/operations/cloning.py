@@ -1,0 +1,50 @@
+"""The operation with which the master copies inodes out of snapshots."""
+
+from typing import TYPE_CHECKING
+
+from wormfs.core.access import Permission
+from wormfs.core.cloning import decide_clone, decide_clone_more, next_index
+from wormfs.core.events import RangeCopied
+from wormfs.core.namespace import existing_inode
+from wormfs.core.state import At, Decision
+from wormfs.metadata.operations.record import Operation
+from wormfs.rpc import methods as m
+from wormfs.rpc.v1 import snapshots_pb2 as pb
+
+if TYPE_CHECKING:
+    from wormfs.metadata.state.sqlite_state import SqliteState
+
+
+def _decide(state: "SqliteState", at: At, request: pb.CloneStepRequest) -> Decision:
+    source = request.source
+    if request.inode:
+        return decide_clone_more(
+            state, at, source=source, inode=request.inode, first_index=request.first_index
+        )
+    return decide_clone(
+        state, at, source=source, parent=request.parent, name=request.name, replace=request.replace
+    )
+
+
+def _reply(state: "SqliteState", decision: Decision, _: int) -> pb.CloneStepReply:
+    assert decision.inode is not None
+    reply = pb.CloneStepReply(inode=decision.inode.inode)
+    for event in decision.events:
+        if isinstance(event, RangeCopied):
+            source = existing_inode(state, event.source)
+            reply.next_index = next_index(state, source, event.offset_bytes // source.stripe_size_bytes)
+    return reply
+
+
+CLONE_STEP = Operation(
+    m.Method("CloneStep", pb.CloneStepRequest, pb.CloneStepReply),
+    Permission.SERVE | Permission.WRITE,
+    inodes=("source", "parent", "inode"),
+    only_reads=("source",),
+    decide=_decide,
+    make_reply=_reply,
+    grows=True,
+    reaches=lambda state, request: (request.inode or state.names.get(request.parent, request.name),),
+    describes=lambda request, _: (request.inode or request.parent,),
+)
+"""Only clones and restores, inside the master, ask for this."""

@@ -1,0 +1,75 @@
+"""What made-up inode numbers stand for (core/snapshot_inodes.py): inodes in snapshots, and `.snapshots`."""
+
+import stat
+
+from wormfs.core.records import Inode, Snapshot
+from wormfs.core.snapshot_inodes import Shown, parts_of, slot_of
+from wormfs.core.snapshots import TEMPORARY
+from wormfs.metadata.state.kept_rows import KeptRows
+
+
+def shown_row(kept: KeptRows, number: int) -> Inode | None:
+    """The row of a made-up number. The top of a snapshot has the snapshot's time as its birth time."""
+    shown = parts_of(number)
+    if not shown.slot:
+        return _row_of_slot_0(kept, shown) if kept.snapshots.last_number and not shown.depth else None
+    snapshot = kept.snapshots.by_slot.get(shown.slot)
+    row = None if snapshot is None else kept.row_in(snapshot, shown.inode)
+    if snapshot is None or row is None or (shown.depth and not row.is_dir):
+        return None
+    if not row.is_dir:
+        return row._replace(inode=number)
+    birth_ns = row.birth_ns if shown.depth else snapshot.taken_ns
+    return row._replace(inode=number, parent=shown.parent(row.parent).number, birth_ns=birth_ns)
+
+
+def _row_of_slot_0(kept: KeptRows, shown: Shown) -> Inode | None:
+    row = kept.last_row(shown.inode)
+    if row is None or not row.is_dir:
+        # The mover needs the policy and the stripe size of a file's kept stripes. No share may read them.
+        return row._replace(inode=shown.number, share=0) if row is not None and row.is_file else None
+    # Nothing here follows the directory, so no change of it must recall this row. Link count 1: unknown.
+    times = (row.birth_ns,) * 3
+    mode = stat.S_IFDIR | 0o555
+    return Inode(
+        shown.number, row.inode, mode, 1, 0, 0, 0, 0, 0, *times, 0, 1, b"", times[0], 0, 0, row.share
+    )
+
+
+def top_of(kept: KeptRows, directory: int, snapshot: Snapshot | None) -> int | None:
+    """The made-up number of a real directory's `.snapshots/NAME`; None if `.snapshots` does not list it.
+
+    It leaves out snapshots from before the directory was in its share: the share's users may not see them.
+    """
+    if snapshot is None or snapshot.period == TEMPORARY:
+        return None
+    then, now = kept.row_in(snapshot, directory), kept.last_row(directory)
+    if then is None or now is None or not then.is_dir or then.share != now.share:
+        return None
+    return Shown(directory, slot_of(snapshot.number)).number
+
+
+def shown_page(kept: KeptRows, parent: int, after: bytes, limit: int) -> list[tuple[bytes, int]]:
+    """As Names.page, for a made-up number."""
+    shown = parts_of(parent)
+    if shown.slot:
+        query = "SELECT name, inode FROM entries WHERE parent = ? AND name > ? ORDER BY name LIMIT ?"
+        page = kept.select(query, (parent, after, limit)).fetchall()
+        return [(name, _child(kept, shown, inode)) for name, inode in page]
+    named = sorted((name.encode(), snapshot) for name, snapshot in kept.snapshots.by_name.items())
+    tops = [(name, top_of(kept, shown.inode, snapshot)) for name, snapshot in named if name > after]
+    return [(name, top) for name, top in tops if top is not None][:limit]
+
+
+def shown_entry(kept: KeptRows, parent: int, name: bytes) -> int | None:
+    """As Names.get, for a made-up number."""
+    shown = parts_of(parent)
+    if not shown.slot:
+        return top_of(kept, shown.inode, kept.snapshots.by_name.get(name.decode(errors="replace")))
+    row = kept.select("SELECT inode FROM entries WHERE parent = ? AND name = ?", (parent, name)).fetchone()
+    return None if row is None else _child(kept, shown, row[0])
+
+
+def _child(kept: KeptRows, directory: Shown, inode: int) -> int:
+    row = kept.last_row(inode)  # the type of an inode never changes
+    return directory.child(inode, is_directory=row is not None and row.is_dir).number

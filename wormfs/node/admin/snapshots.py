@@ -1,0 +1,234 @@
+"""Snapshots, and the copies that come out of them: clones and restored paths."""
+
+import posixpath
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, aclosing
+
+from wormfs.core.access import Permission, Principal
+from wormfs.core.errors import ExistsError, InvalidError, NotDirectoryError, NotFoundError
+from wormfs.core.events import NewFormatUsed, ScheduleSet
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.namespace import check_content, directory, existing_inode
+from wormfs.core.records import Inode, Snapshot
+from wormfs.core.snapshot_inodes import MADE_UP, Shown, check_real, parts_of, slot_of
+from wormfs.core.snapshot_schedule import parse_schedule, time_name
+from wormfs.core.snapshots import TEMPORARY, snapshot_named
+from wormfs.core.state import Decision
+from wormfs.metadata.state.convert import fill_attributes
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.node.admin.files import check_all_files, resolve
+from wormfs.node.admin.operations import Cluster, operation, stream_operation
+from wormfs.node.snapshots.comparing import Pacer, Pair, changed_ranges, pairs
+from wormfs.node.snapshots.tree_copy import TreeCopy
+from wormfs.rpc import methods as m
+from wormfs.rpc.v1 import snapshots_pb2 as pb
+from wormfs.rpc.v1 import types_pb2
+
+_READS_ALL = Permission.READ | Permission.MOUNT | Permission.OPERATE
+_CHANGES_ALL = Permission.READ | Permission.WRITE | Permission.MOUNT | Permission.ADMINISTER
+"""These operations check no modes of files: they are for callers that act for all users."""
+_REPLY_BYTES = 1 << 20
+
+
+@operation(m.SNAPSHOTS_CREATE_SNAPSHOT, Permission.OPERATE)
+async def create(cluster: Cluster, _: Principal, request: pb.CreateSnapshotRequest) -> pb.Snapshot:
+    """Take a snapshot. Raises as SnapshotKeeper.take."""
+    return _message(await cluster.snapshots.take(request.name or _free_name(cluster, "manual")))
+
+
+@operation(m.SNAPSHOTS_LIST_SNAPSHOTS, Permission.VIEW)
+async def list_all(cluster: Cluster, _: Principal, __: pb.ListSnapshotsRequest) -> pb.ListSnapshotsReply:
+    """All snapshots, and the schedule."""
+    await cluster.master.admit()
+    return cluster.machine.read(_listing)
+
+
+@operation(m.SNAPSHOTS_DELETE_SNAPSHOT, Permission.ADMINISTER)
+async def delete(cluster: Cluster, _: Principal, request: pb.DeleteSnapshotRequest) -> types_pb2.Empty:
+    """Delete a snapshot. Raises NotFoundError."""
+    await cluster.snapshots.delete(request.name)
+    return types_pb2.Empty()
+
+
+@operation(m.SNAPSHOTS_SET_SCHEDULE, Permission.ADMINISTER)
+async def set_schedule(
+    cluster: Cluster, _: Principal, request: pb.SetScheduleRequest
+) -> pb.ListSnapshotsReply:
+    """Replace the schedule. Raises InvalidError, NotSupportedError."""
+    parse_schedule(request.schedule)
+    await cluster.master.admit()
+    machine = cluster.machine
+    if request.schedule != machine.read(lambda state: state.snapshots.schedule):
+        cluster.master.formats.require("snapshots")
+        machine.change(lambda _: Decision((NewFormatUsed(), ScheduleSet(request.schedule))))
+        await machine.log.wait_durable(machine.sequence)
+    return machine.read(_listing)
+
+
+@stream_operation(m.SNAPSHOTS_DIFF, _READS_ALL)
+async def diff(
+    cluster: Cluster, principal: Principal, request: pb.DiffRequest
+) -> AsyncIterator[pb.DiffReply]:
+    """The paths that differ between two snapshots. Raises NotFoundError, RefusedError, StaleError."""
+    check_all_files(principal)
+    await cluster.master.admit()
+    machine = cluster.machine
+    async with AsyncExitStack() as stack:
+        old = _row_at(cluster, _named(cluster, request.old), request.path) if request.old else None
+        if request.new:
+            later = _named(cluster, request.new)
+        else:
+            later = await stack.enter_async_context(cluster.snapshots.temporary())
+        new = _row_at(cluster, later, request.path)
+        if old is None and new is None:
+            raise NotFoundError(f"{_shown(request.path)}: no such file or directory in these snapshots")
+        reply, pacer, compared = pb.DiffReply(), Pacer(machine), 0
+        last_path = None  # of the last change; a directory is left only if something in it was named
+        for pair in pairs(machine, old, new):
+            compared += not pair.leaves
+            holds_last = last_path is not None and (last_path + b"/").startswith(
+                pair.path + b"/" * bool(pair.path)
+            )
+            if (request.details and holds_last) if pair.leaves else pair.differs:
+                last_path = pair.path
+                change = machine.read(lambda state: _change(state, pair, details=request.details))  # noqa: B023
+                reply.changes.append(change)
+            is_long = request.details and pair.differs and reply.ByteSize() > _REPLY_BYTES
+            if await pacer.rest_if_due() or is_long:
+                reply.compared = compared
+                yield reply
+                reply = pb.DiffReply()
+        reply.compared, reply.end = compared, True
+        yield reply
+
+
+@operation(m.SNAPSHOTS_DIFF_FILE, _READS_ALL)
+async def diff_file(cluster: Cluster, principal: Principal, request: pb.DiffFileRequest) -> pb.DiffFileReply:
+    """The next ranges that differ between two files. Raises StaleError, InvalidError, RefusedError."""
+    check_all_files(principal)
+    await cluster.master.admit()
+
+    def compare(state: SqliteState) -> pb.DiffFileReply:
+        new = existing_inode(state, request.new_inode)
+        old = existing_inode(state, request.old_inode) if request.old_inode else None
+        for row in (new, old or new):
+            check_content(row)
+            if row.inode < MADE_UP or row.stripe_size_bytes != new.stripe_size_bytes:
+                raise InvalidError("only files in snapshots can be compared, with stripes of one size")
+        ranges, next_bytes = changed_ranges(state, old, new, min(request.offset_bytes, new.size_bytes))
+        return pb.DiffFileReply(ranges=[each._asdict() for each in ranges], next_bytes=next_bytes)
+
+    return cluster.machine.read(compare)
+
+
+@stream_operation(m.SNAPSHOTS_RESTORE, _CHANGES_ALL)
+async def restore(
+    cluster: Cluster, principal: Principal, request: pb.RestoreRequest
+) -> AsyncIterator[pb.CopyProgress]:
+    """Make a path what it is in a snapshot. Raises NotFoundError, RefusedError, and as TreeCopy.run."""
+    check_all_files(principal)
+    await cluster.master.admit_to_names()
+    wanted = _row_at(cluster, _named(cluster, request.name), request.path)
+    if wanted is None:
+        raise NotFoundError(f"{_shown(request.path)}: the snapshot {request.name} has no such path")
+    copy = _copy_to(cluster, request.path)
+    before = await cluster.snapshots.take(_free_name(cluster, "before-restore"))
+    yield pb.CopyProgress(before=before.name)
+    async with aclosing(copy.run(_row_at(cluster, before, request.path), wanted)) as reports:
+        async for report in reports:
+            report.before = before.name
+            yield report
+
+
+@stream_operation(m.SNAPSHOTS_CLONE, _CHANGES_ALL)
+async def clone(
+    cluster: Cluster, principal: Principal, request: pb.CloneRequest
+) -> AsyncIterator[pb.CopyProgress]:
+    """Copy a file or tree as it is now. Raises ExistsError, NotFoundError, RefusedError, as TreeCopy.run."""
+    check_all_files(principal)
+    await cluster.master.admit_to_names()
+    machine = cluster.machine
+    source = resolve(machine, _clean(request.source))
+    if source >= MADE_UP and not parts_of(source).slot:
+        raise InvalidError(f"{_shown(request.source)}: name one of the snapshots in it")
+    copy = _copy_to(cluster, request.target)
+    parent, name = posixpath.split(_clean(request.target))
+    holder = resolve(machine, parent)
+    if not name or machine.read(lambda state: state.names.get(holder, name)) is not None:
+        raise ExistsError(f"{_shown(request.target)} exists: a clone needs a new name")
+    async with AsyncExitStack() as stack:
+        if source < MADE_UP:
+            frozen = await stack.enter_async_context(cluster.snapshots.temporary())
+            source = Shown(source, slot_of(frozen.number)).number
+        row = machine.read(lambda state: existing_inode(state, source))
+        async for report in await stack.enter_async_context(aclosing(copy.run(None, row))):
+            yield report
+
+
+def _clean(path: bytes) -> bytes:
+    return b"/" + posixpath.normpath(b"/" + path).lstrip(b"/")
+
+
+def _shown(path: bytes) -> str:
+    return _clean(path).decode(errors="replace")
+
+
+def _copy_to(cluster: Cluster, path: bytes) -> TreeCopy:
+    """Raises NotFoundError and NotDirectoryError for the path's directory, ReadOnlyError."""
+    above = posixpath.dirname(_clean(path))
+    parent = resolve(cluster.machine, above)
+    check_real(parent)
+    try:
+        cluster.machine.read(lambda state: directory(state, parent))
+    except NotDirectoryError as error:
+        raise NotDirectoryError(f"{_shown(above)} is not a directory") from error
+    return TreeCopy(cluster.machine, cluster.master, parent, _clean(path))
+
+
+def _named(cluster: Cluster, name: str) -> Snapshot:
+    return cluster.machine.read(lambda state: snapshot_named(state, name))
+
+
+def _free_name(cluster: Cluster, prefix: str) -> str:
+    name = time_name(prefix, cluster.machine.now_ns())
+    taken = cluster.machine.read(lambda state: state.snapshots.by_name)
+    return next(each for each in (name, *[f"{name}-{n + 2}" for n in range(len(taken))]) if each not in taken)
+
+
+def _row_at(cluster: Cluster, snapshot: Snapshot, path: bytes) -> Inode | None:
+    """What a snapshot has at a path. Raises StaleError if the snapshot was deleted."""
+
+    def walk(state: SqliteState) -> Inode | None:
+        row = existing_inode(state, Shown(ROOT_INODE, slot_of(snapshot.number)).number)
+        for name in filter(None, _clean(path).split(b"/")):
+            found = state.names.get(row.inode, name)
+            if found is None:
+                return None
+            row = existing_inode(state, found)
+        return row
+
+    return cluster.machine.read(walk)
+
+
+def _change(state: SqliteState, pair: Pair, *, details: bool) -> pb.PathChange:
+    change = pb.PathChange(path=pair.path, leaves=pair.leaves)
+    if pair.old is not None:
+        fill_attributes(change.old, pair.old)
+    if pair.new is not None:
+        fill_attributes(change.new, pair.new)
+        if details:
+            change.target = existing_inode(state, pair.new.inode).target
+            for name in state.inodes.xattr_names(pair.new.inode):
+                change.xattrs.add(name=name, value=state.inodes.xattr(pair.new.inode, name))
+    return change
+
+
+def _message(snapshot: Snapshot) -> pb.Snapshot:
+    return pb.Snapshot(**{name: getattr(snapshot, name) for name in pb.Snapshot.DESCRIPTOR.fields_by_name})
+
+
+def _listing(state: SqliteState) -> pb.ListSnapshotsReply:
+    snapshots = state.snapshots
+    listed = [_message(each) for each in snapshots.by_name.values() if each.period != TEMPORARY]
+    purging = len(snapshots.deleted) + len(snapshots.by_name) - len(listed)
+    return pb.ListSnapshotsReply(snapshots=listed, schedule=snapshots.schedule, purging=purging)

@@ -1,0 +1,120 @@
+"""Makes a path equal to a tree in a snapshot, by ordinary requests: so leases hold as for any mount.
+
+A clone begins with nothing at the path. A restore begins with what a second, new snapshot shows there, and
+touches only what differs.
+"""
+
+import os
+from collections.abc import AsyncGenerator
+from contextlib import suppress
+
+import trio
+
+from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
+from wormfs.core.records import Inode
+from wormfs.core.snapshot_inodes import Shown, parts_of, real_inode
+from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.operations import names
+from wormfs.metadata.operations.cloning import CLONE_STEP
+from wormfs.node.master.service import MasterService
+from wormfs.node.snapshots.comparing import Pacer, Pair, is_unchanged, pairs
+from wormfs.rpc.v1 import filesystem_pb2 as fs
+from wormfs.rpc.v1 import snapshots_pb2 as pb
+
+REPORT_S = 0.2
+
+
+class TreeCopy:
+    """One clone or restore."""
+
+    def __init__(self, machine: Machine, master: MasterService, parent: int, path: bytes) -> None:
+        """`path`: what is made equal, without a slash at its end. `parent`: its directory."""
+        self._machine = machine
+        self._perform = master.perform
+        self._path = path
+        self._directories = [parent]  # the real ones, from `parent` down; 0: it could not be made
+        self._copies: dict[int, int] = {}  # of sources with several names
+        self._old_slot = 0
+        self._progress = pb.CopyProgress()
+
+    async def run(self, old: Inode | None, new: Inode) -> AsyncGenerator[pb.CopyProgress, None]:
+        """Do it, and report now and then. Paths that cannot be changed are reported, and left.
+
+        Raises StaleError if a snapshot is deleted meanwhile, NoSpaceError, UnavailableError.
+        """
+        progress, pacer, reported_s = self._progress, Pacer(self._machine), 0.0
+        self._old_slot = parts_of(old.inode).slot if old is not None else 0
+        for pair in pairs(self._machine, old, new):
+            progress.compared += not pair.leaves
+            try:
+                await self._follow(pair)
+            except (NoSpaceError, UnavailableError):
+                raise
+            except WormError as error:
+                path = os.path.join(self._path, pair.path).rstrip(b"/")
+                progress.problems.append(f"{path.decode(errors='replace')}: {error.message}")
+            if await pacer.rest_if_due() and trio.current_time() > reported_s + REPORT_S:
+                reported_s = trio.current_time()
+                yield self._report()
+        await self._machine.log.wait_durable(self._machine.sequence)
+        progress.end = True
+        yield self._report()
+
+    def _report(self) -> pb.CopyProgress:
+        report = pb.CopyProgress()
+        report.CopyFrom(self._progress)
+        del self._progress.problems[:]
+        return report
+
+    async def _follow(self, pair: Pair) -> None:
+        left = self._directories.pop() if pair.leaves else 0
+        parent, name = self._directories[-1], os.path.basename(pair.path or self._path)
+        old, new = pair.old, pair.new
+        if pair.is_dir and not pair.leaves:
+            self._directories.append(real_inode(old.inode) if old is not None else 0)
+            if old is None and new is not None and parent:
+                self._directories[-1] = await self._clone(new, parent, name, replace=False)
+        elif not parent or (pair.leaves and not left) or not (pair.leaves or pair.differs):
+            return
+        elif new is None:
+            await self._remove(parent, name, is_dir=pair.leaves)
+        elif pair.leaves:
+            await self._perform(CLONE_STEP, pb.CloneStepRequest(source=new.inode, inode=left))
+        elif new.nlink == 1 or not await self._link(new, parent, name, replace=old is not None):
+            made = await self._clone(new, parent, name, replace=old is not None)
+            if new.nlink > 1:
+                self._copies[new.inode] = made
+
+    async def _remove(self, parent: int, name: bytes, *, is_dir: bool) -> None:
+        if is_dir:
+            await self._perform(names.REMOVE_DIR, fs.RemoveDirRequest(parent=parent, name=name))
+        else:
+            await self._perform(names.UNLINK, fs.UnlinkRequest(parent=parent, name=name))
+        self._progress.changed += 1
+
+    async def _clone(self, source: Inode, parent: int, name: bytes, *, replace: bool) -> int:
+        request = pb.CloneStepRequest(source=source.inode, parent=parent, name=name, replace=replace)
+        step = await self._perform(CLONE_STEP, request)
+        while step.next_index:
+            await trio.lowlevel.checkpoint()
+            request = pb.CloneStepRequest(source=source.inode, inode=step.inode, first_index=step.next_index)
+            step = await self._perform(CLONE_STEP, request)
+        self._progress.changed += 1
+        return step.inode
+
+    async def _link(self, source: Inode, parent: int, name: bytes, *, replace: bool) -> bool:
+        """Link the source's copy, or the real file if it never changed. False: neither can be linked."""
+        inode = self._copies.get(source.inode)
+        if inode is None and self._old_slot:
+            real = real_inode(source.inode)
+            old = self._machine.read(lambda state: state.inodes.get(Shown(real, self._old_slot).number))
+            inode = real if old is not None and is_unchanged(old, source) else None
+        if inode is None:
+            return False
+        if replace:
+            await self._perform(names.UNLINK, fs.UnlinkRequest(parent=parent, name=name))
+        with suppress(WormError):
+            await self._perform(names.LINK, fs.LinkRequest(inode=inode, parent=parent, name=name))
+            self._progress.changed += 1
+            return True
+        return False

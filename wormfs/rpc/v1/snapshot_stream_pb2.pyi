@@ -1,0 +1,67 @@
+from wormfs.rpc.v1 import snapshots_pb2 as _snapshots_pb2
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from collections.abc import Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class StreamPlace(_message.Message):
+    __slots__ = ("change", "offset_bytes")
+    CHANGE_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_BYTES_FIELD_NUMBER: _ClassVar[int]
+    change: int
+    offset_bytes: int
+    def __init__(self, change: _Optional[int] = ..., offset_bytes: _Optional[int] = ...) -> None: ...
+
+class StreamHead(_message.Message):
+    __slots__ = ("cluster_id", "snapshot", "since", "path", "start")
+    CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    PATH_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    cluster_id: str
+    snapshot: _snapshots_pb2.Snapshot
+    since: _snapshots_pb2.Snapshot
+    path: bytes
+    start: StreamPlace
+    def __init__(self, cluster_id: _Optional[str] = ..., snapshot: _Optional[_Union[_snapshots_pb2.Snapshot, _Mapping]] = ..., since: _Optional[_Union[_snapshots_pb2.Snapshot, _Mapping]] = ..., path: _Optional[bytes] = ..., start: _Optional[_Union[StreamPlace, _Mapping]] = ...) -> None: ...
+
+class StreamChange(_message.Message):
+    __slots__ = ("change", "base", "link")
+    CHANGE_FIELD_NUMBER: _ClassVar[int]
+    BASE_FIELD_NUMBER: _ClassVar[int]
+    LINK_FIELD_NUMBER: _ClassVar[int]
+    change: _snapshots_pb2.PathChange
+    base: bytes
+    link: bytes
+    def __init__(self, change: _Optional[_Union[_snapshots_pb2.PathChange, _Mapping]] = ..., base: _Optional[bytes] = ..., link: _Optional[bytes] = ...) -> None: ...
+
+class StreamBytes(_message.Message):
+    __slots__ = ("path", "offset_bytes", "data", "zero_bytes")
+    PATH_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_BYTES_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    ZERO_BYTES_FIELD_NUMBER: _ClassVar[int]
+    path: bytes
+    offset_bytes: int
+    data: bytes
+    zero_bytes: int
+    def __init__(self, path: _Optional[bytes] = ..., offset_bytes: _Optional[int] = ..., data: _Optional[bytes] = ..., zero_bytes: _Optional[int] = ...) -> None: ...
+
+class StreamRecord(_message.Message):
+    __slots__ = ("after", "head", "begin", "content", "finish", "end")
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    HEAD_FIELD_NUMBER: _ClassVar[int]
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
+    CONTENT_FIELD_NUMBER: _ClassVar[int]
+    FINISH_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    after: StreamPlace
+    head: StreamHead
+    begin: StreamChange
+    content: StreamBytes
+    finish: _snapshots_pb2.PathChange
+    end: bool
+    def __init__(self, after: _Optional[_Union[StreamPlace, _Mapping]] = ..., head: _Optional[_Union[StreamHead, _Mapping]] = ..., begin: _Optional[_Union[StreamChange, _Mapping]] = ..., content: _Optional[_Union[StreamBytes, _Mapping]] = ..., finish: _Optional[_Union[_snapshots_pb2.PathChange, _Mapping]] = ..., end: _Optional[bool] = ...) -> None: ...

@@ -1,0 +1,182 @@
+from wormfs.rpc.v1 import types_pb2 as _types_pb2
+from google.protobuf.internal import containers as _containers
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class Snapshot(_message.Message):
+    __slots__ = ("number", "name", "period", "taken_ns", "sequence")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PERIOD_FIELD_NUMBER: _ClassVar[int]
+    TAKEN_NS_FIELD_NUMBER: _ClassVar[int]
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    name: str
+    period: str
+    taken_ns: int
+    sequence: int
+    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., period: _Optional[str] = ..., taken_ns: _Optional[int] = ..., sequence: _Optional[int] = ...) -> None: ...
+
+class CreateSnapshotRequest(_message.Message):
+    __slots__ = ("name",)
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    def __init__(self, name: _Optional[str] = ...) -> None: ...
+
+class ListSnapshotsRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ListSnapshotsReply(_message.Message):
+    __slots__ = ("snapshots", "schedule", "purging")
+    SNAPSHOTS_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    PURGING_FIELD_NUMBER: _ClassVar[int]
+    snapshots: _containers.RepeatedCompositeFieldContainer[Snapshot]
+    schedule: str
+    purging: int
+    def __init__(self, snapshots: _Optional[_Iterable[_Union[Snapshot, _Mapping]]] = ..., schedule: _Optional[str] = ..., purging: _Optional[int] = ...) -> None: ...
+
+class DeleteSnapshotRequest(_message.Message):
+    __slots__ = ("name",)
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    def __init__(self, name: _Optional[str] = ...) -> None: ...
+
+class SetScheduleRequest(_message.Message):
+    __slots__ = ("schedule",)
+    SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    schedule: str
+    def __init__(self, schedule: _Optional[str] = ...) -> None: ...
+
+class DiffRequest(_message.Message):
+    __slots__ = ("old", "new", "path", "details")
+    OLD_FIELD_NUMBER: _ClassVar[int]
+    NEW_FIELD_NUMBER: _ClassVar[int]
+    PATH_FIELD_NUMBER: _ClassVar[int]
+    DETAILS_FIELD_NUMBER: _ClassVar[int]
+    old: str
+    new: str
+    path: bytes
+    details: bool
+    def __init__(self, old: _Optional[str] = ..., new: _Optional[str] = ..., path: _Optional[bytes] = ..., details: _Optional[bool] = ...) -> None: ...
+
+class Xattr(_message.Message):
+    __slots__ = ("name", "value")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    name: bytes
+    value: bytes
+    def __init__(self, name: _Optional[bytes] = ..., value: _Optional[bytes] = ...) -> None: ...
+
+class PathChange(_message.Message):
+    __slots__ = ("path", "old", "new", "target", "xattrs", "leaves")
+    PATH_FIELD_NUMBER: _ClassVar[int]
+    OLD_FIELD_NUMBER: _ClassVar[int]
+    NEW_FIELD_NUMBER: _ClassVar[int]
+    TARGET_FIELD_NUMBER: _ClassVar[int]
+    XATTRS_FIELD_NUMBER: _ClassVar[int]
+    LEAVES_FIELD_NUMBER: _ClassVar[int]
+    path: bytes
+    old: _types_pb2.Attributes
+    new: _types_pb2.Attributes
+    target: bytes
+    xattrs: _containers.RepeatedCompositeFieldContainer[Xattr]
+    leaves: bool
+    def __init__(self, path: _Optional[bytes] = ..., old: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., new: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., target: _Optional[bytes] = ..., xattrs: _Optional[_Iterable[_Union[Xattr, _Mapping]]] = ..., leaves: _Optional[bool] = ...) -> None: ...
+
+class DiffReply(_message.Message):
+    __slots__ = ("changes", "compared", "end")
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
+    COMPARED_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    changes: _containers.RepeatedCompositeFieldContainer[PathChange]
+    compared: int
+    end: bool
+    def __init__(self, changes: _Optional[_Iterable[_Union[PathChange, _Mapping]]] = ..., compared: _Optional[int] = ..., end: _Optional[bool] = ...) -> None: ...
+
+class DiffFileRequest(_message.Message):
+    __slots__ = ("old_inode", "new_inode", "offset_bytes")
+    OLD_INODE_FIELD_NUMBER: _ClassVar[int]
+    NEW_INODE_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_BYTES_FIELD_NUMBER: _ClassVar[int]
+    old_inode: int
+    new_inode: int
+    offset_bytes: int
+    def __init__(self, old_inode: _Optional[int] = ..., new_inode: _Optional[int] = ..., offset_bytes: _Optional[int] = ...) -> None: ...
+
+class ByteRange(_message.Message):
+    __slots__ = ("offset_bytes", "length_bytes")
+    OFFSET_BYTES_FIELD_NUMBER: _ClassVar[int]
+    LENGTH_BYTES_FIELD_NUMBER: _ClassVar[int]
+    offset_bytes: int
+    length_bytes: int
+    def __init__(self, offset_bytes: _Optional[int] = ..., length_bytes: _Optional[int] = ...) -> None: ...
+
+class DiffFileReply(_message.Message):
+    __slots__ = ("ranges", "next_bytes")
+    RANGES_FIELD_NUMBER: _ClassVar[int]
+    NEXT_BYTES_FIELD_NUMBER: _ClassVar[int]
+    ranges: _containers.RepeatedCompositeFieldContainer[ByteRange]
+    next_bytes: int
+    def __init__(self, ranges: _Optional[_Iterable[_Union[ByteRange, _Mapping]]] = ..., next_bytes: _Optional[int] = ...) -> None: ...
+
+class RestoreRequest(_message.Message):
+    __slots__ = ("name", "path")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PATH_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    path: bytes
+    def __init__(self, name: _Optional[str] = ..., path: _Optional[bytes] = ...) -> None: ...
+
+class CloneRequest(_message.Message):
+    __slots__ = ("source", "target")
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
+    TARGET_FIELD_NUMBER: _ClassVar[int]
+    source: bytes
+    target: bytes
+    def __init__(self, source: _Optional[bytes] = ..., target: _Optional[bytes] = ...) -> None: ...
+
+class CopyProgress(_message.Message):
+    __slots__ = ("compared", "changed", "problems", "before", "end")
+    COMPARED_FIELD_NUMBER: _ClassVar[int]
+    CHANGED_FIELD_NUMBER: _ClassVar[int]
+    PROBLEMS_FIELD_NUMBER: _ClassVar[int]
+    BEFORE_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    compared: int
+    changed: int
+    problems: _containers.RepeatedScalarFieldContainer[str]
+    before: str
+    end: bool
+    def __init__(self, compared: _Optional[int] = ..., changed: _Optional[int] = ..., problems: _Optional[_Iterable[str]] = ..., before: _Optional[str] = ..., end: _Optional[bool] = ...) -> None: ...
+
+class CloneStepRequest(_message.Message):
+    __slots__ = ("caller", "source", "parent", "name", "replace", "inode", "first_index")
+    CALLER_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
+    PARENT_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    REPLACE_FIELD_NUMBER: _ClassVar[int]
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    FIRST_INDEX_FIELD_NUMBER: _ClassVar[int]
+    caller: _types_pb2.Caller
+    source: int
+    parent: int
+    name: bytes
+    replace: bool
+    inode: int
+    first_index: int
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., source: _Optional[int] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ..., replace: _Optional[bool] = ..., inode: _Optional[int] = ..., first_index: _Optional[int] = ...) -> None: ...
+
+class CloneStepReply(_message.Message):
+    __slots__ = ("inode", "next_index")
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    NEXT_INDEX_FIELD_NUMBER: _ClassVar[int]
+    inode: int
+    next_index: int
+    def __init__(self, inode: _Optional[int] = ..., next_index: _Optional[int] = ...) -> None: ...
