@@ -179,3 +179,8 @@ repair_after: 5m
 repair_rate: 256MiB
 # Read on the master. When a file has not changed for so long, its overlays (random writes) are folded into its stripes.
 fold_after: 10m
+# Read on the master. Small files that have not changed for so long are packed into shared stripes; 0s: never.
+# It begins only when the cluster cannot go back to release 0.3.0 any more (docs/dedup.md).
+pack_after: 30d
+# Read on the master. When a file with `dedup: on` has not changed for so long, its stripes are compared with others.
+dedup_after: 10m

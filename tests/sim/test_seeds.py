@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.sim.planted import PLANTED
-from wormfs.sim.runs import COMPRESSED_FROM, LOCKING_FROM, OVERLAYS_FROM, OWNING_FROM
+from wormfs.sim.runs import COMPRESSED_FROM, LOCKING_FROM, OVERLAYS_FROM, OWNING_FROM, SAVING_FROM
 
 ROOT = Path(__file__).parents[2]
 FIXED = "1-5"
@@ -68,6 +68,12 @@ def test_compressed_stripes_keep_every_promise() -> None:
     done = run("wormfs.sim", "--seeds", f"{COMPRESSED_FROM}-{COMPRESSED_FROM + 1}")
     assert done.returncode == 0, done.stdout + done.stderr
     assert re.search(r"; [1-9]\d* compressed stripes", done.stdout)
+
+
+def test_packing_and_dedup_keep_every_promise() -> None:
+    done = run("wormfs.sim", "--seeds", f"{SAVING_FROM}-{SAVING_FROM + 1}")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert re.search(r"; [1-9]\d* packs, [1-9]\d* stripes merged", done.stdout)
 
 
 def test_fresh_seeds_keep_every_promise() -> None:

@@ -63,6 +63,8 @@ GROUPS = (
             "repair": ("repair", "rebuild what lost disks held"),
             "rebalance": ("jobs", "spread chunks over all servers and fill disks evenly"),
             "scrub": ("jobs", "find and rebuild damaged chunks before they are needed"),
+            "pack": ("dedup", "move small files out of the metadata, into stripes that they share"),
+            "dedup": ("dedup", "store equal stripes only once"),
             "disk": ("disk", "drain, replace and forget disks"),
             "node": ("jobs", "drain a node before it is removed; wait until a node is ready"),
             "members": ("members", "list, add, remove and recover etcd's members"),

@@ -5,7 +5,12 @@ import os
 from wormfs.core.wording import counted, human_bytes, human_time
 from wormfs.rpc.v1 import job_pb2
 
-_DONE_WORD = {job_pb2.JOB_KIND_CONVERT: "written anew", job_pb2.JOB_KIND_SCRUB: "checked"}
+_DONE_WORD = {
+    job_pb2.JOB_KIND_CONVERT: "written anew",
+    job_pb2.JOB_KIND_SCRUB: "checked",
+    job_pb2.JOB_KIND_PACK: "packed",
+    job_pb2.JOB_KIND_DEDUP: "compared",
+}
 
 
 def job_name(job: job_pb2.Job) -> str:
@@ -15,6 +20,8 @@ def job_name(job: job_pb2.Job) -> str:
         job_pb2.JOB_KIND_DRAIN: f"drain {disks}",
         job_pb2.JOB_KIND_REBALANCE: "rebalance",
         job_pb2.JOB_KIND_CONVERT: "convert",
+        job_pb2.JOB_KIND_PACK: "pack",
+        job_pb2.JOB_KIND_DEDUP: "dedup",
         job_pb2.JOB_KIND_SCRUB: "deep scrub" if job.deep else "scrub",
     }.get(job.kind, f"job {job.number}")
     return f"{name} {os.fsdecode(job.path)}" if job.path else name

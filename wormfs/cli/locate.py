@@ -8,7 +8,7 @@ from wormfs.cli.connection import Target, add_cluster_options, call_master
 from wormfs.cli.output import print_json, to_plain
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
-from wormfs.core.patches import OVERLAY_FIRST_INDEX
+from wormfs.core.patches import OVERLAY_FIRST_INDEX, is_pack
 from wormfs.core.wording import counted, human_bytes
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import cluster_pb2
@@ -66,6 +66,7 @@ def locate_text(reply: cluster_pb2.LocateReply, path: str) -> str:
     for place in reply.stripes:
         stripe = place.stripe
         name = f"stripe {stripe.index}" if stripe.index < OVERLAY_FIRST_INDEX else "overlay"
+        name = "pack" if is_pack(stripe.index) else name
         length = human_bytes(stripe.length_bytes)
         if stripe.compressed_bytes:
             length += f" compressed to {human_bytes(stripe.compressed_bytes)}"

@@ -87,9 +87,9 @@ class FileSystem:
         pool = BytesPool(options.cache_bytes)
         self._cache = cache = StripeCache(pool, options.cache_bytes, options.block_cache_bytes)
         stripe_reader = StripeReader(self.peers, pool, options)
-        keys = Keyring(session)
+        self.keys = keys = Keyring(session)
         ahead = StripesAhead(stripe_reader, nursery, options.ahead_bytes)
-        stripe_content = StripeContent(stripe_reader, ahead, cache, pool, keys)
+        self.stripe_content = stripe_content = StripeContent(stripe_reader, ahead, cache, pool, keys)
         self.reader = reader = FileReader(stripe_content, cache, pool, nursery, options)
         self.maps = maps = FileMaps(session, reader, keys)
         self.stripe_writer = StripeWriter(self.peers, session, pool, options)
@@ -111,7 +111,9 @@ class FileSystem:
             session, inodes, leases, recalls, caches, locks, losses, kernel, nursery
         )
 
-        known = KnownAnswers(session, inodes, maps, caches, locks, kernel, nursery, NextFiles(ahead))
+        known = KnownAnswers(
+            session, inodes, maps, caches, locks, kernel, nursery, NextFiles(ahead), stripe_content.packs
+        )
         self._offer_names(known)
         self._offer_content(known)
 

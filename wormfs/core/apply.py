@@ -23,10 +23,12 @@ from wormfs.core.namespace import (
     relinked,
     root_inode,
 )
+from wormfs.core.packs import new_pack, plan_packed
 from wormfs.core.patches import overlay_indexes
 from wormfs.core.records import (
     Allocation,
     DiskRecord,
+    FileStripe,
     GarbageChunk,
     Inode,
     NodeRecord,
@@ -39,6 +41,7 @@ from wormfs.core.records import (
 from wormfs.core.snapshot_inodes import real_inode
 from wormfs.core.space_settings import hand_to_file
 from wormfs.core.state import At, ContentChange, State
+from wormfs.core.stripe_notes import Fingerprint
 from wormfs.core.unnamed import unnamed_inode
 
 E = TypeVar("E", bound=ev.Event)
@@ -308,6 +311,30 @@ def _patches_folded(
 ) -> None:
     _content_changed(state, change or plan_fold(state, _inode(state, event.inode), event, at))
     state.allocations.delete(event.stripes[0].stripe_id)
+
+
+@_applies(ev.FilesPacked)
+def _files_packed(state: State, event: ev.FilesPacked, _at: At) -> None:
+    (stripe,) = event.stripes
+    rows = [_inode(state, inode) for inode in event.inodes]
+    for row, offset_bytes in zip(rows, event.offsets_bytes, strict=True):
+        _content_changed(state, plan_packed(state, row, stripe, offset_bytes))
+    state.allocations.delete(stripe.stripe_id)
+    state.stripe_notes.put_pack(new_pack(event, rows))
+
+
+@_applies(ev.StripeHashed)
+def _stripe_hashed(state: State, event: ev.StripeHashed, _at: At) -> None:
+    state.stripe_notes.put_fingerprint(Fingerprint(event.stripe_id, event.digest, event.inode, event.index))
+
+
+@_applies(ev.StripesMerged)
+def _stripes_merged(state: State, event: ev.StripesMerged, _at: At) -> None:
+    old = state.content.stripe(event.inode, event.index)
+    kept = state.content.stripe(event.source, event.source_index)
+    if old is None or kept is None:
+        raise DataLossError(f"the log merges a stripe of inode {event.inode}, which the state does not have")
+    owners.merge(state, event.inode, old, FileStripe(event.source, kept))
 
 
 @_applies(ev.FileTruncated)

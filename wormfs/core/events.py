@@ -267,6 +267,36 @@ class PatchesFolded(ContentEvent):
 
 
 @dataclass(frozen=True, slots=True)
+class FilesPacked(Event):
+    """Each of these files is one patch in a new pack now (core/packs.py). Bytes and times stay the same."""
+
+    inodes: tuple[int, ...]
+    offsets_bytes: tuple[int, ...]  # of each file in the pack
+    stripes: tuple[Stripe, ...]  # one
+    share: int
+
+
+@dataclass(frozen=True, slots=True)
+class StripeHashed(Event):
+    """Dedup took the fingerprint of a stripe."""
+
+    inode: int
+    index: int
+    stripe_id: int
+    digest: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class StripesMerged(Event):
+    """All owners of a stripe of `inode` use a stripe of `source` now, which has the same bytes."""
+
+    inode: int
+    index: int
+    source: int
+    source_index: int
+
+
+@dataclass(frozen=True, slots=True)
 class FileTruncated(ContentEvent):
     """A file was cut or extended with a hole."""
 

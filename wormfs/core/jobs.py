@@ -15,6 +15,8 @@ class JobKind(IntEnum):
     REBALANCE = 2  # spread chunks over servers, then fill disks evenly
     CONVERT = 3  # write the files of a directory again under its policy
     SCRUB = 4  # check what is on the disks
+    PACK = 130  # pack the small files of a directory
+    DEDUP = 131  # let the files of a directory share stripes that are equal
 
 
 class JobState(IntEnum):

@@ -24,6 +24,11 @@ def chunk_key(inode: int, stripe: Stripe, chunk_index: int) -> ChunkKey:
     return ChunkKey(stripe.file or inode, stripe.stripe_id, chunk_index)
 
 
+def is_in_snapshot(inode: int) -> bool:
+    """Whether a number is made up for what a snapshot keeps or shows."""
+    return inode >= MADE_UP
+
+
 def owners_of(view: StateView, inode: int, stripe: Stripe) -> list[FileStripe]:
     """All owners of a stripe of `inode`."""
     return view.content.owners(stripe.stripe_id) if stripe.file else [FileStripe(inode, stripe)]
@@ -49,13 +54,27 @@ def release(state: State, inode: int, stripes: Iterable[Stripe]) -> None:
             state.garbage.add(stripe.file or inode, stripe.stripe_id, stripe.disks)
             if stripe.compressed_bytes:
                 state.content.forget_compressed(stripe)
+            state.stripe_notes.forget(stripe.stripe_id)
 
 
 def replace(state: State, inode: int, old: Stripe, new: Stripe) -> None:
     """Put `new`, written for `inode` with the same bytes, in the place of `old` at all of its owners."""
     owners = owners_of(state, inode, old)
     file = inode if len(owners) > 1 or inode >= MADE_UP else 0
-    for owner, place in owners:
-        here = new._replace(index=place.index, valid_bytes=place.valid_bytes, holes=place.holes, file=file)
-        state.content.move_stripe(owner, here)
+    state.stripe_notes.follow(old.stripe_id, new.stripe_id, inode, old.index)
+    _switch(state, owners, new._replace(file=file))
     release(state, inode, [old])
+
+
+def merge(state: State, inode: int, old: Stripe, kept: FileStripe) -> None:
+    """Put a stripe of another place, which has the same bytes, in the place of `old` at all of its owners."""
+    source, new = kept
+    state.content.share_stripes(source, new.index, new.index + 1)
+    _switch(state, owners_of(state, inode, old), new._replace(file=new.file or source))
+    release(state, inode, [old])
+
+
+def _switch(state: State, owners: Iterable[FileStripe], new: Stripe) -> None:
+    for owner, place in owners:
+        here = new._replace(index=place.index, valid_bytes=place.valid_bytes, holes=place.holes)
+        state.content.move_stripe(owner, here)

@@ -17,6 +17,8 @@ OVERLAY_FIRST_INDEX = 1 << 62
 OVERLAY_PAGES = 1 << 29
 """Only so many pages of a map can have overlays. With stripes of 64 KiB that covers the largest file."""
 _NUMBERS = 1 << 32
+PACK_NUMBER = 0
+"""The number of an overlay that is a pack (core/packs.py). No stripe has the id 0."""
 _PATCH = struct.Struct(">IIII")
 PATCH_BYTES = _PATCH.size
 
@@ -50,6 +52,11 @@ def overlay_number(index_or_id: int) -> int:
 def overlay_index(page: int, number: int = 0) -> int:
     """The index of an overlay among the stripes of its file."""
     return OVERLAY_FIRST_INDEX + min(page, OVERLAY_PAGES) * _NUMBERS + number
+
+
+def is_pack(index: int) -> bool:
+    """Whether the stripe at an index of a file is a pack."""
+    return index >= OVERLAY_FIRST_INDEX and overlay_number(index) == PACK_NUMBER
 
 
 def overlay_indexes(first_index: int, end_index: int) -> tuple[int, int]:

@@ -25,6 +25,7 @@ from wormfs.core.records import (
 )
 from wormfs.core.rights import AccessTable, ApiKey, Rights
 from wormfs.core.sealing import ExtentBytes
+from wormfs.core.stripe_notes import StripeNotes, StripeNotesView
 from wormfs.core.tokens import Certificate, EnrollmentView, Token
 from wormfs.core.types import Policy
 
@@ -119,8 +120,13 @@ class ContentView(Protocol):
     def stripe(self, inode: int, index: int) -> Stripe | None:
         """The stripe at an index; None is a hole."""
 
-    def stripes_from(self, inode: int, first_index: int) -> Iterator[Stripe]:
-        """Stripes at `first_index` and beyond, in order, without overlays."""
+    def stripes_from(
+        self, inode: int, first_index: int, limit: int = -1, end_index: int = ...
+    ) -> Iterator[Stripe]:
+        """Stripes in [first, end), in order. The usual end leaves overlays out."""
+
+    def owner_count(self, stripe_id: int, limit: int) -> int:
+        """How many `owners` a stripe has, counted up to `limit`."""
 
     def stripe_count(self, inode: int, first_index: int, end_index: int) -> int:
         """How many stripes or overlays a file has in [first, end)."""
@@ -535,6 +541,10 @@ class StateView(Protocol):
         """Stripes and extents of files."""
 
     @property
+    def stripe_notes(self) -> StripeNotesView:
+        """Packs, and fingerprints of stripes."""
+
+    @property
     def allocations(self) -> AllocationsView:
         """Stripes that sessions are writing."""
 
@@ -597,6 +607,10 @@ class State(StateView, Protocol):
     @property
     def content(self) -> Content:
         """Stripes and extents of files."""
+
+    @property
+    def stripe_notes(self) -> StripeNotes:
+        """Packs, and fingerprints of stripes."""
 
     @property
     def allocations(self) -> Allocations:

@@ -10,6 +10,7 @@ from pathlib import Path
 import trio
 
 from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
+from wormfs.core.jobs import JobKind
 from wormfs.core.state import Decision
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.access import changes_after_restore
@@ -29,14 +30,18 @@ from wormfs.node.snapshots.keeper import SnapshotKeeper
 from wormfs.node.trust.file_records import hand_over
 from wormfs.node.trust.going_over import form_authority
 from wormfs.node.upkeep.collector import Collector
+from wormfs.node.upkeep.dedup import Dedup
 from wormfs.node.upkeep.folding import Folding
 from wormfs.node.upkeep.health import Health
 from wormfs.node.upkeep.jobs import Jobs
 from wormfs.node.upkeep.mover import Mover
+from wormfs.node.upkeep.packing import Packing
 from wormfs.node.upkeep.repair import Repair
 from wormfs.node.upkeep.routine import Routine
 from wormfs.node.upkeep.savings import ClusterSavings
 from wormfs.node.upkeep.share_marker import ShareMarker
+from wormfs.node.upkeep.space_work import close_old_sessions, connector
+from wormfs.node.upkeep.stripe_copier import StripeCopier
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.security.cluster_keys import ClusterKeys
@@ -112,6 +117,7 @@ class MasterRole:
             if session.label == parts.gateway_label and not confirmed:
                 machine.sessions.close(session.session_id)  # of this node's earlier process
         Mover.close_old_sessions(machine)
+        close_old_sessions(machine)
         if machine.cluster.access.version <= machine.cluster.restored.sequence:
             lacking = changes_after_restore(parts.access.table, machine.cluster.access)
             machine.change(lambda _: Decision(tuple(lacking)))
@@ -173,6 +179,7 @@ class MasterRole:
             nursery.start_soon(health.run)
             parts.monitoring.lead(master, nursery)
             nursery.start_soon(repair.run)
+            self._start_saving(master, links, jobs, nursery)
             nursery.start_soon(jobs.run)
             nursery.start_soon(share_marker.run)
             nursery.start_soon(cluster.snapshots.run)
@@ -183,6 +190,17 @@ class MasterRole:
             nursery.start_soon(self._watch_disks)
             nursery.start_soon(self._sweep)
             nursery.start_soon(self._keep_trust)
+
+    def _start_saving(
+        self, master: MasterService, links: NodeLinks, jobs: Jobs, nursery: trio.Nursery
+    ) -> None:
+        """Start packing and dedup, and let them do their jobs."""
+        machine, config, connect = self._machine, self._parts.config, connector(self._parts.seeds)
+        packing = Packing(machine, master, connect)
+        dedup = Dedup(machine, self.nodes, master, StripeCopier(links, machine.cluster.id), connect)
+        jobs.savers |= {JobKind.PACK: packing.work, JobKind.DEDUP: dedup.work}
+        nursery.start_soon(packing.run, config.pack_after_s)
+        nursery.start_soon(dedup.run, config.dedup_after_s)
 
     async def _watch_disks(self) -> None:
         """Send the master's own heartbeat; report failed and usable disks to the metadata's keeper."""

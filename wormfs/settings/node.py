@@ -266,6 +266,8 @@ class NodeConfig:
     drain_s: float = setting(duration(0, 600), default=10.0)
     repair_after_s: float = setting(duration(1, 30 * 86400), default=300.0)
     fold_after_s: float = setting(duration(1, 30 * 86400), default=600.0)
+    pack_after_s: float = setting(duration(0, 3650 * 86400), default=30 * 86400.0)
+    dedup_after_s: float = setting(duration(1, 30 * 86400), default=600.0)
     repair_rate_bytes: int = setting(size(0, 1 << 40), default=256 << 20)
 
     def __post_init__(self) -> None:

@@ -31,7 +31,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
     """Run seeds up to the first that fails; answers the exit code."""
     begun_s = time.monotonic()
     ran = commands = faults = undecided = adopted = losses = cached = locks = own = overlays = folds = 0
-    own_commits = compressed = 0
+    own_commits = compressed = packs = merges = 0
     simulated_s = 0.0
     failed: Report | None = None
     for seed in seeds:
@@ -49,6 +49,8 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         overlays += report.overlays
         folds += report.folds
         compressed += report.compressed
+        packs += report.packs
+        merges += report.merges
         locks += report.locks
         own += report.own
         own_commits += report.own_commits
@@ -62,6 +64,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         f"{adopted} entries that were answered early were replayed; {losses} mounts lost answers; "
         f"{cached} answers from caches; {overlays} overlays, {folds} folded when cold; "
         f"{compressed} compressed stripes; "
+        f"{packs} packs, {merges} stripes merged; "
         f"{own} own answers, {own_commits} with bytes; {locks} locks taken"
     )
     if failed is None:

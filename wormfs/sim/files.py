@@ -27,6 +27,7 @@ DIES_SHARE = 0.25
 """The share of fsyncs after which the mount is killed at once."""
 _KINDS = {"read": 8, "write": 6, "block": 2, "stripe": 2, "punch": 2, "copy": 3, "fsync": 3, "reopen": 1}
 SCATTERED_KINDS = _KINDS | {"read": 16, "write": 20, "stripe": 3}
+REPEATING_KINDS = _KINDS | {"read": 16, "repeat": 10}
 ORIGINALS = (31, 32, 33)
 """The numbers in the stripes of the file that is copied."""
 
@@ -69,6 +70,8 @@ class FilesMount(SimMount):
             await self._write(first, 1, HOLE_BLOCK_BYTES)
         elif kind == "stripe":
             await self._write(0, STRIPE_BLOCKS, HOLE_BLOCK_BYTES)
+        elif kind == "repeat":  # work for dedup
+            await self._write(0, STRIPE_BLOCKS, HOLE_BLOCK_BYTES, random.choice(ORIGINALS))
         elif kind == "punch":
             count = random.randint(1, BLOCKS - first)
             mode, start, length = KEEP_SIZE | PUNCH_HOLE, first * HOLE_BLOCK_BYTES, count * HOLE_BLOCK_BYTES
@@ -94,8 +97,8 @@ class FilesMount(SimMount):
         self._end(call, (data[0],))
         return True
 
-    async def _write(self, first: int, count: int, block_bytes: int) -> None:
-        number = self._random.randint(1, _NUMBERS)
+    async def _write(self, first: int, count: int, block_bytes: int, number: int = 0) -> None:
+        number = number or self._random.randint(1, _NUMBERS)
         data = bytes([number]) * (block_bytes * count)
         start = first * HOLE_BLOCK_BYTES
         await self._change(first, count, number, lambda: self._fs.write(self._handle, start, data))

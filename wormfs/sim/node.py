@@ -63,6 +63,7 @@ class SimNode:
         self.address = f"{self.name}:{PORT}"
         self.disk = disk
         self.fold_after_s = 600.0
+        self.pack_after_s = self.dedup_after_s = 86400.0
         self.process = NodeProcess(self.name, clock)
         self._etcd = etcd
         self._sockets = sockets
@@ -161,6 +162,8 @@ class SimNode:
             security=SecurityConfig(enforce=False),
             drain_s=0.5,
             fold_after_s=self.fold_after_s,
+            pack_after_s=self.pack_after_s,
+            dedup_after_s=self.dedup_after_s,
         )
 
     async def _live(self, process: NodeProcess) -> None:

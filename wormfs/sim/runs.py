@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from wormfs.sim.faults import FAULTS_MEAN, KINDS
 
 COMPRESSED_FROM = 1 << 28
+SAVING_FROM = 3 << 27
 OVERLAYS_FROM = 1 << 29
 OWNING_FROM = 1 << 30
 LOCKING_FROM = 1 << 31
@@ -30,11 +31,14 @@ class Size:
     fault_mean: int = FAULTS_MEAN  # of their number
     overlays: bool = False  # even single small writes go into overlays, and files are cold within seconds
     compression: bool = False  # the files' stripes are compressed
+    saving: bool = False  # small files are packed and equal stripes merged within seconds
 
     @classmethod
     def of(cls, seed: int) -> "Size":
-        """High seeds are about one subject each: compression, overlays, own answers, or locks."""
-        if COMPRESSED_FROM <= seed < OVERLAYS_FROM:
+        """High seeds have one subject each: compression, packs and dedup, overlays, own answers, locks."""
+        if SAVING_FROM <= seed < OVERLAYS_FROM:
+            return cls(owners=2, names=0, operations=12, own_operations=150, reads=1, changes=40, saving=True)
+        if COMPRESSED_FROM <= seed < SAVING_FROM:
             return cls(names=1, reads=2, files=3, changes=40, overlays=bool(seed % 2), compression=True)
         if OVERLAYS_FROM <= seed < OWNING_FROM:
             return cls(names=1, reads=2, files=3, changes=40, overlays=True)
@@ -63,6 +67,8 @@ class Report:
     overlays: int = 0  # that were committed
     folds: int = 0  # by the master
     compressed: int = 0  # stripes that were committed
+    packs: int = 0  # that were written
+    merges: int = 0  # of equal stripes
     packets: int = 0
     undecided: bool = False
     trace_digest: str = ""

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from wormfs.client.content.entries import Handle
 from wormfs.core.errors import NotFoundError, WormError
+from wormfs.core.packs import FILE_MIN_BYTES
 from wormfs.sim.history import Call, Operation
 from wormfs.sim.names import NamesMount
 
@@ -20,7 +21,8 @@ FSYNC_SHARE = 0.2
 READ_SHARE = 0.3
 """The share of operations that read the newest file, if another mount has made it."""
 NEWEST = 3
-SIZE_MAX_BYTES = 300
+SIZE_MAX_BYTES = 900
+PACKED_SIZES_BYTES = (FILE_MIN_BYTES, SIZE_MAX_BYTES)
 
 
 class SmallFile(NamedTuple):
@@ -35,6 +37,7 @@ class SmallFiles:
     """The directory that all mounts use. A file's name is its index in `files`."""
 
     directory: int = 0
+    sizes_bytes: tuple[int, int] = (1, 300)  # of the shortest and the longest file
     files: list[SmallFile] = field(default_factory=list)
 
 
@@ -56,7 +59,7 @@ class SmallFilesMount(NamesMount):
     async def _write_new(self) -> None:
         """Make a file. After an error nobody knows whether it has its bytes."""
         fs, random, index = self._fs, self._random, len(self.small.files)
-        data = random.randbytes(random.randint(1, SIZE_MAX_BYTES))
+        data = random.randbytes(random.randint(*self.small.sizes_bytes))
         self.small.files.append(SmallFile(self.name, data))
         syncs = random.random() < FSYNC_SHARE
         # No loss of the mount excuses a write that was synced: the history has it as another client's.

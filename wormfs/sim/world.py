@@ -37,7 +37,7 @@ from wormfs.sim.determinism import deterministic
 from wormfs.sim.disk import SimDisk, faked_disks
 from wormfs.sim.etcd import SimEtcd
 from wormfs.sim.faults import Faults, plan
-from wormfs.sim.files import BLOCKS, SCATTERED_KINDS, FilesMount, original_bytes
+from wormfs.sim.files import BLOCKS, REPEATING_KINDS, SCATTERED_KINDS, FilesMount, original_bytes
 from wormfs.sim.history import Call, History
 from wormfs.sim.linearizable import Verdict, linearizable
 from wormfs.sim.locks import Holders, LocksMount
@@ -164,6 +164,8 @@ class World:
             nodes.append(SimNode(number, etcd, sockets, disk, self._clock(), nursery=nursery, failed=failed))
             if self.size.overlays:
                 nodes[-1].fold_after_s = 0.3
+            if self.size.saving:
+                nodes[-1].pack_after_s = nodes[-1].dedup_after_s = 0.3
         return nodes
 
     def _make_mounts(self, sockets: SimSockets, addresses: list[str]) -> "_Mounts":
@@ -192,6 +194,10 @@ class World:
         for files in mounts.files[1:] if size.overlays else ():  # the first one lays extents over patches
             files.kinds = SCATTERED_KINDS
             files.options = replace(files.options, overlay_min_bytes=1)
+        if size.saving:
+            self._small.sizes_bytes = small_files.PACKED_SIZES_BYTES
+            for files in mounts.files:
+                files.kinds = REPEATING_KINDS
         for owner in mounts.owners():
             owner.small = self._small
         for mount in mounts.locks:
@@ -210,7 +216,9 @@ class World:
             try:
                 async with open_filesystem(addresses, label="maker") as fs:
                     if self.size.compression:
-                        await _compress_all(fs)
+                        await _set_for_all(fs, compression="zstd")
+                    if self.size.saving:
+                        await _set_for_all(fs, dedup="on")
                     directories = [await _made_directory(fs, name) for name in (b"x", b"y")]
                     content = await _made_file(fs, b"content", bytes(BLOCKS * HOLE_BLOCK_BYTES))
                     if mounts.files:
@@ -331,9 +339,11 @@ class World:
         report.locks = self._holders.granted_count
         report.epochs = self._watcher.epoch_count
         report.adopted = self._watcher.adopted_count
-        self.report.overlays = self._watcher.kinds["new_format_used"]
+        self.report.overlays = 0 if self.size.saving else self._watcher.kinds["new_format_used"]
         self.report.folds = self._watcher.kinds["patches_folded"]
         self.report.compressed = self._watcher.compressed_count
+        self.report.packs = self._watcher.kinds["files_packed"]
+        self.report.merges = self._watcher.kinds["stripes_merged"]
         report.losses = names.losses + contents.losses
         report.problems.extend(broken_promises(names.calls, self._watcher.done))
         of_names = [call for call in names.calls if call.operation.kind not in small_files.KINDS]
@@ -364,8 +374,8 @@ async def _made_file(fs: FileSystem, name: bytes, content: bytes) -> int:
     return entry.attributes.inode
 
 
-async def _compress_all(fs: FileSystem) -> None:
-    request = space_pb2.SetSettingsRequest(path=b"/", compression="zstd")
+async def _set_for_all(fs: FileSystem, **settings: str) -> None:
+    request = space_pb2.SetSettingsRequest(path=b"/", **settings)
     with closing(await fs.peers.reach_master()) as master:
         await master.call(SPACE_SET_SETTINGS, request, timeout_s=PROGRESS_S)
 

@@ -10,7 +10,7 @@ import pytest
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 
 from wormfs.core.access import Permission
-from wormfs.metadata.operations import cloning, content, own
+from wormfs.metadata.operations import cloning, content, own, saving_space
 from wormfs.metadata.operations.index import BY_REQUEST, OPERATIONS
 from wormfs.metadata.operations.record import Operation
 from wormfs.node.gateway import Gateway
@@ -25,6 +25,7 @@ INTERNAL = {
     own.OWN_COMMAND,
 }
 """Operations that no client can ask for."""
+INTERNAL |= {saving_space.PACK_FILES, saving_space.MERGE_STRIPES}
 
 
 def test_each_method_of_the_proto_has_one_record() -> None:

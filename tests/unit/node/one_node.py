@@ -25,6 +25,7 @@ from wormfs.node.upkeep.stripe_copier import StripeCopier
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2, filesystem_pb2, metadata_pb2, types_pb2
+from wormfs.security.cluster_keys import ClusterKeys
 from wormfs.settings.machine import machine_id
 from wormfs.store.chunk_store import ChunkStore
 from wormfs.store.disk import Disk
@@ -176,7 +177,8 @@ async def one_node(folder: Path, free_bytes: Sequence[int] = (ROOMY,) * 4) -> As
             await nursery.start(machine.keeper.run)
             await nursery.start(store.run)
             await nursery.start(serve_streams, registry, list(node.addresses))
-            master = MasterService(machine, nodes, lease_s=6.0, random=Random(1))
+            keys = ClusterKeys(folder / "security")
+            master = MasterService(machine, nodes, lease_s=6.0, random=Random(1), cluster_keys=keys)
             await nursery.start(run_master, master)
             links = NodeLinks(nodes, nursery)
             copier = StripeCopier(links, machine.cluster.id)

@@ -54,7 +54,9 @@ class NextFiles:
 
     def _begin(self, page: Page) -> _Walk:
         files = [
-            each for each in page.entries if each.stripes and each.attributes.size_bytes <= FILE_MAX_BYTES
+            each
+            for each in page.entries
+            if each.has_content and each.stripes and each.attributes.size_bytes <= FILE_MAX_BYTES
         ]
         walk = self._walks[page] = _Walk(files, [each.name for each in files])
         if len(self._walks) > _PAGES_MAX:

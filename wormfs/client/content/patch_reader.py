@@ -1,16 +1,17 @@
 """Reads the bytes of patches from their overlays."""
 
 from collections.abc import Iterator
+from contextlib import suppress
 from operator import attrgetter
 from typing import NamedTuple
 
 import trio
 
 from wormfs.client.content.inode_state import InodeState
-from wormfs.client.content.stripe_content import StripeContent
-from wormfs.core.errors import WormError
+from wormfs.client.content.stripe_content import StripeContent, whole_bytes
+from wormfs.core.errors import DataLossError, WormError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
-from wormfs.core.patches import Patch, page_of, visible
+from wormfs.core.patches import Patch, is_pack, page_of, visible
 from wormfs.rpc.v1 import types_pb2
 
 READS_AT_ONCE = 8
@@ -57,6 +58,19 @@ def covered_bytes(runs: list[PatchRun]) -> int:
     return sum([patch.length_bytes for run in runs for patch in run.patches])
 
 
+async def _whole_pack(stripes: StripeContent, inode: int, run: PatchRun) -> memoryview | None:
+    """All bytes of the run's pack, if they are here or worth fetching."""
+    packs, pack = stripes.packs, run.overlay
+    found = packs.get(pack.stripe_id)
+    if found is None and packs.missed(pack.stripe_id, run.patches[0].overlay_start_bytes, run.end_bytes):
+        data = bytearray(whole_bytes(pack))
+        with suppress(DataLossError):  # the blocks of this file may be sound
+            await stripes.read_whole(inode, pack, memoryview(data))
+            packs.put(pack.stripe_id, data)
+            return memoryview(data)
+    return found
+
+
 async def lay_patches(
     stripes: StripeContent, inode: int, runs: list[PatchRun], out: memoryview, out_start_bytes: int
 ) -> None:
@@ -65,8 +79,10 @@ async def lay_patches(
 
     async def read(run: PatchRun) -> None:
         first = run.patches[0].overlay_start_bytes
-        data = memoryview(bytearray(run.end_bytes - first))
-        await stripes.read_range(inode, run.overlay, first, run.end_bytes, data)
+        whole = await _whole_pack(stripes, inode, run) if is_pack(run.overlay.index) else None
+        data = memoryview(bytearray(run.end_bytes - first)) if whole is None else whole[first:]
+        if whole is None:
+            await stripes.read_range(inode, run.overlay, first, run.end_bytes, data)
         for start, length, _, at in run.patches:
             to = start - out_start_bytes
             out[to : to + length] = data[at - first : at - first + length]

@@ -10,6 +10,7 @@ from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.chunk_calls import payload_bytes
 from wormfs.client.content.compressed_stripes import FrameReader, decompress_stripe
 from wormfs.client.content.keyring import Keyring
+from wormfs.client.content.packs_ahead import PacksAhead
 from wormfs.client.content.stripe_cache import StripeCache
 from wormfs.client.content.stripe_reader import StripeReader, block_range
 from wormfs.client.content.stripes_ahead import StripesAhead
@@ -58,6 +59,7 @@ class StripeContent:
         self._pool = pool
         self._keys = keys
         self._frames = FrameReader(cache)
+        self.packs = PacksAhead(ahead.limit_bytes)
 
     async def read_whole(self, inode: int, stripe: types_pb2.Stripe, out: memoryview) -> None:
         """Fill `out`, whole_bytes() long.

@@ -103,10 +103,12 @@ class StripeWriter:
         buffer: bytearray,
         length_bytes: int,
         key: ShareKey | None = None,
+        is_pack: bool = False,
     ) -> types_pb2.Stripe:
         """Encode the first `length_bytes` of `buffer` and put every chunk; return the record to commit.
 
         `key`: encrypt them first. If the file's settings say so, they are compressed before that.
+        `is_pack`: the stripe is a pack of small files, which is compressed although it is an overlay.
 
         `buffer` has STRIPE_SLACK_BYTES of room after the stripe. No other task may change the buffer
         meanwhile. Raises NoSpaceError, or UnavailableError when no placement could be written within the
@@ -124,7 +126,7 @@ class StripeWriter:
             stripe.length_bytes = stripe.valid_bytes = length_bytes
             ahead = self._ahead.get(inode)
             # Overlays are read in tiny pieces, and their bytes are compressed when they are folded.
-            if ahead is not None and ahead.compress and index < OVERLAY_FIRST_INDEX:
+            if ahead is not None and ahead.compress and (index < OVERLAY_FIRST_INDEX or is_pack):
                 failures = await self._put_compressed(inode, stripe, stripe_size_bytes, buffer, key)
             else:
                 failures = await self._put_payload(inode, stripe, stripe_size_bytes, buffer, key)

@@ -17,6 +17,7 @@ from wormfs.client.caches.scans import Plan
 from wormfs.client.content.entries import Entry, Handle, KernelCache, held_entry
 from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.inode_state import InodeState
+from wormfs.client.content.packs_ahead import PacksAhead
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.master.session import Session
@@ -49,6 +50,7 @@ class KnownAnswers:
         kernel: KernelCache,
         nursery: trio.Nursery,
         next_files: NextFiles,
+        packs: PacksAhead,
     ) -> None:
         self._session = session
         self._inodes = inodes
@@ -64,6 +66,7 @@ class KnownAnswers:
         self._kernel = kernel
         self._nursery = nursery
         self._next_files = next_files
+        self._packs = packs
 
     # --- answers ----------------------------------------------------------------------------------
 
@@ -132,7 +135,9 @@ class KnownAnswers:
             keep_cache = True
         else:
             found = self._ahead.by_inode(inode)
-            if found is None or not found.entry.has_content or inode in self._inodes.returns:
+            if found is None or inode in self._inodes.returns:
+                return None
+            if not (found.entry.has_content or found.entry.patches):
                 return None
             if found.page.until_s - trio.current_time() < OPEN_LEFT_S:
                 return None
@@ -149,7 +154,7 @@ class KnownAnswers:
         return Handle(state, flags, keep_cache=keep_cache)
 
     def known_read(self, handle: Handle, offset_bytes: int, length_bytes: int) -> bytes | None:
-        """Read a clean file whose content is in the metadata. Returns fewer bytes only at the file's end."""
+        """Read a clean file from its extents, or from a pack in memory. Fewer bytes only at the end."""
         state = handle.state
         if not handle.open or handle.flags & os.O_ACCMODE == os.O_WRONLY:
             return None
@@ -164,7 +169,7 @@ class KnownAnswers:
         if end > state.stripe_size_bytes or index in state.stripes or not state.has_map(index):
             return None
         if state.patch_pages:
-            return None
+            return None if index else self._packs.read(state, start, end)
         pieces = state.extents.get(index)
         if pieces and pieces[0].start_bytes == start and pieces[0].end_bytes == end:
             return bytes(pieces[0].data)
@@ -253,6 +258,8 @@ def _state_of(found: Fetched, extents: Iterable[types_pb2.Extent | Extent]) -> I
     shown = metadata_pb2.FileMapReply(
         attributes=entry.attributes, count=FILE_MAP_PAGE_DEFAULT, stripes=entry.stripes
     )
+    if entry.patches:
+        shown.patches.add(packed=entry.patches)
     state = InodeState(shown.attributes)
     state.adopt_map(shown, extents)  # not through `shown`: that would copy the content twice
     state.leases.read_granted_unopened(found.page.until_s)

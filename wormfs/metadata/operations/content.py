@@ -108,7 +108,8 @@ ALLOCATE_STRIPES = Operation(
 """Never answered early: a client writes chunks under the new ids at once, so no id may be given out twice."""
 
 
-def _written(stripe: types_pb2.Stripe) -> WrittenStripe:
+def written_stripe(stripe: types_pb2.Stripe) -> WrittenStripe:
+    """What a client reports of a stripe that it wrote."""
     lengths = stripe.length_bytes, stripe.valid_bytes
     form = stripe.seal, stripe.compressed_bytes
     return WrittenStripe(stripe.index, stripe.stripe_id, *lengths, hole_records(stripe.holes), *form)
@@ -120,7 +121,7 @@ def _commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest) 
         at,
         session_id=request.caller.session_id,
         inode=request.inode,
-        stripes=list(map(_written, request.stripes[:])),
+        stripes=list(map(written_stripe, request.stripes[:])),
         patches=patch_records(request.patches),
         extents=extent_records(request.extents[:]),
         size_bytes=request.size_bytes,
@@ -262,7 +263,7 @@ MOVE_CHUNKS = Operation(
 
 
 def _fold_patches(state: "SqliteState", at: At, request: md.FoldPatchesRequest) -> Decision:
-    stripe = _written(request.stripe)
+    stripe = written_stripe(request.stripe)
     return decide_fold(
         state, at, inode=request.inode, holder=request.holder, stripe=stripe, change=request.change
     )

@@ -119,6 +119,11 @@ _PROBLEMS: tuple[tuple[str, str], ...] = (
         "> 1",
     ),
     (
+        "stripe {0} is noted as a pack or has a fingerprint, but no file has it",
+        "SELECT stripe_id FROM packs UNION SELECT stripe_id FROM fingerprints "
+        "EXCEPT SELECT stripe_id FROM stripes",
+    ),
+    (
         "inode {0} has a name in share {1}, but is marked for {2}",
         "SELECT e.inode, p.share, i.share FROM inodes p JOIN entries e ON e.parent = p.inode "
         "JOIN inodes i ON i.inode = e.inode WHERE p.share IN (SELECT number FROM shares "
@@ -140,6 +145,8 @@ _COUNTS = {
     "sessions": "SELECT count(*) FROM sessions",
     "orphans": "SELECT count(*) FROM orphans",
     "allocations": "SELECT count(*) FROM allocations",
+    "packs": "SELECT count(*) FROM packs",
+    "fingerprints": "SELECT count(*) FROM fingerprints",
 }
 
 
@@ -158,7 +165,7 @@ def _structure_problems(state: SqliteState) -> Iterator[str]:
     for text, query in _PROBLEMS:
         for row in state.connection.execute(query):
             yield text.format(*row)
-    counts = state.head.counts()._asdict()
+    counts = state.head.numbers
     for name, query in _COUNTS.items():
         found = state.connection.execute(query).fetchone()[0]
         if found != counts[name]:

@@ -80,6 +80,11 @@ class Content:
         )
         return [FileStripe(row[0], _stripe(row[1:])) for row in rows]
 
+    def owner_count(self, stripe_id: int, limit: int) -> int:
+        """How many `owners` a stripe has, counted up to `limit`."""
+        query = "SELECT count(*) FROM (SELECT 1 FROM stripes WHERE stripe_id = ? AND file != 0 LIMIT ?)"
+        return int(self._execute(query, (stripe_id, limit)).fetchone()[0])
+
     def shared_after(self, stripe_id: int, limit: int) -> list[FileStripe]:
         """Stripes with `file` set and ids above `stripe_id`, by id, each at its first owner."""
         found: list[FileStripe] = []
@@ -185,10 +190,11 @@ class Content:
         )
         return dict(rows)
 
-    def next_patched(self, inode: int, index: int) -> tuple[int, int] | None:
-        """The first (inode, stripe index) with patches, at this place or behind it."""
+    def next_overlay(self, inode: int, index: int) -> tuple[int, int] | None:
+        """The first (inode, index) of an overlay at this place or behind it. Skips packs of small files."""
         found: tuple[int, int] | None = self._execute(
-            "SELECT inode, stripe_index FROM patches WHERE (inode, stripe_index) >= (?, ?) "
+            "SELECT inode, stripe_index FROM stripes INDEXED BY overlays "
+            f"WHERE (inode, stripe_index) >= (?, ?) AND stripe_index > {OVERLAY_FIRST_INDEX} "
             "ORDER BY inode, stripe_index LIMIT 1",
             (inode, index),
         ).fetchone()

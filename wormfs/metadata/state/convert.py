@@ -178,6 +178,7 @@ _FILL: dict[str, Callable[[Any, Any], object]] = {
     "addresses": lambda messages, addresses: messages.extend(addresses),
     "stripe_ids": lambda messages, stripe_ids: messages.extend(stripe_ids),
     "inodes": lambda messages, inodes: messages.extend(inodes),
+    "offsets_bytes": lambda messages, offsets_bytes: messages.extend(offsets_bytes),
     "atimes_ns": lambda messages, atimes_ns: messages.extend(atimes_ns),
 }
 _TO_RECORD: dict[str, Callable[[Any], Any]] = {
@@ -198,6 +199,7 @@ _TO_RECORD: dict[str, Callable[[Any], Any]] = {
     "addresses": tuple,
     "stripe_ids": tuple,
     "inodes": tuple,
+    "offsets_bytes": tuple,
     "atimes_ns": tuple,
 }
 _OPTIONAL = {ev.AttributesSet: ("mode", "uid", "gid", "atime_ns", "mtime_ns")}

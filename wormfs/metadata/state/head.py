@@ -22,6 +22,8 @@ _NEWER = frozenset(
         "last_share",
         "last_snapshot",
         "snapshot_schedule",
+        "packs",
+        "fingerprints",
         "new_format_used",
         "access_version",
         "access_enforced",
@@ -53,6 +55,8 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "compressed_from_bytes": 0,  # sums over the table compressed_stripes
     "compressed_to_bytes": 0,
     "compression_saved_bytes": 0,  # their difference, with parity
+    "packs": 0,  # rows of the tables with these names
+    "fingerprints": 0,
     "last_inode": 0,
     "last_stripe_id": 0,
     "last_session_id": 0,

@@ -4,8 +4,9 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from wormfs.core.errors import NotDirectoryError
-from wormfs.core.limits import LISTING_PAGE_DEFAULT
+from wormfs.core.limits import LISTING_PAGE_DEFAULT, NUMBER_MAX
 from wormfs.core.namespace import existing_inode
+from wormfs.core.packs import PACK_INDEX
 from wormfs.core.records import Inode
 from wormfs.metadata.state.convert import extent_messages, fill_attributes, stripe_message
 from wormfs.rpc.v1 import filesystem_pb2 as fs
@@ -103,9 +104,14 @@ def _add_content(state: "SqliteState", row: Inode, entry: fs.DirEntry) -> int:
     entry.extents.extend(extent_messages(extents))
     inline_bytes = sum(len(extent.data) for extent in extents)
     if inline_bytes < row.allocated_bytes:
-        if state.content.patches(row.inode, 0, SMALL_STRIPES):  # only the file's map lists them
+        if patches := state.content.patches(row.inode, 0, SMALL_STRIPES):
             entry.has_content = False
-            entry.ClearField("extents")
+            held = list(state.content.stripes_from(row.inode, 0, 2, NUMBER_MAX))
+            if list(patches) == [0] and [each.index for each in held] == [PACK_INDEX]:
+                entry.patches = patches[0]
+                entry.stripes.append(stripe_message(held[0]))
+                return inline_bytes
+            entry.ClearField("extents")  # only the file's map lists other patches
             return 0
         stripes = state.content.stripes_from(row.inode, 0, SMALL_STRIPES)
         entry.stripes.extend([stripe_message(stripe) for stripe in stripes])

@@ -328,6 +328,24 @@ CREATE INDEX IF NOT EXISTS extents_to_purge ON kept_extents (snapshot, inode, of
 CREATE INDEX IF NOT EXISTS patches_to_purge ON kept_patches (snapshot, inode, stripe_index);
 """
 
+SCHEMA_STRIPE_NOTES = """
+-- Packing and dedup: core/stripe_notes.py has the fields. Each row is about a stripe that has an owner.
+CREATE TABLE IF NOT EXISTS packs (
+    stripe_id     INTEGER PRIMARY KEY,
+    share         INTEGER NOT NULL,
+    content_bytes INTEGER NOT NULL
+);
+CREATE TABLE IF NOT EXISTS fingerprints (
+    stripe_id    INTEGER PRIMARY KEY,
+    digest       BLOB NOT NULL,
+    inode        INTEGER NOT NULL,
+    stripe_index INTEGER NOT NULL
+);
+CREATE INDEX IF NOT EXISTS fingerprints_by_digest ON fingerprints (digest);
+-- Overlays, without the packs of small files (index 2^62): there may be millions of those.
+CREATE INDEX IF NOT EXISTS overlays ON stripes (inode, stripe_index) WHERE stripe_index > 4611686018427387904;
+"""
+
 SCHEMA_OVERLAYS = """
 -- Bytes of overlays over a stripe (core/overlays.py). Overlays are rows of `stripes`, from index 2^62 on.
 CREATE TABLE IF NOT EXISTS patches (
@@ -406,6 +424,7 @@ NEW_FORMAT: tuple[str, ...] = (
     SCHEMA_SNAPSHOTS,
     SCHEMA_OVERLAYS,
     SCHEMA_TOTALS,
+    SCHEMA_STRIPE_NOTES,
     SCHEMA_SPACE_SETTINGS,
     SCHEMA_COMPRESSION,
 )
@@ -475,6 +494,8 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ("", "SELECT * FROM kept_stripes ORDER BY 1, 2, 3"),
     ("", "SELECT * FROM kept_extents ORDER BY 1, 2, 3"),
     ("", "SELECT * FROM kept_patches ORDER BY 1, 2, 3"),
+    ("", "SELECT * FROM packs ORDER BY stripe_id"),
+    ("", "SELECT * FROM fingerprints ORDER BY stripe_id"),
     ("", "SELECT * FROM patches ORDER BY inode, stripe_index"),
     ("", "SELECT * FROM space_settings ORDER BY inode"),
     ("", "SELECT * FROM compressed_stripes ORDER BY stripe_id"),

@@ -33,6 +33,15 @@ class SpaceSettingRows:
         row = self._execute(query, (inode,)).fetchone()
         return _NONE if row is None else SpaceSettings(*row)
 
+    def dedup_files(self, after: int, limit: int) -> list[int]:
+        """The files behind inode `after` whose setting `dedup` is on, in order."""
+        rows = self._execute(
+            "SELECT inode FROM space_settings WHERE inode > ? AND dedup = 'on' AND NOT is_directory "
+            "ORDER BY inode LIMIT ?",
+            (after, limit),
+        )
+        return [inode for (inode,) in rows]
+
     def put(self, inode: int, settings: SpaceSettings, *, is_directory: bool) -> None:
         """Replace an inode's own settings."""
         if settings == _NONE:

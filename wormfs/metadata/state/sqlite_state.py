@@ -30,6 +30,7 @@ from wormfs.metadata.state.share_keys import ShareKeys
 from wormfs.metadata.state.shares import Shares
 from wormfs.metadata.state.snapshots import SnapshotRows
 from wormfs.metadata.state.space_settings import SpaceSettingRows
+from wormfs.metadata.state.stripe_notes import StripeNoteRows
 from wormfs.metadata.state.totals import TotalsTables
 
 WAL_KEPT_BYTES = 64 << 20
@@ -101,6 +102,7 @@ class SqliteState:
         self.content: Content = Content(connection, self.head, self.kept)
         self.allocations = Allocations(connection, self.head)
         self.garbage = Garbage(connection, self.head)
+        self.stripe_notes = StripeNoteRows(connection, self.head)
         self.sessions = Sessions(connection, self.head)
         self.jobs = JobRows(connection)
         self.enrollment = Enrollment(connection)

@@ -3,14 +3,21 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from wormfs.core.packs import PACK_INDEX, pieces_in_pack
 from wormfs.metadata.state.sqlite_state import SqliteState
 
 PAGE_ROWS = 400
 KEPT_FROM = 1 << 61
 """Owners with inode numbers from here on are snapshots."""
+_PATCHES = (
+    f"CASE WHEN stripe_index = {PACK_INDEX} THEN "
+    "(SELECT packed FROM patches p WHERE p.inode = s.inode AND p.stripe_index = 0) END"
+)
 _OWNED = (
     "SELECT inode, stripe_index, stripe_id, k, m, chunk_length_bytes, s.length_bytes, valid_bytes, file, "
-    "coalesce(compressed_bytes, 0) FROM stripes s LEFT JOIN compressed_stripes USING (stripe_id)"
+    f"coalesce(compressed_bytes, 0), {_PATCHES}, "
+    "file != 0 AND EXISTS (SELECT 1 FROM fingerprints f WHERE f.stripe_id = s.stripe_id) "
+    "FROM stripes s LEFT JOIN compressed_stripes USING (stripe_id)"
 )
 
 
@@ -27,6 +34,17 @@ class Owned(NamedTuple):
     valid_bytes: int
     file: int
     compressed_bytes: int
+    patches: bytes | None  # if the stripe is a pack: those of the owner's first stripe
+    is_hashed: bool  # it is shared, and dedup has looked at it
+
+    @property
+    def packed_bytes(self) -> int:
+        """Of the owner, if the stripe is a pack."""
+        return _packed_bytes(self.patches)
+
+
+def _packed_bytes(patches: bytes | None) -> int:
+    return sum([span.length_bytes for span in pieces_in_pack(patches)]) if patches else 0
 
 
 class Owners(NamedTuple):
@@ -34,6 +52,7 @@ class Owners(NamedTuple):
 
     in_files: int
     in_snapshots: int
+    packed_bytes: int = 0  # of all files, if the stripe is a pack
 
 
 def _of_files(inodes: Sequence[int], after: tuple[int, int], column: str) -> tuple[str, list[int]]:
@@ -78,4 +97,9 @@ def owners_of(state: SqliteState, stripe_id: int) -> Owners:
     """Count the owners of a shared stripe."""
     query = "SELECT count(*), total(inode >= ?) FROM stripes WHERE stripe_id = ? AND file != 0"
     count, kept = state.connection.execute(query, (KEPT_FROM, stripe_id)).fetchone()
-    return Owners(count - int(kept), int(kept))
+    packed_bytes = 0
+    if state.stripe_notes.pack(stripe_id):
+        query = f"SELECT {_PATCHES} FROM stripes s WHERE stripe_id = ? AND file != 0 AND inode < ?"
+        rows = state.connection.execute(query, (stripe_id, KEPT_FROM))
+        packed_bytes = sum([_packed_bytes(patches) for (patches,) in rows])
+    return Owners(count - int(kept), int(kept), packed_bytes)

@@ -8,7 +8,7 @@ from wormfs.core.jobs import Job, JobKind
 from wormfs.metadata.state.convert import job_message
 from wormfs.node.admin.files import resolve
 from wormfs.node.admin.operations import Cluster, operation
-from wormfs.node.upkeep.jobs import Progress
+from wormfs.node.upkeep.jobs import SAVING, Progress
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import job_pb2
@@ -22,6 +22,8 @@ async def start_job(cluster: Cluster, _: Principal, request: pb.StartJobRequest)
     kind = _kind(request.kind)
     if kind is JobKind.DRAIN and not disks:
         raise InvalidError("name the disks or the node to drain")
+    if kind in SAVING:
+        cluster.master.formats.require("packs and shared equal stripes")
     path = request.path.strip(b"/")
     job = cluster.jobs.start(
         kind,

@@ -42,6 +42,7 @@ async def create_share(cluster: Cluster, _: Principal, request: pb.CreateShareRe
     else:
         cluster.machine.change(decide)
     cluster.share_marker.begin()
+    cluster.master.foreign_packs.directories.add(inode)
     return await _changed(cluster, request.name)
 
 

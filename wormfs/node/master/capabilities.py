@@ -5,10 +5,13 @@ from typing import Any
 
 from wormfs.core.access import Principal
 from wormfs.core.capabilities import issue, key_in_use
+from wormfs.core.packs import is_foreign
+from wormfs.core.patches import is_pack
 from wormfs.core.rights import CapabilityKey
 from wormfs.core.shares import share_with
 from wormfs.core.state import StateView
 from wormfs.metadata.master.machine import Machine
+from wormfs.node.master.foreign_packs import ForeignPacks
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 
 
@@ -30,6 +33,7 @@ class Capabilities:
         """`keys`: those that all nodes know."""
         self._machine = machine
         self._keys = keys
+        self.foreign_packs = ForeignPacks()
 
     def add_to(self, reply: Any, principal: Principal, request: Any) -> None:
         """Let the principal use the chunks of all stripes in the reply."""
@@ -62,5 +66,15 @@ class Capabilities:
         identity, key = principal.short, key_in_use(keys)
         share = self._machine.read(lambda state: share_with(state, inode))
         for stripe in stripes:
+            if is_pack(stripe.index) and self._is_foreign(inode, stripe.stripe_id):
+                self.foreign_packs.files.add(inode)
+                continue
             file, disks = (inode, stripe.disks) if write else (stripe.file or inode, ())
             stripe.capability = issue(key, identity, share, file, stripe.stripe_id, disks=disks)
+
+    def _is_foreign(self, inode: int, stripe_id: int) -> bool:
+        def look(view: StateView) -> bool:
+            row = view.inodes.get(inode)
+            return row is None or is_foreign(view, row, stripe_id)
+
+        return self._machine.read(look)

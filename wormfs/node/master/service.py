@@ -25,7 +25,7 @@ from wormfs.core.rights import CapabilityKey
 from wormfs.core.shares import share_with
 from wormfs.core.state import Touch
 from wormfs.metadata.master.machine import Machine
-from wormfs.metadata.operations import attributes, content, names, own, sessions
+from wormfs.metadata.operations import attributes, content, names, own, saving_space, sessions
 from wormfs.metadata.operations.index import OPERATIONS
 from wormfs.metadata.operations.record import Operation
 from wormfs.node.master.admission import SessionAdmission
@@ -98,7 +98,9 @@ class MasterService:
             share_of=lambda inode: machine.read(lambda state: share_with(state, inode)),
         )
         self.locks = LockService(machine, self.leases, self._admission, recalls)
-        self._gate = ShareGate(machine, Capabilities(machine, capability_keys))
+        capabilities = Capabilities(machine, capability_keys)
+        self.foreign_packs = capabilities.foreign_packs
+        self._gate = ShareGate(machine, capabilities)
         self.sessions = SessionService(
             machine, self.leases, self._admission, recalls, self.locks, self._early, self.removed, self._gate
         )
@@ -113,6 +115,8 @@ class MasterService:
         self._replace = self._requests.handler(content.REPLACE_STRIPE)
         self._move = self._requests.handler(content.MOVE_CHUNKS)
         self._fold = self._requests.handler(content.FOLD_PATCHES)
+        self._pack = self._requests.handler(saving_space.PACK_FILES)
+        self._merge = self._requests.handler(saving_space.MERGE_STRIPES)
         self._get_attr = self._requests.handler(attributes.GET_ATTR)
 
     def register(self, registry: Registry, *, confirmed: bool = False) -> None:
@@ -318,6 +322,16 @@ class MasterService:
         """Replace a stripe and its patches by a new stripe. Raises StaleError if the file has changed."""
         request.caller.SetInParent()
         await self._fold(_OURSELVES, request, None)
+
+    async def pack_files(self, request: metadata_pb2.PackFilesRequest) -> None:
+        """Let small files use a new pack, except those that have changed since they were read."""
+        request.caller.SetInParent()
+        await self._pack(_OURSELVES, request, None)
+
+    async def merge_stripes(self, request: metadata_pb2.MergeStripesRequest) -> None:
+        """Let the owners of a stripe use an equal one, unless one of the two has gone or moved."""
+        request.caller.SetInParent()
+        await self._merge(_OURSELVES, request, None)
 
     async def recall_writer(self, inode: int) -> None:
         """Have the session that writes a file save its bytes. It asks for new placements after that."""

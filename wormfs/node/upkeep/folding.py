@@ -43,12 +43,13 @@ class _Page(NamedTuple):
 
 
 def _page_after(state: SqliteState, last: _Page) -> _Page | None:
-    place = state.content.next_patched(last.inode, (last.number + 1) * FILE_MAP_PAGE_DEFAULT)
+    place = state.content.next_overlay(last.inode, overlay_index(last.number + 1))
     row = state.inodes.get(place[0]) if place else None
     if place is None or row is None:
         return None
     number = page_of(place[1])
-    indexes = tuple(state.content.patches(*place, (number + 1) * FILE_MAP_PAGE_DEFAULT))
+    first = number * FILE_MAP_PAGE_DEFAULT
+    indexes = tuple(state.content.patches(row.inode, first, first + FILE_MAP_PAGE_DEFAULT))
     overlays = state.content.stripes_from(row.inode, overlay_index(number), -1, overlay_index(number + 1))
     # Folding a shared overlay frees nothing, and the copies would stop sharing their stripes.
     own = [each for each in overlays if not each.file or len(state.content.owners(each.stripe_id, 2)) == 1]
@@ -92,26 +93,33 @@ class Folding:
         async with open_filesystem(self._addresses, label="folding of patches", options=_OPTIONS) as fs:
             for page in cold:
                 try:
-                    await self._fold(fs, page)
+                    await fold_stripes(fs, self._master, page.inode, page.change, page.to_fold)
                 except (NotFoundError, StaleError):
                     continue  # a program removed or changed the file
                 except WormError as error:
                     log.info("the patches of inode %d are not folded now: %s", page.inode, error.message)
 
-    async def _fold(self, fs: FileSystem, page: _Page) -> None:
-        handle = await fs.open(page.inode, os.O_RDONLY)
-        try:
-            for index in page.to_fold:
-                began_s = trio.current_time()
-                await fs.maps.ensure(handle.state, index)
-                if handle.state.attributes.change != page.change:
-                    return
-                stripe = await fs.merger.store(handle.state, index, DirtyStripe())
-                await self._master.fold_patches(
-                    metadata_pb2.FoldPatchesRequest(
-                        inode=page.inode, holder=fs.session.session_id, stripe=stripe, change=page.change
-                    )
+
+async def fold_stripes(
+    fs: FileSystem, master: MasterService, inode: int, change: int, indexes: Sequence[int]
+) -> None:
+    """Write stripes of a file anew with their patches, as long as the file has this `change`.
+
+    Raises NotFoundError or StaleError if a program removes or changes the file meanwhile.
+    """
+    handle = await fs.open(inode, os.O_RDONLY)
+    try:
+        for index in indexes:
+            began_s = trio.current_time()
+            await fs.maps.ensure(handle.state, index)
+            if handle.state.attributes.change != change:
+                return
+            stripe = await fs.merger.store(handle.state, index, DirtyStripe())
+            await master.fold_patches(
+                metadata_pb2.FoldPatchesRequest(
+                    inode=inode, holder=fs.session.session_id, stripe=stripe, change=change
                 )
-                await trio.sleep(REST * (trio.current_time() - began_s))
-        finally:
-            await fs.release(handle)
+            )
+            await trio.sleep(REST * (trio.current_time() - began_s))
+    finally:
+        await fs.release(handle)

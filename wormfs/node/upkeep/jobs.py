@@ -6,7 +6,7 @@ while they read and write, jobs rest most of the time (core/pacing.py).
 """
 
 import logging
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -14,7 +14,7 @@ import trio
 
 from wormfs.core.draining import check_drain
 from wormfs.core.errors import InvalidError, NotFoundError, NotMasterError, WormError
-from wormfs.core.events import Event, JobRemoved, JobSet
+from wormfs.core.events import Event, JobRemoved, JobSet, NewFormatUsed
 from wormfs.core.jobs import Job, JobKind, JobState, drained_disks, outdated
 from wormfs.core.pacing import rest_s
 from wormfs.core.state import Decision
@@ -41,6 +41,8 @@ SLACK = 0.05
 """Disks may be uneven by this part of all chunks before a rebalance starts by itself."""
 _MOVING = (JobKind.DRAIN, JobKind.REBALANCE, JobKind.CONVERT)
 """These take turns; scrubs go on beside them."""
+SAVING = (JobKind.PACK, JobKind.DEDUP)
+"""These take turns beside the others. They need the new format."""
 
 
 def _urgency(job: Job) -> tuple[int, int]:
@@ -66,6 +68,8 @@ class Jobs:
         self._tallies: dict[int, Tally] = {}
         self._paused: set[int] = set()  # numbers of jobs that cannot go on now
         self._scrub = Scrub(machine, nodes, links, repair)
+        self.savers: dict[int, Callable[[Job, Tally, Callable[[], bool]], Awaitable[None]]] = {}
+        """What does each kind of SAVING in one pass. It ends early when its last argument returns False."""
         nodes.drained = drained_disks(machine.jobs())
         nodes.listen(self._wake)
 
@@ -121,7 +125,8 @@ class Jobs:
             began_ns=now_ns,
         )
         self._tallies.pop(number, None)  # of a job that had this number, and was removed
-        self._log(JobSet(new), *[JobRemoved(old) for old in outdated(jobs, new)])
+        first = [NewFormatUsed()] if kind in SAVING else []
+        self._log(*first, JobSet(new), *[JobRemoved(old) for old in outdated(jobs, new)])
         return new
 
     def _check_drain(self, disks: Sequence[int], target: int) -> None:
@@ -162,6 +167,7 @@ class Jobs:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._run, _MOVING)
                 nursery.start_soon(self._run, (JobKind.SCRUB,))
+                nursery.start_soon(self._run, SAVING)
         except* NotMasterError as group:
             log.info("jobs end: %s", group.exceptions[0])
 
@@ -212,6 +218,9 @@ class Jobs:
         """Work at all stripes once; True if the job is done."""
         if job.kind == JobKind.SCRUB:
             await self._scrub.work(job, tally, lambda: self._save_sometimes(job, tally))
+            return self._goes_on(job)
+        if job.kind in SAVING:
+            await self.savers[job.kind](job, tally, lambda: self._save_sometimes(job, tally))
             return self._goes_on(job)
         plan = await plan_round(job, tally.rounds, self._machine, self._nodes, self._repair.mover)
         tally.left_bytes = await self._count(plan.planner())

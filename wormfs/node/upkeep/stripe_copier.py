@@ -94,6 +94,23 @@ class StripeCopier:
             self.users_bytes_s = answer.users_bytes_s
             have[index] = out
 
+    async def check(self, inode: int, stripe: Stripe) -> str:
+        """Read all k+m chunks, and compute the parity again. Returns what is wrong; empty: nothing."""
+        message = stripe_message(stripe)
+        have: dict[int, memoryview] = {}
+        problems: dict[int, str] = {}
+        chunks = [bytearray(stripe.chunk_length_bytes) for _ in stripe.disks]
+        async with trio.open_nursery() as nursery:
+            for index, chunk in enumerate(chunks):
+                nursery.start_soon(self._get, inode, message, index, memoryview(chunk), have, problems)
+        if problems:
+            return "; ".join(f"chunk {index}: {why}" for index, why in sorted(problems.items()))
+        parity = [bytearray(stripe.chunk_length_bytes) for _ in range(stripe.m)]
+        codec = get_codec(stripe.codec, stripe.k, stripe.m)
+        data = [have[index] for index in range(stripe.k)]
+        await trio.to_thread.run_sync(codec.encode, data, [memoryview(each) for each in parity])
+        return "" if parity == chunks[stripe.k :] else "its parity does not fit its data"
+
     async def write(
         self, inode: int, old: Stripe, new: types_pb2.Stripe, data: bytearray, stripe_size_bytes: int
     ) -> None:

@@ -13,8 +13,9 @@ from typing import Any, NamedTuple, TypeVar
 import trio
 
 from wormfs.codec.chunk_format import header_bytes_for
+from wormfs.core.limits import INLINE_MAX_BYTES
 from wormfs.core.records import Inode
-from wormfs.core.stripes import with_parity_bytes
+from wormfs.core.stripes import chunk_length_bytes, with_parity_bytes
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state import usage_rows
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -64,6 +65,14 @@ class TreeUsage(NamedTuple):
 
 def _names_after(directory: int, after: bytes, state: SqliteState) -> list[tuple[bytes, Inode]]:
     return state.names.listing(directory, after, PAGE_ROWS)
+
+
+def _unpacked_bytes(length_bytes: int, k: int, m: int) -> int:
+    """What a file takes on the disks outside of a pack: m+1 copies in the metadata, or its own stripe."""
+    if length_bytes <= INLINE_MAX_BYTES:
+        return (m + 1) * length_bytes
+    chunk_bytes = chunk_length_bytes(length_bytes, k)
+    return (k + m) * (header_bytes_for(chunk_bytes) + chunk_bytes)
 
 
 class UsageCount:
@@ -167,6 +176,9 @@ class UsageCount:
                 tally.snapshots_bytes += disk_bytes / max(1, owners.in_snapshots)
             return
         share = part / max(1, owners.in_files) if owners is not None else part
+        packed_bytes = owned.packed_bytes
+        if owners is not None and owners.packed_bytes:
+            share = part * packed_bytes / owners.packed_bytes
         tally.disk_bytes += share * disk_bytes
         saved_bytes = 0
         if owned.compressed_bytes:
@@ -174,9 +186,15 @@ class UsageCount:
             tally.compression_bytes += share * saved_bytes
             tally.compressed_from_bytes += share * owned.length_bytes
             tally.compressed_to_bytes += share * owned.compressed_bytes
-        if owners is not None:
+        if packed_bytes:
+            unpacked_bytes = _unpacked_bytes(packed_bytes, owned.k, owned.m)
+            tally.packing_bytes += part * unpacked_bytes - share * (disk_bytes + saved_bytes)
+        elif owners is not None:
             alone_bytes = (disk_bytes + saved_bytes) * owned.valid_bytes / owned.length_bytes
-            tally.copies_bytes += (part - share) * alone_bytes
+            if owned.is_hashed:
+                tally.dedup_bytes += (part - share) * alone_bytes
+            else:
+                tally.copies_bytes += (part - share) * alone_bytes
 
     async def _owners_of(self, stripe_id: int) -> Owners:
         owners = self._owners.get(stripe_id)

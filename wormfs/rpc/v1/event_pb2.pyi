@@ -48,7 +48,7 @@ class OperationDone(_message.Message):
     def __init__(self, session_id: _Optional[int] = ..., operation: _Optional[int] = ..., acknowledged: _Optional[int] = ..., reply: _Optional[bytes] = ...) -> None: ...
 
 class Event(_message.Message):
-    __slots__ = ("cluster_formed", "policy_set", "node_registered", "disk_registered", "session_opened", "session_closed", "inode_made", "entry_linked", "entry_removed", "entry_renamed", "attributes_set", "xattr_set", "xattr_removed", "stripes_allocated", "stripes_abandoned", "file_written", "file_truncated", "orphan_freed", "chunks_collected", "master_elected", "stripe_replaced", "disk_forgotten", "numbers_skipped", "hole_punched", "unnamed_made", "flags_set", "access_times_set", "newer_program_needed", "policy_made", "policy_given", "settings_given", "job_set", "job_removed", "copies_begun", "chunks_moved", "range_copied", "access_enforced", "rights_set", "snapshot_taken", "snapshot_deleted", "snapshot_purged", "schedule_set", "share_made", "inodes_marked", "share_removed", "token_set", "token_removed", "certificate_issued", "authorities_set", "capability_key_made", "share_key_set", "account_set", "account_removed", "api_key_set", "api_key_removed", "login_begun", "logins_ended", "new_format_used", "patches_folded")
+    __slots__ = ("cluster_formed", "policy_set", "node_registered", "disk_registered", "session_opened", "session_closed", "inode_made", "entry_linked", "entry_removed", "entry_renamed", "attributes_set", "xattr_set", "xattr_removed", "stripes_allocated", "stripes_abandoned", "file_written", "file_truncated", "orphan_freed", "chunks_collected", "master_elected", "stripe_replaced", "disk_forgotten", "numbers_skipped", "hole_punched", "unnamed_made", "flags_set", "access_times_set", "newer_program_needed", "policy_made", "policy_given", "settings_given", "job_set", "job_removed", "copies_begun", "chunks_moved", "range_copied", "access_enforced", "rights_set", "snapshot_taken", "snapshot_deleted", "snapshot_purged", "schedule_set", "share_made", "inodes_marked", "share_removed", "token_set", "token_removed", "certificate_issued", "authorities_set", "capability_key_made", "share_key_set", "account_set", "account_removed", "api_key_set", "api_key_removed", "login_begun", "logins_ended", "files_packed", "stripe_hashed", "stripes_merged", "new_format_used", "patches_folded")
     CLUSTER_FORMED_FIELD_NUMBER: _ClassVar[int]
     POLICY_SET_FIELD_NUMBER: _ClassVar[int]
     NODE_REGISTERED_FIELD_NUMBER: _ClassVar[int]
@@ -106,6 +106,9 @@ class Event(_message.Message):
     API_KEY_REMOVED_FIELD_NUMBER: _ClassVar[int]
     LOGIN_BEGUN_FIELD_NUMBER: _ClassVar[int]
     LOGINS_ENDED_FIELD_NUMBER: _ClassVar[int]
+    FILES_PACKED_FIELD_NUMBER: _ClassVar[int]
+    STRIPE_HASHED_FIELD_NUMBER: _ClassVar[int]
+    STRIPES_MERGED_FIELD_NUMBER: _ClassVar[int]
     NEW_FORMAT_USED_FIELD_NUMBER: _ClassVar[int]
     PATCHES_FOLDED_FIELD_NUMBER: _ClassVar[int]
     cluster_formed: ClusterFormed
@@ -165,9 +168,12 @@ class Event(_message.Message):
     api_key_removed: ApiKeyRemoved
     login_begun: LoginBegun
     logins_ended: LoginsEnded
+    files_packed: FilesPacked
+    stripe_hashed: StripeHashed
+    stripes_merged: StripesMerged
     new_format_used: NewFormatUsed
     patches_folded: PatchesFolded
-    def __init__(self, cluster_formed: _Optional[_Union[ClusterFormed, _Mapping]] = ..., policy_set: _Optional[_Union[PolicySet, _Mapping]] = ..., node_registered: _Optional[_Union[NodeRegistered, _Mapping]] = ..., disk_registered: _Optional[_Union[DiskRegistered, _Mapping]] = ..., session_opened: _Optional[_Union[SessionOpened, _Mapping]] = ..., session_closed: _Optional[_Union[SessionClosed, _Mapping]] = ..., inode_made: _Optional[_Union[InodeMade, _Mapping]] = ..., entry_linked: _Optional[_Union[EntryLinked, _Mapping]] = ..., entry_removed: _Optional[_Union[EntryRemoved, _Mapping]] = ..., entry_renamed: _Optional[_Union[EntryRenamed, _Mapping]] = ..., attributes_set: _Optional[_Union[AttributesSet, _Mapping]] = ..., xattr_set: _Optional[_Union[XattrSet, _Mapping]] = ..., xattr_removed: _Optional[_Union[XattrRemoved, _Mapping]] = ..., stripes_allocated: _Optional[_Union[StripesAllocated, _Mapping]] = ..., stripes_abandoned: _Optional[_Union[StripesAbandoned, _Mapping]] = ..., file_written: _Optional[_Union[FileWritten, _Mapping]] = ..., file_truncated: _Optional[_Union[FileTruncated, _Mapping]] = ..., orphan_freed: _Optional[_Union[OrphanFreed, _Mapping]] = ..., chunks_collected: _Optional[_Union[ChunksCollected, _Mapping]] = ..., master_elected: _Optional[_Union[MasterElected, _Mapping]] = ..., stripe_replaced: _Optional[_Union[StripeReplaced, _Mapping]] = ..., disk_forgotten: _Optional[_Union[DiskForgotten, _Mapping]] = ..., numbers_skipped: _Optional[_Union[NumbersSkipped, _Mapping]] = ..., hole_punched: _Optional[_Union[HolePunched, _Mapping]] = ..., unnamed_made: _Optional[_Union[UnnamedMade, _Mapping]] = ..., flags_set: _Optional[_Union[FlagsSet, _Mapping]] = ..., access_times_set: _Optional[_Union[AccessTimesSet, _Mapping]] = ..., newer_program_needed: _Optional[_Union[NewerProgramNeeded, _Mapping]] = ..., policy_made: _Optional[_Union[PolicyMade, _Mapping]] = ..., policy_given: _Optional[_Union[PolicyGiven, _Mapping]] = ..., settings_given: _Optional[_Union[SettingsGiven, _Mapping]] = ..., job_set: _Optional[_Union[JobSet, _Mapping]] = ..., job_removed: _Optional[_Union[JobRemoved, _Mapping]] = ..., copies_begun: _Optional[_Union[CopiesBegun, _Mapping]] = ..., chunks_moved: _Optional[_Union[ChunksMoved, _Mapping]] = ..., range_copied: _Optional[_Union[RangeCopied, _Mapping]] = ..., access_enforced: _Optional[_Union[AccessEnforced, _Mapping]] = ..., rights_set: _Optional[_Union[RightsSet, _Mapping]] = ..., snapshot_taken: _Optional[_Union[SnapshotTaken, _Mapping]] = ..., snapshot_deleted: _Optional[_Union[SnapshotDeleted, _Mapping]] = ..., snapshot_purged: _Optional[_Union[SnapshotPurged, _Mapping]] = ..., schedule_set: _Optional[_Union[ScheduleSet, _Mapping]] = ..., share_made: _Optional[_Union[ShareMade, _Mapping]] = ..., inodes_marked: _Optional[_Union[InodesMarked, _Mapping]] = ..., share_removed: _Optional[_Union[ShareRemoved, _Mapping]] = ..., token_set: _Optional[_Union[TokenSet, _Mapping]] = ..., token_removed: _Optional[_Union[TokenRemoved, _Mapping]] = ..., certificate_issued: _Optional[_Union[CertificateIssued, _Mapping]] = ..., authorities_set: _Optional[_Union[AuthoritiesSet, _Mapping]] = ..., capability_key_made: _Optional[_Union[CapabilityKeyMade, _Mapping]] = ..., share_key_set: _Optional[_Union[ShareKeySet, _Mapping]] = ..., account_set: _Optional[_Union[AccountSet, _Mapping]] = ..., account_removed: _Optional[_Union[AccountRemoved, _Mapping]] = ..., api_key_set: _Optional[_Union[ApiKeySet, _Mapping]] = ..., api_key_removed: _Optional[_Union[ApiKeyRemoved, _Mapping]] = ..., login_begun: _Optional[_Union[LoginBegun, _Mapping]] = ..., logins_ended: _Optional[_Union[LoginsEnded, _Mapping]] = ..., new_format_used: _Optional[_Union[NewFormatUsed, _Mapping]] = ..., patches_folded: _Optional[_Union[PatchesFolded, _Mapping]] = ...) -> None: ...
+    def __init__(self, cluster_formed: _Optional[_Union[ClusterFormed, _Mapping]] = ..., policy_set: _Optional[_Union[PolicySet, _Mapping]] = ..., node_registered: _Optional[_Union[NodeRegistered, _Mapping]] = ..., disk_registered: _Optional[_Union[DiskRegistered, _Mapping]] = ..., session_opened: _Optional[_Union[SessionOpened, _Mapping]] = ..., session_closed: _Optional[_Union[SessionClosed, _Mapping]] = ..., inode_made: _Optional[_Union[InodeMade, _Mapping]] = ..., entry_linked: _Optional[_Union[EntryLinked, _Mapping]] = ..., entry_removed: _Optional[_Union[EntryRemoved, _Mapping]] = ..., entry_renamed: _Optional[_Union[EntryRenamed, _Mapping]] = ..., attributes_set: _Optional[_Union[AttributesSet, _Mapping]] = ..., xattr_set: _Optional[_Union[XattrSet, _Mapping]] = ..., xattr_removed: _Optional[_Union[XattrRemoved, _Mapping]] = ..., stripes_allocated: _Optional[_Union[StripesAllocated, _Mapping]] = ..., stripes_abandoned: _Optional[_Union[StripesAbandoned, _Mapping]] = ..., file_written: _Optional[_Union[FileWritten, _Mapping]] = ..., file_truncated: _Optional[_Union[FileTruncated, _Mapping]] = ..., orphan_freed: _Optional[_Union[OrphanFreed, _Mapping]] = ..., chunks_collected: _Optional[_Union[ChunksCollected, _Mapping]] = ..., master_elected: _Optional[_Union[MasterElected, _Mapping]] = ..., stripe_replaced: _Optional[_Union[StripeReplaced, _Mapping]] = ..., disk_forgotten: _Optional[_Union[DiskForgotten, _Mapping]] = ..., numbers_skipped: _Optional[_Union[NumbersSkipped, _Mapping]] = ..., hole_punched: _Optional[_Union[HolePunched, _Mapping]] = ..., unnamed_made: _Optional[_Union[UnnamedMade, _Mapping]] = ..., flags_set: _Optional[_Union[FlagsSet, _Mapping]] = ..., access_times_set: _Optional[_Union[AccessTimesSet, _Mapping]] = ..., newer_program_needed: _Optional[_Union[NewerProgramNeeded, _Mapping]] = ..., policy_made: _Optional[_Union[PolicyMade, _Mapping]] = ..., policy_given: _Optional[_Union[PolicyGiven, _Mapping]] = ..., settings_given: _Optional[_Union[SettingsGiven, _Mapping]] = ..., job_set: _Optional[_Union[JobSet, _Mapping]] = ..., job_removed: _Optional[_Union[JobRemoved, _Mapping]] = ..., copies_begun: _Optional[_Union[CopiesBegun, _Mapping]] = ..., chunks_moved: _Optional[_Union[ChunksMoved, _Mapping]] = ..., range_copied: _Optional[_Union[RangeCopied, _Mapping]] = ..., access_enforced: _Optional[_Union[AccessEnforced, _Mapping]] = ..., rights_set: _Optional[_Union[RightsSet, _Mapping]] = ..., snapshot_taken: _Optional[_Union[SnapshotTaken, _Mapping]] = ..., snapshot_deleted: _Optional[_Union[SnapshotDeleted, _Mapping]] = ..., snapshot_purged: _Optional[_Union[SnapshotPurged, _Mapping]] = ..., schedule_set: _Optional[_Union[ScheduleSet, _Mapping]] = ..., share_made: _Optional[_Union[ShareMade, _Mapping]] = ..., inodes_marked: _Optional[_Union[InodesMarked, _Mapping]] = ..., share_removed: _Optional[_Union[ShareRemoved, _Mapping]] = ..., token_set: _Optional[_Union[TokenSet, _Mapping]] = ..., token_removed: _Optional[_Union[TokenRemoved, _Mapping]] = ..., certificate_issued: _Optional[_Union[CertificateIssued, _Mapping]] = ..., authorities_set: _Optional[_Union[AuthoritiesSet, _Mapping]] = ..., capability_key_made: _Optional[_Union[CapabilityKeyMade, _Mapping]] = ..., share_key_set: _Optional[_Union[ShareKeySet, _Mapping]] = ..., account_set: _Optional[_Union[AccountSet, _Mapping]] = ..., account_removed: _Optional[_Union[AccountRemoved, _Mapping]] = ..., api_key_set: _Optional[_Union[ApiKeySet, _Mapping]] = ..., api_key_removed: _Optional[_Union[ApiKeyRemoved, _Mapping]] = ..., login_begun: _Optional[_Union[LoginBegun, _Mapping]] = ..., logins_ended: _Optional[_Union[LoginsEnded, _Mapping]] = ..., files_packed: _Optional[_Union[FilesPacked, _Mapping]] = ..., stripe_hashed: _Optional[_Union[StripeHashed, _Mapping]] = ..., stripes_merged: _Optional[_Union[StripesMerged, _Mapping]] = ..., new_format_used: _Optional[_Union[NewFormatUsed, _Mapping]] = ..., patches_folded: _Optional[_Union[PatchesFolded, _Mapping]] = ...) -> None: ...
 
 class ClusterFormed(_message.Message):
     __slots__ = ("cluster_id", "name", "policy")
@@ -462,6 +468,42 @@ class PatchesFolded(_message.Message):
     inode: int
     stripes: _containers.RepeatedCompositeFieldContainer[_types_pb2.Stripe]
     def __init__(self, inode: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ...) -> None: ...
+
+class FilesPacked(_message.Message):
+    __slots__ = ("inodes", "offsets_bytes", "stripes", "share")
+    INODES_FIELD_NUMBER: _ClassVar[int]
+    OFFSETS_BYTES_FIELD_NUMBER: _ClassVar[int]
+    STRIPES_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    inodes: _containers.RepeatedScalarFieldContainer[int]
+    offsets_bytes: _containers.RepeatedScalarFieldContainer[int]
+    stripes: _containers.RepeatedCompositeFieldContainer[_types_pb2.Stripe]
+    share: int
+    def __init__(self, inodes: _Optional[_Iterable[int]] = ..., offsets_bytes: _Optional[_Iterable[int]] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., share: _Optional[int] = ...) -> None: ...
+
+class StripeHashed(_message.Message):
+    __slots__ = ("inode", "index", "stripe_id", "digest")
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    STRIPE_ID_FIELD_NUMBER: _ClassVar[int]
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    inode: int
+    index: int
+    stripe_id: int
+    digest: bytes
+    def __init__(self, inode: _Optional[int] = ..., index: _Optional[int] = ..., stripe_id: _Optional[int] = ..., digest: _Optional[bytes] = ...) -> None: ...
+
+class StripesMerged(_message.Message):
+    __slots__ = ("inode", "index", "source", "source_index")
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_INDEX_FIELD_NUMBER: _ClassVar[int]
+    inode: int
+    index: int
+    source: int
+    source_index: int
+    def __init__(self, inode: _Optional[int] = ..., index: _Optional[int] = ..., source: _Optional[int] = ..., source_index: _Optional[int] = ...) -> None: ...
 
 class RangeCopied(_message.Message):
     __slots__ = ("inode", "offset_bytes", "source", "source_offset_bytes", "length_bytes", "size_bytes", "mtime_ns")

@@ -408,6 +408,44 @@ class FoldPatchesRequest(_message.Message):
     change: int
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., holder: _Optional[int] = ..., stripe: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ..., change: _Optional[int] = ...) -> None: ...
 
+class PackFilesRequest(_message.Message):
+    __slots__ = ("caller", "holder", "share", "stripe", "files")
+    CALLER_FIELD_NUMBER: _ClassVar[int]
+    HOLDER_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    STRIPE_FIELD_NUMBER: _ClassVar[int]
+    FILES_FIELD_NUMBER: _ClassVar[int]
+    caller: _types_pb2.Caller
+    holder: int
+    share: int
+    stripe: _types_pb2.Stripe
+    files: _containers.RepeatedCompositeFieldContainer[PackedFile]
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., holder: _Optional[int] = ..., share: _Optional[int] = ..., stripe: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ..., files: _Optional[_Iterable[_Union[PackedFile, _Mapping]]] = ...) -> None: ...
+
+class PackedFile(_message.Message):
+    __slots__ = ("inode", "change", "offset_bytes")
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    CHANGE_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_BYTES_FIELD_NUMBER: _ClassVar[int]
+    inode: int
+    change: int
+    offset_bytes: int
+    def __init__(self, inode: _Optional[int] = ..., change: _Optional[int] = ..., offset_bytes: _Optional[int] = ...) -> None: ...
+
+class MergeStripesRequest(_message.Message):
+    __slots__ = ("caller", "inode", "freed", "source", "kept")
+    CALLER_FIELD_NUMBER: _ClassVar[int]
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    FREED_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
+    KEPT_FIELD_NUMBER: _ClassVar[int]
+    caller: _types_pb2.Caller
+    inode: int
+    freed: _types_pb2.Stripe
+    source: int
+    kept: _types_pb2.Stripe
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., freed: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ..., source: _Optional[int] = ..., kept: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ...) -> None: ...
+
 class MoveChunksRequest(_message.Message):
     __slots__ = ("caller", "inode", "index", "stripe_id", "moves", "found")
     CALLER_FIELD_NUMBER: _ClassVar[int]

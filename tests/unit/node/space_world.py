@@ -1,0 +1,199 @@
+"""Real clients, a real master and real disks in one process, with packing and dedup at hand."""
+
+import os
+import stat
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from random import Random
+
+from tests.unit.node.one_node import OneNode, one_node
+from tests.unit.node.serving import POLICY
+from wormfs.client.filesystem import FileSystem, open_filesystem
+from wormfs.client.options import ClientOptions
+from wormfs.core.jobs import Job
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.namespace import existing_inode
+from wormfs.core.patches import is_pack
+from wormfs.core.records import Inode, Stripe
+from wormfs.core.shares import decide_make_share, decide_mark_page
+from wormfs.core.space_settings import decide_set_settings
+from wormfs.core.state import Decision, StateView
+from wormfs.core.types import ChunkKey
+from wormfs.node.upkeep import usage
+from wormfs.node.upkeep.dedup import Dedup
+from wormfs.node.upkeep.packing import Packing
+from wormfs.node.upkeep.space_work import connector
+from wormfs.node.upkeep.tally import Tally
+from wormfs.rpc.methods import CLUSTER_GET_CLUSTER_MAP
+from wormfs.rpc.registry import Registry
+from wormfs.rpc.stream_server import serve_streams
+from wormfs.rpc.v1 import cluster_pb2
+
+STRIPE_BYTES = POLICY.k * POLICY.chunk_size_bytes
+OPTIONS = ClientOptions(block_cache_bytes=0, local_reads=False)
+
+
+@dataclass
+class World:
+    """`files` has what each file must hold, by inode. `one` writes, `other` reads."""
+
+    node: OneNode
+    addresses: list[str]
+    one: FileSystem
+    other: FileSystem
+    packing: Packing
+    dedup: Dedup
+    random: Random = field(default_factory=lambda: Random(1))
+    files: dict[int, bytes] = field(default_factory=dict)
+    names: dict[int, tuple[int, bytes]] = field(default_factory=dict)
+
+    async def directory(self, name: bytes, **settings: str) -> int:
+        inode = (await self.one.make_node(ROOT_INODE, name, stat.S_IFDIR | 0o755, 0, 0)).attributes.inode
+        await self.one.sync()
+        self.node.machine.change(lambda state: decide_set_settings(state, self.row(inode), settings))
+        return inode
+
+    async def share(self, directory: int, *, encrypted: bool = False) -> int:
+        def decide(state: StateView) -> Decision:
+            return decide_make_share(state, f"share-{directory}", existing_inode(state, directory))
+
+        await self.node.master.admit_to_names()
+        if encrypted:
+            await self.node.master.share_keys.make_share(decide)
+        else:
+            self.node.machine.change(decide)
+        while self.node.machine.change(lambda state: decide_mark_page(state, 100)).events:
+            pass
+        return directory
+
+    async def make(self, data: bytes, directory: int = ROOT_INODE) -> int:
+        name = b"%05d" % len(self.names)
+        _, handle = await self.one.create(directory, name, 0o644, 0, 0, os.O_WRONLY)
+        await self.one.write(handle, 0, data)
+        await self.one.release(handle)
+        self.files[handle.inode], self.names[handle.inode] = data, (directory, name)
+        return handle.inode
+
+    async def make_many(self, count: int, directory: int = ROOT_INODE, size_bytes: int = 3000) -> list[int]:
+        sizes = [self.random.randint(size_bytes // 2, size_bytes) for _ in range(count)]
+        return [await self.make(self.random.randbytes(size), directory) for size in sizes]
+
+    async def write(self, inode: int, offset_bytes: int, data: bytes) -> None:
+        handle = await self.one.open(inode, os.O_WRONLY)
+        await self.one.write(handle, offset_bytes, data)
+        await self.one.release(handle)
+        old = self.files[inode].ljust(offset_bytes, b"\0")
+        self.files[inode] = old[:offset_bytes] + data + old[offset_bytes + len(data) :]
+
+    async def truncate(self, inode: int, size_bytes: int) -> None:
+        await self.one.setattr(inode, size_bytes=size_bytes)
+        self.files[inode] = self.files[inode][:size_bytes].ljust(size_bytes, b"\0")
+
+    async def remove(self, *inodes: int) -> None:
+        for inode in inodes:
+            await self.one.unlink(*self.names[inode])
+            await self.one.sync()
+            del self.files[inode]
+            while not self.node.machine.garbage.free_orphan(inode):
+                pass
+
+    async def closed(self) -> None:
+        """The master has all changes, and knows that all files are closed."""
+        await self.one.sync()
+        await self.node.master.admit_to_names()
+        for inode in list(self.node.master.leases.writers):
+            await self.node.master.recall_writer(inode)
+
+    async def _job(
+        self, work: Callable[[Job, Tally, Callable[[], bool]], Awaitable[None]], top: int
+    ) -> Tally:
+        job = Job(1, 0, inode=top)
+        tally = Tally.of(job)
+        await work(job, tally, lambda: True)
+        return tally
+
+    async def pack(self, top: int = ROOT_INODE) -> Tally:
+        await self.closed()
+        return await self._job(self.packing.work, top)
+
+    async def merge(self, top: int = ROOT_INODE) -> Tally:
+        await self.closed()
+        return await self._job(self.dedup.work, top)
+
+    def row(self, inode: int) -> Inode:
+        return self.node.machine.read(lambda state: existing_inode(state, inode))
+
+    def stripe(self, inode: int) -> Stripe:
+        (found,) = self.node.stripes(inode)
+        return found
+
+    def stripe_ids(self, *inodes: int) -> set[int]:
+        return {each.stripe_id for inode in inodes or self.files for each in self.node.stripes(inode)}
+
+    def chunk_path(self, inode: int, chunk: int) -> Path:
+        stripe = self.stripe(inode)
+        key = ChunkKey(stripe.file or inode, stripe.stripe_id, chunk)
+        return self.node.store.chunk_path(stripe.disks[chunk], key)
+
+    @property
+    def packs(self) -> tuple[int, int]:
+        """How many packs there are, and how many files own one."""
+        owners = [inode for inode in self.files for each in self.node.stripes(inode) if is_pack(each.index)]
+        return self.node.machine.read(lambda state: state.stripe_notes.pack_count), len(owners)
+
+    async def usage(self, directory: int) -> usage.Tally:
+        return (await usage.UsageCount(self.node.machine).of_directory(directory, 1)).rest
+
+    def collect(self) -> None:
+        """Delete all garbage at once."""
+        garbage = self.node.machine.garbage
+        for disk in garbage.disks():
+            page = garbage.page(disk, limit=1 << 20)
+            for each in page:
+                self.node.store.chunk_path(disk, ChunkKey(*each)).unlink(missing_ok=True)
+            garbage.collected(disk, [each.stripe_id for each in page])
+
+    async def read(self, inode: int, fs: FileSystem | None = None) -> bytes:
+        fs = fs or self.other
+        handle = await fs.open(inode, os.O_RDONLY)
+        try:
+            return bytes(await fs.read(handle, 0, 1 << 30))
+        finally:
+            await fs.release(handle)
+
+    async def check(self) -> None:
+        """A client without caches reads all files right, although the garbage is gone; fsck is clean."""
+        self.collect()
+        async with open_filesystem(self.addresses, label="check", options=OPTIONS) as fs:
+            assert {inode: await self.read(inode, fs) for inode in self.files} == self.files
+        assert await self.node.fsck() == []
+        assert list(self.node.machine.check_namespace()) == []
+
+
+@asynccontextmanager
+async def space_world(folder: Path) -> AsyncIterator[World]:
+    """A world with four disks and the policy 2+1."""
+    async with one_node(folder) as node:
+        addresses = [f"unix:{folder}/master"]
+
+        async def cluster_map(*_: object) -> cluster_pb2.ClusterMap:
+            found = cluster_pb2.ClusterMap()
+            found.CopyFrom(node.nodes.map())
+            found.nodes[0].master = False
+            found.nodes.add(number=9, addresses=addresses, machine_id=found.nodes[0].machine_id)
+            found.nodes[1].master = found.nodes[1].online = True
+            return found
+
+        registry = Registry()
+        node.master.register(registry)
+        registry.add(CLUSTER_GET_CLUSTER_MAP, cluster_map)
+        await node.nursery.start(serve_streams, registry, addresses)
+        packing = Packing(node.machine, node.master, connector(addresses))
+        dedup = Dedup(node.machine, node.nodes, node.master, node.copier, connector(addresses))
+        async with (
+            open_filesystem(addresses, label="one", options=OPTIONS) as one,
+            open_filesystem(addresses, label="other", options=OPTIONS) as other,
+        ):
+            yield World(node, addresses, one, other, packing, dedup)
