@@ -20,7 +20,7 @@ FOR_BOUND_MACHINES = {
     "CommitWrite FindLock GetAttr GetFileMap GetShareKeys GetXattr Link ListXattrs Lookup "
     "MakeNode OpenFile OpenSession PunchHole ReadDir ReadLink ReadTree RecallDone RemoveDir "
     "RemoveXattr Rename RenewSession SetAttr SetXattr ShareRange StatFs Sync TellReads "
-    "TellUsed Unlink "
+    "TakeCredit TellUnsaved TellUsed Unlink "
     # The gate refuses these three.
     "ConfirmOwn TakeExclusive TellOwn",
 }
@@ -38,6 +38,7 @@ FOR_OTHERS = {
     "Monitoring": "Deliver GetActivity GetMetrics GetReport ListAlerts NoteBackup ShareLedger TestAlert",
     "People": "Admit CallFor LogOut",
     "Snapshots": "Clone CreateSnapshot DeleteSnapshot Diff DiffFile ListSnapshots Restore SetSchedule",
+    "Quotas": "ListQuotas SetQuota",
     "Replication": "Acknowledge Digest Follow GetSnapshot",
     "Space": "GetUsage ListSettings SetSettings",
 }

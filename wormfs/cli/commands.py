@@ -29,6 +29,7 @@ GROUPS = (
         "files without a mount",
         {
             "ls": ("listing", "list directories"),
+            "du": ("du", "show how much lies below directories, at once"),
             "stat": ("names", "show all attributes of a file or directory"),
             "put": ("transfer", "copy local files into the cluster, durably"),
             "get": ("transfer", "copy files out of the cluster"),
@@ -59,6 +60,7 @@ GROUPS = (
             "policy": ("policy", "choose for each directory how many disks its files may lose"),
             "usage": ("usage", "show what directories take on the disks, and what is saved"),
             "settings": ("space_settings", "turn compression and dedup on or off for a directory"),
+            "quota": ("quota", "limit the bytes and files of a directory, a share or a user"),
             "fsck": ("fsck", "check the metadata against the chunks, both ways"),
             "repair": ("repair", "rebuild what lost disks held"),
             "rebalance": ("jobs", "spread chunks over all servers and fill disks evenly"),

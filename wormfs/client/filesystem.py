@@ -25,6 +25,7 @@ from wormfs.client.content.stripe_merger import StripeMerger
 from wormfs.client.content.stripe_reader import StripeReader
 from wormfs.client.content.stripe_writer import StripeWriter
 from wormfs.client.content.stripes_ahead import StripesAhead
+from wormfs.client.leases.credits import Credits
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.leases.open_inodes import OpenInodes
@@ -105,10 +106,11 @@ class FileSystem:
         self.locks = locks = FileLocks(session, nursery, inodes.write_pages, deadline_s=options.deadline_s)
         self._losses = losses = LostChanges()
         recalls = Recalls(inodes, leases, caches, reader, locks, kernel)
+        self.credits = credits = Credits(session, inodes, nursery)
         self._grants = grants = Grants(session, caches.holdings, nursery)
-        self.own = OwnAnswers(session, grants, caches, inodes.states, writer, keys, losses)
+        self.own = OwnAnswers(session, grants, caches, inodes.states, writer, keys, losses, credits)
         session.owner = SessionEvents(
-            session, inodes, leases, recalls, caches, locks, losses, kernel, nursery
+            session, inodes, leases, recalls, caches, locks, losses, credits, kernel, nursery
         )
 
         known = KnownAnswers(
@@ -128,7 +130,18 @@ class FileSystem:
         attributes = AttributeChanges(session, inodes, caches, known, leases, writer, self.own)
         names = Names(session, inodes, caches, known, listings, attributes, losses, self.own)
         opening = Opening(
-            session, inodes, names, attributes, known, leases, writer, locks, losses, self.own, nursery
+            session,
+            inodes,
+            names,
+            attributes,
+            known,
+            leases,
+            writer,
+            locks,
+            losses,
+            self.own,
+            self.credits,
+            nursery,
         )
         self.lookup = names.lookup
         self.resolve = names.resolve
@@ -162,7 +175,9 @@ class FileSystem:
         session, inodes, maps, leases = self.session, self.inodes, self.maps, self.leases
         writer, locks, options = self.writer, self.locks, self._options
         reading = Reading(session, self.peers, maps, self.reader, locks, known)
-        writing = Writing(session, maps, leases, writer, self.write_back, locks, self._kernel, options)
+        writing = Writing(
+            session, maps, leases, writer, self.write_back, locks, self.credits, self._kernel, options
+        )
         saving = Saving(session, inodes, leases, locks, self._losses, self.own, options)
         sparse = SparseFiles(session, inodes, self.caches, leases, writer, writing, locks, options)
         search = DataSearch(session, maps)

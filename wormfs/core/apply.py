@@ -27,6 +27,7 @@ from wormfs.core.packs import new_pack, plan_packed
 from wormfs.core.patches import overlay_indexes
 from wormfs.core.records import (
     Allocation,
+    Amount,
     DiskRecord,
     FileStripe,
     GarbageChunk,
@@ -364,6 +365,8 @@ def _orphan_freed(state: State, event: ev.OrphanFreed, at: At) -> None:
         cut = ev.FileTruncated(event.inode, 0, row.mtime_ns)
         _content_changed(state, plan_truncate(state, row, cut, at))
     state.space_settings.delete(event.inode)
+    if row.is_dir:
+        state.quotas.put(event.inode, Amount())
     state.inodes.delete_xattrs(event.inode)
     state.inodes.delete_orphan(event.inode)
     state.inodes.delete(event.inode)
@@ -471,6 +474,11 @@ def _inodes_marked(state: State, event: ev.InodesMarked, _at: At) -> None:
         state.shares.put_unmarked(Unmarked(event.directory, event.share, event.after))
     else:
         state.shares.delete_unmarked(event.directory)
+
+
+@_applies(ev.QuotaSet)
+def _quota_set(state: State, event: ev.QuotaSet, _at: At) -> None:
+    state.quotas.put(event.subject, Amount(event.bytes_max, event.files_max))
 
 
 @_applies(ev.ShareRemoved)

@@ -170,6 +170,12 @@ class NoSpaceError(WormError):
     errno = errno.ENOSPC
 
 
+class QuotaError(WormError):
+    """The quota of a directory or of a user has no room for this."""
+
+    errno = errno.EDQUOT
+
+
 class ReadOnlyError(WormError):
     """Nothing may be changed now."""
 

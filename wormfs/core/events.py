@@ -462,6 +462,15 @@ class InodesMarked(Event):
 
 
 @dataclass(frozen=True, slots=True)
+class QuotaSet(Event):
+    """A directory or a user has these limits from now on (core.quotas). 0: no limit."""
+
+    subject: int
+    bytes_max: int
+    files_max: int
+
+
+@dataclass(frozen=True, slots=True)
 class ShareRemoved(Event):
     """A share is an ordinary directory again. Its number stays on its inodes, and means no share."""
 

@@ -49,3 +49,5 @@ LISTING_PAGE_DEFAULT = 1_000
 FILE_MAP_PAGE_DEFAULT = 256
 ALLOCATE_MAX = 64
 ROOT_INODE = 1
+OWN_CREDIT_BYTES = INLINE_MAX_BYTES
+"""The credit of a file that an own answer makes below a quota."""

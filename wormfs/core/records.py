@@ -183,6 +183,13 @@ class Share(NamedTuple):
     inode: int  # the directory
 
 
+class Amount(NamedTuple):
+    """Limits of a quota, where 0 is no limit; or what is used of it, or is to be (core.quotas)."""
+
+    bytes: int = 0
+    files: int = 0
+
+
 class Unmarked(NamedTuple):
     """A directory of a share whose entries are not all marked yet (core.shares)."""
 

@@ -8,6 +8,7 @@ from wormfs.core.events import Event
 from wormfs.core.jobs import Job
 from wormfs.core.records import (
     Allocation,
+    Amount,
     DiskRecord,
     Extent,
     FileStripe,
@@ -27,6 +28,7 @@ from wormfs.core.rights import AccessTable, ApiKey, Rights
 from wormfs.core.sealing import ExtentBytes
 from wormfs.core.stripe_notes import StripeNotes, StripeNotesView
 from wormfs.core.tokens import Certificate, EnrollmentView, Token
+from wormfs.core.totals import Totals
 from wormfs.core.types import Policy
 
 
@@ -288,6 +290,34 @@ class Policies(PoliciesView, Protocol):
 
     def set_root_number(self, number: int) -> None:
         """Set the policy that the root hands down."""
+
+
+class TotalsView(Protocol):
+    """What lies below directories, and what users own. `apply` need not keep it: the state does."""
+
+    def of(self, directory: int) -> Totals:
+        """A directory's totals."""
+
+    def of_user(self, uid: int) -> tuple[int, int]:
+        """The bytes and the number of a user's inodes that have a name."""
+
+    def homes(self, inode: int) -> dict[int, int]:
+        """How many names a file has in which directory."""
+
+
+class QuotasView(Protocol):
+    """Quotas, as `decide` may see them."""
+
+    @property
+    def all(self) -> Mapping[int, Amount]:
+        """The limits, by subject. Another object after each change, and after changes were taken back."""
+
+
+class Quotas(QuotasView, Protocol):
+    """Quotas, as `apply` may change them."""
+
+    def put(self, subject: int, limits: Amount) -> None:
+        """Replace a quota; remove it if it has no limit."""
 
 
 class SpaceSettingsView(Protocol):
@@ -581,6 +611,14 @@ class StateView(Protocol):
         """Snapshots of all files."""
 
     @property
+    def totals(self) -> TotalsView:
+        """Sums over directories and users."""
+
+    @property
+    def quotas(self) -> QuotasView:
+        """Limits for directories and users."""
+
+    @property
     def shares(self) -> SharesView:
         """Directories to which identities are given access."""
 
@@ -647,6 +685,10 @@ class State(StateView, Protocol):
     @property
     def kept(self) -> KeptRows:
         """Rows that only snapshots need."""
+
+    @property
+    def quotas(self) -> Quotas:
+        """Limits for directories and users."""
 
     @property
     def shares(self) -> Shares:

@@ -6,6 +6,9 @@ history, and a recount gives the same figures. Programs read them as extended at
 
 from typing import NamedTuple
 
+from wormfs.core.records import Amount
+from wormfs.core.times import unpack_time
+
 XATTR_PREFIX = b"wormfs.dir."
 """These attributes are computed. No listing shows them, so that no copy takes them along."""
 XATTR_ALL = XATTR_PREFIX + b"totals"
@@ -31,12 +34,16 @@ class Totals(NamedTuple):
         )
 
 
-def totals_text(totals: Totals) -> str:
-    """The value of XATTR_ALL, such as `bytes=12 stored_bytes=12 files=1 ...`."""
-    return " ".join(f"{name}={value}" for name, value in totals._asdict().items())
+def xattr_value(name: bytes, totals: Totals, limits: Amount) -> bytes | None:
+    """One figure as decimal text, or for XATTR_ALL `bytes=12 files=1 ...`. None: no figure has this name."""
+    figures = totals._replace(changed_ns=unpack_time(totals.changed_ns))._asdict()
+    figures |= {"bytes_max": limits.bytes, "files_max": limits.files}
+    if name == XATTR_ALL:
+        return " ".join(f"{key}={figure}" for key, figure in figures.items()).encode()
+    found = figures.get(name.removeprefix(XATTR_PREFIX).decode(errors="replace"))
+    return None if found is None else b"%d" % found
 
 
-def parse_totals(text: str) -> Totals:
-    """The reverse of `totals_text`. Ignores figures of newer programs."""
-    figures = dict(each.split("=") for each in text.split())
-    return Totals._make(int(figures[name]) for name in Totals._fields)
+def parse_figures(value: bytes) -> dict[str, int]:
+    """The figures in the value of XATTR_ALL, by name."""
+    return {key: int(figure) for key, figure in (each.split("=") for each in value.decode().split())}

@@ -40,6 +40,7 @@ _STATUS_NAMES: dict[type[WormError], str] = {
     errors.StaleError: "NOT_FOUND",
     errors.BadHandleError: "FAILED_PRECONDITION",
     errors.NoSpaceError: "RESOURCE_EXHAUSTED",
+    errors.QuotaError: "RESOURCE_EXHAUSTED",
     errors.ReadOnlyError: "FAILED_PRECONDITION",
     errors.UnavailableError: "UNAVAILABLE",
     errors.DeadlineError: "DEADLINE_EXCEEDED",

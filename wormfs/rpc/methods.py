@@ -25,6 +25,7 @@ PUSHED: Mapping[int, type[Message]] = {
         metadata_pb2.Recall,
         metadata_pb2.KeepEntries,
         metadata_pb2.AskUsed,
+        metadata_pb2.AskUnsaved,
         people_pb2.CallForReply,
         replication_pb2.Events,
     )

@@ -78,6 +78,7 @@ OTHER_NUMBERS = frozenset(
         "number",
         "ticket",
         "question",
+        "round",
         "recall_id",
         "attempt",
         "size_bytes",

@@ -36,6 +36,10 @@ ROUTES = {
         Route("GET /settings", m.SPACE_LIST_SETTINGS, "List settings for compression and dedup"),
         Route("PATCH /settings", m.SPACE_SET_SETTINGS, "Change settings", _DIRECTORY),
     ),
+    "quotas": (
+        Route("GET /quotas", m.QUOTAS_LIST_QUOTAS, "List quotas"),
+        Route("PUT /quotas", m.QUOTAS_SET_QUOTA, "Set or remove a quota"),
+    ),
     "files": (
         Route("GET /files/chunks", m.CLUSTER_LOCATE, "Locate the chunks of a file", _FILE),
         Route("GET /files/locks", m.CLUSTER_LIST_LOCKS, "List the locks of a file", _FILE),

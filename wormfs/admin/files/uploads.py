@@ -93,7 +93,7 @@ class Upload:
         if size_bytes > free_bytes:
             raise errors.TooLargeError(
                 f"the file has {human_bytes(size_bytes)}, and {human_bytes(free_bytes)} are free: "
-                "delete files, or add disks"
+                "delete files, add disks, or raise the quota"
             )
         key = secrets.token_hex(12)
         async with _removed_on_failure(place, key):

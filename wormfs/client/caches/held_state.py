@@ -47,6 +47,7 @@ class Directory:
 
     policy: int
     names: dict[bytes, int] = field(default_factory=dict)
+    quota: int = 0  # the nearest directory with a quota, or 0
 
 
 class _Inodes:
@@ -120,6 +121,8 @@ class HeldState:
         self.policies = _Policies()
         self.space_settings = _SpaceSettings()
         self.shares = _Shares()
+        self.limited_uids: frozenset[int] = frozenset()
+        """Users with a quota."""
         self.numbers: dict[int, None] = {}
         """Granted numbers for new inodes, the next one last."""
         self.released: set[int] = set()

@@ -99,6 +99,7 @@ class InodeState:
 
     __slots__ = (
         "attributes",
+        "credit_bytes",
         "dirty",
         "extents",
         "failed_s",
@@ -115,6 +116,7 @@ class InodeState:
         "storing",
         "stripes",
         "synced_change",
+        "taking_bytes",
         "turn",
         "unanswered",
         "version",
@@ -127,6 +129,8 @@ class InodeState:
         self.gate = InodeGate()
         self.attributes = attributes  # as the master sent them last
         self.size_bytes = attributes.size_bytes  # including unsaved bytes
+        self.credit_bytes = 0  # it may grow to this size: leases/credits.py
+        self.taking_bytes = 0  # the end of the write that is being taken
         self.mtime_ns = 0  # of the last local write; 0: nothing is unsaved
         self.stripes: dict[int, types_pb2.Stripe] = {}
         self.extents: dict[int, list[Piece]] = {}

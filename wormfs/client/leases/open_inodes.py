@@ -85,6 +85,8 @@ class OpenInodes:
     def closed(self, state: InodeState) -> None:
         """Count the end of one open. The file has no unsaved bytes."""
         self.reports.closed(state)
+        if not state.leases.open_count:
+            state.credit_bytes = 0
         self.let_go_if_unused(state)
 
     def let_go_if_unused(self, state: InodeState) -> None:

@@ -36,6 +36,7 @@ class OpenReports:
         self._number = 0
         self._opening = trio.Event()  # there are unreported opens
         self._due = trio.Event()  # there is something to report
+        self._reported = trio.Event()
 
     def opened(self, state: InodeState) -> None:
         """Note a file that was opened without a request to the master."""
@@ -66,6 +67,12 @@ class OpenReports:
         """Whether the master knows exactly what is open."""
         return not (self._unreported or self._closed or self._sent.inodes or self._sent.opened)
 
+    async def wait_closes_told(self) -> None:
+        """Wait until the master knows of all closes so far."""
+        for _ in range(2):  # a report may be under way that lacks some
+            if self._closed or self._sent.inodes:
+                await self._reported.wait()
+
     async def run(self) -> None:
         """Report until cancelled."""
         async with trio.open_nursery() as nursery:
@@ -75,6 +82,8 @@ class OpenReports:
                 await trio.sleep(CLOSE_LINGER_S)
                 self._due = trio.Event()
                 await self._report()
+                self._reported.set()
+                self._reported = trio.Event()
 
     async def _watch_opens(self) -> None:
         while True:

@@ -7,6 +7,7 @@ import trio
 
 from wormfs.client.caches.caches import Caches
 from wormfs.client.content.entries import KernelCache, check_heard
+from wormfs.client.leases.credits import Credits
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.lost_changes import LOST, LostChanges
 from wormfs.client.leases.open_inodes import OpenInodes
@@ -32,6 +33,7 @@ class SessionEvents:
         caches: Caches,
         locks: FileLocks,
         losses: LostChanges,
+        credits: Credits,
         kernel: KernelCache,
         nursery: trio.Nursery,
     ) -> None:
@@ -55,6 +57,9 @@ class SessionEvents:
         self.query_ended = caches.holdings.query_ended
         self.command_begins = caches.holdings.command_begins
         self.command_ended = caches.holdings.command_ended
+        self.give_up_credits = credits.give_up
+        self.on_asked_unsaved = credits.asked
+        self.on_quotas_known = credits.connected
         self.on_credit_ended = caches.holdings.clear
 
     @property

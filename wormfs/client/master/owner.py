@@ -28,6 +28,15 @@ class SessionOwner(Protocol):
     async def tell_used(self, question: metadata_pb2.AskUsed) -> None:
         """Report to the master which inodes the kernel still uses. Never fails."""
 
+    def give_up_credits(self) -> metadata_pb2.Unsaved:
+        """End all credits; returns the files that have unsaved bytes."""
+
+    def on_asked_unsaved(self, question: metadata_pb2.AskUnsaved) -> None:
+        """The master wants to know which files have unsaved bytes."""
+
+    def on_quotas_known(self, *, has_quotas: bool) -> None:
+        """The session was opened or resumed, in a cluster with or without quotas."""
+
     def check_heard(self) -> None:
         """Raise CallerGoneError if the program that the current task works for was killed."""
 

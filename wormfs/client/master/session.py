@@ -411,6 +411,7 @@ class Session:
             and self._options.own_answers
             and self._options.early_answers,
             exclusive_leases=self.own.inodes(),
+            unsaved=self.owner.give_up_credits(),
         )
         sent_s = trio.current_time()
         self.lease.resuming(sent_s)
@@ -437,6 +438,7 @@ class Session:
                 )
                 self.owner.on_replaced()
             self._incarnation += 1
+        self.owner.on_quotas_known(has_quotas=reply.has_quotas)
         self.clock.reset()
         self.clock.synchronize(reply.time_ns)
         self.master_is_older = not reply.time_ns
@@ -482,6 +484,8 @@ class Session:
             self._nursery.start_soon(self._answer_recall, message)
         elif isinstance(message, metadata_pb2.AskUsed):
             self._nursery.start_soon(self.owner.tell_used, message)
+        elif isinstance(message, metadata_pb2.AskUnsaved):
+            self.owner.on_asked_unsaved(message)
 
     async def _answer_recall(self, recall: metadata_pb2.Recall) -> None:
         try:

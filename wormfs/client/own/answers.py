@@ -18,6 +18,7 @@ from wormfs.client.content.entries import Entry, Handle, held_entry
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.keyring import Keyring
+from wormfs.client.leases.credits import Credits
 from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.master.session import Session
 from wormfs.client.own.grants import Grants
@@ -47,6 +48,7 @@ class OwnAnswers:
         writer: FileWriter,
         keys: Keyring,
         losses: LostChanges,
+        credits: Credits,
     ) -> None:
         self._session = session
         self._commands = session.own
@@ -60,6 +62,7 @@ class OwnAnswers:
         self._writer = writer
         self._keys = keys
         self._losses = losses
+        self._credits = credits
         self._watchers: dict[object, dict[int, Inode]] = {}
 
     async def attempt(
@@ -113,7 +116,7 @@ class OwnAnswers:
     def make_node(self, *, opens: bool = False, **fields: Any) -> Inode | None:
         """Make an inode. `fields`: as for `decide_make_node`."""
         directory, numbers = self._held.directories.get(fields["parent"]), self._held.numbers
-        if directory is None or not numbers:
+        if directory is None or not numbers or fields["uid"] in self._held.limited_uids:
             return None
         at = At(0, self._now_ns())
         granted = namespace.Granted(next(reversed(numbers)), directory.policy)
@@ -126,7 +129,7 @@ class OwnAnswers:
         if row is not None:
             self._losses.made(numbers.popitem()[0])
             if row.is_dir:
-                self._held.directories[row.inode] = Directory(directory.policy)
+                self._held.directories[row.inode] = Directory(directory.policy, {}, directory.quota)
         return row
 
     def create(self, parent: int, name: bytes, mode: int, uid: int, gid: int, flags: int) -> Handle | None:
@@ -139,10 +142,14 @@ class OwnAnswers:
         state.pages.add(0)
         state.leases.opened()
         state.leases.write_granted()
+        if self._credits.are_needed:
+            self._credits.made_here(state, has_quota=bool(self._quota_of(parent)))
         return Handle(state, flags, keep_cache=False)
 
     def link(self, inode: int, parent: int, name: bytes) -> Inode | None:
-        """Give an inode another name."""
+        """Give an inode another name. Below a quota the name needs room, so the master decides."""
+        if self._quota_of(parent):
+            return None
         return self._change("link", namespace.decide_link, inode=inode, parent=parent, name=name)
 
     def unlink(self, parent: int, name: bytes) -> Inode | None:
@@ -155,13 +162,15 @@ class OwnAnswers:
 
     def rename(self, parent: int, name: bytes, new_parent: int, new_name: bytes, flags: int) -> Inode | None:
         """Move a name. A directory stays in its parent: the rule would need all ancestors up to the root."""
-        if flags & RENAME_WHITEOUT:
+        if flags & RENAME_WHITEOUT or self._quota_of(parent) != self._quota_of(new_parent):
             return None
         old, new = {"parent": parent, "name": name}, {"new_parent": new_parent, "new_name": new_name}
         return self._change("rename", decide_rename, **old, **new, flags=flags)
 
     def setattr(self, inode: int, **fields: Any) -> Inode | None:
         """Set mode, owner or times. `fields`: as for `decide_set_attr`."""
+        if fields.get("uid") in self._held.limited_uids:
+            return None
         state = self._states.get(inode)
         if state is not None and (state.gate.lock.locked() or (state.has_dirty and not self.commit(state))):
             return None  # earlier writes come first: their mtime must not replace the new one
@@ -199,6 +208,10 @@ class OwnAnswers:
         return row
 
     # --- the steps of every change --------------------------------------------------------------
+
+    def _quota_of(self, directory: int) -> int:
+        held = self._held.directories.get(directory)
+        return held.quota if held is not None else 0
 
     def _change(self, kind: str, rule: Callable[..., Decision], **fields: Any) -> Inode | None:
         if not self._held.rows:

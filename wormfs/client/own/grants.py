@@ -148,8 +148,9 @@ class Grants:
                 state.names.places[entry.inode] = (inode, entry.name)
         if take(reply.directory):
             names = {entry.name: entry.inode for entry in reply.entries}
-            state.directories[inode] = Directory(reply.policy_number, names)
+            state.directories[inode] = Directory(reply.policy_number, names, reply.quota)
             self._misses.pop(inode, None)
+        state.limited_uids = frozenset(reply.limited_uids)
         state.policies.all[reply.policy_number] = policy_record(reply.policy)
         if reply.share_root:
             state.shares.all[share] = Share(share, "", reply.share_root)

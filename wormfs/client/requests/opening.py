@@ -10,6 +10,7 @@ import trio
 from wormfs.client.content.entries import Entry, Handle, locked_for_writing
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_state import InodeState
+from wormfs.client.leases.credits import Credits
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.leases.open_inodes import OpenInodes
@@ -40,6 +41,7 @@ class Opening:
         locks: FileLocks,
         losses: LostChanges,
         own: OwnAnswers,
+        credits: Credits,
         nursery: trio.Nursery,
     ) -> None:
         self._session = session
@@ -52,6 +54,7 @@ class Opening:
         self._locks = locks
         self._losses = losses
         self._own = own
+        self._credits = credits
         self._nursery = nursery
 
     async def create(
@@ -74,6 +77,8 @@ class Opening:
         returned = self._inodes.returns.count
         reply = await self._names.make(request)
         handle = await self._resized(self._inodes.opened(reply, flags, returned))
+        if self._credits.are_needed:
+            self._credits.adopt(handle.state, reply.message.credit)
         if not reply.message.created:
             try:
                 if handle.writable:

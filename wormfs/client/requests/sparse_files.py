@@ -85,7 +85,7 @@ class SparseFiles:
             await trio.sleep(LEASE_AGAIN_S)
 
     async def _check_space(self, state: InodeState, length_bytes: int) -> None:
-        request = filesystem_pb2.StatFsRequest(inode=state.inode)
+        request = filesystem_pb2.StatFsRequest(inode=state.inode, without_quotas=True)
         space = await self._session.query(methods.METADATA_STAT_FS, request)
         wanted_bytes = length_bytes - state.local_attributes().allocated_bytes
         if wanted_bytes > space.message.free_bytes:

@@ -7,6 +7,7 @@ from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.pieces import Buffer
+from wormfs.client.leases.credits import Credits
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.write_back import WriteBack
 from wormfs.client.leases.write_leases import WriteLeases
@@ -49,6 +50,7 @@ class Writing:
         writer: FileWriter,
         write_back: WriteBack,
         locks: FileLocks,
+        credits: Credits,
         kernel: KernelCache,
         options: ClientOptions,
     ) -> None:
@@ -58,6 +60,7 @@ class Writing:
         self._writer = writer
         self._write_back = write_back
         self._locks = locks
+        self._credits = credits
         self._kernel = kernel
         self._check_bytes = options.dirty_bytes // DIRTY_CHECKS
         self._unchecked_bytes = 0  # written since the last check for too many unsaved bytes
@@ -105,6 +108,8 @@ class Writing:
             return False
         if offset_bytes + len(data) > FILE_SIZE_MAX_BYTES or self._locks.has_lost(handle):
             return False
+        if self._credits.are_needed and not self._credits.cover(state, offset_bytes + len(data)):
+            return False
         unchecked_bytes = self._unchecked_bytes + len(data)
         if unchecked_bytes >= self._check_bytes:
             if not self._write_back.has_room():
@@ -140,6 +145,7 @@ class Writing:
 
         The lock is held. There is no await after the last check of the lease: bytes taken without a lease
         could overwrite newer bytes of others. So could bytes of a killed program (CallerGoneError).
+        Raises QuotaError if the file may not grow so far.
         """
         while True:
             await self._leases.ensure(state)
@@ -149,11 +155,17 @@ class Writing:
             moved = offset_bytes < 0 and state.size_bytes != start
             if state.leases.can_write and self._maps.trusted(state) and not moved:
                 check_heard(self._kernel)
-                return start
+                if self._credits.cover(state, start + len(data)):
+                    return start
+                await self._credits.ask(state, start + len(data))
 
     async def _take(self, state: InodeState, offset_bytes: int, data: Buffer, synced: bool) -> None:
         """Take bytes, and make them durable if `synced`; the lock and the write lease are held."""
-        await self._writer.write(state, offset_bytes, data)
+        state.taking_bytes = offset_bytes + len(data)
+        try:
+            await self._writer.write(state, offset_bytes, data)
+        finally:
+            state.taking_bytes = 0
         if synced:
             await self._leases.flush(state)
             await self._session.sync()

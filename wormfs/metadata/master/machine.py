@@ -76,6 +76,8 @@ class Machine:
         self.handover = Handover(keeper, self._sequencer)
         self._unapplied: tuple[Touch, ...] = ()
         self.request_count = 0
+        self.check_decision: Callable[[SqliteState, Message, Decision], None] = lambda *_: None
+        """Raises if a request's decision does not fit the quotas. Called only while there are some."""
 
     @classmethod
     def lead(
@@ -198,6 +200,8 @@ class Machine:
         if self.keeper.short_of_space and operation.grows:
             raise NoSpaceError(self.keeper.short_of_space)
         decision = operation.decide(state, at, request)
+        if state.quotas.all and decision.events:
+            self.check_decision(state, request, decision)
         make_reply = operation.make_reply
         reply = operation.method.reply() if make_reply is None else make_reply(state, decision, at.sequence)
         if decision.events:

@@ -8,12 +8,16 @@ OPEN_SESSION = Operation(
     m.METADATA_OPEN_SESSION,
     Permission.READ,
     inodes=(),
-    reported=("open_inodes", "write_leases", "exclusive_leases", "locks.inode"),
+    reported=("open_inodes", "write_leases", "exclusive_leases", "locks.inode", "unsaved.files.inode"),
 )
 RENEW_SESSION = Operation(m.METADATA_RENEW_SESSION, Permission.READ, inodes=(), reported=("forgotten",))
 CLOSE_SESSION = Operation(m.METADATA_CLOSE_SESSION, Permission.READ, inodes=())
 RECALL_DONE = Operation(m.METADATA_RECALL_DONE, Permission.READ, inodes=())
 TELL_USED = Operation(m.METADATA_TELL_USED, Permission.READ, inodes=(), reported=("inodes",))
+TELL_UNSAVED = Operation(
+    m.METADATA_TELL_UNSAVED, Permission.READ, inodes=(), reported=("unsaved.files.inode",), early=True
+)
+TAKE_CREDIT = Operation(m.METADATA_TAKE_CREDIT, Permission.WRITE, inodes=("inode",), early=True)
 SYNC = Operation(m.METADATA_SYNC, Permission.READ, inodes=())
 
 ACQUIRE_LOCK = Operation(m.METADATA_ACQUIRE_LOCK, Permission.READ, inodes=("inode",))

@@ -406,6 +406,14 @@ CREATE TABLE IF NOT EXISTS counted (
 );
 """
 
+SCHEMA_QUOTAS = """
+CREATE TABLE IF NOT EXISTS quotas (
+    subject   INTEGER PRIMARY KEY,         -- core/quotas.py: a directory's inode, or -1 - uid
+    bytes_max INTEGER NOT NULL,            -- 0: no limit, as for the next one; never both
+    files_max INTEGER NOT NULL
+);
+"""
+
 MIGRATIONS: tuple[str, ...] = (
     SCHEMA_V1,
     SCHEMA_V2,
@@ -425,6 +433,7 @@ NEW_FORMAT: tuple[str, ...] = (
     SCHEMA_OVERLAYS,
     SCHEMA_TOTALS,
     SCHEMA_STRIPE_NOTES,
+    SCHEMA_QUOTAS,
     SCHEMA_SPACE_SETTINGS,
     SCHEMA_COMPRESSION,
 )
@@ -484,6 +493,7 @@ DIGESTED: tuple[tuple[str, str], ...] = (
         "ORDER BY inode, offset_bytes",
     ),
     ("", "SELECT * FROM share_keys ORDER BY number"),
+    ("", "SELECT * FROM quotas ORDER BY subject"),
     ("", "SELECT * FROM accounts ORDER BY name"),
     ("", "SELECT * FROM api_keys ORDER BY name"),
     ("", "SELECT * FROM logins ORDER BY number"),

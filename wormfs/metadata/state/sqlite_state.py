@@ -24,6 +24,7 @@ from wormfs.metadata.state.jobs import JobRows
 from wormfs.metadata.state.kept_rows import KeptRows
 from wormfs.metadata.state.names import Names
 from wormfs.metadata.state.policies import Policies
+from wormfs.metadata.state.quotas import QuotaRows
 from wormfs.metadata.state.schema import migrate
 from wormfs.metadata.state.sessions import Sessions
 from wormfs.metadata.state.share_keys import ShareKeys
@@ -113,6 +114,7 @@ class SqliteState:
         self.cluster = Cluster(connection, self.head)
         self.access = Access(connection, self.head)
         self.accounts = Accounts(connection)
+        self.quotas = QuotaRows(connection)
         self.totals = TotalsTables(connection, self.head, self.inodes, self.names)
         self._open = False
         self._load()
@@ -124,6 +126,7 @@ class SqliteState:
         self.inodes.load()
         self.names.load()
         self.totals.load()
+        self.quotas.load()
         self.sessions.load()
         self.policies.load()
         self.space_settings.load()

@@ -1,7 +1,7 @@
 """Grants and recalls exclusive leases (docs/own-answers.md)."""
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Any
 
 import trio
@@ -10,6 +10,7 @@ from wormfs.core.events import NumbersSkipped
 from wormfs.core.leases import LeaseTable
 from wormfs.core.limits import EXCLUSIVE_NAMES_MAX, GRANTED_NUMBERS_MAX
 from wormfs.core.policies import policy_below
+from wormfs.core.quotas import uid_of
 from wormfs.core.shares import share_of
 from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.core.state import Decision
@@ -17,6 +18,7 @@ from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state.convert import attributes_message, policy_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.master.admission import SessionAdmission
+from wormfs.node.master.quotas import Quotas
 from wormfs.node.master.recalls import Recalls
 from wormfs.rpc.registry import DataBuffer, RequestContext
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
@@ -33,12 +35,15 @@ class Exclusive:
         leases: LeaseTable,
         admission: SessionAdmission,
         recalls: Recalls,
+        quotas: Quotas,
         is_upgrading: Callable[[], bool],
     ) -> None:
         self._machine = machine
         self._leases = leases
         self._admission = admission
         self._recalls = recalls
+        self._quotas = quotas
+        quotas.recall_exclusive = self.recall_sessions
         self._is_upgrading = is_upgrading
         self._recalling_all = 0
 
@@ -62,7 +67,12 @@ class Exclusive:
             machine.change(lambda _: Decision((NumbersSkipped(numbers[-1]),)))
             await machine.log.wait_durable(machine.sequence)  # no later master may give them out again
             self._admission.check(session, context.connection)
-        if self.has_credit and not self._recalling_all and self._leases.exclusive_recall(session) is None:
+        if not machine.read(
+            lambda state: self._quotas.may_answer(state, session, gets_numbers=bool(numbers))
+        ):
+            if session in self._leases.exclusive.sessions:
+                self._recall(session, ())
+        elif self.has_credit and not self._recalling_all and self._leases.exclusive_recall(session) is None:
             # Others may learn such a number from a program, before the command that makes the inode is here.
             self._leases.exclusive.grant(session, numbers)
             reply.first_number, reply.end_number = numbers.start, numbers.stop
@@ -84,6 +94,11 @@ class Exclusive:
         limit = min(request.names_max, EXCLUSIVE_NAMES_MAX)
         if not is_free(session, row.inode) or len(state.names.page(row.inode, b"", limit + 1)) > limit:
             return
+        quota = self._quotas.may_answer_in(state, session, row.inode)
+        if quota is None:
+            return
+        reply.quota = quota
+        reply.limited_uids.extend([uid_of(subject) for subject in state.quotas.all if subject < 0])
         share = share_of(state, row)
         granted = [row.inode]
         for name, child in state.names.listing(row.inode, b"", limit):
@@ -155,6 +170,12 @@ class Exclusive:
             recall = self._leases.recall_exclusive(holder, inodes, trio.current_time())
             self._recalls.push(recall)
         return recall.recall_id
+
+    async def recall_sessions(self, sessions: Collection[int]) -> None:
+        """Return when these sessions have had no exclusive lease for a moment. Raises NotMasterError."""
+        holders = self._leases.exclusive.sessions
+        while sessions := [each for each in sessions if each in holders]:
+            await self._recalls.wait_answered([self._recall(each, ()) for each in sessions])
 
     async def recall_all(self) -> None:
         """Return when no session has an exclusive lease. Raises NotMasterError."""

@@ -10,6 +10,7 @@ from wormfs.metadata.master.machine import Machine, Outcome
 from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.exclusive import Exclusive
 from wormfs.node.master.recalls import Recalls
+from wormfs.node.master.unsaved import Unsaved
 from wormfs.rpc.registry import DataBuffer, RequestContext
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
@@ -29,12 +30,14 @@ class OwnCommandService:
         admission: SessionAdmission,
         exclusive: Exclusive,
         recalls: Recalls,
+        unsaved: Unsaved,
     ) -> None:
         self._machine = machine
         self._leases = leases
         self._admission = admission
         self._exclusive = exclusive
         self._recalls = recalls
+        self._unsaved = unsaved
 
     async def tell(
         self, context: RequestContext, request: metadata_pb2.TellOwnRequest, _: DataBuffer | None
@@ -120,6 +123,7 @@ class OwnCommandService:
             log.warning("session %d comes too late with its changes: %s", session, error.message)
             reply.failure = error.message
         self._leases.end_exclusive(session)  # it has only those that it claimed for these commands
+        self._unsaved.resent(session)
         await self._recalls.wait_answered(self._leases.untold_to(session, inodes))
 
     def _changed_by_others(self, request: metadata_pb2.ConfirmOwnRequest, inodes: set[int]) -> set[int]:

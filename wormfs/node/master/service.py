@@ -32,12 +32,14 @@ from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.capabilities import Capabilities
 from wormfs.node.master.early_answers import EarlyAnswers, confirming
 from wormfs.node.master.exclusive import Exclusive
+from wormfs.node.master.figures import Figures
 from wormfs.node.master.format_gate import FormatGate
 from wormfs.node.master.gates import Gates
 from wormfs.node.master.locks import LockService
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.master.own_commands import OwnCommandService
 from wormfs.node.master.placing import place
+from wormfs.node.master.quotas import Quotas
 from wormfs.node.master.recalls import Recalls
 from wormfs.node.master.removed_inodes import RemovedInodes
 from wormfs.node.master.requests import Requests
@@ -85,8 +87,10 @@ class MasterService:
         gates = Gates(self.leases)
         self.recalls = recalls = Recalls(self.leases, self._admission, gates)
         self._early = EarlyAnswers(machine, connections)
+        self.quotas = quotas = Quotas(machine, self.leases, self._admission)
+        self.figures = Figures(machine, self._admission, quotas.unsaved)
         self._exclusive = Exclusive(
-            machine, self.leases, self._admission, recalls, lambda: nodes.is_upgrading
+            machine, self.leases, self._admission, recalls, quotas, lambda: nodes.is_upgrading
         )
         self.share_keys = ShareKeyService(
             machine, nodes, self._admission, self._exclusive, cluster_keys or ClusterKeys(None)
@@ -102,9 +106,19 @@ class MasterService:
         self.foreign_packs = capabilities.foreign_packs
         self._gate = ShareGate(machine, capabilities)
         self.sessions = SessionService(
-            machine, self.leases, self._admission, recalls, self.locks, self._early, self.removed, self._gate
+            machine,
+            self.leases,
+            self._admission,
+            recalls,
+            self.locks,
+            self._early,
+            self.removed,
+            self._gate,
+            quotas,
         )
-        self._own = OwnCommandService(machine, self.leases, self._admission, self._exclusive, recalls)
+        self._own = OwnCommandService(
+            machine, self.leases, self._admission, self._exclusive, recalls, quotas.unsaved
+        )
         self.formats = FormatGate(machine, nodes, self._admission)
         self._requests = Requests(
             machine, self.leases, self._admission, gates, recalls, self._exclusive, self.formats
@@ -133,6 +147,10 @@ class MasterService:
             sessions.CLOSE_SESSION: self.sessions.close,
             sessions.RECALL_DONE: self.sessions.recall_done,
             sessions.TELL_USED: self.sessions.tell_used,
+            sessions.TELL_UNSAVED: self.quotas.unsaved.tell,
+            sessions.TAKE_CREDIT: self.quotas.guarded(self.quotas.take_credit),
+            attributes.GET_XATTR: self.figures.getting(self._requests.handler(attributes.GET_XATTR)),
+            attributes.SET_XATTR: self.figures.setting(self._requests.handler(attributes.SET_XATTR)),
             sessions.SYNC: self._sync,
             content.COMMIT_WRITE: self._commit,
             content.CLOSE_FILES: self._close_files,
@@ -147,6 +165,8 @@ class MasterService:
             if handler is None and (operation.answer or operation.decide):
                 handler = self._requests.handler(operation)
             if handler is not None and operation.method in METHODS:  # others are the master's own
+                if operation.decide is not None:
+                    handler = self.quotas.guarded(handler)
                 if confirmed:
                     early = self._early.answers if operation.early else None
                     handler = confirming(self._machine, handler, early)
@@ -214,6 +234,7 @@ class MasterService:
             return reply
         if reply.created and self.leases.writers.get(inode) == session:
             reply.write_lease = True
+            self.quotas.add_credit(session, reply)
             return reply
         # The file existed before, or this is a retry: get its write lease and its newest map first.
         query = metadata_pb2.AcquireWriteLeaseRequest(caller=request.caller, inode=inode)
@@ -271,13 +292,16 @@ class MasterService:
         total, free = self._nodes.space_bytes()
         policy = self._machine.read(lambda state: policy_for(state, request.inode or ROOT_INODE))
         width = policy.k + policy.m
-        return filesystem_pb2.StatFsReply(
+        reply = filesystem_pb2.StatFsReply(
             total_bytes=total * policy.k // width,
             free_bytes=free * policy.k // width,
             inode_count=self._machine.counts().inodes,
             free_inodes=1 << 40,
             room_bytes=0 if self._machine.keeper.short_of_space else self._nodes.room_bytes(policy),
         )
+        if not request.without_quotas:
+            await self.figures.narrow(request.inode or ROOT_INODE, reply)
+        return reply
 
     async def _sync(
         self, context: RequestContext, request: metadata_pb2.SyncRequest, _: DataBuffer | None

@@ -13,6 +13,7 @@ from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.admission import Notes, SessionAdmission
 from wormfs.node.master.early_answers import EarlyAnswers
 from wormfs.node.master.locks import LockService
+from wormfs.node.master.quotas import Quotas
 from wormfs.node.master.recalls import Recalls
 from wormfs.node.master.removed_inodes import RemovedInodes
 from wormfs.node.master.share_gate import ShareGate
@@ -55,6 +56,7 @@ class SessionService:
         early: EarlyAnswers,
         removed: RemovedInodes,
         gate: ShareGate,
+        quotas: Quotas,
     ) -> None:
         self._machine = machine
         self._leases = leases
@@ -64,6 +66,7 @@ class SessionService:
         self._early = early
         self._removed = removed
         self._gate = gate
+        self._quotas = quotas
         self._unclosed: set[int] = set()  # ended, but not in the log yet
         self._ignored: dict[str, list[float]] = {}  # by identity: when it ignored a recall
         self._watched_until_s = float("-inf")
@@ -157,6 +160,8 @@ class SessionService:
         watched = self._admission.connections.get(number) is connection
         self._admission.connections[number] = connection
         self._note(number, request, principal)
+        self._quotas.unsaved.opened(number, request, principal)
+        reply.has_quotas = self._quotas.exist
         self._admission.notes[number].host = context.principal.host
         self._recalls.wake()
         self._admission.grace_changed()

@@ -388,10 +388,12 @@ class RemoveXattrRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., name: _Optional[bytes] = ...) -> None: ...
 
 class StatFsRequest(_message.Message):
-    __slots__ = ("inode",)
+    __slots__ = ("inode", "without_quotas")
     INODE_FIELD_NUMBER: _ClassVar[int]
+    WITHOUT_QUOTAS_FIELD_NUMBER: _ClassVar[int]
     inode: int
-    def __init__(self, inode: _Optional[int] = ...) -> None: ...
+    without_quotas: bool
+    def __init__(self, inode: _Optional[int] = ..., without_quotas: _Optional[bool] = ...) -> None: ...
 
 class StatFsReply(_message.Message):
     __slots__ = ("total_bytes", "free_bytes", "inode_count", "free_inodes", "room_bytes")

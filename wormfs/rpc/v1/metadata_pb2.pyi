@@ -23,7 +23,7 @@ LOCK_STATE_CIRCLE: LockState
 LOCK_STATE_WAITS: LockState
 
 class OpenSessionRequest(_message.Message):
-    __slots__ = ("session_id", "label", "open_inodes", "write_leases", "cached_ms", "keeps_entries", "kept_entries", "attempt", "has_kernel", "locks", "reads_holes", "reads_sealed", "reads_patches", "reads_shared", "share", "identity", "answers_itself", "exclusive_leases")
+    __slots__ = ("session_id", "label", "open_inodes", "write_leases", "cached_ms", "keeps_entries", "kept_entries", "attempt", "has_kernel", "locks", "reads_holes", "reads_sealed", "reads_patches", "reads_shared", "share", "identity", "unsaved", "answers_itself", "exclusive_leases")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     LABEL_FIELD_NUMBER: _ClassVar[int]
     OPEN_INODES_FIELD_NUMBER: _ClassVar[int]
@@ -40,6 +40,7 @@ class OpenSessionRequest(_message.Message):
     READS_SHARED_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
     IDENTITY_FIELD_NUMBER: _ClassVar[int]
+    UNSAVED_FIELD_NUMBER: _ClassVar[int]
     ANSWERS_ITSELF_FIELD_NUMBER: _ClassVar[int]
     EXCLUSIVE_LEASES_FIELD_NUMBER: _ClassVar[int]
     session_id: int
@@ -58,12 +59,13 @@ class OpenSessionRequest(_message.Message):
     reads_shared: bool
     share: str
     identity: str
+    unsaved: Unsaved
     answers_itself: bool
     exclusive_leases: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ..., open_inodes: _Optional[_Iterable[int]] = ..., write_leases: _Optional[_Iterable[int]] = ..., cached_ms: _Optional[int] = ..., keeps_entries: _Optional[bool] = ..., kept_entries: _Optional[_Iterable[bytes]] = ..., attempt: _Optional[int] = ..., has_kernel: _Optional[bool] = ..., locks: _Optional[_Iterable[_Union[HeldLocks, _Mapping]]] = ..., reads_holes: _Optional[bool] = ..., reads_sealed: _Optional[bool] = ..., reads_patches: _Optional[bool] = ..., reads_shared: _Optional[bool] = ..., share: _Optional[str] = ..., identity: _Optional[str] = ..., answers_itself: _Optional[bool] = ..., exclusive_leases: _Optional[_Iterable[int]] = ...) -> None: ...
+    def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ..., open_inodes: _Optional[_Iterable[int]] = ..., write_leases: _Optional[_Iterable[int]] = ..., cached_ms: _Optional[int] = ..., keeps_entries: _Optional[bool] = ..., kept_entries: _Optional[_Iterable[bytes]] = ..., attempt: _Optional[int] = ..., has_kernel: _Optional[bool] = ..., locks: _Optional[_Iterable[_Union[HeldLocks, _Mapping]]] = ..., reads_holes: _Optional[bool] = ..., reads_sealed: _Optional[bool] = ..., reads_patches: _Optional[bool] = ..., reads_shared: _Optional[bool] = ..., share: _Optional[str] = ..., identity: _Optional[str] = ..., unsaved: _Optional[_Union[Unsaved, _Mapping]] = ..., answers_itself: _Optional[bool] = ..., exclusive_leases: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class OpenSessionReply(_message.Message):
-    __slots__ = ("session_id", "lease_ms", "resumed", "granted_write_leases", "cluster_id", "entries_lost", "time_ns", "lost_locks", "share", "grants_exclusive")
+    __slots__ = ("session_id", "lease_ms", "resumed", "granted_write_leases", "cluster_id", "entries_lost", "time_ns", "lost_locks", "share", "has_quotas", "grants_exclusive")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     LEASE_MS_FIELD_NUMBER: _ClassVar[int]
     RESUMED_FIELD_NUMBER: _ClassVar[int]
@@ -73,6 +75,7 @@ class OpenSessionReply(_message.Message):
     TIME_NS_FIELD_NUMBER: _ClassVar[int]
     LOST_LOCKS_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
+    HAS_QUOTAS_FIELD_NUMBER: _ClassVar[int]
     GRANTS_EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     lease_ms: int
@@ -83,8 +86,9 @@ class OpenSessionReply(_message.Message):
     time_ns: int
     lost_locks: _containers.RepeatedScalarFieldContainer[int]
     share: MountedShare
+    has_quotas: bool
     grants_exclusive: bool
-    def __init__(self, session_id: _Optional[int] = ..., lease_ms: _Optional[int] = ..., resumed: _Optional[bool] = ..., granted_write_leases: _Optional[_Iterable[int]] = ..., cluster_id: _Optional[str] = ..., entries_lost: _Optional[bool] = ..., time_ns: _Optional[int] = ..., lost_locks: _Optional[_Iterable[int]] = ..., share: _Optional[_Union[MountedShare, _Mapping]] = ..., grants_exclusive: _Optional[bool] = ...) -> None: ...
+    def __init__(self, session_id: _Optional[int] = ..., lease_ms: _Optional[int] = ..., resumed: _Optional[bool] = ..., granted_write_leases: _Optional[_Iterable[int]] = ..., cluster_id: _Optional[str] = ..., entries_lost: _Optional[bool] = ..., time_ns: _Optional[int] = ..., lost_locks: _Optional[_Iterable[int]] = ..., share: _Optional[_Union[MountedShare, _Mapping]] = ..., has_quotas: _Optional[bool] = ..., grants_exclusive: _Optional[bool] = ...) -> None: ...
 
 class MountedShare(_message.Message):
     __slots__ = ("name", "root", "read_only", "uid", "gid")
@@ -186,6 +190,64 @@ class TellUsedRequest(_message.Message):
     inodes: _containers.RepeatedScalarFieldContainer[int]
     def __init__(self, session_id: _Optional[int] = ..., question: _Optional[int] = ..., inodes: _Optional[_Iterable[int]] = ...) -> None: ...
 
+class TakeCreditRequest(_message.Message):
+    __slots__ = ("caller", "inode", "size_bytes")
+    CALLER_FIELD_NUMBER: _ClassVar[int]
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    caller: _types_pb2.Caller
+    inode: int
+    size_bytes: int
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., size_bytes: _Optional[int] = ...) -> None: ...
+
+class Credit(_message.Message):
+    __slots__ = ("size_bytes", "round", "has_quotas")
+    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    ROUND_FIELD_NUMBER: _ClassVar[int]
+    HAS_QUOTAS_FIELD_NUMBER: _ClassVar[int]
+    size_bytes: int
+    round: int
+    has_quotas: bool
+    def __init__(self, size_bytes: _Optional[int] = ..., round: _Optional[int] = ..., has_quotas: _Optional[bool] = ...) -> None: ...
+
+class AskUnsaved(_message.Message):
+    __slots__ = ("question", "recalls", "wants_closes")
+    QUESTION_FIELD_NUMBER: _ClassVar[int]
+    RECALLS_FIELD_NUMBER: _ClassVar[int]
+    WANTS_CLOSES_FIELD_NUMBER: _ClassVar[int]
+    question: int
+    recalls: bool
+    wants_closes: bool
+    def __init__(self, question: _Optional[int] = ..., recalls: _Optional[bool] = ..., wants_closes: _Optional[bool] = ...) -> None: ...
+
+class TellUnsavedRequest(_message.Message):
+    __slots__ = ("session_id", "question", "unsaved")
+    SESSION_ID_FIELD_NUMBER: _ClassVar[int]
+    QUESTION_FIELD_NUMBER: _ClassVar[int]
+    UNSAVED_FIELD_NUMBER: _ClassVar[int]
+    session_id: int
+    question: int
+    unsaved: Unsaved
+    def __init__(self, session_id: _Optional[int] = ..., question: _Optional[int] = ..., unsaved: _Optional[_Union[Unsaved, _Mapping]] = ...) -> None: ...
+
+class Unsaved(_message.Message):
+    __slots__ = ("round", "files")
+    ROUND_FIELD_NUMBER: _ClassVar[int]
+    FILES_FIELD_NUMBER: _ClassVar[int]
+    round: int
+    files: _containers.RepeatedCompositeFieldContainer[UnsavedFile]
+    def __init__(self, round: _Optional[int] = ..., files: _Optional[_Iterable[_Union[UnsavedFile, _Mapping]]] = ...) -> None: ...
+
+class UnsavedFile(_message.Message):
+    __slots__ = ("inode", "size_bytes", "mtime_ns")
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    MTIME_NS_FIELD_NUMBER: _ClassVar[int]
+    inode: int
+    size_bytes: int
+    mtime_ns: int
+    def __init__(self, inode: _Optional[int] = ..., size_bytes: _Optional[int] = ..., mtime_ns: _Optional[int] = ...) -> None: ...
+
 class ReadTreeRequest(_message.Message):
     __slots__ = ("caller", "inodes", "limit", "content_bytes")
     CALLER_FIELD_NUMBER: _ClassVar[int]
@@ -253,7 +315,7 @@ class GetFileMapRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., first_index: _Optional[int] = ..., count: _Optional[int] = ..., skip_holes: _Optional[bool] = ...) -> None: ...
 
 class FileMapReply(_message.Message):
-    __slots__ = ("attributes", "first_index", "count", "stripes", "patches", "extents", "write_lease", "sequence", "created", "parent")
+    __slots__ = ("attributes", "first_index", "count", "stripes", "patches", "extents", "write_lease", "sequence", "credit", "created", "parent")
     ATTRIBUTES_FIELD_NUMBER: _ClassVar[int]
     FIRST_INDEX_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
@@ -262,6 +324,7 @@ class FileMapReply(_message.Message):
     EXTENTS_FIELD_NUMBER: _ClassVar[int]
     WRITE_LEASE_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    CREDIT_FIELD_NUMBER: _ClassVar[int]
     CREATED_FIELD_NUMBER: _ClassVar[int]
     PARENT_FIELD_NUMBER: _ClassVar[int]
     attributes: _types_pb2.Attributes
@@ -272,9 +335,10 @@ class FileMapReply(_message.Message):
     extents: _containers.RepeatedCompositeFieldContainer[_types_pb2.Extent]
     write_lease: bool
     sequence: int
+    credit: Credit
     created: bool
     parent: _types_pb2.Attributes
-    def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., first_index: _Optional[int] = ..., count: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., write_lease: _Optional[bool] = ..., sequence: _Optional[int] = ..., created: _Optional[bool] = ..., parent: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ...) -> None: ...
+    def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., first_index: _Optional[int] = ..., count: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., write_lease: _Optional[bool] = ..., sequence: _Optional[int] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., created: _Optional[bool] = ..., parent: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ...) -> None: ...
 
 class DirectoriesReply(_message.Message):
     __slots__ = ("parent", "new_parent", "touched")
@@ -613,12 +677,14 @@ class TakeExclusiveRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ..., inode: _Optional[int] = ..., names_max: _Optional[int] = ..., number_count: _Optional[int] = ..., released: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class TakeExclusiveReply(_message.Message):
-    __slots__ = ("directory", "entries", "policy_number", "policy", "share_root", "first_number", "end_number", "sequence", "time_ns")
+    __slots__ = ("directory", "entries", "policy_number", "policy", "share_root", "quota", "limited_uids", "first_number", "end_number", "sequence", "time_ns")
     DIRECTORY_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     POLICY_NUMBER_FIELD_NUMBER: _ClassVar[int]
     POLICY_FIELD_NUMBER: _ClassVar[int]
     SHARE_ROOT_FIELD_NUMBER: _ClassVar[int]
+    QUOTA_FIELD_NUMBER: _ClassVar[int]
+    LIMITED_UIDS_FIELD_NUMBER: _ClassVar[int]
     FIRST_NUMBER_FIELD_NUMBER: _ClassVar[int]
     END_NUMBER_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
@@ -628,11 +694,13 @@ class TakeExclusiveReply(_message.Message):
     policy_number: int
     policy: _types_pb2.Policy
     share_root: int
+    quota: int
+    limited_uids: _containers.RepeatedScalarFieldContainer[int]
     first_number: int
     end_number: int
     sequence: int
     time_ns: int
-    def __init__(self, directory: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[_filesystem_pb2.DirEntry, _Mapping]]] = ..., policy_number: _Optional[int] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., share_root: _Optional[int] = ..., first_number: _Optional[int] = ..., end_number: _Optional[int] = ..., sequence: _Optional[int] = ..., time_ns: _Optional[int] = ...) -> None: ...
+    def __init__(self, directory: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[_filesystem_pb2.DirEntry, _Mapping]]] = ..., policy_number: _Optional[int] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., share_root: _Optional[int] = ..., quota: _Optional[int] = ..., limited_uids: _Optional[_Iterable[int]] = ..., first_number: _Optional[int] = ..., end_number: _Optional[int] = ..., sequence: _Optional[int] = ..., time_ns: _Optional[int] = ...) -> None: ...
 
 class OwnCommand(_message.Message):
     __slots__ = ("caller", "operation", "time_ns", "touched", "made", "policy", "make_node", "link", "unlink", "remove_dir", "rename", "set_attr", "commit_write")

@@ -198,6 +198,16 @@ class MetadataStub:
                 request_serializer=wormfs_dot_v1_dot_metadata__pb2.ChangeLocksRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_types__pb2.Empty.FromString,
                 _registered_method=True)
+        self.TakeCredit = channel.unary_unary(
+                '/wormfs.v1.Metadata/TakeCredit',
+                request_serializer=wormfs_dot_v1_dot_metadata__pb2.TakeCreditRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_metadata__pb2.Credit.FromString,
+                _registered_method=True)
+        self.TellUnsaved = channel.unary_unary(
+                '/wormfs.v1.Metadata/TellUnsaved',
+                request_serializer=wormfs_dot_v1_dot_metadata__pb2.TellUnsavedRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+                _registered_method=True)
         self.GetShareKeys = channel.unary_unary(
                 '/wormfs.v1.Metadata/GetShareKeys',
                 request_serializer=wormfs_dot_v1_dot_metadata__pb2.GetShareKeysRequest.SerializeToString,
@@ -462,6 +472,20 @@ class MetadataServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def TakeCredit(self, request, context):
+        """room in quotas for a file to grow; else EDQUOT
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def TellUnsaved(self, request, context):
+        """the answer to AskUnsaved
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def GetShareKeys(self, request, context):
         """keys of encrypted shares
         """
@@ -665,6 +689,16 @@ def add_MetadataServicer_to_server(servicer, server):
             'ChangeLocks': grpc.unary_unary_rpc_method_handler(
                     servicer.ChangeLocks,
                     request_deserializer=wormfs_dot_v1_dot_metadata__pb2.ChangeLocksRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_types__pb2.Empty.SerializeToString,
+            ),
+            'TakeCredit': grpc.unary_unary_rpc_method_handler(
+                    servicer.TakeCredit,
+                    request_deserializer=wormfs_dot_v1_dot_metadata__pb2.TakeCreditRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_metadata__pb2.Credit.SerializeToString,
+            ),
+            'TellUnsaved': grpc.unary_unary_rpc_method_handler(
+                    servicer.TellUnsaved,
+                    request_deserializer=wormfs_dot_v1_dot_metadata__pb2.TellUnsavedRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_types__pb2.Empty.SerializeToString,
             ),
             'GetShareKeys': grpc.unary_unary_rpc_method_handler(
@@ -1563,6 +1597,60 @@ class Metadata:
             target,
             '/wormfs.v1.Metadata/ChangeLocks',
             wormfs_dot_v1_dot_metadata__pb2.ChangeLocksRequest.SerializeToString,
+            wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def TakeCredit(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Metadata/TakeCredit',
+            wormfs_dot_v1_dot_metadata__pb2.TakeCreditRequest.SerializeToString,
+            wormfs_dot_v1_dot_metadata__pb2.Credit.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def TellUnsaved(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Metadata/TellUnsaved',
+            wormfs_dot_v1_dot_metadata__pb2.TellUnsavedRequest.SerializeToString,
             wormfs_dot_v1_dot_types__pb2.Empty.FromString,
             options,
             channel_credentials,

@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, replication_pb2, shares_pb2, snapshots_pb2, space_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, replication_pb2, shares_pb2, snapshots_pb2, space_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -128,6 +128,8 @@ METADATA_SHARE_RANGE = Method("wormfs.v1.Metadata/ShareRange", metadata_pb2.Shar
 METADATA_ACQUIRE_LOCK = Method("wormfs.v1.Metadata/AcquireLock", metadata_pb2.AcquireLockRequest, metadata_pb2.AcquireLockReply)
 METADATA_FIND_LOCK = Method("wormfs.v1.Metadata/FindLock", metadata_pb2.FindLockRequest, metadata_pb2.FindLockReply)
 METADATA_CHANGE_LOCKS = Method("wormfs.v1.Metadata/ChangeLocks", metadata_pb2.ChangeLocksRequest, types_pb2.Empty)
+METADATA_TAKE_CREDIT = Method("wormfs.v1.Metadata/TakeCredit", metadata_pb2.TakeCreditRequest, metadata_pb2.Credit)
+METADATA_TELL_UNSAVED = Method("wormfs.v1.Metadata/TellUnsaved", metadata_pb2.TellUnsavedRequest, types_pb2.Empty)
 METADATA_GET_SHARE_KEYS = Method("wormfs.v1.Metadata/GetShareKeys", metadata_pb2.GetShareKeysRequest, metadata_pb2.GetShareKeysReply)
 METADATA_TAKE_EXCLUSIVE = Method("wormfs.v1.Metadata/TakeExclusive", metadata_pb2.TakeExclusiveRequest, metadata_pb2.TakeExclusiveReply)
 METADATA_TELL_OWN = Method("wormfs.v1.Metadata/TellOwn", metadata_pb2.TellOwnRequest, types_pb2.Empty)
@@ -145,6 +147,8 @@ MONITORING_DELIVER = Method("wormfs.v1.Monitoring/Deliver", monitoring_pb2.Deliv
 PEOPLE_ADMIT = Method("wormfs.v1.People/Admit", people_pb2.AdmitRequest, people_pb2.Person)
 PEOPLE_CALL_FOR = Method("wormfs.v1.People/CallFor", people_pb2.CallForRequest, people_pb2.CallForReply)
 PEOPLE_LOG_OUT = Method("wormfs.v1.People/LogOut", people_pb2.Visitor, types_pb2.Empty)
+QUOTAS_SET_QUOTA = Method("wormfs.v1.Quotas/SetQuota", quotas_pb2.SetQuotaRequest, quotas_pb2.QuotaReport)
+QUOTAS_LIST_QUOTAS = Method("wormfs.v1.Quotas/ListQuotas", quotas_pb2.ListQuotasRequest, quotas_pb2.ListQuotasReply)
 REPLICATION_FOLLOW = Method("wormfs.v1.Replication/Follow", replication_pb2.FollowRequest, replication_pb2.FollowReply)
 REPLICATION_ACKNOWLEDGE = Method("wormfs.v1.Replication/Acknowledge", replication_pb2.AcknowledgeRequest, replication_pb2.AcknowledgeReply)
 REPLICATION_GET_SNAPSHOT = Method("wormfs.v1.Replication/GetSnapshot", replication_pb2.GetSnapshotRequest, replication_pb2.GetSnapshotReply)

@@ -1,0 +1,286 @@
+"""Mounts under quotas: EDQUOT comes before bytes are taken, never later, and only when the quota is full."""
+
+import os
+import stat
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+import trio
+
+from tests.unit.client.masters import Masters, masters
+from tests.unit.client.test_own_answers import mkdir, write
+from tests.waiting import until
+from wormfs.client.content.entries import Handle
+from wormfs.client.filesystem import FileSystem
+from wormfs.core import events as ev
+from wormfs.core.credits import OWN_AMOUNT
+from wormfs.core.errors import NotPermittedError, NoXattrError, QuotaError
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.quotas import used, user_subject
+from wormfs.core.records import Amount
+from wormfs.core.state import Decision
+from wormfs.core.totals import XATTR_ALL, parse_figures
+from wormfs.rpc.v1 import metadata_pb2
+
+pytestmark = pytest.mark.timeout(90)
+LIMIT = 40_000
+"""Files so small need no disks."""
+
+
+@dataclass
+class Site:
+    """Two mounts, and a directory with a quota."""
+
+    made: Masters
+    one: FileSystem
+    two: FileSystem
+    limited: int
+
+    async def limit(self, subject: int, size_bytes: int = 0, files: int = 0) -> None:
+        await self.made.service.quotas.set_quota(subject, size_bytes, files)
+
+    def saved(self, subject: int = 0) -> Amount:
+        return used(self.made.machine.keeper.state, subject or self.limited)
+
+
+@asynccontextmanager
+async def limited(tmp_path: Path, size_bytes: int = LIMIT, files: int = 0) -> AsyncIterator[Site]:
+    async with masters(tmp_path) as made, made.mount("one") as one, made.mount("two") as two:
+        site = Site(made, one.fs, two.fs, await mkdir(one.fs, ROOT_INODE, b"limited"))
+        if size_bytes or files:
+            await site.limit(site.limited, size_bytes, files)
+        yield site
+
+
+async def begin(fs: FileSystem, folder: int, name: bytes, size_bytes: int = 0, uid: int = 0) -> Handle:
+    """A new open file with unsaved bytes."""
+    _, handle = await fs.create(folder, name, 0o644, uid, 0, os.O_RDWR)
+    await fs.write(handle, 0, bytes(size_bytes))
+    return handle
+
+
+async def fill(fs: FileSystem, handle: Handle, step_bytes: int = 1000) -> None:
+    """Append until EDQUOT, the way the mount does."""
+    with suppress(QuotaError):
+        while (end := handle.state.size_bytes) <= 60_000:
+            if not fs.known_write(handle, end, bytes(step_bytes), os.O_RDWR):
+                await fs.write(handle, end, bytes(step_bytes))
+            await trio.lowlevel.checkpoint()
+
+
+async def close(fs: FileSystem, *handles: Handle) -> None:
+    for handle in handles:
+        await fs.flush(handle)
+        await fs.release(handle)
+    await fs.session.confirm_own()
+
+
+async def figures(fs: FileSystem, folder: int) -> dict[str, int]:
+    return parse_figures(await fs.getxattr(folder, XATTR_ALL))
+
+
+async def test_totals_count_unsaved_bytes_and_own_answers_of_all_mounts_and_save_nothing(
+    tmp_path: Path,
+) -> None:
+    async with limited(tmp_path, 0) as site:
+        below = [await mkdir(site.one, site.limited, b"%d" % number) for number in range(3)][-1]
+        handle = await begin(site.one, below, b"open", 5000)
+        await write(site.one, below, b"closed", bytes(70))
+        for fs in (site.two, site.one):
+            found = await figures(fs, site.limited)
+            assert (found["bytes"], found["files"], found["directories"]) == (5070, 2, 3)
+        await site.one.write(handle, 0, b"newer")
+        assert (await figures(site.two, ROOT_INODE))["changed_ns"] == handle.state.mtime_ns
+        assert site.saved().bytes == 70
+        assert await site.two.getxattr(below, b"wormfs.dir.bytes") == b"5070"
+        assert await site.two.listxattrs(below) == []
+        with pytest.raises(NoXattrError):
+            await site.two.getxattr(handle.inode, b"wormfs.dir.bytes")
+        with pytest.raises(NotPermittedError):
+            await site.two.setxattr(below, b"wormfs.dir.bytes_max", b"1")
+
+
+async def test_writers_of_two_mounts_fill_a_quota_to_the_last_byte(tmp_path: Path) -> None:
+    async with limited(tmp_path) as site:
+        mounts = [site.one, site.two] * 3
+        handles = [await begin(fs, site.limited, b"%d" % at) for at, fs in enumerate(mounts)]
+        async with trio.open_nursery() as nursery:
+            for fs, handle in zip(mounts, handles, strict=True):
+                nursery.start_soon(fill, fs, handle, 100)
+        space = await site.two.statfs(site.limited)
+        assert (space.total_bytes, space.free_bytes, site.saved().bytes) == (LIMIT, 0, 0)
+        await site.one.write(handles[0], 0, b"overwriting needs no room")
+        for fs, handle in zip(mounts, handles, strict=True):
+            await close(fs, handle)
+        assert site.saved() == Amount(LIMIT, 6)
+
+
+async def test_a_new_master_keeps_room_for_unsaved_bytes(tmp_path: Path) -> None:
+    async with limited(tmp_path) as site:
+        first = await begin(site.one, site.limited, b"first", 30_000)
+        second = await begin(site.two, site.limited, b"second")
+        await site.made.lead(1)
+        await fill(site.two, second)
+        await fill(site.one, first)
+        await close(site.two, second)
+        await close(site.one, first)
+        assert (first.state.size_bytes, site.saved().bytes) == (30_000, LIMIT)
+
+
+async def test_a_mount_that_lapsed_keeps_room_for_its_unsaved_bytes(tmp_path: Path) -> None:
+    async with limited(tmp_path) as site:
+        first = await begin(site.one, site.limited, b"first", 30_000)
+        second = await begin(site.two, site.limited, b"second")
+        site.made.service.leases.lapse(site.one.session.session_id, trio.current_time())
+        await fill(site.two, second)
+        await close(site.one, first)
+        await fill(site.two, second)
+        await close(site.two, second)
+        assert site.saved().bytes == LIMIT
+
+
+async def test_a_new_quota_holds_for_files_that_are_open_and_takes_no_bytes_back(tmp_path: Path) -> None:
+    async with limited(tmp_path, 0) as site:
+        handle = await begin(site.one, site.limited, b"file", 5000)
+        await site.limit(site.limited, 1000)
+        await fill(site.one, handle)
+        await close(site.one, handle)
+        assert site.saved().bytes == 5000
+        await site.one.rename(site.limited, b"file", site.limited, b"still allowed", 0)
+        await site.one.setattr(handle.inode, size_bytes=3000)
+        await site.limit(site.limited)
+        await write(site.one, site.limited, b"free again", bytes(5000))
+
+
+@pytest.mark.parametrize("way", ["rename", "link", "tree", "chown"])
+@pytest.mark.parametrize("by_writer", [True, False])
+async def test_an_open_file_that_comes_under_a_quota_brings_its_unsaved_bytes(
+    tmp_path: Path, way: str, by_writer: bool
+) -> None:
+    async with limited(tmp_path) as site:
+        await site.limit(user_subject(7), LIMIT)
+        fs, outside = site.one if by_writer else site.two, await mkdir(site.one, ROOT_INODE, b"outside")
+        await mkdir(site.one, outside, b"makes the mount hold the directory")
+        handle = await begin(site.one, outside, b"file", LIMIT + 1)
+
+        async def move() -> None:
+            if way == "rename":
+                await fs.rename(outside, b"file", site.limited, b"file", 0)
+            elif way == "link":
+                await fs.link(handle.inode, site.limited, b"file")
+            elif way == "tree":
+                await fs.rename(ROOT_INODE, b"outside", site.limited, b"inside", 0)
+            else:
+                await fs.setattr(handle.inode, uid=7)
+
+        with pytest.raises(QuotaError):
+            await move()
+        await site.one.setattr(handle.inode, size_bytes=0)
+        await site.one.write(handle, 0, bytes(1000))
+        await move()
+        await fill(site.one, handle)
+        await close(site.one, handle)
+        assert site.saved(user_subject(7) if way == "chown" else 0).bytes == LIMIT
+
+
+async def test_holes_count_and_an_open_file_without_a_name_keeps_its_room(tmp_path: Path) -> None:
+    async with limited(tmp_path) as site:
+        handle = await begin(site.one, site.limited, b"sparse")
+        for grow in (
+            lambda: site.one.write(handle, LIMIT, b"x"),
+            lambda: site.one.setattr(handle.inode, size_bytes=LIMIT + 1),
+        ):
+            with pytest.raises(QuotaError, match=r"the quota of 39\.1 KiB has no room"):
+                await grow()
+        await site.one.setattr(handle.inode, size_bytes=30_000)
+        await site.one.unlink(site.limited, b"sparse")
+        _, unnamed = await site.two.make_unnamed(site.limited, 0o600, 0, 0, os.O_RDWR)
+        await fill(site.two, unnamed)
+        assert unnamed.state.size_bytes == 10_000
+        await close(site.one, handle)
+        await fill(site.two, unnamed)
+        await site.two.link(unnamed.inode, site.limited, b"named")
+        await close(site.two, unnamed)
+        assert site.saved() == Amount(LIMIT, 1)
+
+
+async def test_own_answers_go_on_below_a_roomy_quota_and_stop_at_its_last_file(tmp_path: Path) -> None:
+    files_max = 2 * OWN_AMOUNT.files + 100
+
+    async def make_all(fs: FileSystem, name: bytes) -> None:
+        folder = await mkdir(fs, site.limited, name)
+        with suppress(QuotaError):
+            for number in range(files_max):
+                await fs.make_node(folder, b"%d" % number, stat.S_IFIFO, 0, 0)
+
+    async with limited(tmp_path, 0, files_max) as site:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(make_all, site.one, b"one")
+            nursery.start_soon(make_all, site.two, b"two")
+        assert (await site.one.statfs(site.limited)).free_inodes == 0
+        assert site.saved().files == files_max
+        assert site.one.session.own.count + site.two.session.own.count > 500
+
+
+async def test_files_of_own_answers_have_a_small_credit(tmp_path: Path) -> None:
+    size_bytes = 3 * OWN_AMOUNT.bytes
+    async with limited(tmp_path, size_bytes) as site:
+        for number in range(3):
+            await write(site.one, site.limited, b"%d" % number, bytes(100))
+        site.made.asked.clear()
+        handle = await begin(site.one, site.limited, b"own", 100)
+        assert not site.made.asked["MakeNode"] + site.made.asked["TakeCredit"]
+        with pytest.raises(QuotaError):
+            await site.one.write(handle, size_bytes, b"x")
+        await site.one.link(handle.inode, site.limited, b"second")
+        assert site.made.asked["Link"]
+        other = await begin(site.two, site.limited, b"all the rest")
+        await site.two.setattr(other.inode, size_bytes=size_bytes - 500)
+        await fill(site.one, handle, 1)
+        await close(site.one, handle)
+        assert site.saved().bytes == size_bytes
+
+
+async def test_a_user_is_held_to_the_quota_in_directories_that_a_mount_holds(tmp_path: Path) -> None:
+    async with limited(tmp_path, 0) as site:
+        await site.limit(user_subject(7), LIMIT, 2)
+        for number in range(3):
+            await write(site.one, site.limited, b"%d" % number, b"of root")
+        assert site.one.session.own.count
+        first, second = [await begin(site.one, site.limited, name, 15_000, uid=7) for name in (b"a", b"b")]
+        with pytest.raises(QuotaError, match="user 7: the quota of 2 files"):
+            await begin(site.one, site.limited, b"c", uid=7)
+        await fill(site.one, first)
+        await close(site.one, first, second)
+        assert site.saved(user_subject(7)) == Amount(LIMIT, 2)
+
+
+async def test_a_change_of_the_master_gets_unused_credits_back(tmp_path: Path) -> None:
+    async with limited(tmp_path) as site:
+        handle = await begin(site.one, site.limited, b"open", 1000)
+        inode = await write(site.two, site.limited, b"closed", b"")
+        change = site.made.service.quotas.change
+        with pytest.raises(QuotaError):
+            await change(lambda _: Decision((ev.FileTruncated(inode, LIMIT - 999, 0),)))
+        await change(lambda _: Decision((ev.FileTruncated(inode, LIMIT - 1000, 0),)))
+        await fill(site.one, handle, 1)
+        await close(site.one, handle)
+        assert site.saved().bytes == LIMIT
+        assert not site.made.service.quotas.tight
+
+
+async def test_a_client_that_asks_for_no_credit_is_refused_at_its_commit(tmp_path: Path) -> None:
+    async with limited(tmp_path) as site:
+        handle = await begin(site.one, site.limited, b"file")
+        reporter = site.made.service.quotas.unsaved.reporters[site.one.session.session_id]
+        reporter.is_bound, site.one.credits.are_needed = True, False
+        await site.one.write(handle, 0, bytes(LIMIT + 1))
+        site.one.credits.asked(metadata_pb2.AskUnsaved(recalls=True))  # it claims the bytes, too
+        await until(lambda: reporter.round == 2, "the report")
+        with pytest.raises(QuotaError):
+            await site.one.flush(handle)
+        await site.one.release(handle)
+        assert site.saved().bytes == 0

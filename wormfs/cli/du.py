@@ -1,0 +1,92 @@
+"""`wormfs du`: the totals that the master keeps for each directory (docs/quotas.md)."""
+
+import argparse
+import os
+import stat
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+from wormfs.cli.connection import add_cluster_options
+from wormfs.cli.gateway import open_gateway
+from wormfs.cli.output import print_json, printable, table, time_text
+from wormfs.cli.parsing import Subparsers, command, positive_int
+from wormfs.cli.paths import places_of
+from wormfs.cli.tree import Tree, is_directory
+from wormfs.core.errors import AccessDeniedError, NotSupportedError, NoXattrError, StaleError
+from wormfs.core.records import Amount
+from wormfs.core.times import pack_time
+from wormfs.core.totals import XATTR_ALL, Totals, parse_figures, xattr_value
+from wormfs.core.wording import human_bytes
+from wormfs.rpc import methods
+from wormfs.rpc.v1 import filesystem_pb2
+
+DEPTH_MAX = 100
+Line = dict[str, Any]
+
+
+def add_parsers(subparsers: Subparsers) -> None:
+    """Add `du`."""
+    examples = ["wormfs du /photos", "wormfs du -d 1 -S /home    # who has the most?", "wormfs du --json /"]
+    du = command(subparsers, "du", _du, examples=examples, own_h=True)
+    du.add_argument("path", nargs="*", metavar="PATH", help="directories or files (/)")
+    du.add_argument(
+        "-d", dest="depth", type=positive_int(DEPTH_MAX), default=0, help="also directories so far below"
+    )
+    du.add_argument("-b", dest="exact", action="store_true", help="sizes in bytes")
+    du.add_argument("-S", dest="by_size", action="store_true", help="largest first")
+    du.add_argument("-s", "-h", action="store_true", help="as it is anyway: one line, sizes such as 1.5 GiB")
+    du.add_argument("--json", action="store_true", help="for programs; the fields are in docs/quotas.md")
+    add_cluster_options(du)
+
+
+def _du(arguments: argparse.Namespace) -> int:
+    target, paths = places_of(arguments, arguments.path or ["/"])
+    with open_gateway(target) as gateway:
+        tree = Tree(gateway)
+        lines = [line for path in paths for line in _lines_of(tree, path, arguments.depth)]
+    if arguments.by_size:
+        lines.sort(key=lambda line: -line["bytes"])
+    if arguments.json:
+        print_json(lines)
+        return 0
+    size = str if arguments.exact else human_bytes
+    rows = [
+        [
+            size(line["bytes"]),
+            size(line["stored_bytes"]),
+            str(line["files"]),
+            str(line["directories"]),
+            time_text(pack_time(line["changed_ns"])),
+            printable(os.fsencode(line["path"])),
+        ]
+        for line in lines
+    ]
+    header = ["SIZE", "STORED", "FILES", "DIRECTORIES", "CHANGED", "PATH"]
+    print(table(header, rows, right=frozenset(range(4))))
+    return 0
+
+
+def _lines_of(tree: Tree, path: str, depth: int) -> Iterator[Line]:
+    has = tree.resolve(path)
+    if is_directory(has):
+        yield from _lines_below(tree, path, has.inode, depth)
+    else:
+        totals = Totals(has.size_bytes, has.allocated_bytes, 1, 0, has.ctime_ns)
+        yield {"path": path, **parse_figures(xattr_value(XATTR_ALL, totals, Amount()) or b"")}
+
+
+def _lines_below(tree: Tree, path: str, inode: int, depth: int) -> Iterator[Line]:
+    request = filesystem_pb2.GetXattrRequest(inode=inode, name=XATTR_ALL)
+    try:
+        value = tree.gateway.call(methods.FILESYSTEM_GET_XATTR, request).value
+    except NoXattrError as error:
+        raise NotSupportedError(
+            f"{path} has no totals: it is in a snapshot, or the master runs an older program"
+        ) from error
+    yield {"path": path, **parse_figures(value)}
+    for entry in tree.entries(inode, attributes=False) if depth else ():
+        if stat.S_ISDIR(entry.mode):
+            below = f"{path.rstrip('/')}/{os.fsdecode(entry.name)}"
+            with suppress(StaleError, AccessDeniedError):  # the line above has its totals, if it still exists
+                yield from _lines_below(tree, below, entry.inode, depth - 1)

@@ -1,0 +1,126 @@
+"""`wormfs quota`: limits for the bytes and files of directories, shares and users."""
+
+import argparse
+import os
+import pwd
+import sys
+from collections.abc import Iterable
+
+from wormfs.cli.connection import add_cluster_options, call_master, target_of
+from wormfs.cli.output import print_json, printable, table, to_plain
+from wormfs.cli.parsing import Subparsers, command, command_with_actions
+from wormfs.cli.paths import places_of
+from wormfs.core.errors import InvalidError
+from wormfs.core.limits import NUMBER_MAX
+from wormfs.core.wording import human_bytes
+from wormfs.rpc import methods
+from wormfs.rpc.v1 import quotas_pb2 as pb
+from wormfs.settings.kinds import parse_size_bytes
+
+_NO_LIMIT = "none"
+
+
+def add_parsers(subparsers: Subparsers) -> None:
+    """Add `quota set`, `unset` and `list`."""
+    actions = command_with_actions(subparsers, "quota")
+    setting = command(
+        actions,
+        "set",
+        _set,
+        "set or change limits; nothing is removed if more is used already",
+        examples=[
+            "wormfs quota set /projects/film --bytes 2TiB",
+            "wormfs quota set --share photos --bytes 500GB --files 1000000",
+            "wormfs quota set --user anna --bytes 100GiB --files none",
+        ],
+    )
+    setting.add_argument("--bytes", type=_limit, metavar="SIZE", help="sum of the files' sizes, or none")
+    setting.add_argument("--files", type=_limit, metavar="COUNT", help="files and directories, or none")
+    unset = command(
+        actions, "unset", _change, "remove a quota", examples=["wormfs quota unset /projects/film"]
+    )
+    unset.set_defaults(bytes=0, files=0)
+    for parser in (setting, unset):
+        whose = parser.add_mutually_exclusive_group(required=True)
+        whose.add_argument("path", nargs="?", metavar="PATH", help="a directory, with all below it")
+        whose.add_argument("--share", metavar="NAME", help="a share")
+        whose.add_argument("--user", type=_uid, help="an owner of files: a uid, or a user of this machine")
+    shown = command(actions, "list", _list, "list all quotas, and what is used of them")
+    for parser in (setting, unset, shown):
+        add_cluster_options(parser)
+        parser.add_argument("--json", action="store_true", help="for programs; see docs/quotas.md")
+
+
+def _limit(text: str) -> int:
+    if text == _NO_LIMIT:
+        return 0
+    try:
+        limit = parse_size_bytes(text)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(f"{text!r}: {error}") from error
+    if not 0 < limit <= NUMBER_MAX:
+        raise argparse.ArgumentTypeError(f"expected 1 to {NUMBER_MAX}, or {_NO_LIMIT}; not {text!r}")
+    return limit
+
+
+def _uid(text: str) -> int:
+    if text.isascii() and text.isdigit() and int(text) < 1 << 32:
+        return int(text)
+    try:
+        return pwd.getpwnam(text).pw_uid
+    except KeyError as error:
+        raise argparse.ArgumentTypeError(f"this machine has no user {text!r}: give the uid") from error
+
+
+def _set(arguments: argparse.Namespace) -> int:
+    if arguments.bytes is None and arguments.files is None:
+        raise InvalidError("no limit is given: add --bytes, --files or both")
+    return _change(arguments)
+
+
+def _change(arguments: argparse.Namespace) -> int:
+    target, paths = places_of(arguments, [arguments.path] if arguments.path else [])
+    request = pb.SetQuotaRequest(
+        path=os.fsencode(paths[0]) if paths else b"",
+        share=arguments.share,
+        uid=arguments.user,
+        bytes_max=arguments.bytes,
+        files_max=arguments.files,
+    )
+    report = call_master(target, methods.QUOTAS_SET_QUOTA, request)
+    if arguments.json:
+        print_json(to_plain(report))
+    else:
+        print(_table([report]))
+    if 0 < report.bytes_max < report.used_bytes or 0 < report.files_max < report.used_files:
+        print("More is used already: nothing can be added until enough is removed.", file=sys.stderr)
+    return 0
+
+
+def _list(arguments: argparse.Namespace) -> int:
+    reply = call_master(target_of(arguments), methods.QUOTAS_LIST_QUOTAS, pb.ListQuotasRequest())
+    if arguments.json:
+        print_json(to_plain(reply)["quotas"])
+    else:
+        print(_table(reply.quotas) if reply.quotas else "No quotas. `wormfs quota set` makes one.")
+    return 0
+
+
+def _table(reports: Iterable[pb.QuotaReport]) -> str:
+    rows = [
+        [
+            _whose(each),
+            human_bytes(each.used_bytes),
+            human_bytes(each.bytes_max) if each.bytes_max else _NO_LIMIT,
+            str(each.used_files),
+            str(each.files_max or _NO_LIMIT),
+        ]
+        for each in reports
+    ]
+    return table(["QUOTA OF", "SIZE", "LIMIT", "FILES", "LIMIT"], rows, right=frozenset(range(1, 5)))
+
+
+def _whose(report: pb.QuotaReport) -> str:
+    if report.HasField("uid"):
+        return f"user {report.uid}"
+    return printable(report.path) + (f" (share {report.share})" if report.share else "")
