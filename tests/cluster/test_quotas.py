@@ -125,6 +125,8 @@ def test_every_way_to_grow_meets_the_quota(site: Site, tmp_path: Path) -> None:
     (tmp_path / "local").write_bytes(data)
     put = run("put", tmp_path / "local", "/ways/third", "--config", site.cluster.config)
     assert (put.returncode, "the quota of 6.0 MiB has no room" in put.stderr) == (1, True), put.stderr
+    clone = run("clone", "/outside", "/ways/third", "--config", site.cluster.config)
+    assert (clone.returncode, "has no room" in clone.stderr) == (1, True), clone.stderr
     (twin / "third").mkdir()
     assert_refused((folder / "fourth").touch)
     outside.rename(folder / "first")

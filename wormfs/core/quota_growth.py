@@ -85,7 +85,7 @@ class Growth:
     def weight_bytes(self, inode: int) -> int:
         """A file's size, or its largest credit."""
         node = self._node(inode)
-        return max(node.size_bytes if node is not None else 0, self._promises.credit_bytes(inode))
+        return 0 if node is None or node.is_dir else max(node.size_bytes, self._promises.credit_bytes(inode))
 
     def add_promises(self) -> "Growth":
         """Add all that weighs, but is not in the totals: credits, and open files without a name."""

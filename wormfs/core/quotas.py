@@ -11,6 +11,7 @@ from wormfs.core.events import NewFormatUsed, QuotaSet
 from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
 from wormfs.core.namespace import existing_inode
 from wormfs.core.records import Amount
+from wormfs.core.snapshot_inodes import check_real
 from wormfs.core.state import Decision, StateView
 
 
@@ -49,8 +50,9 @@ def used(view: StateView, subject: int) -> Amount:
 def decide_set_quota(view: StateView, subject: int, bytes_max: int | None, files_max: int | None) -> Decision:
     """Change a quota's limits; None keeps one, 0 removes it. A limit may be below what is used.
 
-    Raises InvalidError, NotDirectoryError, StaleError.
+    Raises InvalidError, NotDirectoryError, ReadOnlyError, StaleError.
     """
+    check_real(subject)
     if subject > 0 and not existing_inode(view, subject).is_dir:
         raise NotDirectoryError(f"inode {subject} is not a directory: only directories and users have quotas")
     before = view.quotas.all.get(subject, Amount())

@@ -5,6 +5,7 @@ import stat
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -15,15 +16,15 @@ from tests.unit.client.test_own_answers import mkdir, write
 from tests.waiting import until
 from wormfs.client.content.entries import Handle
 from wormfs.client.filesystem import FileSystem
-from wormfs.core import events as ev
 from wormfs.core.credits import OWN_AMOUNT
 from wormfs.core.errors import NotPermittedError, NoXattrError, QuotaError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.quotas import used, user_subject
 from wormfs.core.records import Amount
-from wormfs.core.state import Decision
 from wormfs.core.totals import XATTR_ALL, parse_figures
+from wormfs.metadata.operations.attributes import SET_ATTR
 from wormfs.rpc.v1 import metadata_pb2
+from wormfs.rpc.v1.filesystem_pb2 import SetAttrRequest
 
 pytestmark = pytest.mark.timeout(90)
 LIMIT = 40_000
@@ -262,10 +263,10 @@ async def test_a_change_of_the_master_gets_unused_credits_back(tmp_path: Path) -
     async with limited(tmp_path) as site:
         handle = await begin(site.one, site.limited, b"open", 1000)
         inode = await write(site.two, site.limited, b"closed", b"")
-        change = site.made.service.quotas.change
+        change = partial(site.made.service.perform, SET_ATTR)
         with pytest.raises(QuotaError):
-            await change(lambda _: Decision((ev.FileTruncated(inode, LIMIT - 999, 0),)))
-        await change(lambda _: Decision((ev.FileTruncated(inode, LIMIT - 1000, 0),)))
+            await change(SetAttrRequest(inode=inode, size_bytes=LIMIT - 999))
+        await change(SetAttrRequest(inode=inode, size_bytes=LIMIT - 1000))
         await fill(site.one, handle, 1)
         await close(site.one, handle)
         assert site.saved().bytes == LIMIT

@@ -24,7 +24,7 @@ def test_every_error_crosses_the_wire_both_ways() -> None:
 
 
 def test_error_of_a_newer_version_keeps_its_errno() -> None:
-    newer = types_pb2.ErrorReply(code="QuotaError", errno=28, message="over quota")
+    newer = types_pb2.ErrorReply(code="OverdraftError", errno=28, message="over quota")
     assert errors_wire.from_reply(newer).errno == 28
 
 

@@ -8,6 +8,7 @@ from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.namespace import existing_inode
 from wormfs.core.quotas import quotas_over, uid_of, used, way_up
 from wormfs.core.records import Amount
+from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.core.totals import XATTR_PREFIX, Totals, xattr_value
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -78,7 +79,7 @@ class Figures:
         files, inode = await self.unsaved_files(), request.inode
 
         def value_in(state: SqliteState) -> bytes | None:
-            if not existing_inode(state, inode).is_dir:
+            if not existing_inode(state, inode).is_dir or inode >= MADE_UP:
                 return None
             totals = state.totals.of(inode).plus(unsaved_below(state, inode, files))
             return xattr_value(request.name, totals, state.quotas.all.get(inode, Amount()))

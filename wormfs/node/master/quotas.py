@@ -16,7 +16,7 @@ from wormfs.core.credits import OWN_AMOUNT, Ledger, unused
 from wormfs.core.errors import QuotaError, TooLargeError, UnavailableError
 from wormfs.core.leases import LeaseTable
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES, OWN_CREDIT_BYTES
-from wormfs.core.namespace import existing_inode
+from wormfs.core.namespace import check_content, existing_inode
 from wormfs.core.quota_growth import may_grow
 from wormfs.core.quotas import decide_set_quota, quotas_over, uid_of
 from wormfs.core.records import Amount
@@ -69,7 +69,7 @@ class Quotas:
     def check(self, state: SqliteState, decision: Decision, settled: Collection[int] = ()) -> None:
         """Check that a decision fits all quotas, and take its room. Log it without a task switch.
 
-        Raises QuotaError. `change` also gets back the room that sessions hold and do not use.
+        The machine calls this for every request. Raises QuotaError; UnsettledError, for `guarded`.
         """
         if not state.quotas.all:
             return
@@ -150,23 +150,6 @@ class Quotas:
 
         return handle
 
-    async def change(self, decide: Callable[[SqliteState], Decision]) -> Decision:
-        """As Machine.change, if the decision fits all quotas. `decide` may be called several times.
-
-        Raises QuotaError, UnavailableError, and what `decide` raises.
-        """
-        settled: set[int] = set()
-
-        def checked(state: SqliteState) -> Decision:
-            decision = decide(state)
-            self.check(state, decision, settled)
-            return decision
-
-        async def attempt() -> Decision:
-            return self._machine.change(checked)
-
-        return await self._settling(UnsettledError(()), settled, attempt)
-
     async def set_quota(self, subject: int, bytes_max: int | None, files_max: int | None) -> None:
         """Change a quota, once no session can write there without credit. Raises as decide_set_quota."""
 
@@ -232,7 +215,7 @@ class Quotas:
     def _grant(
         self, state: SqliteState, session: int, inode: int, size_bytes: int, settled: Collection[int]
     ) -> metadata_pb2.Credit:
-        existing_inode(state, inode)
+        check_content(existing_inode(state, inode))
         ledger, reporter = self.ledger, self.unsaved.reporters.get(session)
         credit = metadata_pb2.Credit(round=reporter.round if reporter else 0, has_quotas=self.exist)
         growth = ledger.growth(state)

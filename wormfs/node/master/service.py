@@ -214,7 +214,8 @@ class MasterService:
 
     async def perform(self, operation: Operation[Request, Reply], request: Request) -> Reply:
         """Perform a request of the master's own, under leases like any other. Raises what its rule raises."""
-        return cast("Reply", await self._requests.handler(operation)(_OURSELVES, request, None))
+        handler = self.quotas.guarded(self._requests.handler(operation))
+        return cast("Reply", await handler(_OURSELVES, request, None))
 
     async def wait_kept_entries(self) -> None:
         """Return when no session can replay kept entries any more: they come before all other changes."""
