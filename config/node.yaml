@@ -184,3 +184,6 @@ fold_after: 10m
 pack_after: 30d
 # Read on the master. When a file with `dedup: on` has not changed for so long, its stripes are compared with others.
 dedup_after: 10m
+# Read on the master. So often it adds the newest changes to the catalog: the copy of the metadata on the data disks, from
+# which `wormfs rescue` takes names and small files. 0: no catalog is written; one that exists stays, and grows old.
+catalog_every: 5s

@@ -30,6 +30,8 @@ FOR_OTHERS = {
     "Accounts": "AddAccount CreateKey EndLogins FindLogin ListAccounts ListKeys ListLogins LogIn "
     "RemoveAccount RevokeKey SetPassword",
     "Audit": "Check CheckTrail ReadPast ReadTrail Search",
+    "Catalog": "PutCatalogChunk TrimCatalog",
+    "DiskHealth": "ExchangeDiskRecords",
     "Chunks": "CheckChunks DeleteChunks ListChunks",
     "Cluster": "CancelJobs CreateShare ForgetDisk Fsck GetLogMembers GetPolicy GetStatus GrantShare "
     "Heartbeat ListJobs ListPolicies ListShares Locate RegisterNode RemoveShare RepairNow "

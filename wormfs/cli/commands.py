@@ -76,6 +76,7 @@ GROUPS = (
             "api-key": ("api_key", "make API keys, with which programs act for a user"),
             "audit": ("audit", "show who did what: changes of files, logins, refusals, admin operations"),
             "metadata": ("metadata", "compare, back up and restore the metadata; move it to etcd"),
+            "rescue": ("rescue", "copy all files out of the disks of a cluster that has lost its metadata"),
         },
     ),
     Group(

@@ -29,6 +29,7 @@ from wormfs.node.replica.status import ReplicationStatus
 from wormfs.node.snapshots.keeper import SnapshotKeeper
 from wormfs.node.trust.file_records import hand_over
 from wormfs.node.trust.going_over import form_authority
+from wormfs.node.upkeep.catalog import Catalog
 from wormfs.node.upkeep.collector import Collector
 from wormfs.node.upkeep.dedup import Dedup
 from wormfs.node.upkeep.folding import Folding
@@ -144,6 +145,7 @@ class MasterRole:
                 round_ended=health.note_change,
             )
             jobs = Jobs(machine, nodes, links, repair)
+            catalog = Catalog(machine, nodes, links, every_s=parts.config.catalog_every_s)
             share_marker = ShareMarker(machine, master)
             parts.found_damaged = repair.note_damaged
             NodeService(machine, nodes, repair.note_damaged, master.share_keys, parts.access).register(
@@ -157,6 +159,7 @@ class MasterRole:
                 links=links,
                 repair=repair,
                 jobs=jobs,
+                catalog=catalog,
                 share_marker=share_marker,
                 snapshots=SnapshotKeeper(machine, master),
                 savings=ClusterSavings(machine),
@@ -181,6 +184,7 @@ class MasterRole:
             nursery.start_soon(repair.run)
             self._start_saving(master, links, jobs, nursery)
             nursery.start_soon(jobs.run)
+            catalog.start(nursery)
             nursery.start_soon(share_marker.run)
             nursery.start_soon(cluster.snapshots.run)
             nursery.start_soon(cluster.savings.run)

@@ -16,6 +16,7 @@ from wormfs.node.access import AccessCopy
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.audit.past_keeper import PastKeeper
 from wormfs.node.audit.service import AuditService
+from wormfs.node.chunks.catalog_service import CatalogService
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.service import ChunkService
@@ -78,6 +79,7 @@ class NodeParts:
             lambda: self.store, self.pool, self.drain, self._note_damaged, lambda: self.access.table.keys
         )
         chunks.register(self.registry)
+        CatalogService(self.disks, self.pool).register(self.registry)
         self.monitoring = Monitoring(config, self.registry, self.access, chunks.counts, self.disks)
         self.gateway_label = f"gateway of {config.name}"
         self.gateway = Gateways(lambda: list(seeds), self.gateway_label)

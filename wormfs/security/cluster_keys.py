@@ -30,6 +30,13 @@ class ClusterKeys:
         self._file = None if folder is None else folder / _FILE
         self._keys: dict[int, bytes] = {}
 
+    @classmethod
+    def given(cls, printed: Iterable[str]) -> "ClusterKeys":
+        """Keys that are only in memory, each as `printed` shows it. Raises InvalidError."""
+        keys = cls(None)
+        keys._keys = dict(map(_parse, printed))
+        return keys
+
     def _read(self) -> None:
         if self._file is None:
             return

@@ -268,6 +268,7 @@ class NodeConfig:
     fold_after_s: float = setting(duration(1, 30 * 86400), default=600.0)
     pack_after_s: float = setting(duration(0, 3650 * 86400), default=30 * 86400.0)
     dedup_after_s: float = setting(duration(1, 30 * 86400), default=600.0)
+    catalog_every_s: float = setting(duration(0, 86400), default=5.0)
     repair_rate_bytes: int = setting(size(0, 1 << 40), default=256 << 20)
 
     def __post_init__(self) -> None:

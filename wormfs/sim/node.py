@@ -161,6 +161,7 @@ class SimNode:
             metadata=MetadataConfig(engine="etcd", endpoints=(f"{ETCD}:2379",)),
             security=SecurityConfig(enforce=False),
             drain_s=0.5,
+            catalog_every_s=0,
             fold_after_s=self.fold_after_s,
             pack_after_s=self.pack_after_s,
             dedup_after_s=self.dedup_after_s,

@@ -352,6 +352,8 @@ def _refuse_foreign_files(path: Path) -> None:
     """A folder with somebody else's files is most likely a mistyped path."""
     ours = {
         layout.CHUNKS_NAME,
+        layout.CATALOG_NAME,
+        layout.HEALTH_NAME,
         layout.TEMPORARY_NAME,
         "metadata",
         new_name(layout.IDENTITY_NAME),

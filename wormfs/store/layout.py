@@ -2,6 +2,7 @@
 
     disk/wormfs-disk.json                                     whose disk this is
     disk/chunks/{folder:03d}/{file:016x}/{stripe_id:016x}.{index:02d}
+    disk/catalog/{series:016x}-{number:016x}.{index:02d}      chunks of the catalog
     disk/tmp/                                                 chunks being written
     disk/metadata/                                            the metadata engine's
 
@@ -18,6 +19,8 @@ from wormfs.core.types import ChunkKey
 
 IDENTITY_NAME: Final = "wormfs-disk.json"
 CHUNKS_NAME: Final = "chunks"
+CATALOG_NAME: Final = "catalog"
+HEALTH_NAME: Final = "wormfs-health.json"
 TEMPORARY_NAME: Final = "tmp"
 FOLDER_COUNT: Final = 1000
 
@@ -63,6 +66,17 @@ def parse_chunk_name(file_name: str, name: str) -> ChunkKey | None:
         return None
     key = ChunkKey(int(file_name, 16), int(match[1], 16), int(match[2]))
     return key if chunk_name(key) == name else None
+
+
+def catalog_name(key: ChunkKey) -> str:
+    """Name of a chunk file in the disk's `catalog` folder. `key.file` is the series."""
+    return f"{key.file:016x}-{chunk_name(key)}"
+
+
+def parse_catalog_name(name: str) -> ChunkKey | None:
+    """Return the key of a chunk file of the catalog, None for anything else."""
+    series, _, rest = name.partition("-")
+    return parse_chunk_name(series, rest)
 
 
 def pack_cursor(key: ChunkKey) -> bytes:

@@ -13,6 +13,7 @@ from tests.unit.node.serving import open_machine, run_master
 from wormfs.core.records import Stripe
 from wormfs.core.types import ChunkKey
 from wormfs.metadata.master.machine import Machine
+from wormfs.node.chunks.catalog_service import CatalogService
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.service import ChunkService
 from wormfs.node.master.links import NodeLinks
@@ -172,6 +173,7 @@ async def one_node(folder: Path, free_bytes: Sequence[int] = (ROOMY,) * 4) -> As
     ChunkService(lambda: store, store.pool, Drain(), lambda disk, key: damaged.append((disk, key))).register(
         registry
     )
+    CatalogService(disks, store.pool).register(registry)
     try:
         async with trio.open_nursery() as nursery:
             await nursery.start(machine.keeper.run)

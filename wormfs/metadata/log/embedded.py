@@ -6,7 +6,7 @@ thread.
 """
 
 import uuid
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -37,6 +37,7 @@ class EmbeddedLog:
         self.holding = False  # `append` keeps entries in memory, until `release`
         self._held: list[bytes] = []  # packed records behind `last_sequence`; all fit the open segments
         self._held_bytes = 0
+        self.tap: Callable[[bytes], None] | None = None  # gets the packed records of each write
 
     @classmethod
     def open(
@@ -169,8 +170,11 @@ class EmbeddedLog:
         """Write the held records at the end of every copy. After an error they are still held."""
         if not self._held:
             return
-        self.copies.append(b"".join(self._held))
+        records = b"".join(self._held)
+        self.copies.append(records)
         self.last_sequence += len(self._held)
+        if self.tap is not None:
+            self.tap(records)
         self.log_bytes += self._held_bytes
         self._held, self._held_bytes = [], 0
         if self._appended is not None:

@@ -14,6 +14,7 @@ from wormfs.core.survival import ANY, Part, new_stripes, survival
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
 from wormfs.metadata.state.convert import policy_message
+from wormfs.node.admin.disk_care import add_disk_care
 from wormfs.node.admin.jobs import job_reports
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.admin.operations import Cluster, operation
@@ -73,6 +74,7 @@ async def get_status(cluster: Cluster, _: Principal, __: pb.GetStatusRequest) ->
     )
     problems += _crowded(cluster, reply)
     problems += _without_keys(cluster, reply)
+    problems = sorted([*problems, *add_disk_care(cluster, reply)], key=lambda problem: problem.grade)
     for problem in problems:
         reply.problems.add(
             text=problem.text,

@@ -41,6 +41,25 @@ def id_from(key: ChunkKey) -> chunk_pb2.ChunkId:
     return chunk_pb2.ChunkId(file=key.file, stripe_id=key.stripe_id, index=key.index)
 
 
+def header_from(request: chunk_pb2.PutChunkRequest, length_bytes: int) -> ChunkHeader:
+    """The header for a chunk of that length."""
+    return ChunkHeader(
+        cluster_id=request.cluster_id,
+        file=request.chunk.file,
+        stripe_id=request.chunk.stripe_id,
+        stripe_index=request.stripe_index,
+        stripe_size_bytes=request.stripe_size_bytes,
+        chunk_index=request.chunk.index,
+        k=request.k,
+        m=request.m,
+        codec=request.codec,
+        stripe_length_bytes=request.stripe_length_bytes,
+        chunk_length_bytes=length_bytes,
+        checksums=request.checksums,
+        compressed=request.compressed,
+    )
+
+
 def _info_message(info: ChunkInfo) -> chunk_pb2.ChunkInfo:
     return chunk_pb2.ChunkInfo(
         chunk=id_from(info.key), length_bytes=info.length_bytes, path=info.path, problem=info.problem
@@ -134,21 +153,7 @@ class ChunkService:
                 raise WrongClusterError(
                     f"the chunk is for cluster {request.cluster_id}, this node belongs to {store.cluster_id}"
                 )
-            header = ChunkHeader(
-                cluster_id=request.cluster_id,
-                file=request.chunk.file,
-                stripe_id=request.chunk.stripe_id,
-                stripe_index=request.stripe_index,
-                stripe_size_bytes=request.stripe_size_bytes,
-                chunk_index=request.chunk.index,
-                k=request.k,
-                m=request.m,
-                codec=request.codec,
-                stripe_length_bytes=request.stripe_length_bytes,
-                chunk_length_bytes=buffer.length_bytes,
-                checksums=request.checksums,
-                compressed=request.compressed,
-            )
+            header = header_from(request, buffer.length_bytes)
             name = (request.disk, header.key)
             if name not in self._deleted:
                 with self._drain.work():

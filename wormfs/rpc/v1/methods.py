@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, replication_pb2, shares_pb2, snapshots_pb2, space_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, replication_pb2, shares_pb2, snapshots_pb2, space_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -40,6 +40,9 @@ CHUNKS_GET_CHUNK = Method("wormfs.v1.Chunks/GetChunk", chunk_pb2.GetChunkRequest
 CHUNKS_DELETE_CHUNKS = Method("wormfs.v1.Chunks/DeleteChunks", chunk_pb2.DeleteChunksRequest, chunk_pb2.DeleteChunksReply)
 CHUNKS_LIST_CHUNKS = Method("wormfs.v1.Chunks/ListChunks", chunk_pb2.ListChunksRequest, chunk_pb2.ListChunksReply)
 CHUNKS_CHECK_CHUNKS = Method("wormfs.v1.Chunks/CheckChunks", chunk_pb2.CheckChunksRequest, chunk_pb2.CheckChunksReply)
+CATALOG_PUT_CATALOG_CHUNK = Method("wormfs.v1.Catalog/PutCatalogChunk", chunk_pb2.PutChunkRequest, chunk_pb2.PutChunkReply)
+CATALOG_TRIM_CATALOG = Method("wormfs.v1.Catalog/TrimCatalog", disk_care_pb2.TrimCatalogRequest, disk_care_pb2.TrimCatalogReply)
+DISKHEALTH_EXCHANGE_DISK_RECORDS = Method("wormfs.v1.DiskHealth/ExchangeDiskRecords", disk_care_pb2.DiskRecordsRequest, disk_care_pb2.DiskRecordsReply)
 SPACE_SET_SETTINGS = Method("wormfs.v1.Space/SetSettings", space_pb2.SetSettingsRequest, space_pb2.PlaceSettings)
 SPACE_LIST_SETTINGS = Method("wormfs.v1.Space/ListSettings", space_pb2.ListSettingsRequest, space_pb2.ListSettingsReply)
 SPACE_GET_USAGE = Method("wormfs.v1.Space/GetUsage", space_pb2.GetUsageRequest, space_pb2.UsageReply)
