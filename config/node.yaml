@@ -165,6 +165,16 @@ audit:
   # A syslog server that gets each record, too: host:port (TCP), or the socket of this machine's own syslog.
   # send_to: unix:/dev/log
 
+# Finds disks that are about to fail, and takes them out: docs/disks.md.
+disk_health:
+  # So often the master asks all nodes about their disks. 0: this node neither watches nor judges disks.
+  every: 10s
+  # Read on the master. false: a failing disk is only reported, and not drained.
+  take_out: true
+  # The command that reads SMART, if it is installed. It must run as root. "": SMART is not read.
+  smartctl: smartctl
+  smart_every: 1h
+
 # What follows but for `drain` counts on the master: the same on every node that may become it.
 # How long a mount may trust its caches without word from the master; also how long operations can
 # pause after a mount or the master died.

@@ -92,6 +92,22 @@ groups:
           summary: "The last scrub of {{ $labels.job }} found {{ $value }} problems"
           description: "The master's log names the disks. Replace a disk that keeps failing."
 
+      - alert: WormFSDiskSuspect
+        expr: max by (job, name, disk) (wormfs_cluster_disk_grade) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Disk {{ $labels.disk }} of {{ $labels.name }} shows signs of wear"
+          description: "`wormfs disk health` says which. Have a spare at hand."
+
+      - alert: WormFSDiskFailing
+        expr: max by (job, name, disk) (wormfs_cluster_disk_grade) == 2
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Disk {{ $labels.disk }} of {{ $labels.name }} is failing"
+          description: "Replace it. `wormfs status` says whether it is drained."
+
       - alert: WormFSDiskFull
         expr: max by (job) (wormfs_cluster_problems{problem="DiskFull"}) > 0
         for: 1m

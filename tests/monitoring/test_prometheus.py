@@ -20,12 +20,15 @@ import yaml
 from tests.harness import Cluster, run, run_well, wait_until
 from tests.monitoring.watched import DOCS, ask, fetch, free_address, metrics_address, prepared
 from wormfs.cli.dev_layout import DevSize
+from wormfs.core.disk_health import Day
 from wormfs.core.identities import Identity, Kind
 from wormfs.node.monitoring.forecast import DAY_S, sample_of
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1.monitoring_pb2 import Ledger
 from wormfs.security.authority import AUTHORITY_VALID_DAYS, Authority
 from wormfs.security.offline import give_identity
+from wormfs.store.disk_history import History
+from wormfs.store.layout import HEALTH_NAME
 
 pytestmark = [pytest.mark.unsampled, pytest.mark.cluster, pytest.mark.fuse]
 FOR_S = 60
@@ -162,7 +165,8 @@ LOSSES = (
     "NoMaster MountDisconnected",
 )
 NEGLECT = (
-    "BackupOld SpaceRunsOut CertificateExpires ReceiverFailing DiskFull SpaceLow ProcessStalls",
+    "BackupOld SpaceRunsOut CertificateExpires ReceiverFailing DiskFull SpaceLow ProcessStalls "
+    "DiskSuspect DiskFailing",
     "MetadataProblem CannotWrite JobStuck",
 )
 
@@ -210,7 +214,7 @@ def _fill(disk: Path, free_bytes: int) -> None:
 
 
 def _age(cluster: Cluster) -> None:
-    """Give the node a past: an old backup, a day in which its disks filled, an authority near its end."""
+    """Give the node a past: an old backup, a day in which its disks filled, an old authority, I/O errors."""
     status, now = ask(cluster, 1, m.CLUSTER_GET_STATUS), datetime.datetime.now(datetime.UTC)
     cluster.stop(1)
     cluster_id, now_s = status.map.cluster_id, int(now.timestamp())
@@ -221,13 +225,20 @@ def _age(cluster: Cluster) -> None:
     old = Authority.form(cluster_id, now - datetime.timedelta(days=AUTHORITY_VALID_DAYS - 10))
     identity = Identity(cluster_id, Kind.NODE, "node-1")
     give_identity(cluster.folder / "node-1/security", old, identity, now, may_be_master=True)
+    for count, disk in enumerate(status.map.disks[:2], 1):
+        history = History(disk.uuid)
+        history.add(Day(int(now_s // DAY_S), io_errors=count))
+        (Path(disk.path) / HEALTH_NAME).write_bytes(history.packed())
     cluster.start(1)
 
 
 @pytest.mark.timeout(1200)
 def test_a_neglected_server(programs: Path, short_folder: Callable[[], Path]) -> None:
     size, alerts = DevSize(1, 3, 1, 1, "embedded"), {"command": "false"}
-    with _watched(programs, short_folder(), size, alerts=alerts) as (cluster, prometheus):
+    with _watched(programs, short_folder(), size, alerts=alerts, disk_health={"take_out": False}) as (
+        cluster,
+        prometheus,
+    ):
 
         def stall() -> None:
             os.kill(cluster.pid(1), signal.SIGSTOP)

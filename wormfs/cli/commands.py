@@ -67,7 +67,7 @@ GROUPS = (
             "scrub": ("jobs", "find and rebuild damaged chunks before they are needed"),
             "pack": ("dedup", "move small files out of the metadata, into stripes that they share"),
             "dedup": ("dedup", "store equal stripes only once"),
-            "disk": ("disk", "drain, replace and forget disks"),
+            "disk": ("disk", "show the health of disks; drain, replace and forget disks"),
             "node": ("jobs", "drain a node before it is removed; wait until a node is ready"),
             "members": ("members", "list, add, remove and recover etcd's members"),
             "token": ("token", "let new machines join the cluster"),

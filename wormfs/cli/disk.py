@@ -1,8 +1,9 @@
-"""`wormfs disk`: drain, replace and forget disks."""
+"""`wormfs disk`: watch, drain, replace and forget disks."""
 
 import argparse
 
 from wormfs.cli.connection import add_cluster_options, call_master, target_of
+from wormfs.cli.disk_health import add_health_parser
 from wormfs.cli.jobs import add_job_options, run_job
 from wormfs.cli.parsing import Subparsers, command, command_with_actions, positive_int
 from wormfs.rpc import methods
@@ -15,6 +16,7 @@ _HELP = "as `wormfs status` shows it"
 def add_parsers(subparsers: Subparsers) -> None:
     """Add the actions of `disk`."""
     actions = command_with_actions(subparsers, "disk")
+    add_health_parser(actions)
     drain = command(
         actions,
         "drain",

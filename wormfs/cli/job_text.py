@@ -2,6 +2,7 @@
 
 import os
 
+from wormfs.core.jobs import SCRUBS
 from wormfs.core.wording import counted, human_bytes, human_time
 from wormfs.rpc.v1 import job_pb2
 
@@ -10,6 +11,7 @@ _DONE_WORD = {
     job_pb2.JOB_KIND_SCRUB: "checked",
     job_pb2.JOB_KIND_PACK: "packed",
     job_pb2.JOB_KIND_DEDUP: "compared",
+    job_pb2.JOB_KIND_PARITY: "checked",
 }
 
 
@@ -23,6 +25,7 @@ def job_name(job: job_pb2.Job) -> str:
         job_pb2.JOB_KIND_PACK: "pack",
         job_pb2.JOB_KIND_DEDUP: "dedup",
         job_pb2.JOB_KIND_SCRUB: "deep scrub" if job.deep else "scrub",
+        job_pb2.JOB_KIND_PARITY: "parity scrub",
     }.get(job.kind, f"job {job.number}")
     return f"{name} {os.fsdecode(job.path)}" if job.path else name
 
@@ -32,7 +35,7 @@ def job_text(report: job_pb2.JobReport) -> str:
     job = report.job
     name = job_name(job)
     done = f"{human_bytes(job.done_bytes)} {_DONE_WORD.get(job.kind, 'moved')}"
-    if job.kind == job_pb2.JOB_KIND_SCRUB:
+    if job.kind in SCRUBS:
         done += f", {counted(len(job.found), 'problem')}" if job.found else ", all well"
     if job.state == job_pb2.JOB_STATE_DONE:
         return f"{name}: done, {done}"

@@ -39,10 +39,12 @@ def add_parsers(subparsers: Subparsers) -> None:
             "wormfs scrub --watch               # is every chunk where it should be?",
             "wormfs scrub --deep                # read every byte; rests while users work",
             "wormfs scrub --deep /photos --watch",
+            "wormfs scrub --parity --watch      # also: do the chunks of each stripe fit together?",
         ],
     )
     scrub.add_argument("path", nargs="?", default="", metavar="PATH", help="only this file or directory")
     scrub.add_argument("--deep", action="store_true", help="read every byte, not only headers")
+    scrub.add_argument("--parity", action="store_true", help="read every byte, and check the parity")
     add_job_options(scrub)
     actions = command_with_actions(subparsers, "node")
     drain = command(
@@ -73,9 +75,9 @@ def _rebalance(arguments: argparse.Namespace) -> int:
 
 def _scrub(arguments: argparse.Namespace) -> int:
     target, (path,) = places_of(arguments, [arguments.path or "/"])
-    request = cluster_pb2.StartJobRequest(
-        kind=job_pb2.JOB_KIND_SCRUB, path=os.fsencode(path), deep=arguments.deep
-    )
+    kind = job_pb2.JOB_KIND_PARITY if arguments.parity else job_pb2.JOB_KIND_SCRUB
+    deep = arguments.deep and not arguments.parity
+    request = cluster_pb2.StartJobRequest(kind=kind, path=os.fsencode(path), deep=deep)
     return run_job(target, arguments, request)
 
 
@@ -104,7 +106,7 @@ def run_job(target: Target, arguments: argparse.Namespace, request: cluster_pb2.
             print("\n".join([*report.job.found, job_text(report)]))
         if not arguments.cancel and not arguments.watch:
             print("`wormfs status` says how far it is")
-    return int(any(report.job.found for report in reports))
+    return int(any(report.job.found for report in reports if report.job.kind != job_pb2.JOB_KIND_DRAIN))
 
 
 def watch(target: Target, number: int) -> job_pb2.JobReport:

@@ -17,6 +17,10 @@ class JobKind(IntEnum):
     SCRUB = 4  # check what is on the disks
     PACK = 130  # pack the small files of a directory
     DEDUP = 131  # let the files of a directory share stripes that are equal
+    PARITY = 140  # a deep scrub that also checks whether the chunks of each stripe fit together
+
+
+SCRUBS = (JobKind.SCRUB, JobKind.PARITY)
 
 
 class JobState(IntEnum):
@@ -45,7 +49,7 @@ class Job(NamedTuple):
     began_ns: int = 0  # since 1970 UTC
     ended_ns: int = 0  # 0: it runs
     problem: str = ""  # why it cannot go on now; one line
-    found: tuple[str, ...] = ()  # what a scrub found; a line each
+    found: tuple[str, ...] = ()  # what a scrub found, or why the master began a drain by itself; a line each
 
     @property
     def runs(self) -> bool:

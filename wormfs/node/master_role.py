@@ -32,6 +32,7 @@ from wormfs.node.trust.going_over import form_authority
 from wormfs.node.upkeep.catalog import Catalog
 from wormfs.node.upkeep.collector import Collector
 from wormfs.node.upkeep.dedup import Dedup
+from wormfs.node.upkeep.disk_watch import DiskWatch
 from wormfs.node.upkeep.folding import Folding
 from wormfs.node.upkeep.health import Health
 from wormfs.node.upkeep.jobs import Jobs
@@ -145,6 +146,7 @@ class MasterRole:
                 round_ended=health.note_change,
             )
             jobs = Jobs(machine, nodes, links, repair)
+            disk_watch = DiskWatch(machine, nodes, links, repair, jobs, parts.config.disk_health)
             catalog = Catalog(machine, nodes, links, every_s=parts.config.catalog_every_s)
             share_marker = ShareMarker(machine, master)
             parts.found_damaged = repair.note_damaged
@@ -160,6 +162,7 @@ class MasterRole:
                 repair=repair,
                 jobs=jobs,
                 catalog=catalog,
+                disk_watch=disk_watch,
                 share_marker=share_marker,
                 snapshots=SnapshotKeeper(machine, master),
                 savings=ClusterSavings(machine),
@@ -185,6 +188,7 @@ class MasterRole:
             self._start_saving(master, links, jobs, nursery)
             nursery.start_soon(jobs.run)
             catalog.start(nursery)
+            disk_watch.start(nursery)
             nursery.start_soon(share_marker.run)
             nursery.start_soon(cluster.snapshots.run)
             nursery.start_soon(cluster.savings.run)

@@ -17,6 +17,7 @@ from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.audit.past_keeper import PastKeeper
 from wormfs.node.audit.service import AuditService
 from wormfs.node.chunks.catalog_service import CatalogService
+from wormfs.node.chunks.disk_records import DiskRecords
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.service import ChunkService
@@ -80,6 +81,8 @@ class NodeParts:
         )
         chunks.register(self.registry)
         CatalogService(self.disks, self.pool).register(self.registry)
+        self.disk_records = DiskRecords(self.disks, config.disk_health, config.home)
+        self.disk_records.register(self.registry)
         self.monitoring = Monitoring(config, self.registry, self.access, chunks.counts, self.disks)
         self.gateway_label = f"gateway of {config.name}"
         self.gateway = Gateways(lambda: list(seeds), self.gateway_label)
@@ -124,6 +127,7 @@ class NodeParts:
         if self.log_members is not None:
             nursery.start_soon(self.log_members.run)
         await self.monitoring.start(nursery)
+        self.disk_records.start(nursery)
         streams = partial(serve_streams, admission=self.admission)
         addresses = await nursery.start(streams, self.registry, self.config.stream_addresses())
         if self.config.grpc_listen:

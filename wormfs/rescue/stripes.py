@@ -52,9 +52,9 @@ class StoredStripe:
                 self._files[index] = fitting
 
     def read(self, start_bytes: int, end_bytes: int) -> list[bytes]:
-        """One range of each data chunk, from a block's border to another one, or to the chunks' end.
+        """One range of each data chunk: whole checksum blocks.
 
-        Raises TooFewChunksError if a block cannot be had for sure, InvalidError if the codec is not available.
+        Raises TooFewChunksError if a block cannot be had for sure, InvalidError without the codec.
         """
         if len(self._files) < self.shape.k:
             raise self._too_few(len(self._files))

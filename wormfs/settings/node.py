@@ -238,6 +238,16 @@ class AuditConfig:
 
 
 @dataclass(frozen=True, slots=True)
+class DiskHealthConfig:
+    """`disk_health:`."""
+
+    every_s: float = setting(duration(0, 3600), default=10.0)
+    take_out: bool = setting(BOOLEAN, default=True)
+    smartctl: str = setting(optional(FULL_TEXT), default="smartctl")
+    smart_every_s: float = setting(duration(1, 30 * 86400), default=3600.0)
+
+
+@dataclass(frozen=True, slots=True)
 class NodeConfig:
     """node.yaml; config/node.yaml explains every key."""
 
@@ -261,6 +271,7 @@ class NodeConfig:
     admin: AdminConfig = section(AdminConfig)  # noqa: RUF009
     log: LogConfig = section(LogConfig)  # noqa: RUF009
     audit: AuditConfig = section(AuditConfig)  # noqa: RUF009
+    disk_health: DiskHealthConfig = section(DiskHealthConfig)  # noqa: RUF009
     lease_s: float = setting(duration(1, 60), default=6.0)
     silent_after_s: float = setting(duration(1, 600), default=3.0)
     drain_s: float = setting(duration(0, 600), default=10.0)

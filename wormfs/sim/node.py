@@ -22,7 +22,14 @@ from wormfs.node.master import service as master_service
 from wormfs.node.monitoring.service import Monitoring
 from wormfs.node.node import run_node
 from wormfs.rpc.v1 import replication_pb2
-from wormfs.settings.node import ClusterConfig, MetadataConfig, NodeConfig, PolicyConfig, SecurityConfig
+from wormfs.settings.node import (
+    ClusterConfig,
+    DiskHealthConfig,
+    MetadataConfig,
+    NodeConfig,
+    PolicyConfig,
+    SecurityConfig,
+)
 from wormfs.sim.clocks import MachineClock
 from wormfs.sim.disk import SimDisk
 from wormfs.sim.etcd import NAME as ETCD
@@ -162,6 +169,7 @@ class SimNode:
             security=SecurityConfig(enforce=False),
             drain_s=0.5,
             catalog_every_s=0,
+            disk_health=DiskHealthConfig(every_s=0),
             fold_after_s=self.fold_after_s,
             pack_after_s=self.pack_after_s,
             dedup_after_s=self.dedup_after_s,

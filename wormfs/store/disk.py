@@ -6,9 +6,11 @@ import json
 import logging
 import os
 import uuid as uuids
+from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from time import perf_counter
 from typing import Any, Final, TypedDict
 
 from wormfs.core.errors import DiskError, NoSpaceError, UnavailableError, WormError, WrongClusterError
@@ -22,6 +24,8 @@ _RESERVE_FRACTION: Final = 100  # one part in
 _PROBE_NAME: Final = "probe"
 _GONE: Final = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ESTALE})
 _FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
+_BROKEN: Final = frozenset({errno.EIO, errno.EUCLEAN, errno.EBADMSG, errno.ENODATA, errno.EROFS})
+"""What a failing drive causes; a file system turns read-only after errors. Not a wrong owner, for example."""
 _OUR_LIMITS: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN, errno.EINTR})
 
 
@@ -65,6 +69,8 @@ class Disk:
         self.problem = ""
         self.may_return = False
         self.direct = False  # O_DIRECT works here
+        self.io_errors = 0  # each took the disk offline
+        self.probes_s: deque[float] = deque(maxlen=8)  # how long test writes took; the node takes them out
         self._device = 0
         self.total_bytes = 0
         self.free_bytes = 0
@@ -206,6 +212,7 @@ class Disk:
             return NoSpaceError(text)
         if code in _OUR_LIMITS:
             return UnavailableError(text)
+        self.io_errors += self.online and code in _BROKEN
         self.fail(f"{doing}: {error.strerror or error}", may_return=code in _GONE)
         return DiskError(text)
 
@@ -233,7 +240,9 @@ class Disk:
                 logger.warning("disk %d (%s) is back", self.number, self.path)
             self._measure_space()
             if probe:
+                began_s = perf_counter()
                 self._probe()
+                self.probes_s.append(perf_counter() - began_s)
         except OSError as error:
             if error.errno not in _FULL:
                 self.failure(error, "health check")
@@ -354,6 +363,7 @@ def _refuse_foreign_files(path: Path) -> None:
         layout.CHUNKS_NAME,
         layout.CATALOG_NAME,
         layout.HEALTH_NAME,
+        new_name(layout.HEALTH_NAME),
         layout.TEMPORARY_NAME,
         "metadata",
         new_name(layout.IDENTITY_NAME),

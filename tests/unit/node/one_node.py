@@ -69,6 +69,7 @@ class OneNode:
     damaged: list[tuple[int, ChunkKey]]
     nursery: trio.Nursery
     rounds: Rounds
+    registry: Registry
 
     def make_file(self, name: bytes = b"file") -> tuple[int, int]:
         """An empty file, and a session to write it in."""
@@ -77,15 +78,15 @@ class OneNode:
         return made.attributes.inode, self.machine.sessions.open("writer")
 
     async def write(
-        self, inode: int, session: int, content: bytes, disks: Sequence[int]
+        self, inode: int, session: int, content: bytes, disks: Sequence[int], m: int = 1
     ) -> metadata_pb2.CommitWriteRequest:
-        """Store whole stripes with one parity chunk on these disks; what commits them."""
-        k = len(disks) - 1
+        """Store whole stripes with `m` parity chunks on these disks; what commits them."""
+        k = len(disks) - m
         length = k * CHUNK_BYTES
         count = len(content) // length
         asked = metadata_pb2.AllocateStripesRequest(inode=inode, count=count)
         asked.caller.session_id = session
-        place = types_pb2.Stripe(codec=types_pb2.CODEC_ZFEC, k=k, m=1, disks=disks)
+        place = types_pb2.Stripe(codec=types_pb2.CODEC_ZFEC, k=k, m=m, disks=disks)
         given: Any = self.machine.allocate(asked, [place] * count).reply
         query = filesystem_pb2.GetAttrRequest(inode=inode)
         attributes: Any = self.machine.execute(query).reply
@@ -93,7 +94,7 @@ class OneNode:
         commit = metadata_pb2.CommitWriteRequest(inode=inode)
         commit.caller.session_id = session
         for index, each in enumerate(given.stripes):
-            whole = Stripe(index, each.stripe_id, each.codec, k, 1, CHUNK_BYTES, length, length, tuple(disks))
+            whole = Stripe(index, each.stripe_id, each.codec, k, m, CHUNK_BYTES, length, length, tuple(disks))
             data = bytearray(content[index * length :][:length])
             await self.copier.write(inode, whole, each, data, stripe_size_bytes)
             each.index, each.length_bytes, each.valid_bytes = index, length, length
@@ -184,7 +185,9 @@ async def one_node(folder: Path, free_bytes: Sequence[int] = (ROOMY,) * 4) -> As
             await nursery.start(run_master, master)
             links = NodeLinks(nodes, nursery)
             copier = StripeCopier(links, machine.cluster.id)
-            yield OneNode(machine, nodes, master, links, copier, store, disks, damaged, nursery, Rounds())
+            yield OneNode(
+                machine, nodes, master, links, copier, store, disks, damaged, nursery, Rounds(), registry
+            )
             nursery.cancel_scope.cancel()
     finally:
         store.close()

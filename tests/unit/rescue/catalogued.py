@@ -10,6 +10,7 @@ from pathlib import Path
 import trio
 
 from tests.unit.node.one_node import ROOMY, OneNode, one_node
+from tests.waiting import until
 from wormfs.node.upkeep.catalog import Catalog
 from wormfs.rescue.disks import Disks
 from wormfs.rescue.report import Report
@@ -43,9 +44,7 @@ class Catalogued:
 
     async def current(self) -> None:
         """Return when the catalog has every change."""
-        with trio.fail_after(20):
-            while self.catalog.status().sequence < self.node.machine.sequence:  # noqa: ASYNC110
-                await trio.sleep(0.01)
+        await until(lambda: self.catalog.status().sequence >= self.node.machine.sequence, "it is current")
 
     def chunks(self) -> list[Path]:
         """The catalog's files, by name."""

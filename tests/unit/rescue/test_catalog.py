@@ -6,9 +6,9 @@ from pathlib import Path
 from random import Random
 
 import pytest
-import trio
 
 from tests.unit.rescue.catalogued import Catalogued, catalogued
+from tests.waiting import until
 from wormfs.core.catalog import place_catalog
 from wormfs.core.placement import DiskView
 from wormfs.node.upkeep import catalog
@@ -79,9 +79,7 @@ async def test_a_drained_disk_is_not_needed_any_more(tmp_path: Path) -> None:
     async with catalogued(tmp_path) as one:
         await add_files(one, "a")
         one.node.nodes.drained = frozenset({1})
-        with trio.fail_after(20):
-            while os.listdir(one.node.disks[0].path / "catalog"):  # noqa: ASYNC110
-                await trio.sleep(0.01)
+        await until(lambda: not os.listdir(one.node.disks[0].path / "catalog"), "the old chunks are deleted")
         assert await names_in(one, 1, 2, 3) == ["a"]
 
 
@@ -100,9 +98,7 @@ async def test_the_next_master_wins_although_its_clock_is_behind(tmp_path: Path)
         (ahead,) = series_of(one)
         one.start()
         await add_files(one, "a")
-        with trio.fail_after(20):
-            while ahead in series_of(one):  # noqa: ASYNC110
-                await trio.sleep(0.01)
+        await until(lambda: ahead not in series_of(one), "the old chunks are deleted")
         assert min(series_of(one)) > ahead
         assert await names_in(one) == ["a"]
 

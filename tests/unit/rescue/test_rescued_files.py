@@ -7,12 +7,12 @@ from random import Random
 
 import pytest
 
-from tests.unit.node.one_node import CHUNK_BYTES, OneNode
+from tests.unit.node.chunk_damage import chunk_file, flip
+from tests.unit.node.one_node import CHUNK_BYTES
 from tests.unit.rescue.catalogued import Catalogued, catalogued
 from wormfs.codec.checksums import block_checksums
-from wormfs.codec.chunk_format import HEADER_BYTES, pack_header, parse_header
+from wormfs.codec.chunk_format import pack_header, parse_header
 from wormfs.core.errors import InvalidError
-from wormfs.core.owners import chunk_key
 from wormfs.rescue import target
 from wormfs.rescue.disks import Disks
 from wormfs.rpc.v1 import filesystem_pb2
@@ -20,21 +20,6 @@ from wormfs.rpc.v1 import filesystem_pb2
 BLOCK = 16384
 CONTENT = Random(1).randbytes(4 * CHUNK_BYTES)
 """Two stripes."""
-
-
-def chunk_file(node: OneNode, inode: int, stripe: int, index: int) -> Path:
-    record = node.stripes(inode)[stripe]
-    return node.store.chunk_path(record.disks[index], chunk_key(inode, record, index))
-
-
-def flip(path: Path, offset_bytes: int, *, fix_checksums: bool = False) -> None:
-    """Change one byte of a chunk's data."""
-    stored = path.read_bytes()
-    header, data = parse_header(stored).header, bytearray(stored[HEADER_BYTES:])
-    data[offset_bytes] ^= 0x55
-    path.write_bytes(
-        pack_header(replace(header, checksums=block_checksums(data)) if fix_checksums else header) + data
-    )
 
 
 async def stored_file(one: Catalogued) -> int:

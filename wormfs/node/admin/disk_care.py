@@ -6,6 +6,7 @@ from wormfs.core.wording import human_time
 from wormfs.node.admin.operations import Cluster
 from wormfs.node.admin.problems import Grade, Problem
 from wormfs.rpc.v1 import cluster_pb2 as pb
+from wormfs.rpc.v1 import job_pb2
 
 CATALOG_LATE_S = 600.0
 """Longer than a copy of a large state takes."""
@@ -19,5 +20,50 @@ def add_disk_care(cluster: Cluster, reply: pb.StatusReply) -> Iterator[Problem]:
             text = (
                 f"the catalog for `wormfs rescue` lacks the changes of {human_time(reply.catalog.behind_s)}"
             )
-            remedy = reply.catalog.problem or "the master is still writing it"
-            yield Problem(Grade.NOTE, text, remedy, "CatalogOld")
+            yield Problem(
+                Grade.NOTE, text, reply.catalog.problem or "the master is still writing it", "CatalogOld"
+            )
+    if cluster.disk_watch is not None:
+        reply.disk_health.extend(cluster.disk_watch.verdicts())
+        yield from disk_problems(reply)
+
+
+def disk_problems(reply: pb.StatusReply) -> Iterator[Problem]:
+    """Of disks that are online: an offline disk is a problem already."""
+    nodes = {node.number: node.name for node in reply.map.nodes}
+    online = {disk.number: disk for disk in reply.map.disks if disk.state == pb.DISK_STATE_ONLINE}
+    drains = [each.job for each in reply.jobs if each.job.state != job_pb2.JOB_STATE_CANCELLED]
+    for verdict in reply.disk_health:
+        disk = online.get(verdict.history.disk)
+        if disk is None or not (verdict.reasons or verdict.taken_out):
+            continue
+        subject = f"disk {disk.number}"
+        drain = next((job for job in drains if disk.number in job.disks), None)
+        reasons = drain.found if drain is not None and drain.found else verdict.reasons
+        is_failing = verdict.grade == "failing" or verdict.taken_out
+        text = f"{subject} ({disk.path} of {nodes[disk.node]}) is {'failing' if is_failing else 'suspect'}: "
+        text += "; ".join(reasons)
+        undo = f"to take it back: `wormfs disk drain {disk.number} --cancel`"
+        if not is_failing:
+            yield Problem(
+                Grade.NOTE, text, "see `wormfs disk health`, and have a spare at hand", "DiskSuspect", subject
+            )
+        elif drain is None:
+            yield Problem(
+                Grade.DEGRADED,
+                f"{text}; it is not taken out: {verdict.left_in}",
+                "replace it",
+                "DiskFailing",
+                subject,
+            )
+        elif drain.state == job_pb2.JOB_STATE_RUNNING:
+            yield Problem(
+                Grade.DEGRADED,
+                f"{text}; it is being drained",
+                f"get a new disk; {undo}",
+                "DiskFailing",
+                subject,
+            )
+        else:
+            remedy = f"remove it, then `wormfs disk forget {disk.number}`; {undo}"
+            yield Problem(Grade.NOTE, f"{text}; it is empty now", remedy, "DiskFailing", subject)

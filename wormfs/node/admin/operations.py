@@ -41,6 +41,7 @@ from wormfs.node.master.service import MasterService
 from wormfs.node.replica.status import ReplicationStatus
 from wormfs.node.snapshots.keeper import SnapshotKeeper
 from wormfs.node.upkeep.catalog import Catalog
+from wormfs.node.upkeep.disk_watch import DiskWatch
 from wormfs.node.upkeep.health import Health
 from wormfs.node.upkeep.jobs import Jobs
 from wormfs.node.upkeep.repair import Repair
@@ -81,6 +82,7 @@ class Cluster:
     """None with the embedded engine, as log_members."""
     log_members: LogMembers | None = None
     catalog: Catalog | None = None
+    disk_watch: DiskWatch | None = None
     trail: Trail = NO_TRAIL
     access: AccessCopy = field(default_factory=AccessCopy)
     """Of the master's node."""

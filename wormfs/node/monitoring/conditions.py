@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
+from wormfs.core.jobs import SCRUBS
 from wormfs.core.room import space_of
 from wormfs.core.wording import counted, human_bytes, human_time
 from wormfs.node.monitoring.forecast import DAY_S, online_disks
@@ -29,7 +30,7 @@ def stripes_at_risk(status: StatusReply) -> int:
 
 def last_scrub(status: StatusReply) -> job_pb2.Job | None:
     """The scrub that was completed last."""
-    jobs = (each.job for each in status.jobs if each.job.kind == job_pb2.JOB_KIND_SCRUB)
+    jobs = (each.job for each in status.jobs if each.job.kind in SCRUBS)
     done = (job for job in jobs if job.state == job_pb2.JOB_STATE_DONE)
     return max(done, key=lambda job: job.ended_ns, default=None)
 

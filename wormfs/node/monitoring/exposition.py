@@ -65,6 +65,7 @@ def add_status(page: Page, status: StatusReply) -> None:
     _add_repair(page, status)
     _add_jobs(page, status)
     _add_metadata(page, status)
+    _add_disk_care(page, status)
 
 
 def _add_health(page: Page, status: StatusReply) -> None:
@@ -87,6 +88,27 @@ def _add_health(page: Page, status: StatusReply) -> None:
         page.gauge(
             "cluster_disk_online", "1 if the disk is served.", disk.state == DISK_STATE_ONLINE, **labels
         )
+
+
+def _add_disk_care(page: Page, status: StatusReply) -> None:
+    if status.catalog.enabled:
+        page.gauge(
+            "catalog_lag_seconds", "The catalog may lack the changes of so long.", status.catalog.behind_s
+        )
+        page.gauge("catalog_bytes", "Size of the catalog on all disks.", status.catalog.stored_bytes)
+    names = {node.number: node.name for node in status.map.nodes}
+    nodes = {disk.number: names.get(disk.node, "") for disk in status.map.disks}
+    for verdict in status.disk_health:
+        history = verdict.history
+        labels = {"disk": str(history.disk), "name": nodes.get(history.disk, "")}
+        grade = 2 if verdict.taken_out else {"suspect": 1, "failing": 2}.get(verdict.grade, 0)
+        page.gauge("cluster_disk_grade", "0: good, 1: suspect, 2: failing or taken out.", grade, **labels)
+        for kind in ("bad_chunks", "io_errors", "bad_sectors"):
+            count = sum(getattr(day, kind) for day in history.days)
+            page.gauge("cluster_disk_faults", "In the disk's history.", count, kind=kind, **labels)
+        if history.probe_count:
+            usual_s = history.usual_probe_us / 1e6
+            page.gauge("cluster_disk_probe_seconds", "Median time of a test write.", usual_s, **labels)
 
 
 def _add_space(page: Page, status: StatusReply) -> None:

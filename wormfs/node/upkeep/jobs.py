@@ -15,7 +15,7 @@ import trio
 from wormfs.core.draining import check_drain
 from wormfs.core.errors import InvalidError, NotFoundError, NotMasterError, WormError
 from wormfs.core.events import Event, JobRemoved, JobSet, NewFormatUsed
-from wormfs.core.jobs import Job, JobKind, JobState, drained_disks, outdated
+from wormfs.core.jobs import SCRUBS, Job, JobKind, JobState, drained_disks, outdated
 from wormfs.core.pacing import rest_s
 from wormfs.core.state import Decision
 from wormfs.core.wording import human_bytes
@@ -100,6 +100,7 @@ class Jobs:
         path: bytes = b"",
         inode: int = 0,
         deep: bool = False,
+        found: tuple[str, ...] = (),
     ) -> Job:
         """Begin a job, or return the one that does the same. core/jobs.py says what the arguments are for.
 
@@ -123,6 +124,7 @@ class Jobs:
             target=target,
             deep=deep,
             began_ns=now_ns,
+            found=found,
         )
         self._tallies.pop(number, None)  # of a job that had this number, and was removed
         first = [NewFormatUsed()] if kind in SAVING else []
@@ -166,8 +168,8 @@ class Jobs:
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._run, _MOVING)
-                nursery.start_soon(self._run, (JobKind.SCRUB,))
                 nursery.start_soon(self._run, SAVING)
+                nursery.start_soon(self._run, SCRUBS)
         except* NotMasterError as group:
             log.info("jobs end: %s", group.exceptions[0])
 
@@ -216,7 +218,7 @@ class Jobs:
 
     async def _round(self, job: Job, tally: Tally) -> bool:
         """Work at all stripes once; True if the job is done."""
-        if job.kind == JobKind.SCRUB:
+        if job.kind in SCRUBS:
             await self._scrub.work(job, tally, lambda: self._save_sometimes(job, tally))
             return self._goes_on(job)
         if job.kind in SAVING:

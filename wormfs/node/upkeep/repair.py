@@ -11,6 +11,7 @@ The mover (mover.py) does the work. When the mastership ends, so does repair.
 """
 
 import logging
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -93,6 +94,10 @@ class Repair:
         self.progress = Progress()
         self.damaged: dict[int, set[int]] = {}
         """Chunks that are known to be missing or damaged: their indexes, by stripe id."""
+        self.doubted: set[int] = set()
+        """Ids of stripes that may have a wrong chunk with right checksums: a rebuild could spread it."""
+        self.bad_chunks = Counter[int]()
+        """By disk, how many chunks this master has found missing or damaged."""
         self.empty_disks: tuple[int, ...] = ()
         self.surveyed_ns = 0
         """When the last survey began."""
@@ -112,6 +117,8 @@ class Repair:
 
         `index`: the place of its stripe in the file, if that is known.
         """
+        if key.stripe_id in self.doubted:
+            return
         known = self.damaged.get(key.stripe_id, set())
         if key.index in known or (not known and len(self.damaged) >= DAMAGED_MAX):
             return
@@ -119,6 +126,7 @@ class Repair:
         if stripe is None or stripe.disks[key.index : key.index + 1] != (disk,):
             return
         self.damaged.setdefault(key.stripe_id, known).add(key.index)
+        self.bad_chunks[disk] += 1
         log.warning("chunk %d of stripe %d on disk %d is to be rebuilt", key.index, key.stripe_id, disk)
         self._changed.set()
 

@@ -1,7 +1,8 @@
 """Scrub: finds rot before it is needed. All chunks that the metadata names must be on their disks, and sound.
 
 It goes through the stripes in order and asks each disk for its chunks of a page: their headers, or with a
-deep scrub every byte. Repair rebuilds what is missing or damaged; then the scrub reports it, with disk and
+deep scrub every byte. A parity scrub fetches the chunks, and compares them (parity_check.py).
+Repair rebuilds what is missing or damaged; then the scrub reports it, with disk and
 file. At the end fsck looks for chunks that nobody needs. The next master goes on where the scrub stopped.
 """
 
@@ -14,7 +15,7 @@ from typing import NamedTuple
 import trio
 
 from wormfs.core.errors import WormError
-from wormfs.core.jobs import Job
+from wormfs.core.jobs import Job, JobKind
 from wormfs.core.owners import chunk_key
 from wormfs.core.pacing import rest_s
 from wormfs.core.records import FileStripe
@@ -26,6 +27,7 @@ from wormfs.node.master.nodes import Nodes
 from wormfs.node.upkeep.fsck import Fsck
 from wormfs.node.upkeep.fsck_names import paths_of, shown
 from wormfs.node.upkeep.name_walk import NameWalk
+from wormfs.node.upkeep.parity_check import ParityCheck
 from wormfs.node.upkeep.repair import Repair
 from wormfs.node.upkeep.tally import Tally
 from wormfs.node.upkeep.walk import PAGE, Page, StripeWalk
@@ -39,6 +41,9 @@ DEEP_BATCH = 16
 """Chunks that a disk is asked for at once; a deep scrub reads a few MiB each time."""
 TIMEOUT_S = 60.0
 FOUND_MAX = 100
+_CONTRADICT = (
+    "contradict each other, and none could be singled out and replaced: compare the file with its original"
+)
 _SEEN_BEFORE = {"missing-chunk", "damaged-chunk", "offline-disk"}
 """Problems that fsck reports again: the scrub has them already, and fsck passes new damage to repair."""
 
@@ -66,6 +71,7 @@ class Scrub:
         self._nodes = nodes
         self._links = links
         self._repair = repair
+        self._parity = ParityCheck(machine, nodes, links)
 
     async def work(self, job: Job, tally: Tally, save: Callable[[], bool]) -> None:
         """Check everything once. `save` is called after each page; False: the job was cancelled.
@@ -90,6 +96,9 @@ class Scrub:
 
     async def _check(self, page: Page, job: Job, tally: Tally) -> None:
         """Check a page of stripes, and have repair rebuild what is wrong with them."""
+        if job.kind == JobKind.PARITY:
+            await self._check_parity(page, job, tally)
+            return
         wanted: dict[int, dict[ChunkKey, _Wanted]] = {}  # by disk
         for inode, stripe in page:
             for index, disk in enumerate(stripe.disks):
@@ -104,7 +113,38 @@ class Scrub:
                 check = partial(self._check_disk, deep=job.deep, at_once=len(wanted))
                 nursery.start_soon(check, disk, chunks, tally, damaged)
         if damaged:
-            await self._report(damaged, tally)
+            await self._report([each for each in damaged if self._is_needed(each)], tally)
+
+    async def _check_parity(self, page: Page, job: Job, tally: Tally) -> None:
+        """Stripe by stripe. A stripe whose chunks contradict each other is reported, and not rebuilt."""
+        damaged: list[_Damage] = []
+        contradicting: Page = []
+        for each in page:
+            if not any(other.number == job.number and other.runs for other in self._machine.jobs()):
+                break
+            inode, stripe = each
+            began_s = trio.current_time()
+            self._repair.doubted.add(stripe.stripe_id)  # nodes report each damaged chunk that is read
+            checked = await self._parity.check(each)
+            for index, why in checked.unchecked.items():
+                self._skip(tally, stripe.disks[index], why)
+            if checked.contradicts:
+                contradicting.append(each)
+            else:
+                self._repair.doubted.discard(stripe.stripe_id)
+                wanted = _Wanted(stripe.chunk_length_bytes, inode, stripe.index)
+                for index, why in checked.bad.items():
+                    damage = _Damage(stripe.disks[index], chunk_key(inode, stripe, index), wanted, why)
+                    if self._is_needed(damage):
+                        self._repair.note_damaged(damage.disk, damage.key, stripe.index)
+                        damaged.append(damage)
+            now_s = trio.current_time()
+            tally.advance(now_s, stripe.chunk_length_bytes * len(stripe.disks))
+            await trio.sleep(rest_s(now_s - began_s, checked.users_bytes_s))
+        name_of = await self._names({each.inode for each in contradicting})
+        for inode, stripe in contradicting:
+            self._add(tally, f"the chunks of stripe {stripe.index} of {name_of(inode)} {_CONTRADICT}")
+        await self._report(damaged, tally)
 
     async def _check_disk(
         self,
@@ -137,18 +177,20 @@ class Scrub:
 
     async def _report(self, damaged: Sequence[_Damage], tally: Tally) -> None:
         """Have the chunks rebuilt, then add them to what the scrub found."""
-        still = [each for each in damaged if self._is_needed(each)]
-        await self._repair.mend([(each.disk, each.key, each.wanted.stripe_index) for each in still])
-        files = {each.wanted.inode for each in still}
+        await self._repair.mend([(each.disk, each.key, each.wanted.stripe_index) for each in damaged])
+        name_of = await self._names({each.wanted.inode for each in damaged})
+        for each in damaged:
+            name = name_of(each.wanted.inode)
+            end = "could not be rebuilt yet" if self._is_needed(each) else "is rebuilt"
+            self._add(tally, f"disk {each.disk}: a chunk of {name} was bad, and {end}: {each.problem}")
+
+    async def _names(self, files: set[int]) -> Callable[[int], str]:
+        """A function that names each of these files, for people."""
         names: dict[int, bytes] = {}
         if files:
             async for inode, path in paths_of(self._machine, files.__contains__):
                 names.setdefault(inode, path)
-        for each in still:
-            inode = each.wanted.inode
-            name = shown(names[inode]) if inode in names else f"inode {inode}"
-            end = "could not be rebuilt yet" if self._is_needed(each) else "is rebuilt"
-            self._add(tally, f"disk {each.disk}: a chunk of {name} was bad, and {end}: {each.problem}")
+        return lambda inode: shown(names[inode]) if inode in names else f"inode {inode}"
 
     def _skip(self, tally: Tally, disk: int, why: str) -> None:
         """Report once that a scrub could not check a disk, or not all of it."""

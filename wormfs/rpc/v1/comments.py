@@ -193,7 +193,7 @@ COMMENTS = {
     'Job.began_ns': 'nanoseconds since 1970 UTC',
     'Job.ended_ns': 'the same; 0: it runs',
     'Job.problem': 'why it cannot go on now; one line',
-    'Job.found': 'what a scrub found; a line each',
+    'Job.found': 'what a scrub found, or why the master began a drain by itself; a line each',
     'Token': 'A join token, without its secret. Times are nanoseconds since 1970 UTC.',
     'Token.number': 'names the token; a part of its text',
     'Token.secret_hash': 'SHA-256 of the secret, hexadecimal; empty in ListTokensReply',

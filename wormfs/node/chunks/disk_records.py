@@ -1,0 +1,145 @@
+"""The DiskHealth service: a node collects the evidence on its disks, and the master judges it."""
+
+import os
+from collections import deque
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import trio
+
+from wormfs.core.disk_health import Day
+from wormfs.node.chunks.smart import Drive, Smart, ask_smartctl, drive_of
+from wormfs.rpc import methods as m
+from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
+from wormfs.rpc.v1 import disk_care_pb2 as pb
+from wormfs.settings.clocks import wall_time_ns
+from wormfs.settings.node import DiskHealthConfig
+from wormfs.store import disk_history
+from wormfs.store.disk import Disk
+from wormfs.store.layout import HEALTH_NAME
+
+DAY_NS = 86400 * 10**9
+LOOK_S = 2.0
+PROBES_KEPT = 60
+"""The store makes a test write every 30 s: half an hour."""
+BUSY_LOAD = 2.0
+"""With more waiting threads than this for each processor, a test write measures the machine, not the disk."""
+
+
+class _Record:
+    """One disk's evidence."""
+
+    def __init__(self, disk: Disk, home: Path | None) -> None:
+        self.disk = disk
+        self.history = disk_history.History(disk.uuid)
+        self.drive = Drive()
+        self.smart = Smart("it is not read yet")
+        self.probes_s: deque[float] = deque(maxlen=PROBES_KEPT)
+        self._outside = [home / f"health-{disk.uuid}.json"] if home else []
+        self._io_errors = 0  # of the disk's count, so many are in the history
+
+    @property
+    def files(self) -> list[Path]:
+        return [*self._outside, *([self.disk.path / HEALTH_NAME] if self.disk.online else [])]
+
+    async def look(self) -> None:
+        """Take the disk's new figures, and save the history."""
+        count = self.disk.io_errors
+        self.history.add(Day(wall_time_ns() // DAY_NS, io_errors=count - self._io_errors))
+        self._io_errors = count
+        while self.disk.probes_s:
+            probe_s = self.disk.probes_s.popleft()
+            if not _is_busy():
+                self.probes_s.append(probe_s)
+        if self.history.is_changed and self.files:
+            self.history.is_changed = False
+            packed = self.history.packed()
+            if not await trio.to_thread.run_sync(
+                disk_history.save, packed, self.files, abandon_on_cancel=True
+            ):
+                self.history.is_changed = True
+
+    def message(self) -> pb.DiskHistory:
+        probes_us = sorted(round(each * 1e6) for each in self.probes_s) or [0]
+        return pb.DiskHistory(
+            disk=self.disk.number,
+            days=[pb.DiskDay(**each._asdict()) for each in sorted(self.history.days.values())],
+            kept_ns=self.history.kept_ns,
+            kind=self.drive.kind,
+            device=self.drive.device,
+            probe_count=len(self.probes_s),
+            fast_probe_us=probes_us[len(probes_us) // 10],
+            usual_probe_us=probes_us[len(probes_us) // 2],
+            smart_failure=self.smart.failure,
+            smart_problem=self.smart.problem,
+            pending_sectors=self.smart.pending_sectors,
+        )
+
+
+def _is_busy() -> bool:
+    with suppress(OSError):
+        return os.getloadavg()[0] > BUSY_LOAD * (os.cpu_count() or 1)
+    return False
+
+
+class DiskRecords:
+    """Of the node's disks; `disks` may grow. `home`: the node's folder outside its disks."""
+
+    def __init__(self, disks: Sequence[Disk], config: DiskHealthConfig, home: Path | None) -> None:
+        self._disks = disks
+        self._config = config
+        self._home = home
+        self._records: list[_Record] = []
+
+    def register(self, registry: Registry) -> None:
+        """Add the handler; it answers nodes only."""
+        registry.add(m.DISKHEALTH_EXCHANGE_DISK_RECORDS, self._exchange)
+
+    def start(self, nursery: trio.Nursery) -> None:
+        """Watch the disks in the background, if that is turned on."""
+        if self._config.every_s:
+            nursery.start_soon(self._run)
+
+    async def _run(self) -> None:
+        watched: set[Disk] = set()
+        async with trio.open_nursery() as nursery:
+            while True:
+                for disk in set(self._disks) - watched:  # a task for each: a disk may hang
+                    watched.add(disk)
+                    nursery.start_soon(self._watch, _Record(disk, self._home))
+                await trio.sleep(LOOK_S)
+
+    async def _watch(self, record: _Record) -> None:
+        await trio.to_thread.run_sync(record.history.load, record.files, abandon_on_cancel=True)
+        record.drive = await trio.to_thread.run_sync(drive_of, record.disk.path, abandon_on_cancel=True)
+        self._records.append(record)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._watch_smart, record)
+            while True:
+                await record.look()
+                await trio.sleep(min(LOOK_S, self._config.every_s))
+
+    async def _watch_smart(self, record: _Record) -> None:
+        if not self._config.smartctl:
+            record.smart = Smart("`disk_health.smartctl` is empty")
+            return
+        while True:
+            await trio.sleep(self._config.every_s)  # not during the node's start
+            smart = await ask_smartctl(self._config.smartctl, record.drive.device)
+            if smart.problem:  # a drive that sleeps, or does not answer, has not become better
+                record.smart = record.smart._replace(problem=smart.problem)
+            else:
+                record.smart = smart
+                record.history.note_sectors(wall_time_ns() // DAY_NS, smart.bad_sectors)
+            await trio.sleep(self._config.smart_every_s)
+
+    async def _exchange(
+        self, _: RequestContext, request: pb.DiskRecordsRequest, __: DataBuffer | None
+    ) -> pb.DiskRecordsReply:
+        records = {record.disk.number: record for record in self._records if record.disk.number}
+        for news in request.news:
+            if news.disk in records:
+                records[news.disk].history.add(Day(wall_time_ns() // DAY_NS, news.bad_chunks))
+                records[news.disk].history.keep(news.kept_ns)
+        return pb.DiskRecordsReply(disks=[record.message() for record in records.values()])

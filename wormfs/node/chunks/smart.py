@@ -1,0 +1,109 @@
+"""Finds the drive under a folder, and asks `smartctl --json` (smartmontools 7.0 or later) about it."""
+
+import json
+import os
+import shlex
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import trio
+
+TIMEOUT_S = 60.0
+_REALLOCATED, _PENDING = 5, 197  # attributes of ATA drives
+_NVME_WARNINGS = {
+    0x01: "the spare blocks are used up",
+    0x04: "the drive is no longer reliable",
+    0x08: "the drive is read-only",
+}
+"""Bits of NVMe's critical warning. Heat is left out: it passes, and it hits all drives of a server."""
+_COUNT_MAX = 1 << 32
+
+
+class Drive(NamedTuple):
+    """A whole block device. Both fields are empty if a folder is not on exactly one."""
+
+    device: str = ""
+    kind: str = ""  # "hdd" or "ssd"
+
+
+class Smart(NamedTuple):
+    """What a drive says of itself."""
+
+    problem: str = ""  # why nothing is known
+    failure: str = ""
+    bad_sectors: int = 0  # in its whole life
+    pending_sectors: int = 0
+
+
+def drive_of(folder: Path, blocks: Path = Path("/sys/dev/block")) -> Drive:
+    """Follows partitions, and device-mapper or RAID devices that have a single device under them. Blocks."""
+    with suppress(OSError):
+        number = folder.stat().st_dev
+        node = (blocks / f"{os.major(number)}:{os.minor(number)}").resolve(strict=True)
+        while True:
+            if (node / "partition").exists():
+                node = node.parent
+            below = list(node.glob("slaves/*"))
+            if len(below) != 1:
+                break
+            node = below[0].resolve(strict=True)
+        rotates = (node / "queue/rotational").read_text().strip() == "1"
+        return Drive("" if below else f"/dev/{node.name}", "hdd" if rotates else "ssd")
+    return Drive()
+
+
+async def ask_smartctl(command: str, device: str) -> Smart:
+    """Run `command`, such as `sudo smartctl`. A sleeping drive is not woken. Never raises."""
+    if not device:
+        return Smart("its folder is not on exactly one drive")
+    try:
+        arguments = [*shlex.split(command), "--json", "--health", "--attributes", "--nocheck=standby", device]
+        # In a thread: a process that hangs in the kernel cannot be killed, and must not hold up the node.
+        done = await trio.to_thread.run_sync(
+            lambda: subprocess.run(
+                arguments, stdin=subprocess.DEVNULL, capture_output=True, timeout=TIMEOUT_S, check=False
+            ),
+            abandon_on_cancel=True,
+        )
+    except FileNotFoundError:
+        return Smart(f"`{command}` is not installed")
+    except (OSError, ValueError, subprocess.TimeoutExpired) as error:
+        return Smart(f"`{command}` failed: {error}")
+    return parse_smart(done.stdout, done.stderr)  # its exit code is not 0 for a failing drive either
+
+
+def parse_smart(output: bytes, errors: bytes = b"") -> Smart:
+    """The values in smartctl's output. Whatever cannot be understood is a `problem`, never a `failure`."""
+    try:
+        found = json.loads(output)
+        if not isinstance(found.get("smart_status", {}).get("passed"), bool):
+            messages = found.get("smartctl", {}).get("messages", [])
+            return Smart(_line(messages[0]["string"]) if messages else "the drive has no SMART")
+        return _values(found)
+    except (ValueError, TypeError, KeyError, AttributeError, OverflowError):
+        return Smart(_line(errors.decode(errors="replace")) or "the output of smartctl cannot be understood")
+
+
+def _values(found: Any) -> Smart:
+    if nvme := found.get("nvme_smart_health_information_log"):
+        warnings = [text for bit, text in _NVME_WARNINGS.items() if nvme.get("critical_warning", 0) & bit]
+        return Smart("", ", ".join(warnings), _count(nvme.get("media_errors", 0)))
+    table = found.get("ata_smart_attributes", {}).get("table", [])
+    raw = {each["id"]: _count(each["raw"]["value"]) for each in table}
+    failure = ""
+    if not found["smart_status"]["passed"]:
+        failing = ", ".join(each["name"] for each in table if each.get("when_failed") == "now")
+        failure = _line("the drive expects to fail" + (f" ({failing})" if failing else ""))
+    bad = raw.get(_REALLOCATED, 0) + raw.get(_PENDING, 0) + _count(found.get("scsi_grown_defect_list", 0))
+    return Smart("", failure, bad, raw.get(_PENDING, 0))
+
+
+def _count(value: Any) -> int:
+    """Some vendors keep other figures in the upper bytes of a raw value."""
+    return int(value) % _COUNT_MAX
+
+
+def _line(text: str) -> str:
+    return " ".join("".join(char if char.isprintable() else " " for char in text).split())[:200]
