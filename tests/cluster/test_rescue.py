@@ -81,6 +81,20 @@ def fill(cluster: Cluster, mount: Path) -> None:
     (mount / "private/large").write_bytes(random.randbytes(5 * MIB))
 
 
+def save_space(cluster: Cluster, mount: Path) -> None:
+    """Packs, equal stripes, a clone, and a snapshot that alone has a file."""
+    (mount / "packed").mkdir()
+    for number in range(12):
+        (mount / f"packed/{number}").write_bytes(Random(number).randbytes(9000))
+    assert "105.5 KiB packed" in cluster.wormfs("pack", "/packed", "--watch")
+    (mount / "text/again").write_bytes(TEXT)
+    cluster.wormfs("dedup", "/text", "--watch")
+    cluster.wormfs("clone", "/packed", "/cloned")
+    (mount / "removed").write_bytes(TEXT[:200_000])
+    run_well("snapshot", "create", "monday", "--cluster", cluster.addresses)
+    (mount / "removed").unlink()
+
+
 @dataclass
 class Wreck:
     """A cluster without metadata, and what it held."""
@@ -105,6 +119,7 @@ def wreck(module_cluster: ClusterFactory) -> Wreck:
     one = module_cluster(nodes=1, disks=6)
     mount = one.mount()
     fill(one, mount)
+    save_space(one, mount)
     held = described(mount)
     one.unmount(mount)
     wait_for_catalog(one)
@@ -167,5 +182,7 @@ def test_the_cluster_runs_again_on_the_rescued_metadata(wreck: Wreck, tmp_path: 
         "metadata", "restore", tmp_path / "metadata.backup", "--node-config", one.folder / "node-1/node.yaml"
     )
     one.start(1)
-    assert described(one.mount()) == wreck.held
+    mount = one.mount()
+    assert described(mount) == wreck.held
+    assert (mount / ".snapshots/monday/removed").read_bytes() == TEXT[:200_000]
     one.fsck()

@@ -20,7 +20,7 @@ class JobKind(IntEnum):
     PARITY = 140  # a deep scrub that also checks whether the chunks of each stripe fit together
 
 
-SCRUBS = (JobKind.SCRUB, JobKind.PARITY)
+SCRUBS: tuple[int, ...] = (JobKind.SCRUB, JobKind.PARITY)
 
 
 class JobState(IntEnum):

@@ -119,7 +119,7 @@ class Content:
         self._keys = _GivenKeys(state, keys)
         pool, files = BytesPool(_CACHE_BYTES), _ChunkFiles(disks)
         cache = StripeCache(pool, _CACHE_BYTES, _CACHE_BYTES)
-        stripes = StripeContent(files, StripesAhead(files, nursery, 0), cache, pool, self._keys)
+        stripes = StripeContent(files, StripesAhead(files, nursery, _CACHE_BYTES), cache, pool, self._keys)
         self._reader = FileReader(stripes, cache, pool, nursery, ClientOptions())
 
     async def copy(self, row: Inode, descriptor: int) -> Copied:

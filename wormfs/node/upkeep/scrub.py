@@ -118,7 +118,7 @@ class Scrub:
     async def _check_parity(self, page: Page, job: Job, tally: Tally) -> None:
         """Stripe by stripe. A stripe whose chunks contradict each other is reported, and not rebuilt."""
         damaged: list[_Damage] = []
-        contradicting: Page = []
+        contradicting: list[FileStripe] = []
         for each in page:
             if not any(other.number == job.number and other.runs for other in self._machine.jobs()):
                 break
