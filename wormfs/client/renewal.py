@@ -38,13 +38,15 @@ _ASKED = 3
 """So many nodes are asked for the authorities until one answers."""
 _SHARE_USED = 1 / 3
 """A certificate is replaced after this share of its time."""
+_BEHIND = datetime.timedelta(days=1)
+"""A clock in the wrong time zone is behind by less. Its machine must not renew again and again."""
 log = logging.getLogger(__name__)
 
 
 def is_due(certificate: x509.Certificate, now: datetime.datetime) -> bool:
-    """Whether it is time for the next certificate."""
+    """Whether it is time for the next certificate. One that a clock ahead has dated is due, too."""
     begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
-    return now > begin + (end - begin) * _SHARE_USED
+    return not begin - _BEHIND <= now <= begin + (end - begin) * _SHARE_USED
 
 
 async def renew(credentials: Credentials, addresses: Sequence[str]) -> None:

@@ -137,6 +137,10 @@ class Authority:
         """What join tokens name it by: see fingerprint()."""
         return self._certificate.fingerprint(hashes.SHA256()).hex()
 
+    def is_valid_at(self, now: datetime.datetime) -> bool:
+        """Whether the authority lives at this time. If not, the clock that shows it is most likely wrong."""
+        return is_valid_at(self._certificate, now)
+
     def secret_for(self, purpose: str) -> bytes:
         """32 bytes that nobody can compute without the private key. Equal purposes give equal bytes."""
         number = self._key.private_numbers().private_value
@@ -251,6 +255,11 @@ def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
         encipher_only=False,
         decipher_only=False,
     )
+
+
+def is_valid_at(certificate: x509.Certificate, now: datetime.datetime) -> bool:
+    """Whether a machine whose clock shows `now` accepts the certificate's dates."""
+    return certificate.not_valid_before_utc <= now <= certificate.not_valid_after_utc
 
 
 def issued_s(not_before_s: float) -> float:

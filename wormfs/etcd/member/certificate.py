@@ -82,6 +82,8 @@ def certify(metadata: MetadataConfig, folder: Path, now: datetime.datetime, *, f
     if file.exists() and _is_good(file, credentials, addresses, now):
         return False
     authority = credentials.authority()
+    if authority is not None and file.exists() and not authority.is_valid_at(now):
+        return False  # the clock is wrong
     if authority is None:
         if not _names(credentials.certificate, addresses):
             raise ConfigError(
@@ -110,7 +112,7 @@ def _is_good(
     except (OSError, ValueError):
         return False
     return (
-        found.not_valid_after_utc - now > _RENEWED
+        found.not_valid_before_utc <= now < found.not_valid_after_utc - _RENEWED
         and _names(found, addresses)
         and _is_of_newest(found, credentials)
     )

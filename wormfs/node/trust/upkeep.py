@@ -13,7 +13,7 @@ import trio
 from wormfs.client.joining import fetch_authority
 from wormfs.client.master.search import usable_addresses
 from wormfs.client.renewal import CHECK_S, TIMEOUT_S, is_due, renew
-from wormfs.core.errors import WormError
+from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.lasting import Lasting
 from wormfs.node.trust.file_records import note_certificate
 from wormfs.node.trust.joining import enrollment_addresses
@@ -21,7 +21,7 @@ from wormfs.node.trust.lost_authority import is_newer_than
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import cluster_pb2
-from wormfs.security.authority import Authority, fingerprint, is_issued_by, pinned
+from wormfs.security.authority import Authority, fingerprint, is_issued_by, is_valid_at, pinned
 from wormfs.security.credentials import Credentials, own
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import NodeConfig
@@ -58,16 +58,22 @@ class IdentityUpkeep:
     async def run(self, trusted: Callable[[], str]) -> NoReturn:
         """Renew what is due, until cancelled. `trusted`: the authorities of the node's access table."""
         failing = Lasting()
+        was_valid = True
         handled, until = "", trio.current_time() + CHECK_S * random.random()
         while True:
             await trio.sleep(_LOOK_S)
             credentials, wanted = own(), trusted()
-            if credentials is None or (wanted == handled and trio.current_time() < until):
+            if credentials is None:
+                continue
+            is_valid = _is_valid(credentials)
+            has_jumped, was_valid = was_valid and not is_valid, is_valid  # the clock, most likely
+            if wanted == handled and trio.current_time() < until and not has_jumped:
                 continue
             handled, pause_s = wanted, CHECK_S
             try:
                 await self._mend(credentials, wanted)
                 failing.ends()
+                was_valid = _is_valid(credentials)
             except (WormError, OSError) as error:
                 pause_s = _RETRY_S
                 if failing.is_news(str(error)):
@@ -96,7 +102,9 @@ class IdentityUpkeep:
         if trusted and trusted.encode("ascii") != credentials.trusted_pem:
             credentials.trust(trusted.encode("ascii"))
         issuer = credentials.trusted()[0]
-        due = is_due(credentials.certificate, datetime.datetime.now(datetime.UTC))
+        due = is_due(credentials.certificate, datetime.datetime.now(datetime.UTC)) or not _is_valid(
+            credentials
+        )
         if not due:  # with the key it needs no master for its certificate
             await self._fetch_key(credentials, issuer)
         if due or not is_issued_by(credentials.certificate, issuer):
@@ -126,11 +134,19 @@ class IdentityUpkeep:
                     raise
                 if not is_due(credentials.certificate, now):
                     raise
+        if not authority.is_valid_at(now):
+            raise UnavailableError(
+                f"the cluster's authority is not valid on {now:%Y-%m-%d}: set the clock of this machine"
+            )
         trusted_pem = credentials.trusted_pem
         give_identity(credentials.folder, authority, credentials.identity, now, trusted_pem=trusted_pem)
         credentials.reload()
         note_certificate(credentials)
         log.info("%s has a new certificate", credentials.identity.short)
+
+
+def _is_valid(credentials: Credentials) -> bool:
+    return is_valid_at(credentials.certificate, datetime.datetime.now(datetime.UTC))
 
 
 def _is_of(authority: Authority | None, certificate: bytes) -> bool:

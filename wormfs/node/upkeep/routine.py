@@ -60,6 +60,8 @@ class Routine:
         if any(job.runs for job in scrubs):
             return
         root = self._machine.read(lambda view: view.inodes.get(1))
-        last_ns = max([job.began_ns for job in scrubs if job.deep], default=root.birth_ns if root else 0)
-        if self._machine.now_ns() - last_ns > SCRUB_EVERY_S * 1e9:
+        times_ns = [job.began_ns for job in scrubs if job.deep] + [root.birth_ns if root else 0]
+        now_ns = self._machine.now_ns()
+        last_ns = max((each for each in times_ns if each <= now_ns), default=0)  # others: of a wrong clock
+        if now_ns - last_ns > SCRUB_EVERY_S * 1e9:
             self._jobs.start(JobKind.SCRUB, deep=True)

@@ -1,0 +1,98 @@
+"""What a node did while its clock was wrong must not hurt when the clock is right again."""
+
+import datetime
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import trio
+import trio.testing
+from cryptography import x509
+
+from tests.unit.node.one_node import one_node
+from wormfs.core.events import JobSet
+from wormfs.core.identities import Identity, Kind
+from wormfs.core.jobs import Job, JobKind, JobState
+from wormfs.core.state import Decision
+from wormfs.etcd.member.certificate import certify
+from wormfs.node.trust.upkeep import IdentityUpkeep
+from wormfs.node.upkeep import routine
+from wormfs.node.upkeep.jobs import Jobs
+from wormfs.security.authority import Authority
+from wormfs.security.credentials import Credentials, use
+from wormfs.security.offline import give_identity
+from wormfs.settings.node import MetadataConfig, NodeConfig
+
+NOW = datetime.datetime.now(datetime.UTC)
+YEAR = datetime.timedelta(days=365)
+MEMBER = MetadataConfig(
+    engine="etcd", managed=True, member="127.0.0.1:2379", endpoints=("127.0.0.1:2379",), folder=Path("/etcd")
+)
+
+
+@pytest.fixture(autouse=True)
+def no_identity_afterwards() -> Iterator[None]:
+    yield
+    use(None)
+
+
+def be_node(folder: Path, *, formed: datetime.datetime, certified: datetime.datetime) -> Credentials:
+    identity = Identity("c", Kind.NODE, "one")
+    own = give_identity(folder, Authority.form("c", formed), identity, certified, may_be_master=True)
+    use(own)
+    return own
+
+
+async def look_after_identity(folder: Path, for_s: float) -> None:
+    with trio.move_on_after(for_s):
+        await IdentityUpkeep(NodeConfig(disks=(folder / "disk",), name="one")).run(lambda: "")
+
+
+def is_valid_now(certificate: x509.Certificate) -> bool:
+    return certificate.not_valid_before_utc < NOW < certificate.not_valid_after_utc
+
+
+@pytest.mark.parametrize("jump", [YEAR, -YEAR, datetime.timedelta(hours=3)])
+async def test_a_certificate_made_under_a_wrong_clock_is_replaced_within_seconds(
+    tmp_path: Path, jump: datetime.timedelta, autojump_clock: trio.testing.MockClock
+) -> None:
+    own = be_node(tmp_path, formed=NOW - 2 * YEAR, certified=NOW + jump)
+    await look_after_identity(tmp_path, 3)
+    assert is_valid_now(own.certificate)
+
+
+@pytest.mark.parametrize("jump", [-YEAR, 20 * YEAR])
+async def test_a_node_keeps_its_certificate_if_its_clock_is_outside_the_life_of_the_authority(
+    tmp_path: Path,
+    jump: datetime.timedelta,
+    caplog: pytest.LogCaptureFixture,
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    own = be_node(tmp_path, formed=NOW - jump, certified=NOW - jump)
+    before = own.identity_pem
+    await look_after_identity(tmp_path, 100)
+    assert own.identity_pem == before
+    assert "set the clock" in caplog.text
+
+
+def test_a_member_of_etcd_gets_rid_of_a_certificate_from_the_future(tmp_path: Path) -> None:
+    be_node(tmp_path / "node", formed=NOW, certified=NOW)
+    assert certify(MEMBER, tmp_path, NOW + YEAR, first=True)
+    assert certify(MEMBER, tmp_path, NOW, first=False)
+    for wrong in (NOW - YEAR, NOW + 20 * YEAR):
+        assert not certify(MEMBER, tmp_path, wrong, first=False)
+    assert is_valid_now(x509.load_pem_x509_certificate((tmp_path / "member.pem").read_bytes()))
+
+
+async def test_a_scrub_that_is_dated_years_ahead_does_not_put_the_next_ones_off(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(routine, "LOOK_S", 0.01)
+    monkeypatch.setattr(routine, "SCRUB_EVERY_S", 0.0)
+    async with one_node(tmp_path) as world:
+        ahead = Job(1, JobKind.SCRUB, state=JobState.DONE, deep=True, began_ns=2 * world.machine.now_ns())
+        world.machine.change(lambda _: Decision((JobSet(ahead),)))
+        jobs = Jobs(world.machine, world.nodes, world.links, world.repair())
+        with trio.move_on_after(0.2):
+            await routine.Routine(world.machine, world.nodes, jobs).run()
+        assert [job.kind for job in world.machine.jobs() if job.runs] == [JobKind.SCRUB]
