@@ -56,7 +56,10 @@ class StateKeeper:
         self._wal_moved_at = 0  # the last entry then; only the next one begins the write-ahead log anew
         self._no_rebuild_before_s = 0.0  # the last attempt failed just now
         self.short_of_space = ""  # why commands that need space are refused; empty: they are not
-        self.on_loss: Callable[[str], None] | None = None  # called with the reason when the state is lost
+        self.has_room = True  # False: no disk has room for the state to grow
+        self.on_loss: Callable[[str], None] | None = (
+            None  # gets the reason when the state is lost, or its room
+        )
         self._state: SqliteState | None = None
         self._last: SqliteState | None = None  # the newest state, maybe closed; its memory can be read
         self._problem = ""  # why there is no state
@@ -275,16 +278,21 @@ class StateKeeper:
     async def mind_space(self) -> None:
         """Move the state off a disk that is nearly full, or refuse commands that need space.
 
+        A master with etcd first gives way, once; it refuses only if it is elected again.
         On a full disk SQLite loses the whole state. Rebuilding it from the log loses nothing, but takes long.
         Raises UnavailableError.
         """
         needed = spare_disks.RESERVE_SEGMENTS * self._log.segment_bytes
         free = {disk: spare_disks.free_bytes(disk) for disk in self._log.used_disks()}
         if free.get(self.disk, needed) >= needed:
-            self.short_of_space = ""
+            self.short_of_space, self.has_room = "", True
             return
         roomy = [disk for disk in self._log.copy_disks() if free[disk] >= 2 * needed]
         if not roomy:
+            had_room, self.has_room = self.has_room, False
+            if had_room and self.on_loss is not None:  # another replica may have room: nothing is refused yet
+                self.on_loss(f"the disk of its metadata, {self.disk}, is nearly full")
+                return
             if not self.short_of_space:
                 logger.error("the disk of the metadata, %s, is nearly full: no new metadata", self.disk)
             self.short_of_space = f"the disk of the metadata, {self.disk}, is nearly full: free some space"

@@ -52,7 +52,7 @@ from wormfs.settings.node import NodeConfig
 PAUSE_S = 0.3
 _NEW_WAIT_S = 1.0
 _HEAD_START_S = 2.0
-"""While a cluster is being closed, nodes without an identity run for master so much later."""
+"""Nodes that would be worse masters than others run for master so much later."""
 LEADER_CHECK_S = 2.0
 """The leader's key is read this often, even if the watch reports no change."""
 NOBODY = "none is known here now: one is elected within seconds when most of etcd's members are up"
@@ -264,6 +264,8 @@ class ReplicaRole:
             return
         if own() is None and parts.access.table.closing:
             await trio.sleep(_HEAD_START_S)  # only a master with the authority can finish the closing
+        if not replica.keeper.has_room:
+            await trio.sleep(_HEAD_START_S)  # as master it would refuse all that makes the metadata grow
         await self._name_replica()
         candidate = replication_pb2.LeaderRecord(
             name=parts.config.name, addresses=parts.info.addresses, machine_id=parts.info.machine_id

@@ -151,3 +151,20 @@ async def test_the_state_leaves_a_full_disk_for_one_with_room(disks: list[Path])
     machine = Machine.open(disks, copies=2, segment_bytes=SEGMENT)
     assert names(machine) == writer.made
     machine.close()
+
+
+async def test_a_master_that_can_give_way_does_so_once_before_it_refuses(disks: list[Path]) -> None:
+    """With etcd another replica may have room. If none has, this one is elected again, and must stay."""
+    machine = Machine.open(disks, copies=2, segment_bytes=SEGMENT)
+    keeper, ended = machine.keeper, list[str]()
+    keeper.on_loss = ended.append
+    ballast = [fill_up(disk, 2 * SEGMENT) for disk in disks]
+    await keeper.mind_space()
+    assert (len(ended), keeper.has_room, keeper.short_of_space) == (1, False, "")
+    await keeper.mind_space()
+    assert (len(ended), keeper.has_room, "nearly full" in keeper.short_of_space) == (1, False, True)
+    for path in ballast:
+        path.unlink()
+    await keeper.mind_space()
+    assert (len(ended), keeper.has_room, keeper.short_of_space) == (1, True, "")
+    machine.close()

@@ -187,7 +187,7 @@ class EmbeddedLog:
 
     def read(self, after: int) -> Iterator[LogRecord]:
         """Entries behind `after`, from the first copy that has them."""
-        error: Exception | None = None
+        error: Exception | str = "no disk holds it; bring a metadata disk back"
         for disk in self.copy_disks():
             try:
                 for record in self._read_copy(disk, after):
