@@ -41,6 +41,7 @@ FOR_OTHERS = {
     "People": "Admit CallFor LogOut",
     "Snapshots": "Clone CreateSnapshot DeleteSnapshot Diff DiffFile ListSnapshots Restore SetSchedule",
     "Quotas": "ListQuotas SetQuota",
+    "Rebuilds": "ReadChunks RebuildChunks",
     "Replication": "Acknowledge Digest Follow GetSnapshot",
     "Space": "GetUsage ListSettings SetSettings",
 }

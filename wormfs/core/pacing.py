@@ -6,14 +6,16 @@ BUSY_BYTES_S = 1 << 20
 """Below this speed of the users' reads and writes, background work does not rest."""
 SHARE = 0.2
 """The part of the time in which background work goes on while users are busy."""
+REPAIR_SHARE = 0.5
+"""The same for the rebuilding of lost disks. Stripes that can lose no further chunk never wait."""
 REST_MAX_S = 10.0
 """The longest rest. Then the background work checks again whether users are busy."""
 WINDOW_S = 60.0
 
 
-def rest_s(worked_s: float, users_bytes_s: float) -> float:
+def rest_s(worked_s: float, users_bytes_s: float, share: float = SHARE) -> float:
     """How long to rest after `worked_s` of background work, at this speed of the users' reads and writes."""
-    return min(worked_s * (1 / SHARE - 1), REST_MAX_S) if users_bytes_s >= BUSY_BYTES_S else 0.0
+    return min(worked_s * (1 / share - 1), REST_MAX_S) if users_bytes_s >= BUSY_BYTES_S else 0.0
 
 
 class Speed:

@@ -9,7 +9,7 @@ import contextlib
 import fcntl
 import os
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from time import perf_counter
 from typing import Final
@@ -23,7 +23,14 @@ from wormfs.codec.chunk_format import (
     check_identity,
     parse_header,
 )
-from wormfs.core.errors import ChunkCorruptError, ChunkError, ChunkSizeError, InvalidError, NotFoundError
+from wormfs.core.errors import (
+    ChunkCorruptError,
+    ChunkError,
+    ChunkSizeError,
+    InvalidError,
+    NotFoundError,
+    WormError,
+)
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.core.types import ChunkKey
 from wormfs.store import layout
@@ -217,6 +224,17 @@ def open_and_read(
         chunk = _open_header(descriptor, path, size)
     _check(disk, chunk, key)
     return chunk, read_open(disk, chunk, offset, length, pool)
+
+
+def read_each(disk: Disk, keys: Sequence[ChunkKey], pool: BufferPool) -> list[ChunkData | WormError]:
+    """Read whole chunks, and close them again. An error stands for each chunk that cannot be read."""
+    found: list[ChunkData | WormError] = []
+    for key in keys:
+        try:
+            found.append(open_and_read(disk, key, 0, 0, pool)[1])
+        except WormError as error:
+            found.append(error)
+    return found
 
 
 def _read_ahead(descriptor: int, offset: int, length: int, data_bytes: int) -> None:

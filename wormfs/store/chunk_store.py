@@ -266,6 +266,11 @@ class ChunkStore:
             chunk_reader.read_open, lane.disk, opened, offset_bytes, length_bytes, self.pool
         )
 
+    async def get_whole(self, disk: int, chunks: Sequence[ChunkKey]) -> Sequence[ChunkData | WormError]:
+        """For each chunk what `get` returns or raises; the cache stays as it is. Raises NotFoundError."""
+        lane = self._lane(disk)
+        return await lane.readers.run(chunk_reader.read_each, lane.disk, chunks, self.pool)
+
     async def let_writers_pass(self, disk: int) -> None:
         """Wait some seconds at most for a burst of writes, unless space is short. Raises NotFoundError."""
         lane = self._lane(disk)

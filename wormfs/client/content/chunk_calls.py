@@ -91,6 +91,15 @@ async def put_chunk(
 
     Raises what the node raises.
     """
+    request = put_request(inode, stripe, index, cluster_id, stripe_size_bytes)
+    request.checksums, request.upkeep = checksums, upkeep
+    return (await peer.call(CHUNKS_PUT_CHUNK, request, timeout_s=timeout_s, data=[chunk])).message
+
+
+def put_request(
+    inode: int, stripe: types_pb2.Stripe, index: int, cluster_id: str, stripe_size_bytes: int
+) -> chunk_pb2.PutChunkRequest:
+    """What a node needs to know of a chunk, besides its bytes and their checksums."""
     request = chunk_pb2.PutChunkRequest(
         cluster_id=cluster_id,
         disk=stripe.disks[index],
@@ -102,9 +111,7 @@ async def put_chunk(
         stripe_size_bytes=stripe_size_bytes,
         stripe_length_bytes=payload_bytes(stripe),
         compressed=bool(stripe.compressed_bytes),
-        checksums=checksums,
-        upkeep=upkeep,
     )
     if stripe.capability:
         request.capability = stripe.capability
-    return (await peer.call(CHUNKS_PUT_CHUNK, request, timeout_s=timeout_s, data=[chunk])).message
+    return request

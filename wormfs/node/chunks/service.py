@@ -3,6 +3,7 @@
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 from wormfs.codec.chunk_format import ChunkHeader
 from wormfs.core import capabilities
@@ -13,15 +14,17 @@ from wormfs.core.errors import (
     NotFoundError,
     StaleError,
     UnavailableError,
+    WormError,
     WrongClusterError,
 )
 from wormfs.core.rights import CapabilityKey
 from wormfs.core.types import ChunkKey
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.meter import Meter
+from wormfs.node.chunks.rebuilding import CHUNKS_MAX, READ_MAX_BYTES, Rebuilding, answer_with
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import Answer, DataBuffer, Registry, RequestContext
-from wormfs.rpc.v1 import chunk_pb2
+from wormfs.rpc.v1 import chunk_pb2, rebuild_pb2
 from wormfs.store.buffer_pool import BufferPool, ChunkBuffer
 from wormfs.store.chunk_listing import ChunkInfo
 from wormfs.store.chunk_store import ChunkStore
@@ -117,6 +120,8 @@ class ChunkService:
         registry.add(m.CHUNKS_DELETE_CHUNKS, self._delete)
         registry.add(m.CHUNKS_LIST_CHUNKS, self._list)
         registry.add(m.CHUNKS_CHECK_CHUNKS, self._check)
+        registry.add(m.REBUILDS_REBUILD_CHUNKS, self._rebuild)
+        registry.add(m.REBUILDS_READ_CHUNKS, self._read_whole)
 
     def _store(self) -> ChunkStore:
         store = self._get_store()
@@ -189,10 +194,7 @@ class ChunkService:
         try:
             found = await store.get(request.disk, key, request.offset_bytes, request.length_bytes)
         except (ChunkError, NotFoundError):
-            # A client with an old map may ask for a disk that another node serves now: that is no damage.
-            if (request.disk, key) not in self._deleted and store.serves(request.disk):
-                self.counts.damaged += 1
-                self._found_damaged(request.disk, key)
+            self._note_unreadable(request.disk, key)
             raise
         self.counts.read_bytes[request.upkeep] += len(found.data)
         reply = chunk_pb2.GetChunkReply(offset_bytes=found.offset_bytes, checksums=found.checksums)
@@ -201,6 +203,33 @@ class ChunkService:
         else:
             self._users.note(len(found.data))
         return Answer(reply, (found.data,), found.release)
+
+    def _note_unreadable(self, disk: int, key: ChunkKey) -> None:
+        # A client with an old map may ask for a disk that another node serves now: that is no damage.
+        if (disk, key) not in self._deleted and self._store().serves(disk):
+            self.counts.damaged += 1
+            self._found_damaged(disk, key)
+
+    async def _rebuild(
+        self, context: RequestContext, request: rebuild_pb2.RebuildChunksRequest, _: DataBuffer | None
+    ) -> rebuild_pb2.RebuildChunksReply:
+        return await Rebuilding(request, self._pool, partial(self._put, context)).run()
+
+    async def _read_whole(
+        self, _: RequestContext, request: rebuild_pb2.ReadChunksRequest, __: DataBuffer | None
+    ) -> Answer[rebuild_pb2.ReadChunksReply]:
+        keys, lengths = [key_from(chunk) for chunk in request.chunks], request.lengths_bytes
+        if len(keys) != len(lengths) or len(keys) > CHUNKS_MAX or sum(lengths) > READ_MAX_BYTES:
+            raise InvalidError(
+                f"ask for at most {CHUNKS_MAX} chunks and {READ_MAX_BYTES} bytes, with lengths"
+            )
+        found = await self._store().get_whole(request.disk, keys)
+        for key, each in zip(keys, found, strict=True):
+            if isinstance(each, ChunkError | NotFoundError):
+                self._note_unreadable(request.disk, key)
+            elif not isinstance(each, WormError):
+                self.counts.read_bytes[True] += len(each.data)
+        return answer_with(found, lengths, self._users.bytes_s())
 
     async def _delete(
         self, _: RequestContext, request: chunk_pb2.DeleteChunksRequest, __: DataBuffer | None

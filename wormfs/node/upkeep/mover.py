@@ -10,8 +10,8 @@ event switches the file over, if the file still has the old stripe. The mover do
 is committed, because the old chunks are deleted only when it is durable (collector.py).
 """
 
-from collections.abc import Callable, Collection, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from random import Random
 
 from wormfs.codec.erasure import codec_for
@@ -98,7 +98,7 @@ class Mover:
             if self._machine.content.is_owned(each):
                 raise
             return False  # a program overwrote or removed it, and the collector deleted its chunks
-        stripe_size_bytes = self._stripe_size_bytes(inode)
+        stripe_size_bytes = self.stripe_size_bytes(inode)
         suspects: set[int] = set()
         while True:
             placement = self._place(stripe, policy, suspects, wider=wider)
@@ -145,7 +145,8 @@ class Mover:
         made: types_pb2.Stripe = reply.stripes[0]  # type: ignore[attr-defined]
         return made
 
-    def _stripe_size_bytes(self, inode: int) -> int:
+    def stripe_size_bytes(self, inode: int) -> int:
+        """The range of the file that one stripe covers. Raises NotFoundError."""
         query = filesystem_pb2.GetAttrRequest(inode=inode)
         size_bytes: int = self._machine.execute(query).reply.attributes.stripe_size_bytes  # type: ignore[attr-defined]
         return size_bytes
@@ -158,11 +159,8 @@ class Mover:
         UnavailableError when a disk still has an old chunk of the stripe; NotMasterError.
         """
         inode, stripe = each
-        copies = {(move.new_disk, stripe.stripe_id) for move in moves}
-        if not copies.isdisjoint(self.copies):  # the first call to end would unprotect both
-            raise UnavailableError(f"a chunk of stripe {stripe.stripe_id} is being copied there already")
-        self.copies |= copies
-        try:
+        self.check_free(stripe.stripe_id, moves)
+        with self.protected({(move.new_disk, stripe.stripe_id) for move in moves}):
             begun = self._machine.change(
                 lambda view: decide_begin_copies(
                     view, inode=inode, index=stripe.index, stripe_id=stripe.stripe_id, moves=moves
@@ -171,20 +169,29 @@ class Mover:
             if not begun.events:
                 return
             await self._machine.log.wait_durable(self._machine.sequence)
-            size_bytes = self._stripe_size_bytes(inode)
+            size_bytes = self.stripe_size_bytes(inode)
             await self._copier.copy(inode, stripe, moves, size_bytes, self._nodes.offline())
-            await self._master.move_chunks(
-                metadata_pb2.MoveChunksRequest(
-                    inode=inode,
-                    index=stripe.index,
-                    stripe_id=stripe.stripe_id,
-                    moves=[
-                        metadata_pb2.ChunkMove(
-                            index=move.index, old_disk=move.old_disk, new_disk=move.new_disk
-                        )
-                        for move in moves
-                    ],
-                )
-            )
+            await self.switch(each, moves)
+
+    def check_free(self, stripe_id: int, moves: Sequence[Move]) -> None:
+        """Raise UnavailableError if one of the copies runs already: the first to end would unprotect both."""
+        if any((move.new_disk, stripe_id) in self.copies for move in moves):
+            raise UnavailableError(f"a chunk of stripe {stripe_id} is being copied there already")
+
+    @contextmanager
+    def protected(self, copies: set[tuple[int, int]]) -> Iterator[None]:
+        """The collector leaves these copies alone while the block lasts."""
+        self.copies |= copies
+        try:
+            yield
         finally:
             self.copies -= copies
+
+    async def switch(self, each: FileStripe, moves: Sequence[Move]) -> None:
+        """Have the file use the copies, if it still has the stripe. Raises as the master's `move_chunks`."""
+        request = metadata_pb2.MoveChunksRequest(
+            inode=each.inode, index=each.stripe.index, stripe_id=each.stripe.stripe_id
+        )
+        for move in moves:
+            request.moves.add(index=move.index, old_disk=move.old_disk, new_disk=move.new_disk)
+        await self._master.move_chunks(request)

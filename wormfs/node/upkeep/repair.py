@@ -2,12 +2,12 @@
 
 A disk that is offline for `after_s` is given up: its chunks count as lost. Work goes in rounds: one survey of
 all stripes counts what there is to do, then one pass over them for each degree of urgency (the stripes with
-the fewest chunks left first) works at it, `AT_ONCE` stripes side by side. Memory holds only the counts and
+the fewest chunks left first) works at it, `AT_ONCE` tasks side by side. Memory holds only the counts and
 the chunks reported damaged, so it is bounded for any number of stripes.
 Rounds end when a survey finds no work that can be done; they begin again when a disk comes or goes, or damage
 is reported.
 
-The mover (mover.py) does the work. When the mastership ends, so does repair.
+The rebuilder and the mover do the work. When the mastership ends, so does repair.
 """
 
 import logging
@@ -19,8 +19,10 @@ from random import Random
 
 import trio
 
-from wormfs.core.errors import NotMasterError, UnavailableError, WormError
+from wormfs.core.batches import Limit, batches
+from wormfs.core.errors import NotMasterError, WormError
 from wormfs.core.moving import Move
+from wormfs.core.pacing import REPAIR_SHARE, rest_s
 from wormfs.core.records import FileStripe, Stripe
 from wormfs.core.repair import URGENCY, Need, Situation, need_of, spare_chunks, target_policy
 from wormfs.core.spreading import Levels, plan_moves
@@ -31,13 +33,17 @@ from wormfs.node.master.nodes import Nodes
 from wormfs.node.master.service import MasterService
 from wormfs.node.upkeep.given_up import GivenUp
 from wormfs.node.upkeep.mover import Mover
+from wormfs.node.upkeep.rebuilder import Rebuilder, Replacement
 from wormfs.node.upkeep.survey import Survey, survey_stripes
-from wormfs.node.upkeep.walk import Page, Task, work_through
+from wormfs.node.upkeep.walk import Page, Task, side_by_side, work_through
 from wormfs.rpc.v1 import cluster_pb2
 
 log = logging.getLogger(__name__)
 
 AT_ONCE = 3
+REBUILT_TOGETHER = Limit(items=32, length_bytes=32 << 20)
+REWRITTEN_TOGETHER = Limit(items=8, length_bytes=2 << 20)
+"""Stripes of one task. The master holds the bytes of those that it writes anew."""
 DAMAGED_MAX = 100_000
 LOGGED_FAILURES = 5  # in each round
 SETTLE_S = 10.0  # after a change of disks, before stripes are widened (or `after_s`, if that is less)
@@ -80,6 +86,7 @@ class Repair:
         self._nodes = nodes
         self._master = master
         self.mover = Mover(machine, nodes, master, links, random)
+        self._rebuilder = Rebuilder(machine, nodes, links, self.mover)
         self._after_s = after_s
         self._given_up = GivenUp(nodes, after_s)
         self._rate_bytes = rate_bytes
@@ -297,14 +304,24 @@ class Repair:
         def tasks_of(page: Page) -> Iterator[Task]:
             situation = self._situation()
             levels = Levels(self._nodes.views(), self.used_bytes, drained=situation.gone)
-            for each in page:
-                damaged = self.damaged.get(each.stripe.stripe_id, ())
-                if (
-                    need_of(each.stripe, situation, damaged) == need
-                    and spare_chunks(each.stripe, situation, damaged) <= spare
-                ):
-                    moves = () if damaged else self._replacements(each.stripe, levels)
-                    yield partial(self._work, each, need, moves)
+            anew: list[FileStripe] = []
+
+            def replacements() -> Iterator[Replacement]:
+                for each in page:
+                    damaged = self.damaged.get(each.stripe.stripe_id, ())
+                    if (
+                        need_of(each.stripe, situation, damaged) == need
+                        and spare_chunks(each.stripe, situation, damaged) <= spare
+                    ):
+                        if moves := () if damaged else self._replacements(each.stripe, levels):
+                            yield Replacement(each, moves)
+                        else:
+                            anew.append(each)
+
+            for batch in batches(replacements(), lambda one: one.each.stripe.length_bytes, REBUILT_TOGETHER):
+                yield partial(self._replace, batch, need)
+            for stripes in batches(anew, _length_bytes, REWRITTEN_TOGETHER):
+                yield partial(self._rewrite_all, stripes, need)
 
         await work_through(self._machine, tasks_of, at_once=AT_ONCE)
 
@@ -321,11 +338,39 @@ class Repair:
         moves = plan_moves(stripe, levels)
         return moves if len(moves) == lost else ()
 
-    async def _work(self, each: FileStripe, need: Need, moves: Sequence[Move]) -> None:
+    async def _replace(self, batch: Sequence[Replacement], need: Need) -> None:
+        """Rebuild the lost chunks alone. A stripe where this fails is written anew."""
+        await self._keep_rate(sum(each.stripe.length_bytes for each, _ in batch))
+        began_s = trio.current_time()
+        try:
+            problems = await self._rebuilder.rebuild(batch)
+        except NotMasterError:
+            raise
+        except WormError as error:
+            problems = {each.stripe.stripe_id: error.message for each, _ in batch}
+        worked_s = trio.current_time() - began_s
+        anew = []
+        for each, _ in batch:
+            if problem := problems.get(each.stripe.stripe_id):  # such as a disk that had this chunk before
+                log.info("stripe %d is written anew instead: %s", each.stripe.stripe_id, problem)
+                anew.append(each)
+            else:
+                self._count(each, need, done=True)
+        for stripes in batches(anew, _length_bytes, REWRITTEN_TOGETHER):
+            await self._rewrite_all(stripes, need)
+        if need is not Need.REBUILD_NOW and not problems:
+            await trio.sleep(rest_s(worked_s, self._rebuilder.users_bytes_s, REPAIR_SHARE))
+
+    async def _rewrite_all(self, stripes: Sequence[FileStripe], need: Need) -> None:
+        """Write stripes anew, side by side: short ones then share the syncs of log and disks."""
+        await side_by_side([partial(self._rewrite, each, need) for each in stripes])
+
+    async def _rewrite(self, each: FileStripe, need: Need) -> None:
         stripe = each.stripe
         try:
             await self._keep_rate(stripe.length_bytes)
-            done = await self._mend(each, need, moves)
+            damaged = frozenset(self.damaged.get(stripe.stripe_id, ()))
+            done = await self.mover.rewrite(each, damaged=damaged, wider=need is Need.WIDEN)
         except NotMasterError:
             raise
         except WormError as error:
@@ -336,7 +381,10 @@ class Repair:
                 log.log(level, "not repaired: %s", error.message)
                 return
             done = False
-        now = self.progress
+        self._count(each, need, done=done)
+
+    def _count(self, each: FileStripe, need: Need, *, done: bool) -> None:
+        now, stripe = self.progress, each.stripe
         now.waiting = max(0, now.waiting - 1)
         now.waiting_bytes = max(0, now.waiting_bytes - stripe.length_bytes)
         if stripe.stripe_id in self.damaged and not self._is_there(each):
@@ -350,23 +398,6 @@ class Repair:
             now.rebuilt += 1
             now.rebuilt_bytes += stripe.length_bytes
 
-    async def _mend(self, each: FileStripe, need: Need, moves: Sequence[Move]) -> bool:
-        """Mend a stripe; False if the file does not have it any more."""
-        if moves:
-            try:
-                await self.mover.move(each, moves)
-            except NotMasterError:
-                raise
-            except UnavailableError as error:  # such as a disk that had this chunk before, and refuses it
-                log.info("the stripe is written anew instead: %s", error.message)
-            else:
-                return True
-        return await self.mover.rewrite(
-            each,
-            damaged=frozenset(self.damaged.get(each.stripe.stripe_id, ())),
-            wider=need is Need.WIDEN,
-        )
-
     def _is_there(self, each: FileStripe) -> bool:
         """True if a file still has the stripe, or if there is no state that could show it."""
         try:
@@ -379,3 +410,7 @@ class Repair:
             start_s = max(self._next_start_s, trio.current_time())
             self._next_start_s = start_s + length_bytes / self._rate_bytes
             await trio.sleep_until(start_s)
+
+
+def _length_bytes(each: FileStripe) -> int:
+    return each.stripe.length_bytes

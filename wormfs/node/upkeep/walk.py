@@ -95,3 +95,25 @@ async def work_through(
             failures.append(error)
     if failures:
         raise failures[0]
+
+
+async def side_by_side(tasks: Iterable[Task]) -> None:
+    """Do tasks at the same time; other tasks of the master run between their starts.
+
+    Raises NotMasterError as soon as a task does. Tasks raise no other WormError.
+    """
+    deposed: list[NotMasterError] = []  # raised behind the nursery, which would wrap them in a group
+
+    async def do(task: Task) -> None:
+        try:
+            await task()
+        except NotMasterError as error:
+            deposed.append(error)
+            nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        for task in tasks:
+            nursery.start_soon(do, task)
+            await trio.lowlevel.checkpoint()
+    if deposed:
+        raise deposed[0]

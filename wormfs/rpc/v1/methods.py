@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, replication_pb2, shares_pb2, snapshots_pb2, space_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, rebuild_pb2, replication_pb2, shares_pb2, snapshots_pb2, space_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -152,6 +152,8 @@ PEOPLE_CALL_FOR = Method("wormfs.v1.People/CallFor", people_pb2.CallForRequest, 
 PEOPLE_LOG_OUT = Method("wormfs.v1.People/LogOut", people_pb2.Visitor, types_pb2.Empty)
 QUOTAS_SET_QUOTA = Method("wormfs.v1.Quotas/SetQuota", quotas_pb2.SetQuotaRequest, quotas_pb2.QuotaReport)
 QUOTAS_LIST_QUOTAS = Method("wormfs.v1.Quotas/ListQuotas", quotas_pb2.ListQuotasRequest, quotas_pb2.ListQuotasReply)
+REBUILDS_REBUILD_CHUNKS = Method("wormfs.v1.Rebuilds/RebuildChunks", rebuild_pb2.RebuildChunksRequest, rebuild_pb2.RebuildChunksReply)
+REBUILDS_READ_CHUNKS = Method("wormfs.v1.Rebuilds/ReadChunks", rebuild_pb2.ReadChunksRequest, rebuild_pb2.ReadChunksReply)
 REPLICATION_FOLLOW = Method("wormfs.v1.Replication/Follow", replication_pb2.FollowRequest, replication_pb2.FollowReply)
 REPLICATION_ACKNOWLEDGE = Method("wormfs.v1.Replication/Acknowledge", replication_pb2.AcknowledgeRequest, replication_pb2.AcknowledgeReply)
 REPLICATION_GET_SNAPSHOT = Method("wormfs.v1.Replication/GetSnapshot", replication_pb2.GetSnapshotRequest, replication_pb2.GetSnapshotReply)
