@@ -16,9 +16,11 @@ help:
 	@echo 'make check     ruff, mypy --strict, import-linter, stale stubs'
 	@echo 'make format    let ruff format and mend what it can'
 	@echo 'make sim       simulated clusters under faults: a minute of new seeds (SIM="--seed N": one again)'
+	@echo 'make storm     10,000 real faults against eight nodes under load (STORM="--seed N --faults N"; root)'
 	@echo 'make fuzz      strangers send nonsense to a node for a minute (FUZZ="--seconds 3600"; root)'
 	@echo 'make bench     figures, beside GlusterFS: bench-results/*.json (root)'
 	@echo 'make bench-peers  a mount beside GlusterFS, MooseFS and SeaweedFS: JSON and a table (root)'
+	@echo 'make bench-heal  how fast a wiped disk heals under load, beside GlusterFS and MooseFS (root)'
 	@echo 'make bench-scale  costs as files, mounts, nodes and threads grow: JSON, tables, plots (root)'
 	@echo 'make bench-etcd  metadata of many servers, beside JuiceFS on the same etcd members (root)'
 	@echo 'make wheel     dist/wormfs-*.whl, for pip'
@@ -67,6 +69,10 @@ format: setup
 sim: setup
 	@$(python) -m wormfs.sim $(SIM)
 
+.PHONY: storm bench-heal
+storm: setup
+	@$(python) -m tests.storm $(STORM)
+
 fuzz: setup
 	@$(python) -m tests.security.fuzz $(FUZZ)
 
@@ -75,6 +81,9 @@ bench: setup
 
 bench-peers: setup
 	@$(python) -m benches.peers $(BENCH)
+
+bench-heal: setup
+	@$(python) -m benches.heal $(BENCH)
 
 bench-scale: setup
 	@$(python) -m benches.scale $(BENCH)

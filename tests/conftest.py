@@ -18,11 +18,13 @@ from tests.leftovers import TOKEN_VARIABLE, Leftovers, run_folder, worker_token
 
 ClusterFactory = Callable[..., Cluster]
 _RUN = pytest.StashKey[Leftovers]()
-_FIRST = "tests/web/"
-"""The longest file: at the end it would run alone."""
+_FIRST = ("tests/web/", "tests/storm/")
+"""The longest files: at the end they would run alone."""
 _LAST = ("tests/unit/codec/", "tests/unit/core/", "tests/unit/settings/", "tests/unit/store/")
 """Short tests that never wait: they keep all workers busy to the end."""
-_NOT_TRACED = re.compile(r"tests/(admin|web|cluster|fuse|property|unit/(client|etcd|fuse_client|rpc|store))/")
+_NOT_TRACED = re.compile(
+    r"tests/(admin|web|cluster|storm|fuse|property|unit/(client|etcd|fuse_client|rpc|store))/"
+)
 """These tests do not count for the coverage of core and codec: tracing doubles their processor time."""
 
 # On a busy machine the time of an example says nothing.

@@ -18,7 +18,11 @@ BRIDGE = "bridge"
 class NetHosts:
     """`hosts`: name -> IPv4 address (of one /24). The bridge is a host too: faults never touch it."""
 
-    def __init__(self, prefix: str, hosts: dict[str, str], bridge_address: str) -> None:
+    def __init__(
+        self, prefix: str, hosts: dict[str, str], bridge_address: str, *, single_frames: bool = True
+    ) -> None:
+        """`single_frames`: one packet is one frame, so a share of lost packets is that of a wire."""
+        self._segments = "1" if single_frames else "65535"
         self._prefix = prefix
         self.addresses = dict(hosts)
         self._bridge_address = bridge_address
@@ -32,13 +36,12 @@ class NetHosts:
         self._ip(BRIDGE, "link", "set", "br0", "up")
         for host, address in self.addresses.items():
             self._add(host)
-            # One packet is one frame: a share of lost packets means what it does on a wire.
             self._ip(
                 BRIDGE, "link", "add", host, "type", "veth", "peer", "name", "eth0", "netns", self.name(host)
             )
-            self._ip(BRIDGE, "link", "set", host, "master", "br0", "up", "gso_max_segs", "1")
+            self._ip(BRIDGE, "link", "set", host, "master", "br0", "up", "gso_max_segs", self._segments)
             self._ip(host, "address", "add", f"{address}/24", "dev", "eth0")
-            self._ip(host, "link", "set", "eth0", "up", "gso_max_segs", "1")
+            self._ip(host, "link", "set", "eth0", "up", "gso_max_segs", self._segments)
             _run(*self.within(host), "tc", "qdisc", "add", "dev", "eth0", "clsact")
 
     def remove(self) -> None:

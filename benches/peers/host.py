@@ -69,12 +69,20 @@ class Host:
         for daemon in self._daemons:
             daemon.wait()
 
-    def _kill_all(self) -> int:
-        pids = run("ip", "netns", "pids", self.name).split()
-        for pid in pids:
-            with suppress(ProcessLookupError):
-                os.kill(int(pid), signal.SIGKILL)
-        return len(pids)
+    def kill(self, argument: str | Path) -> None:
+        """Kill the processes that have this argument, and wait for their end. Raises BenchError."""
+        if not self._kill_all(argument):
+            raise BenchError(f"no process has the argument {argument}")
+        wait_until(lambda: not self._kill_all(argument), f"the end of {argument}")
+
+    def _kill_all(self, argument: str | Path = "") -> int:
+        count = 0
+        for pid in run("ip", "netns", "pids", self.name).split():
+            with suppress(ProcessLookupError, FileNotFoundError):
+                if os.fsencode(argument) in Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0"):
+                    os.kill(int(pid), signal.SIGKILL)
+                    count += 1
+        return count
 
 
 @contextmanager

@@ -23,7 +23,14 @@ class Running(NamedTuple):
     version: str
 
 
-def _gluster(host: Host) -> str:
+def gluster_volume(host: Host, *arguments: str) -> str:
+    """Run `gluster volume`, and return its output. Raises BenchError."""
+    return host.run(
+        "gluster", "--mode=script", f"--glusterd-sock={host.folder / 'sock'}", "volume", *arguments
+    )
+
+
+def gluster(host: Host) -> str:
     """A dispersed volume, 4+2 on six bricks."""
     programs.from_debian("glusterd", "glusterfs-server", "glusterfs-client")
     socket = host.folder / "sock"
@@ -35,31 +42,36 @@ def _gluster(host: Host) -> str:
     options = [f"--xlator-option=management.{key}={place}" for key, place in places.items()]
     host.start("glusterd", "-N", "--log-level=ERROR", "--log-file=-", *options, port=24007)
     programs.wait_until(socket.exists, "glusterd")
-    volume = ("gluster", "--mode=script", f"--glusterd-sock={socket}", "volume")
     bricks = [f"{ADDRESS}:{host.make_folder(f'disk-{number}')}/brick" for number in range(6)]
-    host.run(*volume, "create", "bench", "disperse", "6", "redundancy", "2", *bricks, "force")
-    host.run(*volume, "start", "bench")
+    gluster_volume(host, "create", "bench", "disperse", "6", "redundancy", "2", *bricks, "force")
+    gluster_volume(host, "start", "bench")
     time.sleep(_SETTLE_S)
     host.run("mount", "-t", "glusterfs", f"{ADDRESS}:/bench", host.mount)
     return host.run("glusterd", "--version")
 
 
-def _moosefs(host: Host) -> str:
-    """Two copies on three chunk servers, which sync what they write. Debian 12 has only the slower 3.0."""
+def moosefs_command(program: str) -> list[str | Path]:
+    """The command that runs a program of MooseFS. Debian 12 has only the slower 3.0."""
     root = programs.from_debian_unstable(
         "moosefs", "moosefs-master", "moosefs-chunkserver", "moosefs-client", "libfuse3-4", "zlib1g"
     )
+    return programs.unpacked_command(root, program)
+
+
+def moosefs(host: Host, servers: int = 3, **of_master: object) -> str:
+    """Two copies on chunk servers that sync what they write. `of_master`: more settings."""
 
     def start(program: str, folder: Path, **settings: object) -> None:
         settings |= {"WORKING_USER": "root", "WORKING_GROUP": "root", "DATA_PATH": folder}
         (folder / "cfg").write_text("".join(f"{key} = {value}\n" for key, value in settings.items()))
-        host.run(*programs.unpacked_command(root, program), "-c", folder / "cfg", "start")
+        host.run(*moosefs_command(program), "-c", folder / "cfg", "start")
 
+    version = host.run(*moosefs_command("mfsmaster"), "-v")
     master = host.make_folder("master")
-    shutil.copy(root / "var/lib/mfs/metadata.mfs.empty", master / "metadata.mfs")
+    shutil.copy(programs.FOLDER / "moosefs/var/lib/mfs/metadata.mfs.empty", master / "metadata.mfs")
     (master / "exports").write_text("* / rw,alldirs,admin,maproot=0:0\n")
-    start("mfsmaster", master, EXPORTS_FILENAME=master / "exports")
-    for number in range(3):
+    start("mfsmaster", master, EXPORTS_FILENAME=master / "exports", **of_master)
+    for number in range(servers):
         server = host.make_folder(f"server-{number}")
         (server / "disks").write_text(f"{host.make_folder(f'disk-{number}')}\n")
         start(
@@ -71,8 +83,8 @@ def _moosefs(host: Host) -> str:
             HDD_FSYNC_BEFORE_CLOSE=1,
         )
     time.sleep(_SETTLE_S)
-    host.run(*programs.unpacked_command(root, "mfsmount"), host.mount, "-H", ADDRESS)
-    return host.run(*programs.unpacked_command(root, "mfsmaster"), "-v")
+    host.run(*moosefs_command("mfsmount"), host.mount, "-H", ADDRESS)
+    return version
 
 
 def _seaweedfs(host: Host) -> str:
@@ -99,7 +111,7 @@ def _seaweedfs(host: Host) -> str:
 
 OURS = ("wormfs", "wormfs-tls", "wormfs-etcd")
 """4+2 on six nodes: over unix sockets; over TCP with TLS; with the metadata in three etcd members."""
-PEERS: dict[str, Callable[[Host], str]] = {"gluster": _gluster, "moosefs": _moosefs, "seaweedfs": _seaweedfs}
+PEERS: dict[str, Callable[[Host], str]] = {"gluster": gluster, "moosefs": moosefs, "seaweedfs": _seaweedfs}
 """Each function starts and mounts a peer, and returns a text with its version."""
 
 
@@ -109,14 +121,15 @@ def running(system: str, folder: Path) -> Iterator[Running]:
     if system in OURS:
         folder /= fs.TCP_ONLY if system == "wormfs-tls" else system  # all mount points lie equally deep
         with fs.wormfs_mounted(folder, "--engine", "etcd" if system == "wormfs-etcd" else "embedded") as ours:
-            yield Running(ours.mount, _version_in(fs.wormfs("--version")))
+            yield Running(ours.mount, version_in(fs.wormfs("--version")))
     else:
         with open_host(folder / system) as host:
-            version = _version_in(PEERS[system](host))
+            version = version_in(PEERS[system](host))
             programs.wait_until(lambda: os.path.ismount(host.mount), f"the mount of {system}")
             yield Running(host.mount, version)
 
 
-def _version_in(text: str) -> str:
+def version_in(text: str) -> str:
+    """The first version number in a program's output."""
     found = re.search(r"\d+(\.\d+)+", text)
     return found[0] if found else ""

@@ -8,7 +8,7 @@ import yaml
 
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, run, wait_until
-from wormfs.cli.dev import _spawn as spawn
+from wormfs.cli.dev import spawn_node
 from wormfs.cli.dev_layout import DevFolder, _etcd_endpoints
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(180)]
@@ -54,7 +54,7 @@ def test_an_embedded_cluster_moves_to_etcd(cluster: ClusterFactory) -> None:
         made.stop(node)
     set_engine(made, 4)
     for node in (2, 3, 4):
-        spawn(DevFolder(made.folder).node(node))  # not to be waited for: they do not serve yet
+        spawn_node(DevFolder(made.folder).node(node))  # not to be waited for: they do not serve yet
     # They belong to a cluster whose metadata is not in etcd: nobody forms a new one.
     wait_until(lambda: all("wormfs metadata migrate" in node_log(made, node) for node in (2, 3, 4)), "a wait")
     moved = run("metadata", "migrate", "--node-config", first)

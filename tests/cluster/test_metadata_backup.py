@@ -17,7 +17,7 @@ from tests.cluster.files import LONG_BYTES, SHORT_BYTES, SMALL_BYTES, KnownFiles
 from tests.cluster.test_etcd_migration import node_log
 from tests.conftest import ClusterFactory
 from tests.harness import WORMFS, Cluster, drop_caches, run, run_well, wait_until
-from wormfs.cli.dev import _spawn as spawn
+from wormfs.cli.dev import spawn_node
 from wormfs.cli.dev_layout import DevFolder
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(240)]
@@ -271,13 +271,13 @@ def test_a_cluster_on_etcd_comes_back_from_a_backup_made_under_load(
 
     refused(restore(made, file), "etcd")  # no majority of its members
     assert not (made.disk(1) / "metadata").exists()
-    spawn(DevFolder(made.folder).node(2))  # not to be waited for: it does not serve yet
+    spawn_node(DevFolder(made.folder).node(2))  # not to be waited for: it does not serve yet
     wait_until(lambda: "wormfs metadata migrate" in node_log(made, 2), "node 2 waits for the metadata")
     done = restore(made, file)
     assert done.returncode == 0, done.stderr
     made.start(1)
     made.start(2)
-    spawn(DevFolder(made.folder).node(3))
+    spawn_node(DevFolder(made.folder).node(3))
     wait_until(lambda: "they cannot be mixed" in node_log(made, 3), "node 3 refuses")
     wait_until(lambda: not made.running(3), "node 3 has ended")
     refused(restore(made, file, node=3), "metadata holds metadata already")
@@ -350,7 +350,7 @@ def test_etcd_begins_again_behind_the_newest_replica(
     refused(run(*start), "metadata holds metadata already")
     for node in (2, 3):
         (made.disk(node) / "metadata").rename(tmp_path / f"moved-{node}")
-        spawn(DevFolder(made.folder).node(node))
+        spawn_node(DevFolder(made.folder).node(node))
     for node in (2, 3):
         wait_until(lambda: "wormfs metadata migrate" in node_log(made, node), "it waits")  # noqa: B023
     run_well("metadata", "migrate", "--node-config", node_config(made, 1))

@@ -188,7 +188,7 @@ def _start(arguments: argparse.Namespace) -> int:
         started = [node] if node.process() is None else []
         if node.number != 1 and folder.engine() == "embedded" and nodes[0].process() is None:
             if started:
-                _spawn(node)
+                spawn_node(node)
             print(
                 f"wormfs: {node.name} is started, but node-1, which holds the metadata, is down",
                 file=sys.stderr,
@@ -236,7 +236,8 @@ def _end_members(nodes: Sequence[DevNode]) -> None:
             trio.run(found.wait)
 
 
-def _spawn(node: DevNode) -> None:
+def spawn_node(node: DevNode) -> None:
+    """Start a node's process, without waiting for it."""
     command_line = [*_node_command(), "--config", str(node.config)]
     # WORMFS_ variables are the caller's own settings; the node has its file.
     environment = {
@@ -262,7 +263,7 @@ def _start_nodes(folder: DevFolder, down: Sequence[DevNode], awaited: Sequence[D
     """
     use(find_identity([folder.nodes()[0].security_folder]))
     for node in down:
-        _spawn(node)
+        spawn_node(node)
     processes = {node: _running(node) for node in down}
     deadline = time.monotonic() + START_TIMEOUT_S
     waiting = list(awaited)

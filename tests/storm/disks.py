@@ -1,0 +1,80 @@
+"""A real disk for each node: ext4 on a loop device, which can be filled, wiped, and lose its power."""
+
+import errno
+import fcntl
+import os
+import shutil
+import struct
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+
+SIZE_BYTES = 512 << 20
+_SHUTDOWN, _WITHOUT_FLUSH = 0x8004587D, 2  # EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
+_TOOL_S = 120
+
+
+def tool(*command: str | Path) -> None:
+    """Run a program that must succeed."""
+    done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=_TOOL_S)
+    if done.returncode:
+        raise AssertionError(f"{' '.join(map(str, command))}: {done.stdout}{done.stderr}")
+
+
+class LoopDisk:
+    """The file system of the file `image`, mounted at `path`."""
+
+    def __init__(self, image: Path, path: Path) -> None:
+        self.path = path
+        self._image = image
+        self._filler = -1
+
+    def make(self) -> None:
+        """Mount a new, empty file system."""
+        self._image.unlink(missing_ok=True)
+        with self._image.open("wb") as image:
+            image.truncate(SIZE_BYTES)
+        tool("mkfs.ext4", "-q", "-m0", "-b4096", "-Elazy_journal_init,nodiscard", self._image)
+        self.mount()
+
+    def mount(self) -> None:
+        tool("mount", "-o", "loop,noinit_itable", self._image, self.path)
+
+    def unmount(self) -> None:
+        self.free()
+        tool("umount", self.path)
+
+    def cut_power(self) -> None:
+        """Nothing reaches the device any more: what was not synced is gone after the next mount."""
+        descriptor = os.open(self.path, os.O_RDONLY)
+        try:
+            fcntl.ioctl(descriptor, _SHUTDOWN, struct.pack("I", _WITHOUT_FLUSH))
+        finally:
+            os.close(descriptor)
+
+    def wipe(self) -> None:
+        """Delete all files. The node may make new ones meanwhile."""
+        for entry in list(self.path.iterdir()):
+            if entry.is_dir():
+                shutil.rmtree(entry, ignore_errors=True)
+            else:
+                entry.unlink(missing_ok=True)
+
+    def fill(self) -> None:
+        """Take every free block, with a file that has no name."""
+        self._filler = os.open(self.path, os.O_TMPFILE | os.O_WRONLY)
+        step_bytes = SIZE_BYTES
+        while step_bytes >= 4096:
+            try:
+                os.posix_fallocate(self._filler, os.fstat(self._filler).st_size, step_bytes)
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
+                    raise
+                step_bytes //= 8
+
+    def free(self) -> None:
+        """Undo `fill`."""
+        filler, self._filler = self._filler, -1
+        if filler >= 0:
+            with suppress(OSError):  # after a power cut
+                os.close(filler)
