@@ -5,8 +5,10 @@ No other task runs during such a read. So no recall and no write can change the 
 
 import os
 from collections.abc import Callable
+from functools import partial
 
 from wormfs.client.content.chunk_calls import get_block_now
+from wormfs.client.content.compressed_stripes import FrameReader
 from wormfs.client.content.entries import Handle
 from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.file_reader import WHOLE_STRIPE_READ_BYTES, FileReader
@@ -19,7 +21,9 @@ from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.rpc.v1 import types_pb2
 
 PATIENCE_MS = 2
-"""The event loop stands still for this long at most. Slower nodes are then rarely asked in this way."""
+"""The event loop waits so long for a block at most. Slower nodes are then rarely asked in this way."""
+FRAMES_MAX_BYTES = 2 * CHECKSUM_BLOCK_BYTES
+"""Longer compressed frames are left to a task, which fetches all their blocks with one request."""
 
 
 class QuickReading:
@@ -38,6 +42,7 @@ class QuickReading:
         self._trusted_s = maps.trusted_s
         self._reader = reader
         self._cache = cache
+        self._frames = FrameReader(cache)
         self._locks = locks
         self._local = local
         self._backoff = Backoff()
@@ -76,17 +81,50 @@ class QuickReading:
     def _from_block(
         self, inode: int, stripe: types_pb2.Stripe, start: int, end: int, others_wait: Callable[[], bool]
     ) -> memoryview | None:
-        """Bytes [start, end) of a stripe, if one checksum block holds them as they are."""
-        if stripe.seal or stripe.compressed_bytes or stripe.holes:
+        """Bytes [start, end) of a stripe, if one checksum block holds them, or a few hold their frame."""
+        if stripe.seal or stripe.holes or stripe.length_bytes <= WHOLE_STRIPE_READ_BYTES:
             return None
-        if stripe.length_bytes <= WHOLE_STRIPE_READ_BYTES:
-            return None
+        if stripe.compressed_bytes:
+            if end - start > CHECKSUM_BLOCK_BYTES:
+                return None
+            return self._frames.read_now(stripe, start, end, partial(self._copy, inode, stripe, others_wait))
+        found = self._rest_of_block(inode, stripe, start, end - start, others_wait)
+        return None if found is None else found[: end - start]
+
+    def _copy(
+        self,
+        inode: int,
+        stripe: types_pb2.Stripe,
+        others_wait: Callable[[], bool],
+        start: int,
+        end: int,
+        out: memoryview,
+    ) -> bool:
+        """Copy bytes [start, end) of the data chunks into `out`, block by block. False: use a task."""
+        if end - start > FRAMES_MAX_BYTES:
+            return False
+        while out:
+            found = self._rest_of_block(inode, stripe, end - len(out), 1, others_wait)
+            if found is None:
+                return False
+            out[: len(found)] = found[: len(out)]
+            out = out[len(found) :]
+        return True
+
+    def _rest_of_block(
+        self,
+        inode: int,
+        stripe: types_pb2.Stripe,
+        start: int,
+        min_bytes: int,
+        others_wait: Callable[[], bool],
+    ) -> memoryview | None:
+        """The data chunks from `start` to the end of a block, if these are at least `min_bytes`."""
         chunk_bytes = stripe.chunk_length_bytes
         chunk, within = divmod(start, chunk_bytes)
         block, low = divmod(within, CHECKSUM_BLOCK_BYTES)
         block_bytes = min(CHECKSUM_BLOCK_BYTES, chunk_bytes - within + low)
-        high = low + end - start
-        if high > block_bytes:
+        if low + min_bytes > block_bytes:
             return None
         data = self._cache.get_block(stripe.stripe_id, chunk, block)
         if data is None:
@@ -104,4 +142,4 @@ class QuickReading:
             if data is None:
                 return None
             self._cache.put_block(stripe.stripe_id, chunk, block, data)
-        return memoryview(data)[low:high]
+        return memoryview(data)[low:]
