@@ -8,6 +8,7 @@ from wormfs.core.errors import InvalidError
 from wormfs.core.events import NewFormatUsed, SettingsGiven
 from wormfs.core.handed_down import setting_directory
 from wormfs.core.records import Inode, SpaceSettings
+from wormfs.core.snapshot_inodes import check_real
 from wormfs.core.state import Decision, State, StateView
 
 OFF = "off"
@@ -41,7 +42,11 @@ def hand_to_file(state: State, directory: Inode, file: int) -> None:
 
 
 def decide_set_settings(view: StateView, row: Inode, changes: dict[str, str]) -> Decision:
-    """Change settings of a directory or a file. An empty value removes the setting. Raises InvalidError."""
+    """Change settings of a directory or a file. An empty value removes the setting.
+
+    Raises InvalidError, ReadOnlyError.
+    """
+    check_real(row.inode)
     if not (row.is_dir or row.is_file):
         raise InvalidError("only directories and regular files have settings")
     for name, value in changes.items():

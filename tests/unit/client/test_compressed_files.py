@@ -9,13 +9,14 @@ from random import Random
 import pytest
 
 from tests.unit.client.chunk_stand_in import STRIPE_BYTES
-from tests.unit.client.test_encrypted_files import Place, change_at_random, encrypted_share
+from tests.unit.client.test_encrypted_files import Place, change_at_random, encrypted_share, read_all
 from tests.unit.codec.test_compression import text
 from wormfs.client.filesystem import Handle
 from wormfs.core.errors import FramesBrokenError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace import existing_inode
 from wormfs.core.records import Stripe
+from wormfs.core.snapshots import decide_delete, decide_purge, decide_take
 from wormfs.core.space_settings import decide_set_settings
 from wormfs.core.types import Policy
 
@@ -101,3 +102,21 @@ async def test_a_copy_keeps_the_stripes_of_a_file_that_is_cut(tmp_path: Path) ->
         assert await place.one.copy_range(handle, 0, copy, 0, len(data)) == len(data)
         await place.one.setattr(handle.inode, size_bytes=0)
         assert (await place.seen_by_other(copy), place.stripes.puts) == (data, 2)
+
+
+async def test_a_snapshot_keeps_compressed_stripes_until_it_is_purged(tmp_path: Path) -> None:
+    data = text(2 * STRIPE_BYTES)
+    async with compressed_file(tmp_path, encrypted=False) as (place, handle):
+        machine = place.made.machine
+        await stored(place, handle, data)
+        machine.change(lambda state: decide_take(state, "s"))
+        await place.one.setattr(handle.inode, size_bytes=1000)
+        inode = ROOT_INODE
+        for name in (b".snapshots", b"s", b"f"):
+            inode = (await place.other.lookup(inode, name)).attributes.inode
+        assert await read_all(place.other, await place.other.open(inode, os.O_RDONLY)) == data
+        machine.change(lambda state: decide_delete(state, "s"))
+        machine.change(lambda state: decide_purge(state, 999))
+        assert await place.seen_by_other(handle) == data[:1000]
+        assert machine.read(lambda state: state.head.numbers["compressed_from_bytes"]) == STRIPE_BYTES
+        assert not list(machine.check_namespace())

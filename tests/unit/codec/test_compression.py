@@ -42,6 +42,12 @@ def test_bytes_come_back_also_without_metadata_and_with_plain_zstd(length_bytes:
     assert plain.readall() == data
 
 
+def test_a_library_without_batches_makes_the_same_stripe(monkeypatch: pytest.MonkeyPatch) -> None:
+    in_one_batch = compressed(text(300_000))
+    monkeypatch.setattr(zstandard, "backend_features", set())
+    assert compressed(text(300_000)) == in_one_batch
+
+
 def test_the_sample_tells_random_bytes_from_text_wherever_the_text_is() -> None:
     noise, words = Random(1).randbytes(3 << 18), text(1 << 18)
     assert not compression.looks_compressible(memoryview(noise))

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 from tests.unit.node.test_policies import ADMIN, twelve_disks
-from wormfs.core.errors import InvalidError, NotFoundError
+from wormfs.core.errors import InvalidError, NotFoundError, ReadOnlyError
+from wormfs.core.snapshots import decide_take
 from wormfs.node.admin.space_settings import list_settings, set_settings
 from wormfs.rpc.v1 import space_pb2 as pb
 
@@ -30,3 +31,8 @@ async def test_settings_are_set_listed_and_unset(tmp_path: Path) -> None:
             await set_settings(cluster, ADMIN, pb.SetSettingsRequest(path=b"/c", dedup="on"))
         with pytest.raises(InvalidError):
             await set_settings(cluster, ADMIN, pb.SetSettingsRequest(path=b"/a", dedup="yes"))
+        cluster.machine.change(lambda state: decide_take(state, "s"))
+        with pytest.raises(ReadOnlyError):
+            await set_settings(cluster, ADMIN, pb.SetSettingsRequest(path=b"/.snapshots/s/a", dedup="on"))
+        with pytest.raises(InvalidError, match="snapshots"):
+            await listed(b"/.snapshots/s/a")

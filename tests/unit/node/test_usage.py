@@ -11,8 +11,9 @@ from wormfs.cli.usage import usage_text
 from wormfs.core import events as ev
 from wormfs.core.namespace import decide_make_node
 from wormfs.core.records import Extent, Stripe
+from wormfs.core.snapshots import decide_take
 from wormfs.core.state import At, Decision
-from wormfs.metadata.state.usage_rows import KEPT_FROM, PAGE_ROWS
+from wormfs.metadata.state.usage_rows import PAGE_ROWS
 from wormfs.node.admin.operations import Cluster
 from wormfs.node.admin.usage import get_usage
 from wormfs.rpc.v1 import space_pb2 as pb
@@ -118,9 +119,7 @@ async def test_the_status_follows_copies_and_what_only_snapshots_have(tmp_path: 
         assert (await cluster.savings.recent()).saved.compression_bytes == 2 * SAVED_BYTES
         second = make(cluster, B, b"copy")
         copy(cluster, FILE, second, 2)
-        for stripe in cluster.machine.content.file_stripes(FILE, 0, 9):
-            for snapshot in (0, 1):
-                cluster.machine.keeper.state.content.put_stripe(KEPT_FROM + snapshot, stripe)
+        cluster.machine.change(lambda state: decide_take(state, "before"))
         found = await cluster.savings.recent()
         assert (found.saved, found.snapshots_bytes) == ((await usage(cluster, b"/")).total.saved, 0)
         assert found.saved.copies_bytes == 2 * PLAIN_DISK_BYTES

@@ -4,11 +4,10 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from wormfs.core.packs import PACK_INDEX, pieces_in_pack
+from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.metadata.state.sqlite_state import SqliteState
 
 PAGE_ROWS = 400
-KEPT_FROM = 1 << 61
-"""Owners with inode numbers from here on are snapshots."""
 _PATCHES = (
     f"CASE WHEN stripe_index = {PACK_INDEX} THEN "
     "(SELECT packed FROM patches p WHERE p.inode = s.inode AND p.stripe_index = 0) END"
@@ -96,10 +95,10 @@ def shared_after(state: SqliteState, last: Owned | None) -> list[Owned]:
 def owners_of(state: SqliteState, stripe_id: int) -> Owners:
     """Count the owners of a shared stripe."""
     query = "SELECT count(*), total(inode >= ?) FROM stripes WHERE stripe_id = ? AND file != 0"
-    count, kept = state.connection.execute(query, (KEPT_FROM, stripe_id)).fetchone()
+    count, kept = state.connection.execute(query, (MADE_UP, stripe_id)).fetchone()
     packed_bytes = 0
     if state.stripe_notes.pack(stripe_id):
         query = f"SELECT {_PATCHES} FROM stripes s WHERE stripe_id = ? AND file != 0 AND inode < ?"
-        rows = state.connection.execute(query, (stripe_id, KEPT_FROM))
+        rows = state.connection.execute(query, (stripe_id, MADE_UP))
         packed_bytes = sum([_packed_bytes(patches) for (patches,) in rows])
     return Owners(count - int(kept), int(kept), packed_bytes)

@@ -4,7 +4,7 @@ from wormfs.core.access import Permission, Principal
 from wormfs.core.errors import InvalidError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace import existing_inode
-from wormfs.metadata.state.usage_rows import KEPT_FROM
+from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.node.admin.files import check_all_files, resolve
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.upkeep.savings import savings_message
@@ -23,7 +23,7 @@ async def get_usage(cluster: Cluster, principal: Principal, request: pb.GetUsage
     async with cluster.savings.usage_turn:
         await cluster.master.admit_to_names()
         inode = resolve(cluster.machine, request.path)
-        if inode >= KEPT_FROM:
+        if inode >= MADE_UP:
             raise InvalidError(
                 "files in snapshots are not counted: `wormfs usage /` shows what snapshots take"
             )

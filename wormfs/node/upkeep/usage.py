@@ -15,11 +15,12 @@ import trio
 from wormfs.codec.chunk_format import header_bytes_for
 from wormfs.core.limits import INLINE_MAX_BYTES
 from wormfs.core.records import Inode
+from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.core.stripes import chunk_length_bytes, with_parity_bytes
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state import usage_rows
 from wormfs.metadata.state.sqlite_state import SqliteState
-from wormfs.metadata.state.usage_rows import KEPT_FROM, PAGE_ROWS, Owned, Owners
+from wormfs.metadata.state.usage_rows import PAGE_ROWS, Owned, Owners
 
 TURN_S = 0.002
 """After working for so long, the count lets other tasks run."""
@@ -171,7 +172,7 @@ class UsageCount:
         chunk_bytes = owned.chunk_length_bytes
         disk_bytes = (owned.k + owned.m) * (header_bytes_for(chunk_bytes) + chunk_bytes)
         owners = await self._owners_of(owned.stripe_id) if owned.file else None
-        if owners is not None and owned.inode >= KEPT_FROM:
+        if owners is not None and owned.inode >= MADE_UP:
             if not owners.in_files:
                 tally.snapshots_bytes += disk_bytes / max(1, owners.in_snapshots)
             return
