@@ -62,8 +62,8 @@ def _frames(data: memoryview) -> list[memoryview]:
     if "multi_compress_to_buffer" not in zstandard.backend_features:  # built against the system's zstd
         return [memoryview(compressor.compress(piece)) for piece in pieces]
     # With one call the thread waits for the interpreter's lock once: 1.6 times as fast beside a busy loop.
-    made = compressor.multi_compress_to_buffer(pieces)
-    return [memoryview(made[number]) for number in range(len(pieces))]
+    made = compressor.multi_compress_to_buffer([*pieces])
+    return [memoryview(made[number]) for number in range(len(pieces))]  # type: ignore[arg-type]
 
 
 def compress(data: memoryview, out: memoryview) -> int:
