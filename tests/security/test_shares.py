@@ -74,6 +74,26 @@ def test_a_bound_machine_writes_and_reads_overlays(node: ClosedNode, point: Path
     (point / "table").unlink()
 
 
+@pytest.mark.unsampled
+def test_a_share_does_not_keep_a_pack_with_files_from_outside(
+    node: ClosedNode, point: Path, tmp_path: Path
+) -> None:
+    for side in ("in", "out"):
+        (tmp_path / "mail" / side).mkdir(parents=True)
+        for number in range(8):
+            (tmp_path / "mail" / side / str(number)).write_bytes(f"{side} {number} ".encode() * 500)
+    admin(node, "put", "-r", tmp_path / "mail", "/mail")
+    admin(node, "pack", "/mail", "--watch")
+    old = admin(node, "locate", "/mail/out/0").splitlines()[1]
+    assert old in admin(node, "locate", "/mail/in/0")
+    admin(node, "share", "create", "/mail/in", "--name", "mail")
+    config = config_of(node, "reader")
+    admin(node, "share", "grant", "mail", "reader", "--only")
+    mount(config, point)
+    assert [(point / str(n)).read_bytes() for n in range(8)] == [b"in %d " % n * 500 for n in range(8)]
+    assert old not in admin(node, "locate", "/mail/in/0")
+
+
 def test_a_bound_machine_mounts_its_share_and_nothing_else(node: ClosedNode, point: Path) -> None:
     config = config_of(node, "laptop")
     admin(node, "share", "grant", "photos", "laptop", "--only", "--owner", "1000:100")

@@ -21,7 +21,7 @@ CANDIDATES_MAX = 32
 
 def find_stripe(view: StateView, inode: int, index: int, stripe_id: int) -> FileStripe | None:
     """A stripe as it is now, at a file that has it. It was at this place before. None: no file has it."""
-    stripe = view.content.stripe(inode, index)
+    stripe = None if is_in_snapshot(inode) else view.content.stripe(inode, index)
     if stripe is not None and stripe.stripe_id == stripe_id:
         return FileStripe(inode, stripe)
     return next((each for each in view.content.owners(stripe_id, 1) if not is_in_snapshot(each.inode)), None)

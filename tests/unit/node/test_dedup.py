@@ -9,6 +9,7 @@ from tests.unit.node.space_world import STRIPE_BYTES, space_world
 from wormfs.core import dedup
 from wormfs.core.policies import decide_set_policy
 from wormfs.core.records import FileStripe
+from wormfs.core.snapshots import decide_take
 from wormfs.core.types import Policy
 from wormfs.metadata.state.convert import stripe_message
 from wormfs.node.upkeep import dedup as dedup_work
@@ -163,3 +164,22 @@ async def test_usage_shows_what_dedup_saves(tmp_path: Path) -> None:
         after = await world.usage(folder)
         assert (after.disk_bytes, after.copies_bytes) == (before.disk_bytes / 4, 0)
         assert after.dedup_bytes == before.disk_bytes - after.disk_bytes
+
+
+async def test_a_stripe_that_only_a_snapshot_has_is_no_twin(tmp_path: Path) -> None:
+    async with space_world(tmp_path) as world:
+        data = world.random.randbytes(STRIPE_BYTES)
+        gone = await world.make(data)
+        await world.merge()
+        stripe = world.stripe(gone)
+        world.node.machine.change(lambda state: decide_take(state, "before"))
+        await world.remove(gone)
+        (kept,) = world.node.machine.read(lambda state: state.content.owners(stripe.stripe_id))
+        mover = world.node.repair().mover
+        mover.begin()
+        assert await mover.rewrite(kept)
+        inode = await world.make(data, await world.share(await world.directory(b"d")))
+        own = world.stripe(inode)
+        await world.merge()
+        assert world.stripe(inode) == own
+        await world.check()

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from wormfs.core.access import Permission, Principal
 from wormfs.core.errors import InvalidError, NotFoundError
 from wormfs.core.jobs import Job, JobKind
+from wormfs.core.snapshot_inodes import check_real
 from wormfs.metadata.state.convert import job_message
 from wormfs.node.admin.files import resolve
 from wormfs.node.admin.operations import Cluster, operation
@@ -22,15 +23,17 @@ async def start_job(cluster: Cluster, _: Principal, request: pb.StartJobRequest)
     kind = _kind(request.kind)
     if kind is JobKind.DRAIN and not disks:
         raise InvalidError("name the disks or the node to drain")
-    if kind in SAVING:
-        cluster.master.formats.require("packs and shared equal stripes")
     path = request.path.strip(b"/")
+    inode = resolve(cluster.machine, path) if path else 0
+    if kind in SAVING:
+        check_real(inode)
+        cluster.master.formats.require("packs and shared equal stripes")
     job = cluster.jobs.start(
         kind,
         disks=disks,
         target=request.target,
         path=b"/" + path if path else b"",
-        inode=resolve(cluster.machine, path) if path else 0,
+        inode=inode,
         deep=request.deep,
     )
     await cluster.machine.log.wait_durable(cluster.machine.sequence)

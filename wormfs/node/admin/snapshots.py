@@ -10,6 +10,7 @@ from wormfs.core.events import NewFormatUsed, ScheduleSet
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace import check_content, directory, existing_inode
 from wormfs.core.records import Inode, Snapshot
+from wormfs.core.shares import share_with
 from wormfs.core.snapshot_inodes import MADE_UP, Shown, check_real, parts_of, slot_of
 from wormfs.core.snapshot_schedule import parse_schedule, time_name
 from wormfs.core.snapshots import TEMPORARY, snapshot_named
@@ -163,6 +164,8 @@ async def clone(
         row = machine.read(lambda state: existing_inode(state, source))
         async for report in await stack.enter_async_context(aclosing(copy.run(None, row))):
             yield report
+    if machine.read(lambda state: share_with(state, holder)):  # the clone may have packs from outside
+        cluster.master.foreign_packs.directories.add(resolve(machine, _clean(request.target)))
 
 
 def _clean(path: bytes) -> bytes:

@@ -1,4 +1,4 @@
-"""Packs that are older than the share of some of their files, and may hold bytes from outside of it.
+"""Packs that were not written for the share of some of their files: they may hold bytes from outside of it.
 
 Identities of the share get no capability for such a pack. These lists tell node/upkeep/packing.py which files
 to pack anew. They are in memory only: after a change of master, the next request fills them again.
@@ -41,4 +41,4 @@ class ForeignPacks:
         self.files = Waiting()
         """Inodes whose packs were kept from an identity."""
         self.directories = Waiting()
-        """Inodes of new shares."""
+        """Inodes of new shares, and of clones that were made in shares."""
