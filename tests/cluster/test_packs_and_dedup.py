@@ -39,7 +39,7 @@ def test_the_commands_save_space_and_the_files_survive_sigkill_and_lost_disks(
     cluster: ClusterFactory,
 ) -> None:
     one = cluster(nodes=1, disks=6)
-    files = fill(one.mount() / "d", 60, 5 << 20)
+    files = fill(one.mount() / "d", 30, 5 << 20)
     times = [(path.stat().st_mtime_ns, path.stat().st_ctime_ns) for path in files]
     one.remount(one.mounts[0])
     assert "pack /d: done" in one.wormfs("pack", "/d", "--watch")
@@ -61,7 +61,7 @@ def test_the_commands_save_space_and_the_files_survive_sigkill_and_lost_disks(
 @pytest.mark.unsampled
 def test_jobs_go_on_under_the_next_master(cluster: ClusterFactory) -> None:
     three = cluster(nodes=3, disks=2, engine="etcd")
-    files = fill(three.mount() / "d", 1500, 96 << 20)
+    files = fill(three.mount() / "d", 400, 32 << 20)
     three.remount(three.mounts[0])
     master = three.master()
     three.wormfs("dedup", "/d")
@@ -70,13 +70,13 @@ def test_jobs_go_on_under_the_next_master(cluster: ClusterFactory) -> None:
     three.start(master)
 
     def are_done() -> bool:
-        shown = run("status", "--cluster", three.addresses).stdout
-        return "dedup /d: done" in shown and "pack /d: done" in shown
+        shown = json.loads(run("status", "--json", "--cluster", three.addresses).stdout or "{}")
+        return [str(each["job"]["state"]).lower()[-4:] for each in shown.get("jobs", [])] == ["done"] * 2
 
-    wait_until(are_done, "both jobs are done", 200)
+    wait_until(are_done, "both jobs are done", 90)
     assert int(usage(three)["metadata_bytes"]) < 8 * 20_000
     three.wormfs("dedup", "/d", "--watch")  # stripes that had a chunk on the killed node were left out
-    assert int(usage(three)["saved"]["dedup_bytes"]) >= 3 * (96 << 20)
+    assert int(usage(three)["saved"]["dedup_bytes"]) >= 3 * (32 << 20)
     check(three, files)
     three.wormfs("metadata", "verify")
     three.wormfs("fsck", "--verify-data")

@@ -28,6 +28,8 @@ FILE_MIN_BYTES = 512
 """The rows of a packed file take about 200 bytes of the metadata: shorter files would gain little."""
 FILE_MAX_BYTES = 256 << 10
 """A longer file wastes little in a stripe of its own."""
+PADDING_SHARE = 8
+"""Padding may take the length of a pack's files divided by this."""
 FILES_MIN = 8
 FILES_MAX = 256
 """One event switches all files of a pack, and the master answers nobody meanwhile."""
@@ -41,16 +43,16 @@ class PackedFile(NamedTuple):
     offset_bytes: int  # in the pack
 
 
-def chunk_max_bytes(stripe_size_bytes: int, k: int) -> int:
-    """How many bytes each of the k data chunks of a pack may hold."""
-    return stripe_size_bytes // k // CHUNK_ALIGNMENT_BYTES * CHUNK_ALIGNMENT_BYTES
+def content_max_bytes(stripe_size_bytes: int) -> int:
+    """How many bytes of files a pack takes. The rest of the stripe is room for padding."""
+    return stripe_size_bytes * PADDING_SHARE // (PADDING_SHARE + 1)
 
 
 def fits(view: StateView, row: Inode) -> bool:
     """Whether a pack can take a file: it is small, and has no holes."""
     if not row.is_file or not 0 < row.size_bytes <= min(row.allocated_bytes, FILE_MAX_BYTES):
         return False
-    return row.size_bytes <= chunk_max_bytes(row.stripe_size_bytes, view.policies.all[row.policy].k)
+    return row.size_bytes <= row.stripe_size_bytes // max(2, view.policies.all[row.policy].k)
 
 
 def gains(view: StateView, row: Inode) -> bool:
@@ -95,34 +97,36 @@ def is_mostly_dead(view: StateView, inode: int, stripe: Stripe) -> bool:
     return 2 * sum([length for _, length in needed]) < written.content_bytes
 
 
-def offsets_in_chunks(lengths_bytes: Sequence[int], k: int, chunk_bytes: int) -> list[int] | None:
-    """Lay files into k chunks in order, none across a border. None: they do not fit."""
-    offsets, end = [], 0
+def _offsets_in_chunks(lengths_bytes: Sequence[int], k: int, chunk_bytes: int) -> list[int] | None:
+    """Lay each file into the first of k chunks that has room for all of it. None: they do not fit."""
+    offsets, filled = [], [0] * k
     for length in lengths_bytes:
-        room = chunk_bytes - end % chunk_bytes
-        offsets.append(end if length <= room else end + room)
-        end = offsets[-1] + length
-    return offsets if end <= k * chunk_bytes and max(lengths_bytes) <= chunk_bytes else None
+        chunk = next((at for at in range(k) if filled[at] + length <= chunk_bytes), None)
+        if chunk is None:
+            return None
+        offsets.append(chunk * chunk_bytes + filled[chunk])
+        filled[chunk] += length
+    return offsets
 
 
-def lay_out(lengths_bytes: Sequence[int], k: int) -> tuple[list[int], int]:
-    """The offset of each file in a pack, and the pack's length in bytes.
+def lay_out(lengths_bytes: Sequence[int], k: int, stripe_size_bytes: int) -> tuple[list[int], int]:
+    """The offset of each file in a pack, and the pack's length in bytes. The files fit into a stripe.
 
-    The chunks are the shortest in which no file crosses a border, so one request reads a file. If padding
-    would then take more than half of the pack, the files follow each other without gaps instead.
+    The chunks are as short as they can be if no file crosses a border, so that one request reads a file. If
+    this needs much padding, the files follow each other without gaps: then k-1 of them may cross a border.
     """
     total_bytes, unit = sum(lengths_bytes), CHUNK_ALIGNMENT_BYTES
-    low, high = 1, -(-total_bytes // unit)
-    while low < high:
-        middle = (low + high) // 2
-        if offsets_in_chunks(lengths_bytes, k, middle * unit) is None:
+    longest_bytes = min(stripe_size_bytes, total_bytes + total_bytes // PADDING_SHARE)
+    found = [0, *accumulate(lengths_bytes[:-1])], total_bytes
+    low, high = total_bytes // (k * unit), longest_bytes // (k * unit)
+    while low <= high:
+        middle = (low + high + 1) // 2
+        offsets = _offsets_in_chunks(lengths_bytes, k, middle * unit)
+        if offsets is None:
             low = middle + 1
         else:
-            high = middle
-    offsets = offsets_in_chunks(lengths_bytes, k, low * unit)
-    if offsets is None or k * low * unit > 2 * total_bytes:
-        return [0, *accumulate(lengths_bytes[:-1])], total_bytes
-    return offsets, k * low * unit
+            found, high = (offsets, k * middle * unit), middle - 1
+    return found
 
 
 def decide_pack(

@@ -1,27 +1,42 @@
 """The layout of packs, and which of two equal stripes may stay."""
 
+from itertools import pairwise
+from random import Random
+
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from wormfs.core.dedup import is_as_safe
-from wormfs.core.packs import lay_out
-from wormfs.core.records import Stripe
+from wormfs.core.packs import FILES_MAX, content_max_bytes, lay_out
+from wormfs.core.records import Span, Stripe
 from wormfs.core.stripes import chunk_length_bytes
 
 
 @given(st.lists(st.integers(1, 70_000), min_size=1, max_size=40), st.integers(1, 8))
-def test_files_never_overlap_and_cross_chunks_only_to_avoid_much_padding(lengths: list[int], k: int) -> None:
-    offsets, length_bytes = lay_out(lengths, k)
-    ends = [offset + length for offset, length in zip(offsets, lengths, strict=True)]
-    assert all(end <= following for end, following in zip(ends, [*offsets[1:], length_bytes], strict=True))
-    assert length_bytes <= 2 * sum(lengths)
-    chunk_bytes = chunk_length_bytes(length_bytes, k)
-    if any(at // chunk_bytes != (end - 1) // chunk_bytes for at, end in zip(offsets, ends, strict=True)):
-        assert sum(lengths) < k * (max(lengths) + 64)
+def test_files_never_overlap_and_padding_is_short(lengths: list[int], k: int) -> None:
+    offsets, length_bytes = lay_out(lengths, k, 4 << 20)
+    spans = sorted(map(Span, offsets, lengths))
+    assert all(one.end_bytes <= other.offset_bytes for one, other in pairwise(spans))
+    assert spans[-1].end_bytes <= length_bytes <= sum(lengths) * 9 / 8
+
+
+@pytest.mark.parametrize("longest_bytes", [4000, 64 << 10, 256 << 10])
+def test_no_file_of_a_full_pack_crosses_a_chunk_border(longest_bytes: int) -> None:
+    random = Random(1)
+    for _ in range(30):
+        lengths = [random.randint(512, longest_bytes) for _ in range(FILES_MAX)]
+        while sum(lengths) > content_max_bytes(4 << 20):
+            lengths.pop()
+        offsets, length_bytes = lay_out(lengths, 4, 4 << 20)
+        chunk_bytes = chunk_length_bytes(length_bytes, 4)
+        assert all(
+            at % chunk_bytes + length <= chunk_bytes for at, length in zip(offsets, lengths, strict=True)
+        )
 
 
 def test_equal_files_fill_their_chunks() -> None:
-    assert lay_out([4096] * 256, 4) == (list(range(0, 1 << 20, 4096)), 1 << 20)
+    assert lay_out([4096] * 256, 4, 4 << 20) == (list(range(0, 1 << 20, 4096)), 1 << 20)
 
 
 def test_a_stripe_stays_only_if_it_survives_as_much() -> None:

@@ -97,14 +97,12 @@ class _Group:
 
     k: int
     rows: dict[int, Inode] = field(default_factory=dict)
+    content_bytes: int = 0
     has_worn: bool = False
 
     def has_room(self, row: Inode) -> bool:
-        lengths = [*[each.size_bytes for each in self.rows.values()], row.size_bytes]
-        chunk_bytes = packs.chunk_max_bytes(row.stripe_size_bytes, self.k)
-        return len(lengths) <= packs.FILES_MAX and (
-            sum(lengths) <= chunk_bytes or packs.offsets_in_chunks(lengths, self.k, chunk_bytes) is not None
-        )
+        room_bytes = packs.content_max_bytes(row.stripe_size_bytes) - self.content_bytes
+        return len(self.rows) < packs.FILES_MAX and row.size_bytes <= room_bytes
 
 
 class _Pass:
@@ -126,6 +124,7 @@ class _Pass:
             if kind in self._groups and not self._groups[kind].has_room(row):
                 await self._write(self._groups.pop(kind))
             group = self._groups.setdefault(kind, _Group(self._machine.cluster.policies[row.policy].k))
+            group.content_bytes += 0 if row.inode in group.rows else row.size_bytes  # a hard link
             group.rows[row.inode] = row
             group.has_worn |= is_worn
 
@@ -177,13 +176,13 @@ class _Pass:
         return bytes(buffer[: row.size_bytes])
 
     async def _store(self, fs: FileSystem, contents: dict[Inode, bytes], k: int) -> None:
+        first = next(iter(contents))
         different = list(dict.fromkeys(contents.values()))
-        offsets, length_bytes = packs.lay_out(list(map(len, different)), k)
+        offsets, length_bytes = packs.lay_out(list(map(len, different)), k, first.stripe_size_bytes)
         places = dict(zip(different, offsets, strict=True))
         buffer = bytearray(length_bytes + STRIPE_SLACK_BYTES)
         for data, offset in places.items():
             buffer[offset : offset + len(data)] = data
-        first = next(iter(contents))
         key = await fs.keys.for_writing(first.share)
         try:
             stripe = await fs.stripe_writer.store(
