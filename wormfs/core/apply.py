@@ -186,7 +186,7 @@ def _unlinked(state: State, row: Inode, at: At) -> None:
 @_applies(ev.EntryRemoved)
 def _entry_removed(state: State, event: ev.EntryRemoved, at: At) -> None:
     row = _inode(state, event.inode)
-    state.names.delete(event.parent, event.name)
+    state.names.delete(event.parent, event.name, event.inode)
     _unlinked(state, row, at)
     state.inodes.put(entries_changed(_inode(state, event.parent), -1 if row.is_dir else 0, at))
 
@@ -205,7 +205,7 @@ def _entry_renamed(state: State, event: ev.EntryRenamed, at: At) -> None:
         state.inodes.put(moved_to(replaced, event.parent, at))
         old_delta += 1 if replaced.is_dir else 0
     else:
-        state.names.delete(event.parent, event.name)
+        state.names.delete(event.parent, event.name, event.inode)
         if replaced is not None:
             _unlinked(state, replaced, at)
     state.names.put(event.new_parent, event.new_name, event.inode)

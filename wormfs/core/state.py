@@ -112,8 +112,8 @@ class Names(NamesView, Protocol):
     def put(self, parent: int, name: bytes, inode: int) -> None:
         """Make or replace."""
 
-    def delete(self, parent: int, name: bytes) -> None:
-        """Remove the name."""
+    def delete(self, parent: int, name: bytes, inode: int) -> None:
+        """Remove a name of this inode."""
 
 
 class ContentView(Protocol):

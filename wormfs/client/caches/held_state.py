@@ -91,7 +91,7 @@ class _Names:
         self._directories[parent].names[name] = inode
         self.places[inode] = (parent, name)
 
-    def delete(self, parent: int, name: bytes) -> None:
+    def delete(self, parent: int, name: bytes, _inode: int) -> None:
         del self._directories[parent].names[name]
 
 

@@ -77,31 +77,25 @@ class Names:
         """Make or replace."""
         if self._snapshots.by_name:
             self._kept.keep(ENTRIES, parent, [name])
-        if not self._execute(
-            "INSERT OR IGNORE INTO entries VALUES (?, ?, ?)", (parent, name, inode)
-        ).rowcount:
-            self._note_gone(parent, name)
-            self._execute("INSERT OR REPLACE INTO entries VALUES (?, ?, ?)", (parent, name, inode))
+        row = (parent, name, inode)
+        if not self._execute("INSERT OR IGNORE INTO entries VALUES (?, ?, ?)", row).rowcount:
+            self.changes[self.get(parent, name) or 0].append((parent, name, -1))
+            self._execute("INSERT OR REPLACE INTO entries VALUES (?, ?, ?)", row)
         self.changes[inode].append((parent, name, 1))
         names = self._whole.get(parent)
         if names is not None:
             names[name] = inode
             self._count_cached(1)
 
-    def delete(self, parent: int, name: bytes) -> None:
-        """Remove the name."""
+    def delete(self, parent: int, name: bytes, inode: int) -> None:
+        """Remove a name of this inode."""
         if self._snapshots.by_name:
             self._kept.keep(ENTRIES, parent, [name])
-        self._note_gone(parent, name)
+        self.changes[inode].append((parent, name, -1))
         self._execute("DELETE FROM entries WHERE parent = ? AND name = ?", (parent, name))
         names = self._whole.get(parent)
         if names is not None:
             names.pop(name, None)
-
-    def _note_gone(self, parent: int, name: bytes) -> None:
-        inode = self.get(parent, name)
-        if inode is not None:
-            self.changes[inode].append((parent, name, -1))
 
     def page(self, parent: int, after: bytes, limit: int) -> list[tuple[bytes, int]]:
         """Names behind `after` in byte order, with their inodes."""

@@ -192,7 +192,8 @@ class TotalsTables:
         if old is not None and old.nlink:
             if not noted and new and _SUMMED(old) == _SUMMED(new):
                 return
-            homes = self._stored_homes(inode)
+            lost_only_name = old.nlink == 1 and noted and noted[0][2] < 0  # saves most removals a query
+            homes = {noted[0][0]: 1} if lost_only_name else self._stored_homes(inode)
             for directory, names in homes.items():
                 deltas.add_file(directory, old, -names)
         for parent, _, sign in noted:

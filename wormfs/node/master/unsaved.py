@@ -48,6 +48,7 @@ class Reporter:
     answered: int = 0  # the last question
     recalled: int = 0  # the last question that it answered with a new round
     resends: bool = False  # own commands, which no ledger may know of
+    is_silent: bool = False  # it did not answer the last question in time
     files: list[metadata_pb2.UnsavedFile] = field(default_factory=list)
 
 
@@ -72,7 +73,7 @@ class Unsaved:
         self.reporters = {key: each for key, each in self.reporters.items() if key in self._leases.sessions}
         if request.HasField("unsaved"):
             is_bound = principal.grants is not None
-            resends = bool(request.exclusive_leases) and session == request.session_id
+            resends = bool(request.exclusive_leases) and session == request.session_id and not is_bound
             self.reporters[session] = Reporter(is_bound, 0, self._question, self._question, resends)
             self._note(session, request.unsaved)
         if self._machine.keeper.identity.quotas.all:
@@ -91,6 +92,7 @@ class Unsaved:
         reporter = self.reporters.get(request.session_id)
         if reporter is not None and request.session_id in self._leases.sessions:
             self._note(request.session_id, request.unsaved)
+            reporter.is_silent = False
             reporter.answered = max(reporter.answered, request.question)
             if request.unsaved.round:
                 reporter.recalled = max(reporter.recalled, request.question)
@@ -146,6 +148,8 @@ class Unsaved:
     async def wait_resent(self) -> None:
         """Return when no session is `resending`, or after RECALL_WAIT_S."""
         await self._wait(lambda: not self.resending, RECALL_WAIT_S)
+        for session in self.resending:
+            self.resent(session)
 
     async def recall_credits(self, sessions: Iterable[int]) -> None:
         """Have sessions give up all credits that they have not used. Raises NotMasterError."""
@@ -178,13 +182,17 @@ class Unsaved:
                 with suppress(UnavailableError):  # the session resumes with a report, or lapses
                     connection.push(message)
 
-        def have_answered() -> bool:
+        def awaited() -> list[Reporter]:
+            """A silent session delays one question only; but exact quotas need a trusted one's credits."""
             reporters = [self.reporters[each] for each in asked if self._may_answer(each)]
-            if message.recalls:
-                return all(each.recalled >= question for each in reporters)
-            return all(each.answered >= question for each in reporters)
+            if not message.recalls:
+                return [each for each in reporters if each.answered < question and not each.is_silent]
+            owing = [each for each in reporters if each.recalled < question]
+            return [each for each in owing if not (each.is_silent and each.is_bound)]
 
-        await self._wait(have_answered, limit_s)
+        await self._wait(lambda: not awaited(), limit_s)
+        for reporter in awaited():
+            reporter.is_silent = True
 
     def _may_answer(self, session: int) -> bool:
         return session in self._leases.sessions and session not in self._leases.lapsed
