@@ -57,10 +57,10 @@ def _turn(mounted: fs.Mounted, path: Path, data: bytes) -> dict[str, tuple[float
     rows = {}
     steps: dict[str, Callable[[Path, bytes], None]] = {"write": _write, "read": _read}
     for what, step in steps.items():
-        took_s, used_s = _timed(mounted, partial(step, path, data))
+        took_s, used_s = timed(mounted, partial(step, path, data))
         rows[what] = len(data) / 1e6 / took_s, "MB/s"
         rows[f"{what}_processor"] = used_s * 1e3 * _MIB / len(data), "ms/MiB"
-    took_s, used_s = _timed(mounted, partial(_read_at_random, path, data))
+    took_s, used_s = timed(mounted, partial(_read_at_random, path, data))
     rows["pread"] = _RANDOM_READS / took_s, "1/s"
     rows["pread_processor"] = used_s * 1e6 / _RANDOM_READS, "us"
     rows["disks"] = json.loads(fs.wormfs("usage", path, "--json"))["total"]["disk_bytes"] / len(data), "ratio"
@@ -68,7 +68,7 @@ def _turn(mounted: fs.Mounted, path: Path, data: bytes) -> dict[str, tuple[float
     return rows
 
 
-def _timed(mounted: fs.Mounted, step: Callable[[], None]) -> tuple[float, float]:
+def timed(mounted: fs.Mounted, step: Callable[[], None]) -> tuple[float, float]:
     """Seconds, and seconds of processor time, of a step on a new mount."""
     fs.wormfs("umount", mounted.mount)
     fs.wormfs("mount", mounted.mount, "--config", mounted.cluster / "client.yaml")

@@ -78,7 +78,7 @@ def test_jobs_go_on_under_the_next_master(cluster: ClusterFactory) -> None:
     three.wormfs("dedup", "/d", "--watch")  # stripes that had a chunk on the killed node were left out
     assert int(usage(three)["saved"]["dedup_bytes"]) >= 3 * (32 << 20)
     check(three, files)
-    three.wormfs("metadata", "verify")
+    three.wormfs("metadata verify")
     three.wormfs("fsck", "--verify-data")
 
 

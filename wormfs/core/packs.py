@@ -146,9 +146,10 @@ def decide_pack(
         row = view.inodes.get(inode)
         if row is None or (row.change, row.share, row.policy) != (change, share, allocation.policy):
             continue
-        if not fits(view, row) or offset_bytes + row.size_bytes > stripe.valid_bytes:
-            raise InvalidError(f"inode {inode} does not fit into the pack {stripe.stripe_id}")
-        taken[row] = offset_bytes
+        if offset_bytes + row.size_bytes > stripe.valid_bytes:
+            raise InvalidError(f"inode {inode} reaches past the end of the pack {stripe.stripe_id}")
+        if fits(view, row):  # a fold may have shown that it has holes
+            taken[row] = offset_bytes
     if not taken:
         return Decision(())
     first = next(iter(taken))

@@ -15,7 +15,7 @@ import xxhash
 from wormfs.client.content.stripe_content import whole_bytes
 from wormfs.client.filesystem import FileSystem
 from wormfs.core.dedup import decide_note_hash, find_stripe, is_as_safe, twins_of
-from wormfs.core.errors import DataLossError
+from wormfs.core.errors import DataLossError, NoKeyError
 from wormfs.core.jobs import Job
 from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
 from wormfs.core.owners import is_in_snapshot
@@ -180,7 +180,7 @@ class Dedup:
     async def _read(self, each: FileStripe, work: Shift) -> bytearray | None:
         try:
             return await _content(await work.client(), each)
-        except DataLossError as error:
+        except (DataLossError, NoKeyError) as error:
             if self._now(each) == each:  # else the collector has deleted old chunks
                 work.skip(each.inode, error.message)
             return None

@@ -18,7 +18,7 @@ from wormfs.client.content.stripe_content import whole_bytes
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.filesystem import FileSystem
 from wormfs.core import packs
-from wormfs.core.errors import DataLossError, NotFoundError, NotMasterError, StaleError, WormError
+from wormfs.core.errors import DataLossError, NoKeyError, NotFoundError, NotMasterError, StaleError, WormError
 from wormfs.core.jobs import Job
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NUMBER_MAX, ROOT_INODE
 from wormfs.core.owners import is_in_snapshot, owners_of
@@ -139,7 +139,7 @@ class _Pass:
         try:
             with suppress(NotFoundError, StaleError):  # a program removed or changed the file
                 await fold_stripes(await self._work.client(), self._master, row.inode, row.change, indexes)
-        except DataLossError as error:
+        except (DataLossError, NoKeyError) as error:
             self._work.skip(row.inode, error.message)
         self._work.advance(min(row.size_bytes, packs.FILE_MAX_BYTES))
 
@@ -163,13 +163,13 @@ class _Pass:
         if not self._is_unchanged(row):
             return b""
         shown = self._machine.read(lambda state: map_reply(state, row))
-        await fs.keys.have_keys(shown.extents)
         file = InodeState(shown.attributes)
         try:
+            await fs.keys.have_keys(shown.extents)
             file.adopt_map(shown, fs.keys.opened(shown.extents, row.stripe_size_bytes))
             buffer = bytearray(max([row.size_bytes, *map(whole_bytes, file.stripes.values())]))
             await fs.reader.fill_base(file, 0, buffer)
-        except DataLossError as error:
+        except (DataLossError, NoKeyError) as error:
             if shown.stripes == self._machine.read(lambda state: map_reply(state, row)).stripes:
                 self._work.skip(row.inode, error.message)  # else the collector has deleted old chunks
             return b""
