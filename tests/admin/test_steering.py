@@ -59,6 +59,18 @@ def test_uploads_and_links_of_one_server_are_good_on_another(first: Site, site: 
     assert ok(site.stranger.get(link.replace(first.url, site.url))) == DATA
 
 
+def test_uploads_are_compressed_where_the_settings_say_so(site: Site) -> None:
+    words = b"an upload that shrinks. " * 50_000
+    assert ok(site.admin.patch("/settings", json={"path": "/", "compression": "zstd"}))["dedup"] == "off"
+    ok(put(site.admin, "/words", words))
+    ok(site.admin.patch("/settings", json={"path": "/", "compression": ""}))
+    assert [each["compression"] for each in ok(site.admin.get("/settings"))["places"]] == ["off"]
+    assert ok(get(site.admin, "/words")) == words
+    usage = ok(site.admin.get("/usage", params={"path": "/words"}))["total"]
+    assert int(usage["disk_bytes"]) < len(words) // 10
+    assert int(usage["saved"]["compressed_from_bytes"]) == len(words)
+
+
 def test_metrics_need_a_key_unless_they_are_public(first: Site, site: Site) -> None:
     assert b"# TYPE wormfs_" in ok(first.stranger.get(f"{first.url}/metrics"))
     refused(site.stranger.get(f"{site.url}/metrics"), 401)

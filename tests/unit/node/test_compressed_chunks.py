@@ -55,4 +55,4 @@ async def test_reads_without_a_task_decompress(tmp_path: Path) -> None:
                     for block, at in enumerate(range(0, len(held), BLOCK)):
                         fs._cache.put_block(stripe.stripe_id, chunk, block, bytearray(held[at : at + BLOCK]))
                 found = fs.read_now(handle, far + start, 4096, lambda: False)
-                assert found == data[start : start + 4096]
+                assert bytes(found or b"") == data[start : start + 4096]
