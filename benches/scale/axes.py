@@ -50,7 +50,9 @@ def _run(step: _Step) -> _Step:
     return prepare
 
 
-def _fill(directories: int, files_each: int, file_bytes: int) -> _Step:
+def fill(directories: int, files_each: int, file_bytes: int) -> _Step:
+    """The step that makes a stopped cluster with so many files."""
+
     def prepare(cluster: Cluster) -> None:
         with cluster.running(), cluster.mounted() as mount:
             (mount / stopped.MODEL).mkdir()
@@ -65,13 +67,13 @@ def _fill(directories: int, files_each: int, file_bytes: int) -> _Step:
 def _files(folder: Path, count: int) -> Figures:
     each = min(count, _FILES_EACH)
     stat = partial(workloads.stat_at_random, files=count // each * each, files_each=each)
-    return _point(folder, _fill(count // each, each, MIB), stat, workloads.create_small)
+    return _point(folder, fill(count // each, each, MIB), stat, workloads.create_small)
 
 
 def _directory(folder: Path, count: int) -> Figures:
     stat = partial(workloads.stat_at_random, files=count, files_each=count)
     steps = [partial(step, names=count) for step in (workloads.list_directory, workloads.remove_directory)]
-    return _point(folder, _fill(1, count, 0), stat, *steps)
+    return _point(folder, fill(1, count, 0), stat, *steps)
 
 
 def _mounts(folder: Path, count: int) -> Figures:

@@ -4,6 +4,7 @@ import json
 import random
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -48,6 +49,27 @@ def test_long_operations_reach_the_master(site: Site, tmp_path: Path) -> None:
         True,
     )
     wait_until(lambda: ok(site.admin.get("/status"))["repair"]["rebuilt_stripes"] == "1", "it is repaired")
+
+
+def test_snapshots_bring_a_file_back(site: Site) -> None:
+    def last_line(answer: bytes) -> Any:
+        return json.loads(answer.splitlines()[-1])
+
+    ok(put(site.admin, "/kept", DATA))
+    assert ok(site.admin.post("/snapshots", json={"name": "v1"}))["name"] == "v1"
+    ok(put(site.admin, "/kept", b"spoiled", overwrite=True))
+    assert ok(get(site.admin, "/.snapshots/v1/kept")) == DATA
+    changes = last_line(ok(site.admin.get("/snapshots/v1/diff")))["changes"]
+    assert "kept" in [each["path"] for each in changes]
+    assert last_line(ok(site.admin.post("/snapshots/v1/restore", json={"path": "/kept"})))["end"]
+    assert last_line(ok(site.admin.post("/clones", json={"source": "/kept", "target": "/twin"})))["end"]
+    assert ok(get(site.admin, "/twin")) == DATA
+    refused(site.admin.post("/clones", json={"source": "/kept", "target": "/twin"}), 409)
+    viewer = site.client(site.new_key("admin/v", "viewer"))
+    refused(viewer.delete("/snapshots/v1"), 403)
+    refused(viewer.get("/snapshots/v1/diff"), 403)
+    for each in ok(viewer.get("/snapshots"))["snapshots"]:
+        ok(site.admin.delete(f"/snapshots/{each['name']}"))
 
 
 def test_uploads_and_links_of_one_server_are_good_on_another(first: Site, site: Site) -> None:

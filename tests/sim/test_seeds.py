@@ -9,7 +9,14 @@ from pathlib import Path
 import pytest
 
 from tests.sim.planted import PLANTED
-from wormfs.sim.runs import COMPRESSED_FROM, LOCKING_FROM, OVERLAYS_FROM, OWNING_FROM, SAVING_FROM
+from wormfs.sim.runs import (
+    COMPRESSED_FROM,
+    LOCKING_FROM,
+    OVERLAYS_FROM,
+    OWNING_FROM,
+    SAVING_FROM,
+    SNAPSHOT_SEEDS,
+)
 
 ROOT = Path(__file__).parents[2]
 FIXED = "1-5"
@@ -62,6 +69,12 @@ def test_overlays_keep_every_promise() -> None:
     done = run("wormfs.sim", "--seeds", f"{OVERLAYS_FROM}-{OVERLAYS_FROM}")
     assert done.returncode == 0, done.stdout + done.stderr
     assert re.search(r"; [1-9]\d* overlays", done.stdout)
+
+
+def test_snapshots_keep_every_promise() -> None:
+    done = run("wormfs.sim", "--seeds", f"{SNAPSHOT_SEEDS[1]}-{SNAPSHOT_SEEDS[1]}")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert re.search(r"; [1-9]\d* snapshots read again", done.stdout)
 
 
 def test_compressed_stripes_keep_every_promise() -> None:

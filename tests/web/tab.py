@@ -11,7 +11,7 @@ from playwright.sync_api import Browser, ConsoleMessage, Locator, Page, expect, 
 from tests.admin_site import Site
 
 WAIT_MS = 45_000
-PAGES = ("overview", "nodes", "files", "integrity", "performance", "alerts", "access/shares")
+PAGES = ("overview", "nodes", "files", "snapshots", "integrity", "performance", "alerts", "access/shares")
 PAGES_AND_TABS = (*PAGES, "access/machines", "access/users", "access/audit")
 
 

@@ -30,7 +30,9 @@ def _arguments() -> argparse.Namespace:
 def _run(seeds: Iterable[int], until_s: float) -> int:
     """Run seeds up to the first that fails; answers the exit code."""
     begun_s = time.monotonic()
-    ran = commands = faults = undecided = adopted = losses = cached = locks = own = overlays = folds = 0
+    ran = commands = faults = undecided = adopted = losses = cached = snapshots = locks = own = overlays = (
+        folds
+    ) = 0
     own_commits = compressed = packs = merges = 0
     simulated_s = 0.0
     failed: Report | None = None
@@ -51,6 +53,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         compressed += report.compressed
         packs += report.packs
         merges += report.merges
+        snapshots += report.snapshots
         locks += report.locks
         own += report.own
         own_commits += report.own_commits
@@ -65,6 +68,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         f"{cached} answers from caches; {overlays} overlays, {folds} folded when cold; "
         f"{compressed} compressed stripes; "
         f"{packs} packs, {merges} stripes merged; "
+        f"{snapshots} snapshots read again; "
         f"{own} own answers, {own_commits} with bytes; {locks} locks taken"
     )
     if failed is None:

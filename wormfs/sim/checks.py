@@ -24,6 +24,7 @@ class LogWatcher:
     done: dict[tuple[int, int], int] = field(default_factory=dict)  # after finish(): operation -> entry
     adopted_count: int = 0  # entries that were replayed
     kinds: Counter[str | None] = field(default_factory=Counter)  # of events
+    overlay_count: int = 0
     compressed_count: int = 0  # of stripes that were committed
     _masters: dict[int, str] = field(default_factory=dict)  # epoch -> the node that won it
 
@@ -83,6 +84,7 @@ class LogWatcher:
             self.kinds.update(event.WhichOneof("kind") for event in entry.events)
             written = [stripe for event in entry.events for stripe in event.file_written.stripes]
             self.compressed_count += sum(bool(stripe.compressed_bytes) for stripe in written)
+            self.overlay_count += sum(bool(event.file_written.patches) for event in entry.events)
             self.adopted_count += entry.HasField("origin")
             if entry.HasField("operation"):
                 key = entry.operation.session_id, entry.operation.operation

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 
 from wormfs.sim.faults import FAULTS_MEAN, KINDS
 
+SNAPSHOT_SEEDS = range(1 << 25, 1 << 26)
 COMPRESSED_FROM = 1 << 28
 SAVING_FROM = 3 << 27
 OVERLAYS_FROM = 1 << 29
@@ -30,14 +31,17 @@ class Size:
     faults: tuple[str, ...] = ()  # their kinds; all, if empty
     fault_mean: int = FAULTS_MEAN  # of their number
     overlays: bool = False  # even single small writes go into overlays, and files are cold within seconds
+    snapshots: bool = False  # they are taken, read and deleted meanwhile
     compression: bool = False  # the files' stripes are compressed
     saving: bool = False  # small files are packed and equal stripes merged within seconds
 
     @classmethod
     def of(cls, seed: int) -> "Size":
-        """High seeds have one subject each: compression, packs and dedup, overlays, own answers, locks."""
+        """High seeds have one subject each: see the constants above."""
         if SAVING_FROM <= seed < OVERLAYS_FROM:
             return cls(owners=2, names=0, operations=12, own_operations=150, reads=1, changes=40, saving=True)
+        if seed in SNAPSHOT_SEEDS:
+            return cls(names=2, reads=2, changes=40, overlays=bool(seed % 2), snapshots=True)
         if COMPRESSED_FROM <= seed < SAVING_FROM:
             return cls(names=1, reads=2, files=3, changes=40, overlays=bool(seed % 2), compression=True)
         if OVERLAYS_FROM <= seed < OWNING_FROM:
@@ -69,6 +73,7 @@ class Report:
     compressed: int = 0  # stripes that were committed
     packs: int = 0  # that were written
     merges: int = 0  # of equal stripes
+    snapshots: int = 0  # that were read again
     packets: int = 0
     undecided: bool = False
     trace_digest: str = ""

@@ -51,6 +51,7 @@ from wormfs.sim.processes import Process, owned_by, stoppable
 from wormfs.sim.promises import broken_promises
 from wormfs.sim.reader import ReaderMount
 from wormfs.sim.runs import Report, Size
+from wormfs.sim.snapshots import SnapshotAdmin
 from wormfs.sim.sockets import SimSockets, faked_sockets
 from wormfs.sim.trace import Trace
 
@@ -97,6 +98,7 @@ class World:
         self._contents = History()
         self._small = small_files.SmallFiles()
         self._holders = Holders(self.report.problems)
+        self._snapshots_done = trio.Event()
         self._rates = self._random("clocks")
         mounts = size.owners + size.names + size.locks + size.files + 1
         self._faults = plan(
@@ -249,6 +251,8 @@ class World:
                 for files in mounts.files:
                     nursery.start_soon(files.run, 1, size.changes, size.length_s)
                 nursery.start_soon(mounts.reader.run, 1, size.reads, size.length_s)
+                if size.snapshots:
+                    nursery.start_soon(self._keep_snapshots, [node.address for node in nodes])
                 nursery.start_soon(self._look, nursery.cancel_scope)
                 await Faults(etcd, network, nodes, mounts.all()).run(self._faults)
                 self._trace.note("world", "all is mended")
@@ -266,6 +270,14 @@ class World:
             for node in nodes:
                 await node.stop()
 
+    async def _keep_snapshots(self, addresses: list[str]) -> None:
+        admin = SnapshotAdmin(addresses, self._random("snapshots"), self.report.problems)
+        with owned_by(Process("admin", self._clock())):
+            await admin.run(self.size.length_s)
+            await admin.compare_all()
+        self.report.snapshots = admin.compared_count
+        self._snapshots_done.set()
+
     async def _look(self, run: trio.CancelScope) -> None:
         """Check often that no rule is broken. End the run when there is a problem."""
         while not self.report.problems:
@@ -278,6 +290,8 @@ class World:
             mount.hurry.set()
         for mount in mounts.all():
             await mount.done.wait()
+        if self.size.snapshots:
+            await self._snapshots_done.wait()
         for locks in mounts.locks:
             await locks.insist(locks.lock_all)
         for mount in mounts.all():
@@ -339,7 +353,7 @@ class World:
         report.locks = self._holders.granted_count
         report.epochs = self._watcher.epoch_count
         report.adopted = self._watcher.adopted_count
-        self.report.overlays = 0 if self.size.saving else self._watcher.kinds["new_format_used"]
+        self.report.overlays = 0 if self.size.saving else self._watcher.overlay_count
         self.report.folds = self._watcher.kinds["patches_folded"]
         self.report.compressed = self._watcher.compressed_count
         self.report.packs = self._watcher.kinds["files_packed"]

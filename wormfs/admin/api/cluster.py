@@ -8,6 +8,7 @@ from fastapi import APIRouter, Query, Response
 from pydantic import BaseModel, Field
 
 from wormfs.admin.api.callers import Caller
+from wormfs.admin.api.operation_routes import LINES, replies_as_lines
 from wormfs.admin.http.streaming import BYTES, Writer, WrittenResponse, disposition
 from wormfs.admin.models import Count, Input, Text, reply_model, to_json
 from wormfs.admin.status import Status, cluster_status
@@ -19,7 +20,6 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import audit_pb2, cluster_pb2, monitoring_pb2, replication_pb2
 
 router = APIRouter()
-_LINES = "application/x-ndjson"
 _BACKUP_PIECE_BYTES = 1 << 20
 _SEARCH_S = 300.0
 _NODE: Any = reply_model(cluster_pb2.NodeInfo.DESCRIPTOR)
@@ -72,26 +72,14 @@ async def list_etcd_members(caller: Caller) -> Any:
     return to_json(reply)
 
 
-@router.post("/fsck", tags=["integrity"], response_class=Response, responses={200: {"content": {_LINES: {}}}})
+@router.post("/fsck", tags=["integrity"], response_class=Response, responses={200: {"content": {LINES: {}}}})
 async def run_fsck(caller: Caller, body: FsckOptions | None = None) -> Response:
     """Compare the metadata with the disks, as `wormfs fsck`.
 
     The answer has one JSON object on each line: `problem` and `kind`, or the progress in `checked` and
     `total`. The check is complete only if the last line has `"end": true`.
     """
-    request = cluster_pb2.FsckRequest(**dict(body or {}))
-
-    async def write(writer: Writer) -> None:
-        writer.headers = {"Content-Type": _LINES}
-        async with caller.at_master() as master:
-            await master.stream(
-                m.CLUSTER_FSCK,
-                request,
-                LONG_CALL_S,
-                lambda reply: writer.write(f"{json.dumps(to_json(reply))}\n".encode()),
-            )
-
-    return WrittenResponse(write)
+    return replies_as_lines(caller, m.CLUSTER_FSCK, cluster_pb2.FsckRequest(**dict(body or {})), LONG_CALL_S)
 
 
 @router.get("/metadata/backup", tags=["integrity"], response_class=Response, responses={200: BYTES})

@@ -1,6 +1,7 @@
 """Makes a route from an admin operation: parameters, body and reply follow from its protobuf messages."""
 
 import inspect
+import json
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -10,11 +11,14 @@ from fastapi import APIRouter, Body, Path, Query, Response
 from fastapi.responses import JSONResponse
 
 from wormfs.admin.api.callers import Caller
+from wormfs.admin.http.streaming import Writer, WrittenResponse
 from wormfs.admin.models import comment_of, reply_model, request_model, request_type, to_json, to_message
 from wormfs.admin.visitors import Visitor
 from wormfs.rpc.methods import Method
 
 _SLOW_S = 3600.0
+LINES = "application/x-ndjson"
+_AS_LINES = ' The answer has one JSON object on each line. It is complete if the last one has `"end": true`.'
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +45,8 @@ def add_route(router: APIRouter, tag: str, route: Route) -> None:
 
     async def endpoint(caller: Visitor, body: Any = None, **values: Any) -> Response:
         request = to_message(method.request, dict(body or {}) | values)
+        if method.server_streaming:
+            return replies_as_lines(caller, method, request, _SLOW_S)
         if route.slow:
             async with caller.at_master() as master:
                 reply, _ = await master.call(method, request, _SLOW_S)
@@ -56,10 +62,26 @@ def add_route(router: APIRouter, tag: str, route: Route) -> None:
         tags=[tag],
         name=re.sub(r"\W+", "_", route.summary.lower()),
         summary=route.summary,
-        description=f"The same as the gRPC method `{method.name}`.",
+        description=f"The same as the gRPC method `{method.name}`.{_AS_LINES * method.server_streaming}",
         status_code=204 if is_empty else 200,
         response_model=None if is_empty else reply_model(method.reply.DESCRIPTOR),
     )
+
+
+def replies_as_lines(caller: Visitor, method: Method[Any, Any], request: Any, timeout_s: float) -> Response:
+    """Call a method that has many replies. Each becomes a line of JSON as soon as it comes."""
+
+    async def write(writer: Writer) -> None:
+        writer.headers = {"Content-Type": LINES}
+        async with caller.at_master() as master:
+            await master.stream(
+                method,
+                request,
+                timeout_s,
+                lambda reply: writer.write(f"{json.dumps(to_json(reply))}\n".encode()),
+            )
+
+    return WrittenResponse(write)
 
 
 def _parameters(route: Route) -> list[inspect.Parameter]:

@@ -54,8 +54,11 @@ ROUTES = {
     ),
     "snapshots": (
         Route("GET /snapshots", m.SNAPSHOTS_LIST_SNAPSHOTS, "List snapshots"),
-        Route("POST /snapshots", m.SNAPSHOTS_CREATE_SNAPSHOT, "Take a snapshot", {"name": "v1"}, slow=True),
+        Route("POST /snapshots", m.SNAPSHOTS_CREATE_SNAPSHOT, "Take a snapshot", slow=True),
         Route("DELETE /snapshots/{name}", m.SNAPSHOTS_DELETE_SNAPSHOT, "Delete a snapshot", slow=True),
+        Route("GET /snapshots/{old}/diff", m.SNAPSHOTS_DIFF, "List what changed since a snapshot"),
+        Route("POST /snapshots/{name}/restore", m.SNAPSHOTS_RESTORE, "Restore a path", _DIRECTORY),
+        Route("POST /clones", m.SNAPSHOTS_CLONE, "Clone a tree", {"source": "/vm/base", "target": "/vm/new"}),
         Route(
             "PUT /snapshot-schedule", m.SNAPSHOTS_SET_SCHEDULE, "Set the schedule", {"schedule": "daily=7"}
         ),

@@ -9,6 +9,7 @@ import { Integrity } from "./pages/integrity.js";
 import { Nodes } from "./pages/nodes.js";
 import { Overview, verdictOf } from "./pages/overview.js";
 import { Performance } from "./pages/performance.js";
+import { Snapshots } from "./pages/snapshots.js";
 import { UploadList } from "./pages/upload-list.js";
 import { act, closeDialogs, Form, Overlays } from "./ui/dialogs.js";
 import { Icon } from "./ui/icon.js";
@@ -18,6 +19,7 @@ const PAGES = [
   { key: "overview", title: "Overview", needs: "view", view: Overview },
   { key: "nodes", title: "Nodes and disks", needs: "view", view: Nodes },
   { key: "files", title: "Files", needs: "read", view: Files },
+  { key: "snapshots", title: "Snapshots", needs: "view", view: Snapshots },
   { key: "integrity", title: "Integrity", needs: "view", view: Integrity },
   { key: "performance", title: "Performance", needs: "view", view: Performance },
   { key: "access", title: "Access", needs: "view", view: Access },

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, aclosing
 
 from wormfs.core.access import Permission, Principal
-from wormfs.core.errors import ExistsError, InvalidError, NotDirectoryError, NotFoundError
+from wormfs.core.errors import ExistsError, InvalidError, NotDirectoryError, NotFoundError, RefusedError
 from wormfs.core.events import NewFormatUsed, ScheduleSet
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace import check_content, directory, existing_inode
@@ -25,9 +25,8 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import snapshots_pb2 as pb
 from wormfs.rpc.v1 import types_pb2
 
-_READS_ALL = Permission.READ | Permission.MOUNT | Permission.OPERATE
-_CHANGES_ALL = Permission.READ | Permission.WRITE | Permission.MOUNT | Permission.ADMINISTER
-"""These operations check no modes of files: they are for callers that act for all users."""
+_READS_ALL = Permission.READ | Permission.OPERATE
+_CHANGES_ALL = Permission.READ | Permission.WRITE | Permission.ADMINISTER
 _REPLY_BYTES = 1 << 20
 
 
@@ -60,7 +59,7 @@ async def set_schedule(
     await cluster.master.admit()
     machine = cluster.machine
     if request.schedule != machine.read(lambda state: state.snapshots.schedule):
-        cluster.master.formats.require("snapshots")
+        cluster.master.formats.require("snapshots", of_mounts=False)
         machine.change(lambda _: Decision((NewFormatUsed(), ScheduleSet(request.schedule))))
         await machine.log.wait_durable(machine.sequence)
     return machine.read(_listing)
@@ -71,7 +70,7 @@ async def diff(
     cluster: Cluster, principal: Principal, request: pb.DiffRequest
 ) -> AsyncIterator[pb.DiffReply]:
     """The paths that differ between two snapshots. Raises NotFoundError, RefusedError, StaleError."""
-    check_all_files(principal)
+    _check_root(principal)
     await cluster.master.admit()
     machine = cluster.machine
     async with AsyncExitStack() as stack:
@@ -106,7 +105,7 @@ async def diff(
 @operation(m.SNAPSHOTS_DIFF_FILE, _READS_ALL)
 async def diff_file(cluster: Cluster, principal: Principal, request: pb.DiffFileRequest) -> pb.DiffFileReply:
     """The next ranges that differ between two files. Raises StaleError, InvalidError, RefusedError."""
-    check_all_files(principal)
+    _check_root(principal)
     await cluster.master.admit()
 
     def compare(state: SqliteState) -> pb.DiffFileReply:
@@ -127,7 +126,7 @@ async def restore(
     cluster: Cluster, principal: Principal, request: pb.RestoreRequest
 ) -> AsyncIterator[pb.CopyProgress]:
     """Make a path what it is in a snapshot. Raises NotFoundError, RefusedError, and as TreeCopy.run."""
-    check_all_files(principal)
+    _check_root(principal)
     await cluster.master.admit_to_names()
     wanted = _row_at(cluster, _named(cluster, request.name), request.path)
     if wanted is None:
@@ -146,7 +145,7 @@ async def clone(
     cluster: Cluster, principal: Principal, request: pb.CloneRequest
 ) -> AsyncIterator[pb.CopyProgress]:
     """Copy a file or tree as it is now. Raises ExistsError, NotFoundError, RefusedError, as TreeCopy.run."""
-    check_all_files(principal)
+    _check_root(principal)
     await cluster.master.admit_to_names()
     machine = cluster.machine
     source = resolve(machine, _clean(request.source))
@@ -166,6 +165,13 @@ async def clone(
             yield report
     if machine.read(lambda state: share_with(state, holder)):  # the clone may have packs from outside
         cluster.master.foreign_packs.directories.add(resolve(machine, _clean(request.target)))
+
+
+def _check_root(principal: Principal) -> None:
+    """These operations check no shares and no modes of files. Raises RefusedError."""
+    check_all_files(principal)
+    if principal.user is not None and not principal.user.is_root:
+        raise RefusedError("only who acts as root may compare, restore or clone trees")
 
 
 def _clean(path: bytes) -> bytes:

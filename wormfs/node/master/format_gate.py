@@ -24,13 +24,17 @@ class FormatGate:
     @property
     def is_open(self) -> bool:
         """Whether all nodes and all mounts know the new format."""
-        used = self._machine.read(lambda state: state.content.new_format_used)
-        nodes_know = used or self._nodes.have_one_version
-        return nodes_know and all(notes.reads_patches for notes in self._notes.values())
+        return self._nodes_know() and all(notes.reads_patches for notes in self._notes.values())
 
-    def require(self, feature: str) -> None:
-        """Raise NotSupportedError while older mounts or nodes may be there. `feature`: a plural noun."""
-        if not self.is_open:
+    def _nodes_know(self) -> bool:
+        return self._machine.read(lambda state: state.content.new_format_used) or self._nodes.have_one_version
+
+    def require(self, feature: str, *, of_mounts: bool = True) -> None:
+        """Raise NotSupportedError while older nodes or mounts may be there. `feature`: a plural noun.
+
+        `of_mounts=False`: the feature does no harm to older mounts.
+        """
+        if not (self.is_open if of_mounts else self._nodes_know()):
             raise NotSupportedError(
                 f"a node or a mount may run an older program, which knows no {feature}: upgrade all first"
             )

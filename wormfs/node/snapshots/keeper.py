@@ -41,7 +41,7 @@ class SnapshotKeeper:
         """
         machine = self._machine
         await self._master.admit()
-        self._master.formats.require("snapshots")
+        self._master.formats.require("snapshots", of_mounts=False)
         decide = partial(decide_take, name=name, period=period)
         machine.read(decide)  # a bad name disturbs no mount
         await self._master.admit_to_content()

@@ -27,7 +27,7 @@ from wormfs.metadata.master.machine import Machine
 from wormfs.node.chunks.service import id_from, key_from
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
-from wormfs.node.upkeep.fsck_names import paths_of, shown
+from wormfs.node.upkeep.fsck_names import paths_of, shown, unnamed
 from wormfs.node.upkeep.moved_chunks import MovedChunks
 from wormfs.node.upkeep.walk import StripeWalk
 from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS, CHUNKS_GET_CHUNK, CHUNKS_LIST_CHUNKS
@@ -371,7 +371,7 @@ class Fsck:
             "SELECT path FROM names WHERE inode = ? ORDER BY path LIMIT ?", (inode, NAMES_SHOWN)
         ).fetchall()
         names = " = ".join(shown(row[0]) for row in rows)
-        return f"{names} (inode {inode})" if names else f"inode {inode}, which has no name"
+        return f"{names} (inode {inode})" if names else unnamed(inode)
 
     def _unreadable(self) -> Iterator[cluster_pb2.FsckReply]:
         """One line for each file that cannot be read whole."""

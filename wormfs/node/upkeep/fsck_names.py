@@ -6,6 +6,7 @@ serves all inodes that are looked for.
 
 from collections.abc import AsyncIterator, Callable
 
+from wormfs.core.snapshot_inodes import MADE_UP, real_inode
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.upkeep.name_walk import NameWalk
 
@@ -16,6 +17,13 @@ async def paths_of(machine: Machine, wanted: Callable[[int], bool]) -> AsyncIter
         for entry in page.entries:
             if wanted(entry.inode):
                 yield entry.inode, page.path + b"/" + entry.name
+
+
+def unnamed(inode: int) -> str:
+    """What to call an inode for which `paths_of` finds no name."""
+    if inode >= MADE_UP:
+        return f"an old version of inode {real_inode(inode)}, which only snapshots have"
+    return f"inode {inode}, which has no name"
 
 
 def shown(path: bytes) -> str:

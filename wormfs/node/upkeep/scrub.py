@@ -25,7 +25,7 @@ from wormfs.node.chunks.service import id_from, key_from
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.upkeep.fsck import Fsck
-from wormfs.node.upkeep.fsck_names import paths_of, shown
+from wormfs.node.upkeep.fsck_names import paths_of, shown, unnamed
 from wormfs.node.upkeep.name_walk import NameWalk
 from wormfs.node.upkeep.parity_check import ParityCheck
 from wormfs.node.upkeep.repair import Repair
@@ -190,7 +190,7 @@ class Scrub:
         if files:
             async for inode, path in paths_of(self._machine, files.__contains__):
                 names.setdefault(inode, path)
-        return lambda inode: shown(names[inode]) if inode in names else f"inode {inode}"
+        return lambda inode: shown(names[inode]) if inode in names else unnamed(inode)
 
     def _skip(self, tally: Tally, disk: int, why: str) -> None:
         """Report once that a scrub could not check a disk, or not all of it."""

@@ -1,0 +1,111 @@
+"""What snapshots cost: `python -m benches.snapshots [--files N]`, as root.
+
+The metadata is filled as in benches/scale/stopped.py. Times of snapshots are those of the request, without
+the start of a command.
+"""
+
+import argparse
+import os
+import statistics
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+from benches import fs
+from benches.scale import stopped
+from benches.scale.axes import fill
+from benches.scale.cluster import Cluster
+from benches.scale.figures import time_each
+from wormfs.cli.connection import Target, call_master
+from wormfs.rpc import methods
+from wormfs.rpc.v1 import snapshots_pb2 as pb
+from wormfs.settings.client import load_client_config
+
+FILES_EACH = 1_000
+SNAPSHOTS = 20
+PAUSE_S = 0.25
+
+
+@contextmanager
+def _writing(folder: Path, times_s: list[float]) -> Iterator[None]:
+    """During the block a thread creates files of 4 KiB, and appends to an open one. Notes each time."""
+    stop = threading.Event()
+    folder.mkdir()
+
+    def write() -> None:
+        with (folder / "log").open("ab", buffering=0) as log:
+            while not stop.is_set():
+                began_s = time.perf_counter()
+                (folder / str(len(times_s))).write_bytes(bytes(4096))
+                log.write(bytes(100))
+                times_s.append(time.perf_counter() - began_s)
+
+    thread = threading.Thread(target=write)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join()
+
+
+def _take(target: Target, name: str) -> None:
+    call_master(target, methods.SNAPSHOTS_CREATE_SNAPSHOT, pb.CreateSnapshotRequest(name=name))
+
+
+def _taking_ms(target: Target, prefix: str) -> str:
+    times_s = []
+    for number in range(SNAPSHOTS):
+        time.sleep(PAUSE_S)
+        times_s += time_each(partial(_take, target), [f"{prefix}-{number}"])
+    return f"median {1e3 * statistics.median(times_s):.1f} ms, longest {1e3 * max(times_s):.1f} ms"
+
+
+def _writer_line(times_s: list[float]) -> str:
+    return f"{len(times_s) / sum(times_s):,.0f} files/s, longest {1e3 * max(times_s):.1f} ms"
+
+
+def _change_old_files(cluster: Cluster, mount: Path, album: int, when: str) -> None:
+    """Change and remove the files of a directory that is older than all snapshots."""
+    folder = mount / (stopped.DIRECTORY_NAME % album)
+    paths = sorted(folder.iterdir())
+    for name, change in (("chmod", partial(os.chmod, mode=0o600)), ("unlink", os.unlink)):
+        cluster.measure(name, len(paths), partial(time_each, change, paths))
+        print(
+            f"{name} of old files, {when}: {cluster.figures[f'{name}: master, CPU us']:.0f} us of the master"
+        )
+
+
+def main() -> None:
+    """Print the figures."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--files", type=int, default=10_000_000)
+    albums = parser.parse_args().files // FILES_EACH
+    with tempfile.TemporaryDirectory(prefix="wormfs-bench-") as folder:
+        cluster, config = Cluster(Path(folder), "embedded", 1), Path(folder, "client.yaml")
+        fill(albums, FILES_EACH, 0)(cluster)
+        with cluster.running(), cluster.mounted() as mount:
+            target = Target(tuple(load_client_config(cluster=None, config=config).cluster), 60.0)
+            print(f"{albums * FILES_EACH:,} files")
+            _change_old_files(cluster, mount, 0, "no snapshot")
+            alone: list[float] = []
+            with _writing(mount / "alone", alone):
+                time.sleep(SNAPSHOTS * PAUSE_S)
+            print(f"a writer without snapshots: {_writer_line(alone)}")
+            beside: list[float] = []
+            with _writing(mount / "beside", beside):
+                print(f"a snapshot beside the writer: {_taking_ms(target, 'busy')}")
+            print(f"the writer meanwhile: {_writer_line(beside)}")
+            print(f"a snapshot of an idle cluster: {_taking_ms(target, 'idle')}")
+            _change_old_files(cluster, mount, 1, f"{2 * SNAPSHOTS} snapshots")
+            began_s = time.perf_counter()
+            fs.wormfs("clone", mount / "alone", mount / "clone")
+            print(f"clone: {len(alone) / (time.perf_counter() - began_s):,.0f} files/s")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,117 @@
+"""Snapshots at the master: what identities with a share see of them, and copies that meet trouble."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.unit.node.test_share_gate import ADMIN, FOLDER, World, name_inodes, shared
+from wormfs.core.access import Principal
+from wormfs.core.errors import NotFoundError, ReadOnlyError, RefusedError, StaleError, WormError
+from wormfs.core.inode_flags import IMMUTABLE
+from wormfs.core.permissions import User
+from wormfs.core.snapshot_inodes import LIST_NAME, Shown, slot_of
+from wormfs.metadata.operations.index import OPERATIONS
+from wormfs.metadata.operations.record import Operation
+from wormfs.node.admin.shares import create_share
+from wormfs.node.admin.snapshots import restore
+from wormfs.node.snapshots.comparing import pairs
+from wormfs.rpc import methods as m
+from wormfs.rpc.v1 import filesystem_pb2 as fs
+from wormfs.rpc.v1 import metadata_pb2 as md
+from wormfs.rpc.v1 import shares_pb2, snapshots_pb2
+
+
+async def take(world: World, name: str) -> int:
+    """The snapshot's slot."""
+    return slot_of((await world.cluster.snapshots.take(name)).number)
+
+
+async def test_a_share_sees_only_its_own_past(tmp_path: Path) -> None:
+    async with shared(tmp_path) as world:
+        late = world.make(1, b"late", FOLDER)
+        private = world.make(late, b"private")
+        before = await take(world, "before")
+        world.served.machine.execute(fs.UnlinkRequest(parent=late, name=b"private"))
+        await create_share(world.cluster, ADMIN, shares_pb2.CreateShareRequest(name="late", path=b"/late"))
+        world.mark()
+        public = world.make(late, b"public")
+        after = await take(world, "after")
+        await world.grant("late")
+        async with world.client() as client:
+            found = await client.call(m.METADATA_LOOKUP, fs.LookupRequest(parent=late, name=LIST_NAME))
+            listed = found.attributes.inode
+            tree = await client.call(m.METADATA_READ_TREE, md.ReadTreeRequest(inodes=[listed], limit=100))
+            assert [[each.name for each in one.page.entries] for one in tree.listings] == [
+                [b"after"],
+                [b"public"],
+            ]
+            with pytest.raises(NotFoundError):
+                await client.call(m.METADATA_LOOKUP, fs.LookupRequest(parent=listed, name=b"before"))
+            for forged in (
+                Shown(late, before),
+                Shown(private, before),
+                Shown(world.outside, after),
+                Shown(1, after),
+                Shown(1),
+                Shown(public),  # the owner of its old stripes
+            ):
+                with pytest.raises(RefusedError):
+                    await client.call(m.METADATA_GET_ATTR, fs.GetAttrRequest(inode=forged.number))
+            with pytest.raises(RefusedError):
+                await client.call(
+                    m.METADATA_LOOKUP, fs.LookupRequest(parent=Shown(late, after, 1).number, name=b"..")
+                )
+            with pytest.raises(StaleError):  # the next snapshot could give this number a meaning
+                await client.call(m.METADATA_GET_ATTR, fs.GetAttrRequest(inode=Shown(1, after + 1).number))
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [
+        each
+        for each in OPERATIONS
+        if each.method in m.METHODS and each.inodes and each.changes(each.method.request())
+    ],
+    ids=lambda each: each.method.name.rpartition("/")[2],
+)
+async def test_no_operation_changes_a_snapshot(tmp_path: Path, operation: Operation[Any, Any]) -> None:
+    async with shared(tmp_path) as world, world.served.mount() as mount:
+        slot = await take(world, "s")
+        sequence = world.served.machine.sequence
+        for inode in (Shown(world.inside, slot), Shown(world.photos, slot), Shown(world.inside), Shown(1)):
+            request = operation.method.request()
+            name_inodes(request, operation, inode.number)
+            # Nobody gets the write lease, so requests that need it fail before the check.
+            with pytest.raises(WormError if operation.needs_write_lease else ReadOnlyError):
+                await mount.call(operation.method, request)
+        assert world.served.machine.sequence == sequence
+
+
+async def test_a_restore_reports_what_it_cannot_change_and_does_the_rest(tmp_path: Path) -> None:
+    async with shared(tmp_path) as world:
+        machine = world.served.machine
+        await take(world, "s")
+        machine.execute(fs.SetAttrRequest(inode=world.make(1, b"locked"), flags=IMMUTABLE))
+        machine.execute(fs.UnlinkRequest(parent=1, name=b"secret"))
+        request = snapshots_pb2.RestoreRequest(name="s", path=b"/")
+        with pytest.raises(RefusedError):
+            await anext(
+                restore(world.cluster, Principal("anna", user=User(1000, 1000, frozenset())), request)
+            )
+        reports = [each async for each in restore(world.cluster, ADMIN, request)]
+        assert [line.partition(":")[0] for each in reports for line in each.problems] == ["/locked"]
+        names = machine.read(lambda state: [name for name, _ in state.names.page(1, b"", 9)])
+        assert (names, reports[-1].end) == ([b"locked", b"music", b"photos", b"secret"], True)
+
+
+async def test_a_snapshot_that_is_deleted_during_a_walk_does_not_look_empty(tmp_path: Path) -> None:
+    """Else a restore would remove every file that it has not reached yet."""
+    async with shared(tmp_path) as world:
+        machine = world.served.machine
+        tops = [Shown(1, await take(world, name)).number for name in ("old", "new")]
+        walk = pairs(machine, *machine.read(lambda state: list(map(state.inodes.get, tops))))
+        assert [next(walk).path for _ in range(2)] == [b"", b"music"]
+        await world.cluster.snapshots.delete("new")
+        with pytest.raises(StaleError):
+            next(walk)
