@@ -254,11 +254,11 @@ def test_upkeep_is_started_and_shown(tab: Tab, mount: Path) -> None:
     assert json.loads(run_well("metadata", "check", "--json", download.value.path()))["stripes"] >= 1
     tab.go("snapshots")
     tab.do("Take a snapshot", {"Name": "monday"})
+    tab.do("Delete monday")
+    expect(tab.card("All snapshots")).not_to_contain_text("monday")
     tab.do("Change the schedule", {"Periods and counts": "weekly=2"})
     tab.shows("taken regularly: weekly=2")
     tab.do("Change the schedule", {"Periods and counts": ""})
-    tab.do("Delete monday")
-    expect(tab.card("All snapshots")).not_to_contain_text("monday")
     tab.go("alerts")
     tab.do("Send a test")
     assert "test" in (tab.site.cluster.folder / "alerts").read_text().lower()

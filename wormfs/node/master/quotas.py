@@ -22,6 +22,7 @@ from wormfs.core.quotas import decide_set_quota, quotas_over, uid_of
 from wormfs.core.records import Amount
 from wormfs.core.state import Decision
 from wormfs.core.wording import human_bytes
+from wormfs.core.snapshot_inodes import check_real
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.master.admission import SessionAdmission
@@ -194,6 +195,7 @@ class Quotas:
         """Let a session make a file grow. Raises QuotaError."""
         session = request.caller.session_id
         await self._admission.admit_session(session, context.connection)
+        check_real(request.inode)
         if request.size_bytes > FILE_SIZE_MAX_BYTES:
             raise TooLargeError(f"inode {request.inode}: no file may reach past {FILE_SIZE_MAX_BYTES} bytes")
         settled = self._settled.get(id(request), ())
