@@ -127,6 +127,12 @@ def test_nothing_changes_a_snapshot(one: Cluster, top: Path) -> None:
     ):
         for _ in range(3):  # a mount asks for an exclusive lease when changes repeat
             assert errno_of(action) == errno.EROFS
+    for command in (
+        ["policy", "set", shown, "2+1"],
+        ["share", "create", shown],
+        ["clone", file, shown / "new"],
+    ):
+        assert "is in a snapshot" in run(*command).stderr
     file.read_bytes()
     assert (describe(shown), file.stat().st_atime_ns) == (before, read_ns)
 

@@ -4,8 +4,9 @@ from collections.abc import AsyncIterator
 from typing import cast
 
 from wormfs.core.access import Permission, Principal
-from wormfs.core.errors import NotFoundError, RefusedError
+from wormfs.core.errors import NotFoundError, ReadOnlyError, RefusedError
 from wormfs.core.locks import LAST_BYTE
+from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.core.types import ChunkKey
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.admin.operations import Cluster, operation, stream_operation
@@ -26,7 +27,7 @@ async def locate(cluster: Cluster, principal: Principal, request: pb.LocateReque
     check_all_files(principal)
     await cluster.master.admit_to_names()
     machine, nodes = cluster.machine, cluster.nodes
-    inode = resolve(machine, request.path)
+    inode = resolve(machine, request.path, in_snapshots=True)
     count = min(request.limit or LOCATE_DEFAULT, LOCATE_MAX)
     query = metadata_pb2.GetFileMapRequest(inode=inode, first_index=request.after_index, count=count)
     page = cast("metadata_pb2.FileMapReply", machine.execute(query).reply)
@@ -58,7 +59,7 @@ async def list_locks(
     """The locks of a file, with their mounts. Raises NotFoundError, RefusedError."""
     check_all_files(principal)
     await cluster.master.admit_to_names()
-    locks = await cluster.master.locks.held(resolve(cluster.machine, request.path))
+    locks = await cluster.master.locks.held(resolve(cluster.machine, request.path, in_snapshots=True))
     sessions = {each.session_id: each for each in cluster.machine.sessions.all()}
     reply = pb.ListLocksReply()
     for lock in locks:
@@ -80,9 +81,12 @@ def check_all_files(principal: Principal) -> None:
         raise RefusedError("only machines that may use all files may ask about a path")
 
 
-def resolve(machine: Machine, path: bytes) -> int:
-    """The inode at a path from the root. Raises NotFoundError."""
-    inode = 1
+def resolve(machine: Machine, path: bytes, *, in_snapshots: bool = False) -> int:
+    """The inode at a path from the root. Raises NotFoundError; ReadOnlyError for a path in a snapshot.
+
+    `in_snapshots`: allow such paths. The caller logs no event with the inode: no state could apply it.
+    """
+    inode, shown = 1, path.decode(errors="replace")
     for name in path.split(b"/"):
         if name in (b"", b"."):
             continue
@@ -90,9 +94,10 @@ def resolve(machine: Machine, path: bytes) -> int:
         try:
             reply = cast("filesystem_pb2.AttrReply", machine.execute(lookup).reply)
         except NotFoundError as error:
-            shown = path.decode(errors="replace")
             raise NotFoundError(f"{shown}: no such file or directory") from error
         inode = reply.attributes.inode
+    if inode >= MADE_UP and not in_snapshots:
+        raise ReadOnlyError(f"{shown} is in a snapshot: this command takes only paths outside of snapshots")
     return inode
 
 

@@ -11,7 +11,7 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace import check_content, directory, existing_inode
 from wormfs.core.records import Inode, Snapshot
 from wormfs.core.shares import share_with
-from wormfs.core.snapshot_inodes import MADE_UP, Shown, check_real, parts_of, slot_of
+from wormfs.core.snapshot_inodes import MADE_UP, Shown, parts_of, slot_of
 from wormfs.core.snapshot_schedule import parse_schedule, time_name
 from wormfs.core.snapshots import TEMPORARY, snapshot_named
 from wormfs.core.state import Decision
@@ -148,7 +148,7 @@ async def clone(
     _check_root(principal)
     await cluster.master.admit_to_names()
     machine = cluster.machine
-    source = resolve(machine, _clean(request.source))
+    source = resolve(machine, _clean(request.source), in_snapshots=True)
     if source >= MADE_UP and not parts_of(source).slot:
         raise InvalidError(f"{_shown(request.source)}: name one of the snapshots in it")
     copy = _copy_to(cluster, request.target)
@@ -186,7 +186,6 @@ def _copy_to(cluster: Cluster, path: bytes) -> TreeCopy:
     """Raises NotFoundError and NotDirectoryError for the path's directory, ReadOnlyError."""
     above = posixpath.dirname(_clean(path))
     parent = resolve(cluster.machine, above)
-    check_real(parent)
     try:
         cluster.machine.read(lambda state: directory(state, parent))
     except NotDirectoryError as error:

@@ -1,10 +1,8 @@
 """What files take on the disks, and what is saved."""
 
 from wormfs.core.access import Permission, Principal
-from wormfs.core.errors import InvalidError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace import existing_inode
-from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.node.admin.files import check_all_files, resolve
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.upkeep.savings import savings_message
@@ -18,15 +16,11 @@ LISTED_MAX = 10_000
 
 @operation(m.SPACE_GET_USAGE, Permission.READ | Permission.OPERATE)
 async def get_usage(cluster: Cluster, principal: Principal, request: pb.GetUsageRequest) -> pb.UsageReply:
-    """Count a file or a tree. Raises NotFoundError, RefusedError, InvalidError."""
+    """Count a file or a tree. Raises NotFoundError, RefusedError, ReadOnlyError."""
     check_all_files(principal)
     async with cluster.savings.usage_turn:
         await cluster.master.admit_to_names()
         inode = resolve(cluster.machine, request.path)
-        if inode >= MADE_UP:
-            raise InvalidError(
-                "files in snapshots are not counted: `wormfs usage /` shows what snapshots take"
-            )
         row = cluster.machine.read(lambda state: existing_inode(state, inode))
         count, found = UsageCount(cluster.machine), TreeUsage([], Tally())
         if row.is_dir:

@@ -20,9 +20,9 @@ from wormfs.core.namespace import check_content, existing_inode
 from wormfs.core.quota_growth import may_grow
 from wormfs.core.quotas import decide_set_quota, quotas_over, uid_of
 from wormfs.core.records import Amount
+from wormfs.core.snapshot_inodes import check_real
 from wormfs.core.state import Decision
 from wormfs.core.wording import human_bytes
-from wormfs.core.snapshot_inodes import check_real
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.master.admission import SessionAdmission
