@@ -32,6 +32,7 @@ async def test_equal_stripes_are_stored_once_and_files_stay_apart(tmp_path: Path
 
         tally = await world.merge()
 
+        assert not handle.state.has_map(0)
         assert len(world.stripe_ids()) == 3
         assert (tally.done_bytes, tally.left_bytes) == (7 * STRIPE_BYTES + 2 * len(tail), 0)
         assert [world.row(inode) for inode in inodes] == before

@@ -46,6 +46,7 @@ async def test_files_keep_their_bytes_and_times_and_leave_the_metadata(
 
         tally = await world.pack()
 
+        assert not handle.state.has_map(0)
         packed_bytes = sum(len(world.files[inode]) for inode in [*small, cut])
         assert (tally.done_bytes, tally.left_bytes, tally.found) == (packed_bytes, 0, ())
         assert world.packs == (1, 21)
