@@ -142,7 +142,7 @@ def test_a_clone_shares_all_data_and_goes_its_own_way(one: Cluster, top: Path) -
         for offset in (0, 5 << 30, 1 << 40):
             os.pwrite(file.fileno(), b"far", offset)
     clone = top.with_name("clone")
-    assert one.wormfs("clone", top, clone) == "cloned 12 paths\n"
+    assert one.wormfs("clone", top, clone) == "cloned 13 paths\n"
     with (clone / "huge").open("rb") as file:
         assert [os.pread(file.fileno(), 4, at) for at in (0, 5 << 30, 1 << 40)] == [
             b"far\0",

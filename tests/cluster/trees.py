@@ -25,6 +25,7 @@ def make_tree(top: Path, seed: int = 1) -> None:
         file.write(b"behind a hole")
         file.truncate(4 * LONG_BYTES)
     os.link(top / "small", top / "sub" / "second name")
+    os.link(top / "sub" / "deep" / "sparse", top / "z-sparse")  # its other name moves with a directory
     (top / "link").symlink_to("sub/short")
     os.mkfifo(top / os.fsdecode(b"fifo\xff"))
     os.chown(top / "sub" / "short", 1000, 1001)

@@ -50,7 +50,7 @@ class Receipt:
 
     cluster_id: str  # of the sender, as the next three
     path: str
-    since: int
+    since: int  # `taken_ns`, as the next field: a restore of the metadata gives numbers out again
     snapshot: int
     base_name: str  # of the snapshot here that equals `since`
     name: str  # of the snapshot here that is taken at the end
@@ -139,7 +139,7 @@ def _prepare(gateway: Gateway, head: StreamHead, path: bytes, name: str) -> Rece
     if (
         last is not None
         and is_cut_off
-        and (last.since, last.snapshot) == (head.since.number, head.snapshot.number)
+        and (last.since, last.snapshot) == (head.since.taken_ns, head.snapshot.taken_ns)
     ):
         if order_of(head.start) > (last.change, last.offset_bytes):
             raise InvalidError(f"the stream leaves out too much: send it with --resume {last.token}")
@@ -153,7 +153,7 @@ def _prepare(gateway: Gateway, head: StreamHead, path: bytes, name: str) -> Rece
     base_name = ""
     if not head.HasField("since"):
         _make_empty(tree, path)
-    elif last is None or last.snapshot != head.since.number or is_cut_off:
+    elif last is None or last.snapshot != head.since.taken_ns or is_cut_off:
         has = (
             f"its last one is {last.name}"
             if last is not None and not is_cut_off
@@ -166,7 +166,7 @@ def _prepare(gateway: Gateway, head: StreamHead, path: bytes, name: str) -> Rece
         base_name = last.name
         _check_unchanged(gateway, base_name, path)
     return Receipt(
-        head.cluster_id, os.fsdecode(head.path), head.since.number, head.snapshot.number, base_name, name
+        head.cluster_id, os.fsdecode(head.path), head.since.taken_ns, head.snapshot.taken_ns, base_name, name
     )
 
 

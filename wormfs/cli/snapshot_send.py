@@ -28,6 +28,8 @@ from wormfs.rpc.v1.snapshot_stream_pb2 import StreamChange, StreamHead, StreamPl
 
 WHOLE_BYTES = 128 << 10
 """Shorter files are sent whole: that costs less than the question what changed in them."""
+_Bases = dict[int, tuple[bytes, int]]
+"""By real inode, the path and the inode of each long file that changed or moved, in the old snapshot."""
 
 
 def add_parser(actions: Subparsers) -> None:
@@ -64,10 +66,10 @@ def _send(arguments: argparse.Namespace) -> int:
         if arguments.since:
             head.since.CopyFrom(_named(gateway, arguments.since))
         if arguments.resume:
-            head.start.CopyFrom(place_in(arguments.resume, head.since.number, head.snapshot.number))
-        bases = _spool_changes(gateway, head, spool)
+            head.start.CopyFrom(place_in(arguments.resume, head.since.taken_ns, head.snapshot.taken_ns))
+        bases, names = _spool_changes(gateway, head, spool)
         with Progress("sending") as progress:
-            trio.run(_Sender(gateway, head, bases, progress).run, target, spool)
+            trio.run(_Sender(gateway, head, bases, progress).run, target, spool, names)
     return 0
 
 
@@ -78,11 +80,15 @@ def _named(gateway: Gateway, name: str) -> pb.Snapshot:
     raise NotFoundError(f"there is no snapshot {name!r}: `wormfs snapshot list` shows all")
 
 
-def _spool_changes(gateway: Gateway, head: StreamHead, spool: IO[bytes]) -> dict[int, tuple[bytes, int]]:
-    """Write all changes to a file. Returns, by real inode, the path and the inode of old long files."""
-    bases = {}
+def _spool_changes(gateway: Gateway, head: StreamHead, spool: IO[bytes]) -> tuple[_Bases, dict[int, bytes]]:
+    """Write all changes to a file. Also returns, by inode, an unchanged name of files with several."""
+    bases: _Bases = {}
+    names = {}
     request = pb.DiffRequest(old=head.since.name, new=head.snapshot.name, path=head.path, details=True)
     for change in changes_between(gateway, request):
+        if change.stays:
+            names[change.new.inode] = change.path
+            continue
         if not change.path and not stat.S_ISDIR(change.new.mode):
             raise NotDirectoryError(f"{os.fsdecode(head.path)} must be a directory in these snapshots")
         if stat.S_ISREG(change.old.mode) and change.old.size_bytes > WHOLE_BYTES:
@@ -90,7 +96,7 @@ def _spool_changes(gateway: Gateway, head: StreamHead, spool: IO[bytes]) -> dict
         packed = change.SerializeToString()
         spool.write(len(packed).to_bytes(4) + packed)
     spool.seek(0)
-    return bases
+    return bases, names
 
 
 def _spooled(spool: IO[bytes]) -> Iterator[pb.PathChange]:
@@ -110,9 +116,7 @@ def _for_stream(change: pb.PathChange) -> pb.PathChange:
 
 
 class _Sender:
-    def __init__(
-        self, gateway: Gateway, head: StreamHead, bases: dict[int, tuple[bytes, int]], progress: Progress
-    ) -> None:
+    def __init__(self, gateway: Gateway, head: StreamHead, bases: _Bases, progress: Progress) -> None:
         self._gateway = gateway
         self._head = head
         self._bases = bases
@@ -121,9 +125,9 @@ class _Sender:
         self._waiting = [StreamRecord(head=head)]
         self._waiting_bytes = 0
 
-    async def run(self, target: Target, spool: IO[bytes]) -> None:
+    async def run(self, target: Target, spool: IO[bytes], first_names: dict[int, bytes]) -> None:
+        """`first_names`: of files with several names, one that the receiver has."""
         start = self._head.start
-        first_names: dict[int, bytes] = {}  # of files with several names
         async with open_filesystem(target.addresses, label="snapshot send") as filesystem:
             for number, change in enumerate(_spooled(spool)):
                 first_name = change.path

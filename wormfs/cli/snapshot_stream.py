@@ -87,7 +87,7 @@ def order_of(place: StreamPlace) -> tuple[int, int]:
 
 
 def token_of(since: int, snapshot: int, place: StreamPlace) -> str:
-    """What `send --resume` takes: the numbers of both snapshots, and a place."""
+    """What `send --resume` takes: the times of both snapshots, and a place."""
     return f"{since}-{snapshot}-{place.change}-{place.offset_bytes}"
 
 

@@ -14,8 +14,28 @@ from wormfs.core.overlays import has_room
 from wormfs.core.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.records import Inode
 from wormfs.core.share_keys import newest_key
-from wormfs.core.shares import share_below
+from wormfs.core.shares import share_below, share_of
+from wormfs.core.snapshot_inodes import real_inode
 from wormfs.core.state import At, Decision, StateView, Touch
+
+
+def check_restorable(view: StateView, parent: int, old: Inode | None, new: Inode | None) -> None:
+    """Check that a restore may put `new` in the place of `old`, in the real directory `parent`.
+
+    A restore goes by paths. If a share was renamed, it would empty the share, and put the share's files where
+    others can read them. Raises BusyError.
+    """
+    is_same = old is not None and new is not None and real_inode(old.inode) == real_inode(new.inode)
+    if is_same:
+        return
+    here = view.shares.all.get(share_of(view, old or directory(view, parent)))
+    wanted = view.shares.all.get(share_of(view, new)) if new is not None else None
+    if here is not None and old is not None and here.inode == real_inode(old.inode):
+        raise BusyError(f"the share {here.name} was not at this path in the snapshot: move it back first")
+    if wanted is not None and wanted != here:
+        raise BusyError(
+            f"this path was in the share {wanted.name}, which is elsewhere now: move it back first"
+        )
 
 
 def decide_clone(

@@ -28,6 +28,8 @@ from dataclasses import dataclass, field, replace
 
 from wormfs.core.exclusive_leases import ExclusiveLeases
 from wormfs.core.read_leases import ReadLeases
+from wormfs.core.shown_leases import ShownLeases
+from wormfs.core.snapshot_inodes import MADE_UP
 
 
 def first_recall_of(epoch: int) -> int:
@@ -95,6 +97,7 @@ class LeaseTable:
         self.sessions: dict[int, SessionLeases] = {}
         self.writers: dict[int, int] = {}  # inode -> session
         self.exclusive = ExclusiveLeases()
+        self.shown = ShownLeases()
         self.recalls: dict[int, Recall] = {}
         self.recalls_of: dict[int, set[int]] = {}  # inode -> unanswered recall ids
         self._untold: dict[int, set[int]] = {}  # inode -> unanswered recalls of changes that touched it
@@ -269,6 +272,7 @@ class LeaseTable:
         for session in self.sessions.values():
             session.reads.age(now_s, self.lease_s)
         self.exclusive.wanted.age(now_s, self.lease_s)
+        self.shown.age(now_s, self.lease_s, lambda inode: bool(self.other_readers(0, inode)))
 
     # Opens
 
@@ -303,8 +307,10 @@ class LeaseTable:
 
     def read(self, number: int, inodes: Iterable[int]) -> None:
         """Grant read leases for these inodes, because a reply to the session will have data about them."""
-        session = self.sessions[number]
-        session.reads.grant(inodes, session.opens)
+        session, granted = self.sessions[number], tuple(inodes)
+        session.reads.grant(granted, session.opens)
+        if granted and max(granted) >= MADE_UP:
+            self.shown.add(granted)
 
     def read_again(self, number: int, inodes: Iterable[int]) -> None:
         """A reply about these inodes was delayed and leaves only now: the leases that are left start anew."""

@@ -14,7 +14,7 @@ A stripe that a file drops while a snapshot shows it gets an owner with a made-u
 from collections.abc import Iterable
 
 from wormfs.core.records import FileStripe, Stripe
-from wormfs.core.snapshot_inodes import MADE_UP, Shown, real_inode
+from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.core.state import State, StateView, Touch
 from wormfs.core.types import ChunkKey
 
@@ -37,8 +37,6 @@ def owners_of(view: StateView, inode: int, stripe: Stripe) -> list[FileStripe]:
 def tell_owners(view: StateView, inode: int, stripe: Stripe) -> tuple[Touch, ...]:
     """The file maps that sessions must drop because a stripe's chunks change, although its bytes do not."""
     files = dict.fromkeys([owner.inode for owner in owners_of(view, inode, stripe)])
-    for real in dict.fromkeys(map(real_inode, files)):
-        files |= dict.fromkeys([Shown(real, slot).number for slot in view.snapshots.by_slot])
     return tuple([Touch(each, attributes=False, data=True) for each in files])
 
 

@@ -37,11 +37,6 @@ class ReadLeases:
         """An upper bound: an inode that was granted several times may count several times."""
         return len(self._fresh) + len(self._held) + sum(len(inodes) for _, inodes in self._sealed)
 
-    def from_number(self, first: int) -> set[int]:
-        """The inodes from this number on. Looks at all leases."""
-        groups = (self._fresh, self._held, *[inodes for _, inodes in self._sealed])
-        return {inode for inodes in groups for inode in inodes if inode >= first}
-
     def grant(self, inodes: Iterable[int], opens: Collection[int]) -> None:
         """Grant read leases now. Those of inodes in `opens` last until the inode is closed."""
         if opens:

@@ -4,22 +4,25 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import trio
 
 from tests.unit.node.test_share_gate import ADMIN, FOLDER, World, name_inodes, shared
 from wormfs.core.access import Principal
 from wormfs.core.errors import NotFoundError, ReadOnlyError, RefusedError, StaleError, WormError
 from wormfs.core.inode_flags import IMMUTABLE
 from wormfs.core.permissions import User
+from wormfs.core.renaming import RENAME_EXCHANGE
 from wormfs.core.snapshot_inodes import LIST_NAME, Shown, slot_of
 from wormfs.metadata.operations.index import OPERATIONS
 from wormfs.metadata.operations.record import Operation
+from wormfs.node.admin.jobs import start_job
 from wormfs.node.admin.shares import create_share
 from wormfs.node.admin.snapshots import restore
 from wormfs.node.snapshots.comparing import pairs
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import filesystem_pb2 as fs
+from wormfs.rpc.v1 import cluster_pb2, job_pb2, shares_pb2, snapshots_pb2, types_pb2
 from wormfs.rpc.v1 import metadata_pb2 as md
-from wormfs.rpc.v1 import shares_pb2, snapshots_pb2
 
 
 async def take(world: World, name: str) -> int:
@@ -115,3 +118,57 @@ async def test_a_snapshot_that_is_deleted_during_a_walk_does_not_look_empty(tmp_
         await world.cluster.snapshots.delete("new")
         with pytest.raises(StaleError):
             next(walk)
+
+
+@pytest.mark.parametrize(("new_name", "flags"), [(b"moved", 0), (b"music", RENAME_EXCHANGE)])
+@pytest.mark.parametrize("path", [b"/", b"/photos"])
+async def test_a_restore_leaves_a_renamed_share_alone(
+    tmp_path: Path, new_name: bytes, flags: int, path: bytes
+) -> None:
+    async with shared(tmp_path) as world:
+        machine = world.served.machine
+        await take(world, "s")
+        machine.execute(
+            fs.RenameRequest(parent=1, name=b"photos", new_parent=1, new_name=new_name, flags=flags)
+        )
+        inode_count = machine.counts().inodes
+        request = snapshots_pb2.RestoreRequest(name="s", path=path)
+        problems = [line async for each in restore(world.cluster, ADMIN, request) for line in each.problems]
+        assert problems
+        assert all("move it back first" in line for line in problems)
+        assert machine.read(lambda state: state.names.get(world.photos, b"inside")) == world.inside
+        assert machine.counts().inodes == inode_count
+
+
+async def test_moved_chunks_recall_the_maps_in_snapshots_that_are_read(tmp_path: Path) -> None:
+    async with shared(tmp_path) as world, world.served.mount() as mount:
+        machine, inode = world.served.machine, world.outside
+        asked = md.AllocateStripesRequest(inode=inode, count=1, caller={"session_id": mount.session})
+        given: Any = machine.allocate(
+            asked, [types_pb2.Stripe(codec="CODEC_ZFEC", k=1, m=1, disks=[1, 2])]
+        ).reply
+        stripe = types_pb2.Stripe(stripe_id=given.stripes[0].stripe_id, length_bytes=9, valid_bytes=9)
+        machine.execute(
+            md.CommitWriteRequest(inode=inode, stripes=[stripe], size_bytes=9, caller=asked.caller)
+        )
+        read = Shown(inode, await take(world, "read")).number
+        await take(world, "not-read")
+        machine.execute(fs.SetAttrRequest(inode=inode, size_bytes=0))
+        await mount.call(m.METADATA_OPEN_FILE, md.OpenFileRequest(inode=read))
+        move = md.MoveChunksRequest(inode=Shown(inode).number, stripe_id=stripe.stripe_id, found=True)
+        move.moves.add(index=0, old_disk=1, new_disk=3)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(world.served.master.move_chunks, move)
+            await mount.answer(await mount.recalled())
+        assert [(each.inode, each.data) for each in mount.recalls] == [(read, True)]
+        shown = await mount.call(m.METADATA_GET_FILE_MAP, md.GetFileMapRequest(inode=read))
+        assert (shown.stripes[0].disks, shown.stripes[0].file) == ([3, 2], inode)
+
+
+async def test_no_job_starts_in_a_snapshot(tmp_path: Path) -> None:
+    """A conversion would log an event that no state can apply."""
+    async with shared(tmp_path) as world:
+        await take(world, "s")
+        request = cluster_pb2.StartJobRequest(kind=job_pb2.JOB_KIND_CONVERT, path=b"/.snapshots/s")
+        with pytest.raises(ReadOnlyError):
+            await start_job(world.cluster, ADMIN, request)

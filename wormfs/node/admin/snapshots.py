@@ -93,6 +93,8 @@ async def diff(
                 last_path = pair.path
                 change = machine.read(lambda state: _change(state, pair, details=request.details))  # noqa: B023
                 reply.changes.append(change)
+            elif request.details and not pair.is_dir and pair.new is not None and pair.new.nlink > 1:
+                reply.changes.add(path=pair.path, stays=True).new.inode = pair.new.inode
             is_long = request.details and pair.differs and reply.ByteSize() > _REPLY_BYTES
             if await pacer.rest_if_due() or is_long:
                 reply.compared = compared
@@ -131,7 +133,7 @@ async def restore(
     wanted = _row_at(cluster, _named(cluster, request.name), request.path)
     if wanted is None:
         raise NotFoundError(f"{_shown(request.path)}: the snapshot {request.name} has no such path")
-    copy = _copy_to(cluster, request.path)
+    copy = _copy_to(cluster, request.path, is_restore=True)
     before = await cluster.snapshots.take(_free_name(cluster, "before-restore"))
     yield pb.CopyProgress(before=before.name)
     async with aclosing(copy.run(_row_at(cluster, before, request.path), wanted)) as reports:
@@ -151,7 +153,7 @@ async def clone(
     source = resolve(machine, _clean(request.source), in_snapshots=True)
     if source >= MADE_UP and not parts_of(source).slot:
         raise InvalidError(f"{_shown(request.source)}: name one of the snapshots in it")
-    copy = _copy_to(cluster, request.target)
+    copy = _copy_to(cluster, request.target, is_restore=False)
     parent, name = posixpath.split(_clean(request.target))
     holder = resolve(machine, parent)
     if not name or machine.read(lambda state: state.names.get(holder, name)) is not None:
@@ -182,7 +184,7 @@ def _shown(path: bytes) -> str:
     return _clean(path).decode(errors="replace")
 
 
-def _copy_to(cluster: Cluster, path: bytes) -> TreeCopy:
+def _copy_to(cluster: Cluster, path: bytes, *, is_restore: bool) -> TreeCopy:
     """Raises NotFoundError and NotDirectoryError for the path's directory, ReadOnlyError."""
     above = posixpath.dirname(_clean(path))
     parent = resolve(cluster.machine, above)
@@ -190,7 +192,7 @@ def _copy_to(cluster: Cluster, path: bytes) -> TreeCopy:
         cluster.machine.read(lambda state: directory(state, parent))
     except NotDirectoryError as error:
         raise NotDirectoryError(f"{_shown(above)} is not a directory") from error
-    return TreeCopy(cluster.machine, cluster.master, parent, _clean(path))
+    return TreeCopy(cluster.machine, cluster.master, parent, _clean(path), is_restore=is_restore)
 
 
 def _named(cluster: Cluster, name: str) -> Snapshot:

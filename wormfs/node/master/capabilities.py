@@ -5,10 +5,12 @@ from typing import Any
 
 from wormfs.core.access import Principal
 from wormfs.core.capabilities import issue, key_in_use
+from wormfs.core.errors import RefusedError
 from wormfs.core.packs import is_foreign
 from wormfs.core.patches import is_pack
 from wormfs.core.rights import CapabilityKey
 from wormfs.core.shares import share_with
+from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.core.state import StateView
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.foreign_packs import ForeignPacks
@@ -67,6 +69,10 @@ class Capabilities:
         share = self._machine.read(lambda state: share_with(state, inode))
         for stripe in stripes:
             if is_pack(stripe.index) and self._is_foreign(inode, stripe.stripe_id):
+                if inode >= MADE_UP:  # a snapshot is never packed anew
+                    raise RefusedError(
+                        f"inode {inode} is packed with files of others: ask an administrator for it"
+                    )
                 self.foreign_packs.files.add(inode)
                 continue
             file, disks = (inode, stripe.disks) if write else (stripe.file or inode, ())

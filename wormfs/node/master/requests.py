@@ -18,7 +18,7 @@ docs/internals.md, "Leases", has the reasons. The steps:
 A request that meets no lease of another session does 1 to 4 without waiting, which makes it cheap.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Any
@@ -35,6 +35,7 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.leases import LeaseTable
+from wormfs.core.state import Touch
 from wormfs.metadata.master.machine import Machine, Outcome
 from wormfs.metadata.operations import names
 from wormfs.metadata.operations.record import Operation
@@ -134,11 +135,13 @@ class Requests:
                 self._note_operation(operation, session, request, reply)
             if exclusive and operation.takes_write_lease is not None:
                 reply.write_lease = self._leases.grant_write(session, exclusive)
+        touched: Sequence[Touch] = ()
         if outcome.touched:
-            self._recalls.recall_readers(session, request.caller.operation, outcome.touched)
+            touched = self._leases.shown.with_snapshots(outcome.touched)
+            self._recalls.recall_readers(session, request.caller.operation, touched)
         if not self._leases.recalls:
             return reply, ()
-        told = {*operation.describes(request, reply), *(touch.inode for touch in outcome.touched)}
+        told = {*operation.describes(request, reply), *(touch.inode for touch in touched)}
         # A retry executes nothing, but must wait for the recalls of the first try.
         number = request.caller.operation
         repeated = self._leases.owed_for((session, number)) if number else set()

@@ -11,7 +11,7 @@ import trio
 from wormfs.core.errors import WormError
 from wormfs.core.lasting import Lasting
 from wormfs.core.records import Snapshot
-from wormfs.core.snapshot_inodes import MADE_UP, parts_of, slot_of
+from wormfs.core.snapshot_inodes import parts_of, slot_of
 from wormfs.core.snapshot_schedule import due, parse_schedule
 from wormfs.core.snapshots import TEMPORARY, decide_delete, decide_purge, decide_take, snapshot_named
 from wormfs.core.state import Touch
@@ -63,14 +63,13 @@ class SnapshotKeeper:
         Other leases of the snapshot's inodes lapse within seconds, and no path leads to these inodes.
         """
         sequence, slot, names = self._machine.sequence, slot_of(snapshot.number), (snapshot.name.encode(),)
-        touched: set[Touch] = set()
-        for session in self._master.leases.sessions.values():
-            for inode in session.reads.from_number(MADE_UP):
-                if not parts_of(inode).slot:
-                    touched.add(Touch(inode, names))
-                elif parts_of(inode).slot == slot and inode in session.opens:
-                    touched.add(Touch(inode, data=True))
-        await self._master.recall(sorted(touched))
+        leases, touched = self._master.leases, []
+        for inode in leases.shown:
+            if not parts_of(inode).slot:
+                touched.append(Touch(inode, names))
+            elif parts_of(inode).slot == slot and leases.is_open(inode):
+                touched.append(Touch(inode, data=True))
+        await self._master.recall(touched)
         await self._machine.log.wait_durable(sequence)
 
     @asynccontextmanager

@@ -10,6 +10,7 @@ from contextlib import suppress
 
 import trio
 
+from wormfs.core.cloning import check_restorable
 from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
 from wormfs.core.records import Inode
 from wormfs.core.snapshot_inodes import Shown, parts_of, real_inode
@@ -27,12 +28,15 @@ REPORT_S = 0.2
 class TreeCopy:
     """One clone or restore."""
 
-    def __init__(self, machine: Machine, master: MasterService, parent: int, path: bytes) -> None:
+    def __init__(
+        self, machine: Machine, master: MasterService, parent: int, path: bytes, *, is_restore: bool
+    ) -> None:
         """`path`: what is made equal, without a slash at its end. `parent`: its directory."""
         self._machine = machine
         self._perform = master.perform
         self._path = path
-        self._directories = [parent]  # the real ones, from `parent` down; 0: it could not be made
+        self._is_restore = is_restore
+        self._directories = [parent]  # the real ones, from `parent` down; 0: it is left as it is
         self._copies: dict[int, int] = {}  # of sources with several names
         self._old_slot = 0
         self._progress = pb.CopyProgress()
@@ -70,10 +74,15 @@ class TreeCopy:
         left = self._directories.pop() if pair.leaves else 0
         parent, name = self._directories[-1], os.path.basename(pair.path or self._path)
         old, new = pair.old, pair.new
-        if pair.is_dir and not pair.leaves:
-            self._directories.append(real_inode(old.inode) if old is not None else 0)
-            if old is None and new is not None and parent:
-                self._directories[-1] = await self._clone(new, parent, name, replace=False)
+        enters = pair.is_dir and not pair.leaves
+        if enters:
+            self._directories.append(0)
+        if self._is_restore and parent and not pair.leaves and (enters or not pair.path):
+            self._machine.read(lambda state: check_restorable(state, parent, old, new))
+        if enters and parent and old is not None:
+            self._directories[-1] = real_inode(old.inode)
+        elif enters and parent and new is not None:
+            self._directories[-1] = await self._clone(new, parent, name, replace=False)
         elif not parent or (pair.leaves and not left) or not (pair.leaves or pair.differs):
             return
         elif new is None:

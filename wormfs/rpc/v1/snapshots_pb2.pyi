@@ -74,20 +74,22 @@ class Xattr(_message.Message):
     def __init__(self, name: _Optional[bytes] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class PathChange(_message.Message):
-    __slots__ = ("path", "old", "new", "target", "xattrs", "leaves")
+    __slots__ = ("path", "old", "new", "target", "xattrs", "stays", "leaves")
     PATH_FIELD_NUMBER: _ClassVar[int]
     OLD_FIELD_NUMBER: _ClassVar[int]
     NEW_FIELD_NUMBER: _ClassVar[int]
     TARGET_FIELD_NUMBER: _ClassVar[int]
     XATTRS_FIELD_NUMBER: _ClassVar[int]
+    STAYS_FIELD_NUMBER: _ClassVar[int]
     LEAVES_FIELD_NUMBER: _ClassVar[int]
     path: bytes
     old: _types_pb2.Attributes
     new: _types_pb2.Attributes
     target: bytes
     xattrs: _containers.RepeatedCompositeFieldContainer[Xattr]
+    stays: bool
     leaves: bool
-    def __init__(self, path: _Optional[bytes] = ..., old: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., new: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., target: _Optional[bytes] = ..., xattrs: _Optional[_Iterable[_Union[Xattr, _Mapping]]] = ..., leaves: _Optional[bool] = ...) -> None: ...
+    def __init__(self, path: _Optional[bytes] = ..., old: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., new: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., target: _Optional[bytes] = ..., xattrs: _Optional[_Iterable[_Union[Xattr, _Mapping]]] = ..., stays: _Optional[bool] = ..., leaves: _Optional[bool] = ...) -> None: ...
 
 class DiffReply(_message.Message):
     __slots__ = ("changes", "compared", "end")
