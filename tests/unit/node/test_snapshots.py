@@ -20,8 +20,8 @@ from wormfs.node.admin.shares import create_share
 from wormfs.node.admin.snapshots import restore
 from wormfs.node.snapshots.comparing import pairs
 from wormfs.rpc import methods as m
-from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import cluster_pb2, job_pb2, shares_pb2, snapshots_pb2, types_pb2
+from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md
 
 
