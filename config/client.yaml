@@ -35,7 +35,7 @@ options:
   straggler: 2s          # how long a write waits for its slowest disks before it goes elsewhere
   # Seldom changed:
   # request_reader: true   # false: pyfuse3 handles all requests that it supports; slower
-  # local_reads: true      # false: small random reads ask the node, also for disks of this machine
+  # local_reads: true      # false: all reads ask the node, also for disks of this machine
   # chunk_read: 4s         # a chunk that was not read by then counts as missing for this read
   # chunk_write: 8s        # a chunk that was not written by then: its stripe goes to other disks
   # connect: 2s            # how long a node may take to answer a new connection

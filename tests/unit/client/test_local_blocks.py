@@ -1,4 +1,4 @@
-"""Blocks that a mount reads straight from chunk files are the right ones, or are left to the node."""
+"""Blocks and chunks that a mount reads straight from chunk files are the right ones, or are left to the node."""
 
 import os
 from collections.abc import Callable
@@ -8,6 +8,7 @@ from random import Random
 import pytest
 
 from wormfs.client.content.local_blocks import NODE_EVERY, LocalBlocks
+from wormfs.client.content.local_chunks import LocalChunks
 from wormfs.codec.checksums import block_checksums
 from wormfs.codec.chunk_format import HEADER_BYTES, ChunkHeader, pack_header
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES as BLOCK
@@ -15,8 +16,9 @@ from wormfs.core.types import ChunkKey, Codec
 from wormfs.rpc.v1 import types_pb2
 from wormfs.store import layout
 
-INODE, LENGTH = 9, 2 * BLOCK + 64
+INODE, LENGTH = 9, 16 * BLOCK + 64
 STRIPE = types_pb2.Stripe(stripe_id=5, k=2, m=1, chunk_length_bytes=LENGTH)
+KEY = ChunkKey(INODE, STRIPE.stripe_id, 0)
 
 
 def put(disk: Path, index: int, cluster_id: str = "ours") -> tuple[Path, bytes]:
@@ -86,3 +88,18 @@ def test_a_damaged_block_is_left_to_the_node(tmp_path: Path, damage: str, was_re
 def test_a_chunk_of_another_cluster_is_left_to_the_node(tmp_path: Path) -> None:
     put(tmp_path, 0, "theirs")
     assert read(LocalBlocks(), tmp_path, 0) is None
+
+
+async def test_a_whole_chunk_is_read(tmp_path: Path) -> None:
+    _, data = put(tmp_path, 0)
+    chunks, out = LocalChunks(), memoryview(bytearray(LENGTH))
+    taken = [await chunks.read(str(tmp_path), "ours", KEY, out) for _ in range(32)]
+    assert (taken.count(False), out) == (2, data)
+
+
+@pytest.mark.parametrize("damage", DAMAGE)
+async def test_a_damaged_chunk_is_left_to_the_node(tmp_path: Path, damage: str) -> None:
+    DAMAGE[damage](tmp_path, put(tmp_path, 0)[0])
+    out = memoryview(bytearray(LENGTH))
+    assert not await LocalChunks().read(str(tmp_path), "ours", KEY, out)
+    assert out == bytes(LENGTH)

@@ -12,12 +12,14 @@ import trio
 
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.chunk_calls import get_chunk, payload_bytes
+from wormfs.client.content.local_chunks import LocalChunks
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.codec.erasure import get_codec
 from wormfs.core.errors import ChunksRefusedError, RefusedError, TooFewChunksError, WormError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.core.sealing import coded_length_bytes
+from wormfs.core.types import ChunkKey
 from wormfs.rpc.v1 import types_pb2
 
 log = logging.getLogger(__name__)
@@ -45,6 +47,20 @@ class StripeReader:
         self._peers = peers
         self._pool = pool
         self._options = options
+        self._local = LocalChunks() if options.local_reads else None
+
+    async def _read_local(self, inode: int, stripe: types_pb2.Stripe, chunk: int, out: memoryview) -> bool:
+        """Fill `out` from a disk of this machine, if it is for a whole chunk. False: ask the node."""
+        peers, disk = self._peers, stripe.disks[chunk]
+        if self._local is None or len(out) != stripe.chunk_length_bytes:
+            return False
+        link = peers.connection_of_disk(disk)
+        if link is None or not link.is_local:
+            return False
+        key = ChunkKey(stripe.file or inode, stripe.stripe_id, chunk)
+        with trio.move_on_after(self._options.chunk_read_s):
+            return await self._local.read(peers.disk_paths[disk], peers.cluster_id, key, out)
+        return False
 
     async def read_full(self, inode: int, stripe: types_pb2.Stripe, out: memoryview) -> None:
         """Fill `out` (k * chunk_length bytes) with the stripe's data chunks, encrypted ones as they are.
@@ -205,7 +221,8 @@ class _Fetcher:
         try:
             peer = self._reader._peers.peer_of_disk(self._stripe.disks[chunk])
             timeout_s = self._reader._options.chunk_read_s
-            await get_chunk(peer, self._inode, self._stripe, chunk, self._start, out, timeout_s=timeout_s)
+            if not await self._reader._read_local(self._inode, self._stripe, chunk, out):
+                await get_chunk(peer, self._inode, self._stripe, chunk, self._start, out, timeout_s=timeout_s)
             self.gather.have[chunk] = out
         except WormError as error:
             self.gather.problems[chunk] = error
