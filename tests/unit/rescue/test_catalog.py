@@ -54,7 +54,7 @@ async def test_changes_behind_a_gap_are_not_applied(tmp_path: Path) -> None:
 
 
 async def test_new_copies_bound_the_space(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(catalog, "LOG_MIN_BYTES", 0)
+    monkeypatch.setattr(catalog, "SLACK_BYTES", 0)
     monkeypatch.setattr(catalog, "REST_FACTOR", 0)
     async with catalogued(tmp_path) as one:
         names = [f"{number:02}" for number in range(40)]

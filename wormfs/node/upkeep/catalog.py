@@ -32,8 +32,8 @@ log = logging.getLogger(__name__)
 
 WAITING_MAX_BYTES = 64 << 20
 """Beyond this, records that wait for the disks are dropped, and a new copy of the state takes their place."""
-LOG_MIN_BYTES = 64 << 20
-"""A new copy replaces the records when they are longer than this, and than the last copy."""
+SLACK_BYTES = 64 << 20
+"""A new copy is made when the catalog is longer than this plus twice the state. Mere growth causes none."""
 STRIPE_MIN_BYTES = 32 << 10
 """A shorter stripe of records counts as this long: each of its chunks takes 8 KiB of a disk."""
 RENEW_S = 86400.0
@@ -173,10 +173,11 @@ class Catalog:
 
     def _needs_copy(self) -> bool:
         _, possible = self._stripes.placement()
+        state_bytes = state_path(self._machine.keeper.disk).stat().st_size
         staying = {disk.number for disk in self._nodes.views()} - self._nodes.drained
         return (
             not self._is_whole
-            or self._records_bytes > max(LOG_MIN_BYTES, self._copy_bytes)
+            or self._copy_bytes + self._records_bytes > SLACK_BYTES + 2 * state_bytes
             or trio.current_time() > self._copied_s + RENEW_S
             or not self._live.disks <= staying - self._nodes.offline(OFFLINE_S).keys()
             or not all(strength.reaches(possible) for strength in self._live.strengths)
