@@ -38,10 +38,12 @@ from wormfs.metadata.log.checkpoints import CheckpointInfo, verify
 from wormfs.metadata.state.restored import Backup, check_backup
 from wormfs.node.offline.migration import start_member
 from wormfs.node.offline.restore import restore_metadata
+from wormfs.rescue.target import RESCUED_BACKUP
 from wormfs.rpc import methods
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import cluster_pb2, monitoring_pb2, replication_pb2
 from wormfs.settings.durable import fsync_folder
+from wormfs.store.layout import CATALOG_NAME
 
 CONNECT_S = 5.0
 _TRIES = 5
@@ -111,6 +113,11 @@ def _restore(arguments: argparse.Namespace) -> int:
         f"the metadata of cluster {backup.cluster_id} is back as of entry {backup.sequence}: start this "
         "node, then the others; `wormfs fsck` shows what is missing"
     )
+    if arguments.file.name != RESCUED_BACKUP and any((disk / CATALOG_NAME).is_dir() for disk in config.disks):
+        print(
+            "the disks have a catalog, which may be newer than this backup, and which the master will "
+            "replace: save it before the start, by `wormfs rescue --metadata-only`"
+        )
     return 0
 
 

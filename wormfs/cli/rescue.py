@@ -12,7 +12,7 @@ from wormfs.core.wording import counted, human_bytes
 from wormfs.rescue import target
 from wormfs.rescue.disks import Disks
 from wormfs.rescue.report import Finding, Report
-from wormfs.rescue.rescue import BACKUP, rescue
+from wormfs.rescue.rescue import rescue
 from wormfs.security.cluster_keys import ClusterKeys
 
 RANGES_SHOWN = 5
@@ -40,7 +40,9 @@ def add_parsers(subparsers: Subparsers) -> None:
         metavar="PATH",
         help="for encrypted shares: a file with the output of `wormfs keys print`, or a security folder",
     )
-    parser.add_argument("--metadata-only", action="store_true", help=f"write {BACKUP}, and no files")
+    parser.add_argument(
+        "--metadata-only", action="store_true", help=f"write {target.RESCUED_BACKUP}, and no files"
+    )
     parser.add_argument("--cluster-id", default="", metavar="ID", help="if the disks are of several clusters")
     parser.add_argument("--json", action="store_true", help="for programs; the fields are in docs/rescue.md")
 
@@ -91,7 +93,7 @@ def _summary(report: Report, arguments: argparse.Namespace) -> list[str]:
         lines[0] += (
             f"; the catalog is of {time_text(report.catalog_time_ns)}, event {report.catalog_sequence}"
         )
-        lines.append(f"the metadata, for `wormfs metadata restore`: {arguments.to / BACKUP}")
+        lines.append(f"the metadata, for `wormfs metadata restore`: {arguments.to / target.RESCUED_BACKUP}")
     else:
         lines[0] += "; they have no complete catalog, so names and small files are lost: are disks missing?"
     if not arguments.metadata_only:

@@ -7,9 +7,10 @@ import sqlite3
 from contextlib import ExitStack
 from pathlib import Path
 
+import outcome
 import trio
 
-from wormfs.core.errors import DataLossError
+from wormfs.core.errors import DataLossError, DiskError
 from wormfs.metadata.log import checkpoints
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rescue import target
@@ -22,13 +23,11 @@ from wormfs.rescue.tree import Tree
 from wormfs.security.cluster_keys import ClusterKeys
 from wormfs.settings.durable import sync_file_system
 
-BACKUP = "metadata.backup"
-
 
 def rescue(disks: Disks, folder: Path, keys: ClusterKeys, report: Report, *, files: bool = True) -> None:
     """Write a backup of the metadata and, with `files`, all files into the new or empty `folder`; durably.
 
-    Raises BusyError if a node runs, InvalidError for an unfit folder, OSError when the folder fails, and
+    Raises BusyError if a node runs, InvalidError for an unfit folder, DiskError when the folder fails, and
     DataLossError if only the metadata is wanted and there is no catalog.
     """
     folder = folder.resolve()
@@ -46,7 +45,7 @@ def rescue(disks: Disks, folder: Path, keys: ClusterKeys, report: Report, *, fil
             state = load_state(disks, work / "state.db", report)
             if state is not None:
                 stack.callback(state.close)
-                _write_backup(work / "state.db", folder / BACKUP)
+                _write_backup(work / "state.db", folder / target.RESCUED_BACKUP)
                 _note_absent_disks(state, disks, report)
                 if files:
                     trio.run(_write_tree, state, disks, keys, top, report)
@@ -54,8 +53,9 @@ def rescue(disks: Disks, folder: Path, keys: ClusterKeys, report: Report, *, fil
                 raise DataLossError("these disks have no complete catalog: are disks missing?")
             if files:
                 Strays(disks, state, top, report).write()
-        except sqlite3.Error as error:
-            raise DataLossError(f"{work}: the metadata cannot be put together there: {error}") from error
+        except (OSError, sqlite3.Error) as error:
+            cause = getattr(error, "strerror", None) or error
+            raise DiskError(f"{folder}: {cause}; the rescue is not complete: repeat it elsewhere") from error
     (folder / target.REPORT).write_text(json.dumps(report.plain(), indent=1) + "\n", encoding="ascii")
     sync_file_system(folder)
 
@@ -77,4 +77,5 @@ def _note_absent_disks(state: SqliteState, disks: Disks, report: Report) -> None
 
 async def _write_tree(state: SqliteState, disks: Disks, keys: ClusterKeys, top: int, report: Report) -> None:
     async with trio.open_nursery() as nursery:
-        await Tree(state, Content(state, disks, keys, nursery), top, report).write()
+        result = await outcome.acapture(Tree(state, Content(state, disks, keys, nursery), top, report).write)
+    result.unwrap()  # outside the nursery, which would wrap an error in a group

@@ -20,6 +20,7 @@ FILES = b"files"
 PARTIAL = b"partial"
 FOUND = b"lost+found"
 WORK = b".work"
+RESCUED_BACKUP = "metadata.backup"
 REPORT = "report.json"
 NAME_MAX_BYTES = 255
 FATAL = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO})

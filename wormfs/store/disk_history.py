@@ -44,11 +44,11 @@ class History:
                 log.warning("%s cannot be read, and is written anew: %s", file, error)
 
     def add(self, news: Day) -> None:
-        """Add to the counts of a day; forget what is too old by then."""
+        """Add to the counts of a day. Old days are dropped by their number: the clock may be far ahead."""
         if any(news[1:]):
             before = self.days.get(news.day, Day(news.day))
             counts = (min(old + new, _COUNT_MAX) for old, new in zip(before[1:], news[1:], strict=True))
-            self.days = {day: each for day, each in self.days.items() if day > news.day - HISTORY_DAYS}
+            self.days = dict(sorted(self.days.items())[-HISTORY_DAYS:])
             self.days[news.day] = Day(news.day, *counts)
             self.is_changed = True
 

@@ -1,5 +1,6 @@
 """A rescue never writes a wrong byte, and never outside its target."""
 
+import errno
 import os
 from dataclasses import replace
 from pathlib import Path
@@ -12,8 +13,9 @@ from tests.unit.node.one_node import CHUNK_BYTES
 from tests.unit.rescue.catalogued import Catalogued, catalogued
 from wormfs.codec.checksums import block_checksums
 from wormfs.codec.chunk_format import pack_header, parse_header
-from wormfs.core.errors import InvalidError
+from wormfs.core.errors import DiskError, InvalidError
 from wormfs.rescue import target
+from wormfs.rescue.content import Copied
 from wormfs.rescue.disks import Disks
 from wormfs.rpc.v1 import filesystem_pb2
 
@@ -129,6 +131,18 @@ async def test_a_tree_may_be_deeper_than_a_path_can_be_long(tmp_path: Path) -> N
         await one.current()
         _, report = await one.rescue()
     assert (report.directories, report.findings) == (30, [])
+
+
+async def test_a_full_target_keeps_no_part_of_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def full(*_: object) -> int:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    async with catalogued(tmp_path) as one:
+        await stored_file(one)
+        monkeypatch.setattr(Copied, "write", full)
+        with pytest.raises(DiskError, match="out-0: No space left on device; the rescue is not complete"):
+            await one.rescue()
+    assert not os.listdir(tmp_path / "out-0/files")
 
 
 def test_the_target_is_new_and_on_no_disk(tmp_path: Path) -> None:

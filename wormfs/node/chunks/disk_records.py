@@ -8,7 +8,7 @@ from pathlib import Path
 
 import trio
 
-from wormfs.core.disk_health import Day
+from wormfs.core.disk_health import HISTORY_DAYS, Day
 from wormfs.node.chunks.smart import Drive, Smart, ask_smartctl, drive_of
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
@@ -62,9 +62,11 @@ class _Record:
 
     def message(self) -> pb.DiskHistory:
         probes_us = sorted(round(each * 1e6) for each in self.probes_s) or [0]
+        today = wall_time_ns() // DAY_NS
+        days = [each for each in sorted(self.history.days.values()) if 0 <= today - each.day < HISTORY_DAYS]
         return pb.DiskHistory(
             disk=self.disk.number,
-            days=[pb.DiskDay(**each._asdict()) for each in sorted(self.history.days.values())],
+            days=[pb.DiskDay(**each._asdict()) for each in days],
             kept_ns=self.history.kept_ns,
             kind=self.drive.kind,
             device=self.drive.device,

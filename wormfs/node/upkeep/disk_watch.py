@@ -85,10 +85,12 @@ class DiskWatch:
     async def look(self) -> None:
         """One round. Raises UnavailableError, NotMasterError."""
         self._note_cancelled()
+        seen = self._nodes.map()
         async with trio.open_nursery() as nursery:
-            for node in self._nodes.map().nodes:
+            for node in seen.nodes:
                 if node.online:
-                    nursery.start_soon(self._exchange, node.number)
+                    disks = [disk.number for disk in seen.disks if disk.node == node.number]
+                    nursery.start_soon(self._exchange, node.number, disks)
         self._note_cancelled()
         nodes = {disk.number: disk.node for disk in self._nodes.map().disks}
         evidence = [_evidence(each, nodes[disk]) for disk, each in self._histories.items() if disk in nodes]
@@ -111,8 +113,7 @@ class DiskWatch:
         self._kept_ns |= {job.disks[0]: job.ended_ns for job in drains if job.state == JobState.CANCELLED}
         self._taken_out = taken_out
 
-    async def _exchange(self, node: int) -> None:
-        disks = [disk.number for disk in self._nodes.map().disks if disk.node == node]
+    async def _exchange(self, node: int, disks: list[int]) -> None:
         counts = {disk: self._repair.bad_chunks[disk] for disk in disks}
         request = pb.DiskRecordsRequest()
         for disk, count in counts.items():

@@ -125,13 +125,16 @@ class Scrub:
             inode, stripe = each
             began_s = trio.current_time()
             self._repair.doubted.add(stripe.stripe_id)  # nodes report each damaged chunk that is read
-            checked = await self._parity.check(each)
+            try:
+                checked = await self._parity.check(each)
+            finally:
+                self._repair.doubted.discard(stripe.stripe_id)
             for index, why in checked.unchecked.items():
                 self._skip(tally, stripe.disks[index], why)
             if checked.contradicts:
+                self._repair.doubted.add(stripe.stripe_id)
                 contradicting.append(each)
             else:
-                self._repair.doubted.discard(stripe.stripe_id)
                 wanted = _Wanted(stripe.chunk_length_bytes, inode, stripe.index)
                 for index, why in checked.bad.items():
                     damage = _Damage(stripe.disks[index], chunk_key(inode, stripe, index), wanted, why)
