@@ -325,3 +325,17 @@ def test_another_group_does_not_inherit_the_rights_of_a_replaced_file(site: Site
     os.chown(mount / "grouped", 1001, 1001)
     (mount / "grouped/f").touch(0o640)
     assert ok(put(site.new_user("clerk", uid=1001), "/grouped/f", overwrite=True))["mode"] == "0600"
+
+
+def test_uploads_are_held_to_a_quota_that_only_administrators_set(site: Site) -> None:
+    admin, viewer = site.admin, site.new_user("quota-viewer", role="viewer")
+    mkdir(admin, "/limited")
+    quota = {"path": "/limited", "bytes_max": 1000}
+    refused(viewer.put("/quotas", json=quota), 403)
+    ok(admin.put("/quotas", json=quota))
+    ok(put(admin, "/limited/fits", bytes(600)))
+    assert "quota" in refused(put(admin, "/limited/too-much", bytes(600)), 413)
+    assert names(admin, "/limited") == ["fits"]
+    assert ok(viewer.get("/quotas"))["quotas"][0]["used_bytes"] == 600
+    ok(admin.put("/quotas", json={"path": "/limited"}))
+    assert ok(admin.get("/quotas"))["quotas"] == []

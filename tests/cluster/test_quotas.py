@@ -150,3 +150,19 @@ def test_shares_and_users_have_quotas(site: Site) -> None:
     assert "/shared (share photos)" in shown
     assert shown.splitlines()[-1].split() == ["user", "4711", "1.5", "MiB", "1.5", "MiB", "2", "none"]
     site.cluster.fsck()
+
+
+@pytest.mark.unsampled
+def test_a_quota_stays_exact_when_another_node_becomes_master(cluster: ClusterFactory) -> None:
+    nodes = cluster(nodes=3, disks=2, policy="2+2", engine="etcd")
+    site = Site(nodes, nodes.mount("one"), nodes.mount("two"))
+    one, two = site.limited("limited", "--bytes", "8MiB")
+    with (one / "unsaved").open("wb", buffering=0) as unsaved:
+        master = nodes.master()
+        unsaved.write(BLOCK * 20)
+        os.kill(nodes.pid(master), signal.SIGKILL)
+        assert fill(two / "rest") == 8 * MIB - 20 * len(BLOCK)
+        assert_refused(lambda: unsaved.write(b"x"))
+    assert (two / "unsaved").read_bytes() == BLOCK * 20
+    nodes.start(master)
+    site.wormfs("metadata", "verify")

@@ -1,5 +1,6 @@
 """A cluster of the last release is upgraded and downgraded node by node, under mounts of both versions."""
 
+import json
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
@@ -109,3 +110,18 @@ def test_overlays_wait_for_the_last_older_program(short_folder: Callable[[], Pat
         with pytest.raises(OSError, match="not supported"):
             (OLD.mount(cluster, "old") / "table").read_bytes()
         assert (NEW.mount(cluster, "new") / "table").read_bytes() == content
+
+
+def test_totals_are_right_after_the_last_release_had_the_state(short_folder: Callable[[], Path]) -> None:
+    with cluster_in(short_folder()) as cluster:
+        NEW.run("wormfs", "dev", "up", "--dir", cluster.folder, "--nodes", "1", "--disks", "6", "--no-admin")
+        for number, release in enumerate((OLD, NEW, OLD, NEW)):
+            cluster.stop(1)
+            release.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", "1")
+            release.ask(cluster, "mkdir", f"/{number}")
+            release.ask(cluster, "put", __file__, f"/{number}/file")
+            if release is NEW:
+                (totals,) = json.loads(NEW.ask(cluster, "du", "--json"))
+                size_bytes = (number + 1) * Path(__file__).stat().st_size
+                assert (totals["bytes"], totals["files"]) == (size_bytes, number + 1)
+                NEW.ask(cluster, "fsck")

@@ -1,6 +1,8 @@
 """A machine that is bound to a share: what it sees, and what it cannot reach in any way."""
 
+import json
 import os
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random
@@ -9,6 +11,7 @@ import pytest
 import yaml
 
 from tests.cluster.files import scatter
+from tests.cluster.test_quotas import fill
 from tests.harness import run, run_well, wait_until
 from tests.security.closed_node import ClosedNode, closed_node
 from wormfs.core.identities import Kind
@@ -172,3 +175,17 @@ def test_a_copy_has_chunks_of_a_file_outside_which_stays_as_it_is(node: ClosedNo
     admin(node, "get", "/secret", node.folder / "back")
     assert (node.folder / "back").read_bytes() == BYTES
     assert "may not" not in point.with_name("log").read_text("utf-8")
+
+
+def test_a_bound_machine_is_held_to_the_quota_of_its_share(node: ClosedNode, point: Path) -> None:
+    config = config_of(node, "limited")
+    admin(node, "mkdir", "/limited")
+    admin(node, "share", "create", "/limited")
+    admin(node, "share", "grant", "limited", "limited", "--only")
+    admin(node, "quota", "set", "--share", "limited", "--bytes", "5MiB")
+    mount(config, point)
+    assert fill(point / "file") == 5 << 20
+    assert shutil.disk_usage(point) == (5 << 20, 5 << 20, 0)
+    assert json.loads(run_well("du", "--json", "--config", config))[0]["bytes"] == 5 << 20
+    assert run("quota", "unset", "--share", "limited", "--config", config).returncode == 1
+    assert "has no room" in run("put", node.folder / "bytes", "/more", "--config", config).stderr

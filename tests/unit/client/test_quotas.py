@@ -29,7 +29,7 @@ from wormfs.metadata.operations.attributes import SET_ATTR
 from wormfs.node.master import unsaved
 from wormfs.node.master.figures import used_now
 from wormfs.node.master.unsaved import UnsavedFile
-from wormfs.rpc.methods import METADATA_CONFIRM_OWN, Method
+from wormfs.rpc.methods import METADATA_CONFIRM_OWN, METADATA_TAKE_CREDIT, Method
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.rpc.v1.filesystem_pb2 import SetAttrRequest
 
@@ -420,3 +420,14 @@ async def test_no_quota_is_ever_passed_while_files_move_and_connections_break(
         last = await begin(site.two, site.limited, b"all room is back")
         await fill(site.two, last)
         assert last.state.size_bytes == LIMIT
+
+
+async def test_a_credit_of_an_earlier_round_is_void(tmp_path: Path) -> None:
+    async with limited(tmp_path) as site:
+        handle = await begin(site.one, site.limited, b"file")
+        request = metadata_pb2.TakeCreditRequest(inode=handle.inode, size_bytes=LIMIT)
+        late = (await site.one.session.query(METADATA_TAKE_CREDIT, request)).message
+        await write(site.two, site.limited, b"takes the room", bytes(LIMIT))
+        site.one.credits.adopt(handle.state, late)
+        with pytest.raises(QuotaError):
+            await site.one.write(handle, 0, b"x")

@@ -46,7 +46,7 @@ _REMEDIES = {
     429: "wait, then try again",
     500: "read the log of this server's node",
     502: "upgrade all nodes to the same version",
-    507: "delete files, or add disks",
+    507: "delete files, add disks, or raise the quota",
 }
 _WAIT = "try again; `wormfs status` says what is wrong with the cluster"
 _OWN_REMEDY = re.compile(
