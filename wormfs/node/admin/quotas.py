@@ -10,7 +10,7 @@ from wormfs.core.records import Amount
 from wormfs.core.shares import share_named
 from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
-from wormfs.node.admin.files import check_all_files, resolve
+from wormfs.node.admin.files import resolve
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.master.figures import used_now
 from wormfs.node.master.unsaved import UnsavedFile
@@ -38,9 +38,8 @@ async def set_quota(cluster: Cluster, _: Principal, request: pb.SetQuotaRequest)
 
 
 @operation(m.QUOTAS_LIST_QUOTAS, Permission.VIEW)
-async def list_quotas(cluster: Cluster, principal: Principal, _: pb.ListQuotasRequest) -> pb.ListQuotasReply:
-    """All quotas. Raises RefusedError, UnavailableError."""
-    check_all_files(principal)
+async def list_quotas(cluster: Cluster, _: Principal, __: pb.ListQuotasRequest) -> pb.ListQuotasReply:
+    """All quotas. Raises UnavailableError."""
     await cluster.master.admit()
     files = await cluster.master.figures.unsaved_files()
 
