@@ -336,6 +336,6 @@ def test_uploads_are_held_to_a_quota_that_only_administrators_set(site: Site) ->
     ok(put(admin, "/limited/fits", bytes(600)))
     assert "quota" in refused(put(admin, "/limited/too-much", bytes(600)), 413)
     assert names(admin, "/limited") == ["fits"]
-    assert ok(viewer.get("/quotas"))["quotas"][0]["used_bytes"] == 600
+    assert ok(viewer.get("/quotas"))["quotas"][0]["used_bytes"] == "600"
     ok(admin.put("/quotas", json={"path": "/limited"}))
     assert ok(admin.get("/quotas"))["quotas"] == []
