@@ -1,4 +1,4 @@
-"""Blocks and chunks that a mount reads straight from chunk files are the right ones, or are left to the node."""
+"""Bytes that a mount reads straight from chunk files are the right ones, or are left to the node."""
 
 import os
 from collections.abc import Callable

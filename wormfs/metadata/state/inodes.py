@@ -5,6 +5,7 @@ Rows are kept in memory and written back by `flush`, so that a hot directory cos
 
 import sqlite3
 
+from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.records import Inode
 from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.metadata.state.head import Head
@@ -70,7 +71,7 @@ class Inodes:
         try:
             return self._rows[inode]
         except KeyError:
-            if inode >= MADE_UP:
+            if MADE_UP <= inode <= NUMBER_MAX:
                 return shown_row(self._kept, inode)
         found = self._execute(f"SELECT {_COLUMNS} FROM inodes WHERE inode = ?", (inode,)).fetchone()
         row = None if found is None else Inode._make(found)
