@@ -5,6 +5,7 @@ reach, their fixed ports are free, and every process that they start can be foun
 """
 
 import os
+import select
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -14,6 +15,7 @@ from pathlib import Path
 from benches.programs import BenchError, run, wait_until
 
 ADDRESS = "10.77.0.1"
+_END_S = 20.0
 
 
 class Host:
@@ -73,14 +75,15 @@ class Host:
         """Kill the processes that have this argument, and wait for their end. Raises BenchError."""
         if not self._kill_all(argument):
             raise BenchError(f"no process has the argument {argument}")
-        wait_until(lambda: not self._kill_all(argument), f"the end of {argument}")
 
     def _kill_all(self, argument: str | Path = "") -> int:
         count = 0
         for pid in run("ip", "netns", "pids", self.name).split():
             with suppress(ProcessLookupError, FileNotFoundError):
                 if os.fsencode(argument) in Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0"):
-                    os.kill(int(pid), signal.SIGKILL)
+                    with open(os.pidfd_open(int(pid)), "rb") as process:
+                        os.kill(int(pid), signal.SIGKILL)
+                        select.select([process], [], [], _END_S)
                     count += 1
         return count
 

@@ -102,14 +102,14 @@ def check_logs(cluster: StormCluster) -> None:
 
 
 def check_cluster(cluster: StormCluster) -> None:
-    """Without load: garbage goes, fsck finds nothing, all replicas are equal. Raises BrokenPromiseError."""
+    """Garbage goes, chunks and parity are sound, replicas are equal. Raises BrokenPromiseError."""
 
     def garbage() -> str:
         count = cluster.status().garbage_chunk_count
         return f"{count} chunks of garbage are left" if count else ""
 
     wait_for(cluster, garbage)
-    for command in (("fsck", "--verify-data"), ("metadata", "verify")):
+    for command in (("fsck", "--verify-data"), ("scrub", "--parity", "--watch"), ("metadata", "verify")):
         done = cluster.command(*command)
         if done.returncode:
             raise BrokenPromiseError(f"wormfs {' '.join(command)}:\n{done.stdout}{done.stderr}")

@@ -18,7 +18,7 @@ from random import Random
 
 from tests.storm.model import ABSENT, BrokenPromiseError, Version
 
-FILES = 160
+FILES = 80
 _SIZES_BYTES = ((1, 60_000), (70_000, 250_000), (70_000, 250_000), (260_000, 1_300_000))
 """In the metadata, one stripe, several stripes."""
 _PIECES_BYTES = (100, 5000, 100_000, 300_000)

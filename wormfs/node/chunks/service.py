@@ -2,8 +2,11 @@
 
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from functools import partial
+
+import trio
 
 from wormfs.codec.chunk_format import ChunkHeader
 from wormfs.core import capabilities
@@ -17,6 +20,7 @@ from wormfs.core.errors import (
     WormError,
     WrongClusterError,
 )
+from wormfs.core.pacing import BUSY_BYTES_S
 from wormfs.core.rights import CapabilityKey
 from wormfs.core.types import ChunkKey
 from wormfs.node.chunks.drain import Drain
@@ -30,6 +34,7 @@ from wormfs.store.chunk_listing import ChunkInfo
 from wormfs.store.chunk_store import ChunkStore
 
 _REMEMBERED_DELETES = 200_000
+_REBUILT_BESIDE_USERS = 4
 _LIST_MAX = 10_000
 _DELETE_MAX = 10_000
 
@@ -105,6 +110,7 @@ class ChunkService:
         self._found_damaged = found_damaged  # called with chunks that should be there and cannot be read
         self._keys = keys  # of capabilities, as this node knows them now
         self._users = Meter()
+        self._beside_users = trio.CapacityLimiter(_REBUILT_BESIDE_USERS)
         self.counts = ChunkCounts()
         self._deleted: OrderedDict[tuple[int, ChunkKey], None] = OrderedDict()
 
@@ -213,7 +219,17 @@ class ChunkService:
     async def _rebuild(
         self, context: RequestContext, request: rebuild_pb2.RebuildChunksRequest, _: DataBuffer | None
     ) -> rebuild_pb2.RebuildChunksReply:
-        return await Rebuilding(request, self._pool, partial(self._put, context)).run()
+        return await Rebuilding(request, self._pool, partial(self._put_rebuilt, context)).run()
+
+    async def _put_rebuilt(
+        self, context: RequestContext, request: chunk_pb2.PutChunkRequest, buffer: ChunkBuffer
+    ) -> None:
+        """A put waits for all puts of its round. So while users work, few rebuilt chunks join a round."""
+        try:
+            async with self._beside_users if self._users.bytes_s() >= BUSY_BYTES_S else nullcontext():
+                await self._put(context, request, buffer)
+        finally:
+            buffer.release()
 
     async def _read_whole(
         self, _: RequestContext, request: rebuild_pb2.ReadChunksRequest, __: DataBuffer | None
