@@ -1,5 +1,6 @@
 """Damaged chunk files read through the store's reader: the bytes written, or a WormError."""
 
+import os
 import random
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,6 +16,7 @@ from wormfs.core.errors import ChunkError, InvalidError
 from wormfs.core.types import ChunkKey
 from wormfs.store import layout
 from wormfs.store.buffer_pool import BufferPool
+from wormfs.store.chunk_listing import check_chunks
 from wormfs.store.chunk_reader import PATIENCE_S, open_and_read, read_open, read_soon
 from wormfs.store.disk import Disk
 
@@ -93,3 +95,20 @@ def test_reads_are_right_or_refused(
         answer.release()
     assert disk.online
     assert POOL.used_bytes == 0
+
+
+@pytest.mark.parametrize("length", [64, 4 << 20], ids=["one header block", "longest"])
+def test_a_deep_check_finds_rot_in_every_part_of_a_header(disk: Disk, length: int) -> None:
+    """Reads need no parity of a sound header. But rot there must not stay until the parity is needed."""
+    key = ChunkKey(6, length, 1)
+    image, data = image_of(key, length)
+    path = Path(disk.chunks_path, layout.chunk_path(key))
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(image)
+    assert not check_chunks(disk, [key], True, POOL)
+    header_bytes = len(image) - len(data)
+    with path.open("r+b", buffering=0) as file:
+        for at in (100, 3055, 3056, 3072, 4095, header_bytes - 1):
+            os.pwrite(file.fileno(), bytes([image[at] ^ 1]), at)
+            assert check_chunks(disk, [key], True, POOL), at
+            os.pwrite(file.fileno(), image[at : at + 1], at)

@@ -200,6 +200,18 @@ def parse_header(blocks: Buffer) -> ParsedHeader:
     return ParsedHeader(header, repaired)
 
 
+def has_sound_parity(blocks: Buffer) -> bool:
+    """Whether each of a header's blocks ends as it was written. parse_header() looks only for a repair."""
+    view = memoryview(blocks).cast("B")
+    for start in range(0, len(view), HEADER_BYTES):
+        block = view[start : start + HEADER_BYTES]
+        protected = bytes(block[: header_parity.PROTECTED_BYTES])
+        parity = header_parity.parity_of(protected, len(protected.rstrip(b"\0")))
+        if block[len(protected) :] != parity.rjust(HEADER_BYTES - len(protected), b"\0"):
+            return False
+    return True
+
+
 def _open_later(block: memoryview, number: int, count: int, first_crc: int) -> tuple[bytes, int]:
     """Return the checksums' part of a block after the first, and how many bytes were repaired."""
     protected, _, repaired = _open_block(block)

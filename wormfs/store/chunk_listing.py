@@ -9,7 +9,7 @@ from wormfs.core.errors import ChunkError, NotFoundError
 from wormfs.core.types import ChunkKey
 from wormfs.store import layout
 from wormfs.store.buffer_pool import BufferPool
-from wormfs.store.chunk_reader import open_path, read_open
+from wormfs.store.chunk_reader import check_header_parity, open_path, read_open
 from wormfs.store.disk import Disk
 
 
@@ -123,6 +123,8 @@ def _inspect(disk: Disk, key: ChunkKey, path: str, verify: bool, pool: BufferPoo
             problem = f"{path}: {chunk.repaired_bytes} bytes of the header had to be repaired"
         if verify and header.chunk_length_bytes:
             read_open(disk, chunk, 0, 0, pool).release()
+        if verify and not problem:
+            check_header_parity(disk, chunk)
     except NotFoundError:
         return None  # deleted meanwhile
     except ChunkError as error:

@@ -21,6 +21,7 @@ from wormfs.codec.chunk_format import (
     ONE_BLOCK_CHUNK_MAX_BYTES,
     ChunkHeader,
     check_identity,
+    has_sound_parity,
     parse_header,
 )
 from wormfs.core.errors import (
@@ -178,6 +179,16 @@ def read_open(disk: Disk, chunk: OpenChunk, offset: int, length: int, pool: Buff
         buffer.release()
         raise ChunkSizeError(f"{chunk.path}: cut short at {header.header_bytes + start + got} bytes")
     return _verified(chunk, buffer.data, start, buffer)
+
+
+def check_header_parity(disk: Disk, chunk: OpenChunk) -> None:
+    """Check the part of a header that no read needs. Raises ChunkCorruptError, NotFoundError or DiskError."""
+    try:
+        blocks = os.pread(chunk.descriptor(False), chunk.data_at, 0)
+    except OSError as error:
+        raise _read_failure(disk, error, chunk.path) from error
+    if len(blocks) < chunk.data_at or not has_sound_parity(blocks):
+        raise ChunkCorruptError(f"{chunk.path}: the parity of its header is damaged")
 
 
 def open_chunk(disk: Disk, key: ChunkKey) -> OpenChunk:
