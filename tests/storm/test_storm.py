@@ -18,15 +18,21 @@ FAULTS = 200
 
 def test_a_storm_loses_nothing(short_folder: Callable[[], Path]) -> None:
     folder, faults = short_folder(), max(FAULTS, rounds(FAULTS, 1000))
-    command = [sys.executable, "-m", "tests.storm", "--json", "--seed=1", f"--faults={faults}"]
-    with subprocess.Popen(
-        [*command, f"--folder={folder}"], cwd=Path(__file__).parents[2], stdout=subprocess.PIPE
-    ) as storm:
+    command = [sys.executable, "-m", "tests.storm", "--json", "--seed=3", f"--faults={faults}"]
+    command.append(f"--folder={folder}")
+    with (
+        (folder / "verdict").open("wb") as verdict,
+        subprocess.Popen(
+            command, cwd=Path(__file__).parents[2], stdout=subprocess.PIPE, stderr=verdict
+        ) as storm,
+    ):
         try:
             out, _ = storm.communicate(timeout=1200)
         finally:
             storm.terminate()  # it ends its cluster
-    assert storm.returncode == 0, (folder / "faults.log").read_text(encoding="utf-8")
+    for path in sorted([*folder.glob("c/node-*/log"), *folder.glob("c/*.log"), *folder.glob("*.log")]):
+        print(f"--- {path}", *path.read_text(encoding="utf-8", errors="replace").splitlines()[-40:], sep="\n")
+    assert storm.returncode == 0, (folder / "verdict").read_text(encoding="utf-8")
     figures = json.loads(out)
     assert sum(figures["faults"].values()) >= faults
     assert all(figures["faults"].values()), figures
