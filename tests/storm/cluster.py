@@ -69,7 +69,7 @@ class StormCluster(NetCluster):
 
     def mount_all(self) -> list[Path]:
         """Mount it on each client."""
-        return [self.mount(client, **_MOUNT_OPTIONS) for client in self.clients]
+        return [self.mount(client, "mnt", **_MOUNT_OPTIONS) for client in self.clients]
 
     def command(self, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
         """A `wormfs` command with all rights."""

@@ -1,6 +1,5 @@
 """Waits for the cluster to heal after a wave, and judges it at the end."""
 
-import re
 import time
 from collections.abc import Callable
 
@@ -88,7 +87,11 @@ class Healing:
                     request = cluster_pb2.ForgetDiskRequest(disk=disk.number)
                     client.call(methods.CLUSTER_FORGET_DISK, request, timeout_s=_CALL_S)
         behind = [each.name for each in status.replicas if not each.online or each.lags]
-        if offline or behind or status.repair.waiting_stripes or status.health != "healthy":
+        # The cluster may rightly take a disk that the storm hurts so often for a dying one.
+        problems = [
+            each for each in status.problems if each.severity != "note" and each.alert != "DiskFailing"
+        ]
+        if offline or behind or problems:
             return f"{status.health}; {'; '.join(status.warnings)}; replicas behind: {behind}"
         return ""
 
@@ -97,8 +100,8 @@ def check_logs(cluster: StormCluster) -> None:
     """No node and no mount met an exception that it did not expect. Raises BrokenPromiseError."""
     for path in cluster.logs():
         text = path.read_text(encoding="utf-8", errors="replace")
-        if found := re.search(r"^.*\n.*Traceback \(most recent call last\)(.*\n){0,60}", text, re.MULTILINE):
-            raise BrokenPromiseError(f"{path} has a traceback:\n{found[0]}")
+        if (at := text.find("Traceback (most recent call last)")) >= 0:
+            raise BrokenPromiseError(f"{path} has a traceback:\n{text[max(0, at - 300) : at + 6000]}")
 
 
 def check_cluster(cluster: StormCluster) -> None:
