@@ -127,20 +127,21 @@ def test_nothing_changes_a_snapshot(one: Cluster, top: Path) -> None:
     ):
         for _ in range(3):  # a mount asks for an exclusive lease when changes repeat
             assert errno_of(action) == errno.EROFS
-    for command in (
+    commands: tuple[list[str | Path], ...] = (
         ["policy", "set", shown, "2+1"],
         ["share", "create", shown],
         ["clone", file, shown / "new"],
-    ):
+    )
+    for command in commands:
         assert "is in a snapshot" in run(*command).stderr
     file.read_bytes()
     assert (describe(shown), file.stat().st_atime_ns) == (before, read_ns)
 
 
 def test_a_clone_shares_all_data_and_goes_its_own_way(one: Cluster, top: Path) -> None:
-    with (top / "huge").open("wb") as file:  # on three pages of its map
+    with (top / "huge").open("wb") as huge:  # on three pages of its map
         for offset in (0, 5 << 30, 1 << 40):
-            os.pwrite(file.fileno(), b"far", offset)
+            os.pwrite(huge.fileno(), b"far", offset)
     clone = top.with_name("clone")
     assert one.wormfs("clone", top, clone) == "cloned 13 paths\n"
     with (clone / "huge").open("rb") as file:

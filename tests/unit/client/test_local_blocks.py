@@ -94,7 +94,7 @@ async def test_a_whole_chunk_is_read(tmp_path: Path) -> None:
     _, data = put(tmp_path, 0)
     chunks, out = LocalChunks(), memoryview(bytearray(LENGTH))
     taken = [await chunks.read(str(tmp_path), "ours", KEY, out) for _ in range(32)]
-    assert (taken.count(False), out) == (2, data)
+    assert (taken.count(False), bytes(out)) == (2, data)
 
 
 @pytest.mark.parametrize("damage", DAMAGE)

@@ -162,7 +162,7 @@ async def test_moved_chunks_recall_the_maps_in_snapshots_that_are_read(tmp_path:
             await mount.answer(await mount.recalled())
         assert [(each.inode, each.data) for each in mount.recalls] == [(read, True)]
         shown = await mount.call(m.METADATA_GET_FILE_MAP, md.GetFileMapRequest(inode=read))
-        assert (shown.stripes[0].disks, shown.stripes[0].file) == ([3, 2], inode)
+        assert (list(shown.stripes[0].disks), shown.stripes[0].file) == ([3, 2], inode)
 
 
 async def test_no_job_starts_in_a_snapshot(tmp_path: Path) -> None:
