@@ -4,6 +4,7 @@ from pathlib import Path
 from random import Random
 
 import pytest
+import trio
 
 from tests.unit.node.one_node import CHUNK_BYTES, OneNode, one_node
 from tests.unit.node.test_repair_limits import disk_state
@@ -87,3 +88,30 @@ async def test_a_node_reads_a_bounded_number_of_bytes_for_one_request(tmp_path: 
             )
             with pytest.raises(InvalidError):
                 await world.links.of_disk(1).call(REBUILDS_READ_CHUNKS, request, timeout_s=5)
+
+
+async def test_a_scrub_waits_for_a_whole_round_that_began_after_its_report(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Else it says "could not be rebuilt yet" of a chunk that repair has not tried."""
+    async with one_node(tmp_path) as world:
+        inode = await world.write_file(bytes(8 * STRIPE_BYTES), [1, 2, 3])
+        repair, ending, may_end = world.repair(), trio.Semaphore(0), trio.Semaphore(0)
+        one_round = repair._round
+
+        async def held_round() -> bool:
+            left = await one_round()
+            ending.release()
+            await may_end.acquire()
+            return left
+
+        monkeypatch.setattr(repair, "_round", held_round)
+        world.nursery.start_soon(repair.run)
+        await ending.acquire()
+        for stripe in world.stripes(inode):  # several times: trio wakes tasks in any order
+            chunk = (stripe.disks[0], ChunkKey(inode, stripe.stripe_id, 0), stripe.index)
+            may_end.release()
+            with trio.move_on_after(0.05):
+                await repair.mend([chunk])
+                assert world.stripes(inode)[stripe.index].stripe_id != stripe.stripe_id
+            await ending.acquire()

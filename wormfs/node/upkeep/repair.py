@@ -97,6 +97,7 @@ class Repair:
         self._failure = ""  # why, the last of them
         self._rested = trio.Event()  # not set before `run` has begun
         self._rounds = 0  # that began
+        self._rounds_ended = 0
         self._round_over = trio.Event()
         self.progress = Progress()
         self.damaged: dict[int, set[int]] = {}
@@ -175,7 +176,7 @@ class Repair:
             self.note_damaged(disk, key, index)
             stripes.add(key.stripe_id)
         begun = self._rounds
-        while not stripes.isdisjoint(self.damaged) and self._rounds <= begun:
+        while not stripes.isdisjoint(self.damaged) and self._rounds_ended <= begun:
             await self._round_over.wait()
 
     async def rested(self) -> None:
@@ -210,6 +211,7 @@ class Repair:
             except WormError as error:
                 log.warning("repair pauses: %s", error.message)
                 left = True
+            self._rounds_ended = self._rounds
             self.round_ended()
             self._round_over.set()
             self._round_over = trio.Event()
