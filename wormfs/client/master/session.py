@@ -388,9 +388,9 @@ class Session:
             connection.close()
             raise
 
-    async def _introduce(self, connection: StreamConnection, pushes_before: int) -> _Link:
-        self._attempt += 1
-        request = metadata_pb2.OpenSessionRequest(
+    def _introduction(self) -> metadata_pb2.OpenSessionRequest:
+        """All that the session holds. This ends its credits."""
+        return metadata_pb2.OpenSessionRequest(
             session_id=self._session_id,
             attempt=self._attempt,
             label=self._label,
@@ -413,6 +413,10 @@ class Session:
             exclusive_leases=self.own.inodes(),
             unsaved=self.owner.give_up_credits(),
         )
+
+    async def _introduce(self, connection: StreamConnection, pushes_before: int) -> _Link:
+        self._attempt += 1
+        request = self._introduction()
         sent_s = trio.current_time()
         self.lease.resuming(sent_s)
         # Be patient with a new session: each failed attempt may leave one behind at the master.
