@@ -92,7 +92,7 @@ def test_a_decision_is_refused_exactly_if_a_recount_after_it_would_pass_a_quota(
 def test_later_events_of_a_decision_build_on_earlier_ones() -> None:
     tree = Limited(0)
     limited, source = tree.folder(b"limited").inode, tree.file().inode
-    tree.apply(ev.QuotaSet(limited, 1000, 0))
+    tree.apply(ev.FileTruncated(source, 600, 0), ev.QuotaSet(limited, 1000, 0))
     events = (
         ev.InodeMade(10, 1, b"copy", stat.S_IFDIR, 0, 0, 0, b"", 4096),
         ev.InodeMade(11, 10, b"file", stat.S_IFREG, 0, 0, 0, b"", 4096),

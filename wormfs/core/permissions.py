@@ -10,6 +10,7 @@ from typing import Protocol
 
 from wormfs.core.errors import AccessDeniedError, NotPermittedError, NoXattrError
 from wormfs.core.inode_flags import APPEND_ONLY, IMMUTABLE
+from wormfs.core.totals import XATTR_PREFIX
 
 READ, WRITE, SEARCH = 4, 2, 1
 """As in mode bits. SEARCH, of a directory: use its entries by name."""
@@ -128,5 +129,7 @@ def check_xattr(user: User, found: Owned, name: bytes, *, write: bool) -> None:
         check_access(user, found, WRITE if write else READ)
     elif write:
         raise NotPermittedError(f"only root sets {name.decode(errors='replace')}")
+    elif name.startswith(XATTR_PREFIX):
+        check_access(user, found, READ)
     elif name.startswith(b"trusted."):
         raise NoXattrError(f"inode {found.inode} has no {name.decode(errors='replace')} for user {user.uid}")

@@ -12,12 +12,13 @@ from typing import Protocol
 
 from wormfs.core import events as ev
 from wormfs.core.limits import ROOT_INODE
+from wormfs.core.namespace import existing_inode
 from wormfs.core.quotas import used, user_subject
 from wormfs.core.records import Amount
 from wormfs.core.state import StateView
 
-_RESIZING = (ev.FileWritten, ev.FileTruncated, ev.HolePunched, ev.RangeCopied)
-_GROWING = (ev.InodeMade, ev.EntryLinked, ev.EntryRenamed, *_RESIZING)
+_Resizing = ev.FileWritten | ev.FileTruncated | ev.HolePunched | ev.RangeCopied
+_GROWING = ev.InodeMade | ev.EntryLinked | ev.EntryRenamed | _Resizing
 
 
 def may_grow(events: Iterable[ev.Event]) -> bool:
@@ -115,10 +116,16 @@ class Growth:
                 case ev.AttributesSet() if event.uid is not None:
                     for node in self._changing(event.inode):
                         node.uid = event.uid
-                case _ if isinstance(event, _RESIZING):
+                case _ if isinstance(event, _Resizing):
                     for node in self._changing(event.inode):
-                        node.size_bytes = event.size_bytes
+                        node.size_bytes = self._size_after(event)
         return self
+
+    def _size_after(self, event: _Resizing) -> int:
+        """The first step of a clone needs room for all steps, because it may replace a file."""
+        if isinstance(event, ev.RangeCopied) and self._view.inodes.get(event.inode) is None:
+            return existing_inode(self._view, event.source).size_bytes
+        return event.size_bytes
 
     def _made(self, event: ev.InodeMade) -> None:
         is_dir = stat.S_ISDIR(event.mode)

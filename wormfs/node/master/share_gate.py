@@ -223,6 +223,8 @@ def _check_length(operation: Operation[Any, Any], request: Message) -> None:
             )
             if len(value) > (INODES_MAX if names_inodes else ROWS_MAX):
                 raise InvalidError(f"a request with {len(value)} {field.name}")
+        elif isinstance(value, metadata_pb2.Unsaved) and len(value.files) > INODES_MAX:
+            raise InvalidError(f"a request with {len(value.files)} unsaved files")
 
 
 def _writable(state: SqliteState, grants: Mapping[int, ShareGrant], inodes: Iterable[int]) -> list[int]:

@@ -106,11 +106,12 @@ class Unsaved:
 
     def _note(self, session: int, unsaved: metadata_pb2.Unsaved) -> None:
         reporter, opens = self.reporters[session], self._leases.sessions[session].opens
-        reporter.files = [
-            each
+        files = {
+            each.inode: each
             for each in unsaved.files
             if each.inode in opens and each.inode <= NUMBER_MAX and each.size_bytes <= FILE_SIZE_MAX_BYTES
-        ]
+        }
+        reporter.files = list(files.values())  # each file once, however often a session lists it
         if unsaved.round > reporter.round:
             reporter.round = unsaved.round
             sizes = {each.inode: each.size_bytes for each in reporter.files}

@@ -5,13 +5,13 @@ touches only what differs.
 """
 
 import os
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Iterator
 from contextlib import suppress
 
 import trio
 
 from wormfs.core.cloning import check_restorable
-from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
+from wormfs.core.errors import NoSpaceError, NotFoundError, QuotaError, UnavailableError, WormError
 from wormfs.core.records import Inode
 from wormfs.core.snapshot_inodes import Shown, parts_of, real_inode
 from wormfs.metadata.master.machine import Machine
@@ -38,6 +38,7 @@ class TreeCopy:
         self._is_restore = is_restore
         self._directories = [parent]  # the real ones, from `parent` down; 0: it is left as it is
         self._copies: dict[int, int] = {}  # of sources with several names
+        self._postponed: list[tuple[Pair, list[int]]] = []  # each with the end of `_directories`
         self._old_slot = 0
         self._progress = pb.CopyProgress()
 
@@ -48,10 +49,9 @@ class TreeCopy:
         """
         progress, pacer, reported_s = self._progress, Pacer(self._machine), 0.0
         self._old_slot = parts_of(old.inode).slot if old is not None else 0
-        for pair in pairs(self._machine, old, new):
-            progress.compared += not pair.leaves
+        for pair, may_wait in self._walk(old, new):
             try:
-                await self._follow(pair)
+                await (self._follow_or_postpone(pair) if may_wait else self._follow(pair))
             except (NoSpaceError, UnavailableError):
                 raise
             except WormError as error:
@@ -63,6 +63,32 @@ class TreeCopy:
         await self._machine.log.wait_durable(self._machine.sequence)
         progress.end = True
         yield self._report()
+
+    def _walk(self, old: Inode | None, new: Inode) -> Iterator[tuple[Pair, bool]]:
+        """All pairs, and then the postponed ones again. True: the pair may be postponed."""
+        for pair in pairs(self._machine, old, new):
+            self._progress.compared += not pair.leaves
+            yield pair, self._is_restore
+        for top, directories in self._postponed:
+            self._directories = directories
+            for pair in [top._replace(path=b"")] if top.leaves else pairs(self._machine, top.old, top.new):
+                yield pair._replace(path=os.path.join(top.path, pair.path).rstrip(b"/")), False
+
+    async def _follow_or_postpone(self, pair: Pair) -> None:
+        """Postpone a path that a quota refuses: later paths may free its room.
+
+        The attributes of the directories above it wait, too. Else its copy would change their times.
+        """
+        directories = self._directories[-2:]
+        below = os.path.join(pair.path, b"")
+        if pair.leaves and self._postponed and self._postponed[-1][0].path.startswith(below):
+            self._directories.pop()
+            self._postponed.append((pair, directories))
+            return
+        try:
+            await self._follow(pair)
+        except QuotaError:
+            self._postponed.append((pair, directories))
 
     def _report(self) -> pb.CopyProgress:
         report = pb.CopyProgress()
@@ -121,7 +147,8 @@ class TreeCopy:
         if inode is None:
             return False
         if replace:
-            await self._perform(names.UNLINK, fs.UnlinkRequest(parent=parent, name=name))
+            with suppress(NotFoundError):  # a postponed path has lost its name already
+                await self._perform(names.UNLINK, fs.UnlinkRequest(parent=parent, name=name))
         with suppress(WormError):
             await self._perform(names.LINK, fs.LinkRequest(inode=inode, parent=parent, name=name))
             self._progress.changed += 1
