@@ -34,5 +34,5 @@ async def test_settings_are_set_listed_and_unset(tmp_path: Path) -> None:
         cluster.machine.change(lambda state: decide_take(state, "s"))
         with pytest.raises(ReadOnlyError):
             await set_settings(cluster, ADMIN, pb.SetSettingsRequest(path=b"/.snapshots/s/a", dedup="on"))
-        with pytest.raises(InvalidError, match="snapshots"):
+        with pytest.raises(ReadOnlyError, match="snapshots"):
             await listed(b"/.snapshots/s/a")

@@ -1,10 +1,8 @@
 """Settings of directories and files: compression and dedup."""
 
 from wormfs.core.access import Permission, Principal
-from wormfs.core.errors import InvalidError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace import existing_inode
-from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.core.space_settings import CHOICES, decide_set_settings, setting_source, settings_for
 from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -39,8 +37,6 @@ async def list_settings(
     if not request.path:
         return pb.ListSettingsReply(places=cluster.machine.read(_all_places))
     inode = resolve(cluster.machine, request.path)
-    if inode >= MADE_UP:
-        raise InvalidError("snapshots keep no settings")
     return pb.ListSettingsReply(places=[cluster.machine.read(lambda s: _place(s, inode, request.path))])
 
 
