@@ -6,6 +6,7 @@ repair and garbage need no rule for packs.
 """
 
 from collections.abc import Sequence
+from dataclasses import replace
 from itertools import accumulate
 from typing import NamedTuple
 
@@ -15,12 +16,15 @@ from wormfs.core.events import FilesPacked, NewFormatUsed
 from wormfs.core.limits import CHUNK_ALIGNMENT_BYTES, NUMBER_MAX
 from wormfs.core.owners import is_in_snapshot, owners_of
 from wormfs.core.patches import OVERLAY_FIRST_INDEX, PACK_NUMBER, is_pack, overlay_index, pack, unpack
+from wormfs.core.placement import DiskView, usable_count
 from wormfs.core.records import Inode, RangePatches, Span, Stripe
 from wormfs.core.share_keys import check_sealed
 from wormfs.core.shares import share_of
 from wormfs.core.space_settings import OFF, settings_for
 from wormfs.core.state import ContentChange, Decision, StateView, Touch
 from wormfs.core.stripe_notes import Pack
+from wormfs.core.survival import new_stripes
+from wormfs.core.types import Policy
 from wormfs.core.writing import WrittenStripe
 
 PACK_INDEX = overlay_index(0, PACK_NUMBER)
@@ -65,6 +69,21 @@ def gains(view: StateView, row: Inode) -> bool:
     if stripe.compressed_bytes and settings_for(view, row).compression == OFF:
         return False  # its pack would not be compressed
     return not stripe.file or view.content.owner_count(stripe.stripe_id, 2) == 1
+
+
+def is_weakened(disks: Sequence[DiskView], policy: Policy) -> bool:
+    """Whether a new pack would be narrower, or survive fewer servers, than with all disks online and roomy.
+
+    False if no stripe can be written at all: placement says why.
+    """
+
+    def strength(views: Sequence[DiskView]) -> tuple[int, int] | None:
+        parts = new_stripes(views, policy)
+        return (min(usable_count(views, policy), policy.k + policy.m), parts[0].servers) if parts else None
+
+    kept = [disk for disk in disks if not disk.suspect]
+    now = strength(kept)
+    return now not in (None, strength([replace(disk, online=True, free_bytes=NUMBER_MAX) for disk in kept]))
 
 
 def packs_of(view: StateView, inode: int) -> list[Stripe]:

@@ -204,7 +204,7 @@ class MasterRole:
     ) -> None:
         """Start packing and dedup, and let them do their jobs."""
         machine, config, connect = self._machine, self._parts.config, connector(self._parts.seeds)
-        packing = Packing(machine, master, connect)
+        packing = Packing(machine, self.nodes, master, connect)
         dedup = Dedup(machine, self.nodes, master, StripeCopier(links, machine.cluster.id), connect)
         jobs.savers |= {JobKind.PACK: packing.work, JobKind.DEDUP: dedup.work}
         nursery.start_soon(packing.run, config.pack_after_s)

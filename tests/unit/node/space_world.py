@@ -190,7 +190,7 @@ async def space_world(folder: Path) -> AsyncIterator[World]:
         node.master.register(registry)
         registry.add(CLUSTER_GET_CLUSTER_MAP, cluster_map)
         await node.nursery.start(serve_streams, registry, addresses)
-        packing = Packing(node.machine, node.master, connector(addresses))
+        packing = Packing(node.machine, node.nodes, node.master, connector(addresses))
         dedup = Dedup(node.machine, node.nodes, node.master, node.copier, connector(addresses))
         async with (
             open_filesystem(addresses, label="one", options=OPTIONS) as one,

@@ -11,19 +11,21 @@ from tests.unit.node.space_world import STRIPE_BYTES, World, space_world
 from tests.waiting import until
 from wormfs.client.content import chunk_calls, stripe_reader
 from wormfs.core.access import Principal
-from wormfs.core.errors import NoSpaceError, NotSupportedError
+from wormfs.core.errors import NoSpaceError, NotSupportedError, RefusedError, UnavailableError
 from wormfs.core.events import NewFormatUsed
 from wormfs.core.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.packs import FILES_MIN, PACK_INDEX
 from wormfs.core.policies import decide_set_policy
 from wormfs.core.records import FileStripe
 from wormfs.core.rights import CapabilityKey
+from wormfs.core.snapshot_inodes import Shown, slot_of
 from wormfs.core.state import Decision
 from wormfs.core.types import Policy
 from wormfs.metadata.operations.replies import map_reply
 from wormfs.node.master.capabilities import Capabilities
+from wormfs.node.snapshots.keeper import SnapshotKeeper
 from wormfs.node.upkeep.folding import Folding
-from wormfs.rpc.v1 import cluster_pb2, metadata_pb2
+from wormfs.rpc.v1 import cluster_pb2, filesystem_pb2, metadata_pb2
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -270,3 +272,55 @@ async def test_usage_divides_a_pack_by_the_lengths_of_its_files(tmp_path: Path) 
         a, b = [await world.usage(folder) for folder in folders]
         assert (a.disk_bytes, b.disk_bytes) == (disk_bytes / 4, 3 * disk_bytes / 4)
         assert (a.packing_bytes, a.copies_bytes, a.metadata_bytes) == (2 * 8 * 2048 - disk_bytes / 4, 0, 0)
+
+
+def set_online(world: World, count: int) -> None:
+    beat = cluster_pb2.HeartbeatRequest(cluster_id=world.node.machine.cluster.id, node=1)
+    for number in range(1, 5):
+        state = cluster_pb2.DISK_STATE_ONLINE if number <= count else cluster_pb2.DISK_STATE_OFFLINE
+        beat.disks.add(number=number, state=state, total_bytes=1 << 40, free_bytes=1 << 40)
+    world.node.nodes.heartbeat(beat)
+
+
+async def test_packing_waits_while_a_pack_would_be_narrow(tmp_path: Path) -> None:
+    async with space_world(tmp_path) as world:
+        await world.make_many(10)
+        set_online(world, 2)
+        with pytest.raises(UnavailableError, match="disks are offline or full"):
+            await world.pack()
+        assert not world.stripe_ids()
+        set_online(world, 3)
+        await world.pack()
+        assert world.packs == (1, 10)
+
+
+async def test_files_without_parity_leave_the_metadata_only_on_request(tmp_path: Path) -> None:
+    async with space_world(tmp_path) as world:
+        folder = await world.directory(b"scratch", dedup="off")  # that raises the format
+        world.node.machine.change(
+            lambda state: decide_set_policy(state, world.row(folder), Policy(2, 0, 65536))
+        )
+        await world.make_many(10, folder)
+        await world.closed()
+        await world.packing.look(1e-6)
+        assert world.packs == (0, 0)
+        await world.pack()
+        assert world.packs == (1, 10)
+
+
+async def test_a_foreign_pack_in_a_snapshot_spoils_no_listing(tmp_path: Path) -> None:
+    async with space_world(tmp_path) as world:
+        folder = await world.directory(b"d")
+        await world.make_many(10, folder)
+        await world.pack()
+        await world.share(folder)
+        taken = await SnapshotKeeper(world.node.machine, world.node.master).take("s")
+        shown = Shown(folder, slot_of(taken.number)).number
+        request = filesystem_pb2.ReadDirRequest(inode=shown, want_attributes=True, content_bytes=1 << 20)
+        listing: Any = world.node.machine.execute(request).reply
+        capabilities = Capabilities(world.node.machine, lambda: [CapabilityKey(1, bytes(32))])
+        capabilities.add_to(listing, Principal("client/laptop"), None)
+        assert len(listing.entries) == 10
+        assert not any(each.stripes or each.patches or each.has_content for each in listing.entries)
+        with pytest.raises(RefusedError, match="packed with files of others"):
+            has_capability(world, capabilities, listing.entries[0].inode)

@@ -56,7 +56,11 @@ class Capabilities:
 
     def _issue_for_listing(self, principal: Principal, listing: filesystem_pb2.ReadDirReply) -> None:
         for entry in listing.entries:
-            self._issue(principal, entry.inode, entry.stripes)
+            try:
+                self._issue(principal, entry.inode, entry.stripes)
+            except RefusedError:  # only a program that opens this file gets the error
+                for content in ("stripes", "patches", "extents"):
+                    entry.ClearField(content)
 
     def _issue(
         self, principal: Principal, inode: int, stripes: Iterable[types_pb2.Stripe], *, write: bool = False

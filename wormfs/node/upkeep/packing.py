@@ -18,17 +18,27 @@ from wormfs.client.content.stripe_content import whole_bytes
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.filesystem import FileSystem
 from wormfs.core import packs
-from wormfs.core.errors import DataLossError, NoKeyError, NotFoundError, NotMasterError, StaleError, WormError
+from wormfs.core.errors import (
+    DataLossError,
+    NoKeyError,
+    NotFoundError,
+    NotMasterError,
+    StaleError,
+    UnavailableError,
+    WormError,
+)
 from wormfs.core.jobs import Job
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NUMBER_MAX, ROOT_INODE
 from wormfs.core.owners import is_in_snapshot, owners_of
 from wormfs.core.patches import PACK_NUMBER, overlays_in, page_of
 from wormfs.core.records import Inode, Stripe
 from wormfs.core.space_settings import OFF, settings_for
+from wormfs.core.types import Policy
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.operations.replies import map_reply
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.master.foreign_packs import Waiting
+from wormfs.node.master.nodes import Nodes
 from wormfs.node.master.service import MasterService
 from wormfs.node.upkeep.folding import fold_stripes
 from wormfs.node.upkeep.space_work import Connect, FilesBelow, Shift, repeat, shift
@@ -41,7 +51,7 @@ LOOK_MAX_S = 12 * 3600.0
 """The master looks for cold files at least so often."""
 MARKED_S = 0.2
 """How often it asks whether a new share is marked."""
-_NEVER_NS = -NUMBER_MAX
+_NEVER_NS, _ALWAYS_NS = -NUMBER_MAX, NUMBER_MAX
 
 
 class _Wanted(NamedTuple):
@@ -71,8 +81,7 @@ class _Chooser:
         owned = packs.packs_of(state, row.inode) if state.stripe_notes.pack_count else []
         worn = [each for each in owned if self._is_worn(state, row, each)]
         if packs.fits(state, row):
-            is_cold = row.ctime_ns <= self._cold_ns and not self._is_written(row.inode)
-            if not worn and not (is_cold and packs.gains(state, row)):
+            if not worn and not (self._is_due(state, row) and packs.gains(state, row)):
                 return None
             return _Wanted(row, bool(worn), compresses=settings_for(state, row).compression != OFF)
         to_fold = [
@@ -85,6 +94,11 @@ class _Chooser:
         ]
         return _Wanted(row, True, tuple(to_fold)) if to_fold else None
 
+    def _is_due(self, state: SqliteState, row: Inode) -> bool:
+        """A pack without parity is less safe than the metadata, so only a job makes one."""
+        may_move = state.policies.all[row.policy].m > 0 or self._cold_ns == _ALWAYS_NS
+        return may_move and row.ctime_ns <= self._cold_ns and not self._is_written(row.inode)
+
     def _is_worn(self, state: SqliteState, row: Inode, stripe: Stripe) -> bool:
         if stripe.stripe_id not in self._dead:
             self._dead[stripe.stripe_id] = packs.is_mostly_dead(state, row.inode, stripe)
@@ -95,7 +109,7 @@ class _Chooser:
 class _Group:
     """Files of one share, policy, stripe size and setting for compression that wait for their pack."""
 
-    k: int
+    policy: Policy
     rows: dict[int, Inode] = field(default_factory=dict)
     content_bytes: int = 0
     has_worn: bool = False
@@ -108,7 +122,11 @@ class _Group:
 class _Pass:
     """Collects files into packs, and writes these."""
 
-    def __init__(self, machine: Machine, master: MasterService, work: Shift) -> None:
+    def __init__(
+        self, machine: Machine, master: MasterService, work: Shift, nodes: Nodes | None = None
+    ) -> None:
+        """With `nodes`, a pack that would be less safe than usual raises UnavailableError."""
+        self._nodes = nodes
         self._machine = machine
         self._master = master
         self._work = work
@@ -123,7 +141,7 @@ class _Pass:
             kind = row.share, row.policy, row.stripe_size_bytes, compresses
             if kind in self._groups and not self._groups[kind].has_room(row):
                 await self._write(self._groups.pop(kind))
-            group = self._groups.setdefault(kind, _Group(self._machine.cluster.policies[row.policy].k))
+            group = self._groups.setdefault(kind, _Group(self._machine.cluster.policies[row.policy]))
             group.content_bytes += 0 if row.inode in group.rows else row.size_bytes  # a hard link
             group.rows[row.inode] = row
             group.has_worn |= is_worn
@@ -145,11 +163,16 @@ class _Pass:
 
     async def _write(self, group: _Group) -> None:
         self._master.formats.require("packs")
+        if self._nodes is not None and packs.is_weakened(self._nodes.views(), group.policy):
+            raise UnavailableError(
+                f"disks are offline or full, so packs would be weaker than policy {group.policy}: "
+                "bring disks back, or add some"
+            )
         fs = await self._work.client()
         contents = {row: data for row in group.rows.values() if (data := await self._read(fs, row))}
         rows = [row for row in contents if self._is_unchanged(row)]
         if rows:
-            await self._store(fs, {row: contents[row] for row in rows}, group.k)
+            await self._store(fs, {row: contents[row] for row in rows}, group.policy.k)
         self._work.advance(sum([row.size_bytes for row in group.rows.values()]))
         await self._work.rest()
 
@@ -207,8 +230,9 @@ class _Pass:
 class Packing:
     """See the module."""
 
-    def __init__(self, machine: Machine, master: MasterService, connect: Connect) -> None:
+    def __init__(self, machine: Machine, nodes: Nodes, master: MasterService, connect: Connect) -> None:
         self._machine = machine
+        self._nodes = nodes
         self._master = master
         self._connect = connect
 
@@ -217,7 +241,7 @@ class Packing:
 
     async def work(self, job: Job, tally: Tally, goes_on: Callable[[], bool]) -> None:
         """Do a job: pack all small files below its path that nobody writes now, however new they are."""
-        top, chooser = job.inode or ROOT_INODE, self._chooser(NUMBER_MAX)
+        top, chooser = job.inode or ROOT_INODE, self._chooser(_ALWAYS_NS)
         async with shift(self._machine, self._connect, tally, goes_on) as work:
             tally.left_bytes = 0
             async for inodes in FilesBelow(self._machine, top):
@@ -226,8 +250,8 @@ class Packing:
                 await work.rest()
             await self._pack_below(top, chooser, work)
 
-    async def _pack_below(self, top: int, chooser: _Chooser, work: Shift) -> None:
-        packing = _Pass(self._machine, self._master, work)
+    async def _pack_below(self, top: int, chooser: _Chooser, work: Shift, *, urgent: bool = False) -> None:
+        packing = _Pass(self._machine, self._master, work, None if urgent else self._nodes)
         async for inodes in FilesBelow(self._machine, top):
             await packing.take(self._machine.read(partial(chooser.choose, inodes=inodes)))
             await work.rest()
@@ -282,6 +306,6 @@ class Packing:
         """Give a new share packs of its own, before its identities ask for them."""
         while self._has_packs():
             if not self._machine.read(lambda state: bool(state.shares.unmarked)):
-                await self._pack_below(directory, self._chooser(_NEVER_NS), work)
+                await self._pack_below(directory, self._chooser(_NEVER_NS), work, urgent=True)
                 return
             await trio.sleep(MARKED_S)
