@@ -3,7 +3,7 @@
 import os
 import stat
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
@@ -12,6 +12,7 @@ from tests.unit.node.one_node import OneNode, one_node
 from tests.unit.node.serving import POLICY
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.options import ClientOptions
+from wormfs.core.errors import StaleError
 from wormfs.core.jobs import Job
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace import existing_inode
@@ -104,7 +105,8 @@ class World:
         await self.one.sync()
         await self.node.master.admit_to_names()
         for inode in list(self.node.master.leases.writers):
-            await self.node.master.recall_writer(inode)
+            with suppress(StaleError):  # `remove` frees an inode before its lease is back
+                await self.node.master.recall_writer(inode)
 
     async def _job(
         self, work: Callable[[Job, Tally, Callable[[], bool]], Awaitable[None]], top: int
