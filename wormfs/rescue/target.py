@@ -35,12 +35,17 @@ def prepare(target: Path, disks: Iterable[Path]) -> None:
                 f"{target} is on the disk {disk}, which a rescue only reads: choose another target"
             )
     target.mkdir(mode=0o700, parents=True, exist_ok=True)
+    _require_empty(target)
     os.chown(target, os.geteuid(), -1)
-    if any(target.iterdir()):
-        raise InvalidError(f"{target} is not empty: name a new directory")
     target.chmod(0o700)
+    _require_empty(target)  # others could write to it until now
     for name in (FILES, PARTIAL, FOUND, WORK):
         os.mkdir(os.fsencode(target) + b"/" + name, 0o700)
+
+
+def _require_empty(target: Path) -> None:
+    if any(target.iterdir()):
+        raise InvalidError(f"{target} is not empty: name a new directory")
 
 
 def is_safe(name: bytes) -> bool:

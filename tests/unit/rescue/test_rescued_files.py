@@ -154,6 +154,15 @@ def test_the_target_is_new_and_on_no_disk(tmp_path: Path) -> None:
     assert os.listdir(tmp_path) == ["precious"]
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a directory away")
+def test_a_refused_target_keeps_its_owner(tmp_path: Path) -> None:
+    (tmp_path / "precious").touch()
+    os.chown(tmp_path, 1234, -1)
+    with pytest.raises(InvalidError, match="not empty"):
+        target.prepare(tmp_path, [])
+    assert tmp_path.stat().st_uid == 1234
+
+
 def test_disks_of_two_clusters_need_a_choice(tmp_path: Path) -> None:
     for cluster in "ab":
         (tmp_path / cluster / "chunks").mkdir(parents=True)
