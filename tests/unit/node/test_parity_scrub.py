@@ -9,6 +9,9 @@ from tests.unit.node.chunk_damage import chunk_file, flip
 from tests.unit.node.one_node import CHUNK_BYTES, ROOMY, OneNode, one_node
 from tests.unit.node.test_jobs import collected, until_ended, working
 from wormfs.core.jobs import JobKind
+from wormfs.core.moving import Move
+from wormfs.core.records import FileStripe
+from wormfs.node.upkeep.parity_check import ParityCheck
 
 pytestmark = pytest.mark.timeout(90)
 CONTENT = Random(7).randbytes(4 * CHUNK_BYTES)
@@ -60,3 +63,15 @@ async def test_nothing_is_changed_if_the_wrong_chunk_is_not_known(
         assert line.startswith("the chunks of stripe 0 of /file contradict each other")
         await jobs._repair.mend([(disk, key, 0) for disk, key in world.damaged])  # as nodes report them
         assert (world.stripes(inode), [file.read_bytes() for file in files]) == before
+
+
+async def test_a_chunk_that_moved_during_the_check_is_not_deleted(tmp_path: Path) -> None:
+    """The chunk in the new place was not read, and nothing would rebuild it."""
+    async with one_node(tmp_path, (ROOMY,) * 5) as world, working(world) as jobs:
+        inode = await write(world, 2)
+        before = FileStripe(inode, world.stripes(inode)[0])
+        flip(chunk_file(world, inode, 0, 0), 1, fix_checksums=True)
+        await jobs._repair.mover.move(before, [Move(0, 1, 5)])
+        checked = await ParityCheck(world.machine, world.nodes, world.links).check(before)
+        assert (checked.bad, checked.contradicts) == ({}, True)
+        assert chunk_file(world, inode, 0, 0).exists()

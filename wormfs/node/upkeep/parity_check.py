@@ -91,11 +91,11 @@ class ParityCheck:
         )
 
     async def _delete(self, each: FileStripe, index: int) -> bool:
-        """Delete a chunk where it is now: the mover may have moved it since it was read."""
+        """Delete a chunk, unless it has moved since it was read: a rebuilt chunk may be in its place."""
         key = chunk_key(each.inode, each.stripe, index)
         await self._machine.log.confirm()
         now = self._machine.content.stripe_by_id(key.file, key.stripe_id, each.stripe.index)
-        if now is None:
+        if now is None or now.disks[index] != each.stripe.disks[index]:
             return False
         request = chunk_pb2.DeleteChunksRequest(disk=now.disks[index], chunks=[id_from(key)])
         try:
@@ -103,4 +103,4 @@ class ParityCheck:
             reply = await peer.call(CHUNKS_DELETE_CHUNKS, request, timeout_s=TIMEOUT_S)
         except WormError:
             return False
-        return not reply.message.failed and request.disk == each.stripe.disks[index]
+        return not reply.message.failed
