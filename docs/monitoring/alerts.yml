@@ -108,6 +108,14 @@ groups:
           summary: "Disk {{ $labels.disk }} of {{ $labels.name }} is failing"
           description: "Replace it. `wormfs status` says whether it is drained."
 
+      - alert: WormFSCatalogOld
+        expr: max by (job) (wormfs_cluster_problems{problem="CatalogOld"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The catalog of {{ $labels.job }} lacks the changes of more than 10 minutes"
+          description: "`wormfs rescue` would not bring them back. `wormfs status` says why."
+
       - alert: WormFSDiskFull
         expr: max by (job) (wormfs_cluster_problems{problem="DiskFull"}) > 0
         for: 1m

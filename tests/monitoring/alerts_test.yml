@@ -46,3 +46,13 @@ tests:
     promql_expr_test:
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 75s, exp_samples: [{labels: "{}", value: 1}]}
       - {expr: ALERTS, eval_time: 6m, exp_samples: []}
+
+  - name: an old catalog is an alert until it is current again
+    interval: 15s
+    input_series:
+      - {series: 'wormfs_cluster_problems{job="wormfs", instance="a", problem="CatalogOld"}', values: 1x5 stale}
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 1m
+        exp_samples: [{labels: '{alertname="WormFSCatalogOld"}', value: 1}]
+      - {expr: ALERTS, eval_time: 2m, exp_samples: []}

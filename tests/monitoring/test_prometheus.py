@@ -169,11 +169,14 @@ NEGLECT = (
     "DiskSuspect DiskFailing",
     "MetadataProblem CannotWrite JobStuck",
 )
+TOO_SLOW = ("CatalogOld",)
+"""Its fault takes ten minutes. alerts_test.yml has the rule, and unit/rescue/test_catalog.py the fault."""
 
 
 def test_each_rule_has_a_fault_here() -> None:
     rules = yaml.safe_load((DOCS / "alerts.yml").read_text())["groups"][0]["rules"]
-    assert {rule["alert"].removeprefix("WormFS") for rule in rules} == set(" ".join(LOSSES + NEGLECT).split())
+    tested = " ".join(LOSSES + NEGLECT + TOO_SLOW).split()
+    assert {rule["alert"].removeprefix("WormFS") for rule in rules} == set(tested)
 
 
 @pytest.mark.timeout(1200)

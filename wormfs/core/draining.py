@@ -23,11 +23,14 @@ def check_drain(
                 f"policy {policy} needs {width} disks, and {counted(len(staying), 'disk')} would be left: "
                 "add disks first, or set a narrower policy"
             )
-    free: dict[str | int, int] = {}
-    for disk in staying:
-        free[disk.file_system or disk.number] = max(0, disk.free_bytes - FREE_RESERVE_BYTES)
-    if held_bytes > sum(free.values()):
+    if held_bytes > spare_bytes(staying):
         raise NoSpaceError(
             f"{human_bytes(held_bytes)} have to move, and the other disks have room for "
-            f"{human_bytes(sum(free.values()))}: add disks first, or delete files"
+            f"{human_bytes(spare_bytes(staying))}: add disks first, or delete files"
         )
+
+
+def spare_bytes(disks: Iterable[DiskView]) -> int:
+    """Bytes of chunks that these disks can still take. Each file system counts once."""
+    free = {disk.file_system or disk.number: max(0, disk.free_bytes - FREE_RESERVE_BYTES) for disk in disks}
+    return sum(free.values())

@@ -149,10 +149,10 @@ class MasterRole:
             disk_watch = DiskWatch(machine, nodes, links, repair, jobs, parts.config.disk_health)
             catalog = Catalog(machine, nodes, links, every_s=parts.config.catalog_every_s)
             share_marker = ShareMarker(machine, master)
-            parts.found_damaged = repair.note_damaged
-            NodeService(machine, nodes, repair.note_damaged, master.share_keys, parts.access).register(
-                registry
-            )
+            parts.found_damaged, parts.before_stop = repair.note_damaged, catalog.catch_up
+            NodeService(
+                machine, nodes, repair.note_damaged, master.share_keys, parts.access, catalog.catch_up
+            ).register(registry)
             cluster = Cluster(
                 machine=machine,
                 nodes=nodes,

@@ -127,6 +127,7 @@ class _Node:
                     until_s = trio.current_time() + self.config.drain_s
                     await self.parts.gateway.finish(self.config.drain_s)  # its chunks go to this node, too
                     await self.parts.drain.finish(max(0.0, until_s - trio.current_time()))
+                    await self.parts.before_stop()
                     if self.registration is not None:
                         await self.registration.say_goodbye()
                 services.cancel()

@@ -2,7 +2,7 @@
 
 import logging
 import uuid
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -76,6 +76,7 @@ class NodeParts:
             machine_id=machine_id(config.unix_socket and config.unix_socket.absolute()),
         )
         self.found_damaged: Callable[[int, ChunkKey], None] = lambda _disk, _key: None
+        self.before_stop: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
         chunks = ChunkService(
             lambda: self.store, self.pool, self.drain, self._note_damaged, lambda: self.access.table.keys
         )

@@ -30,6 +30,7 @@ from wormfs.node.access import AccessCopy
 from wormfs.node.admin.forwarding import forwarded
 from wormfs.node.admin.operations import is_operation, permission_of
 from wormfs.node.chunks.service import id_from
+from wormfs.node.master.node_service import GOODBYE_WAIT_S, STOPPED
 from wormfs.node.master_contact import MasterContact
 from wormfs.node.trust.file_records import hand_over
 from wormfs.rpc import methods as m
@@ -303,9 +304,9 @@ class Registration:
         request = heartbeat_message(self.cluster_id, self._own, self._disks)
         for info in request.disks:
             info.state = pb.DISK_STATE_OFFLINE
-            info.problem = "its node was stopped"
+            info.problem = STOPPED
         try:
-            await self._peer.call(m.CLUSTER_HEARTBEAT, request, timeout_s=0.5)
+            await self._peer.call(m.CLUSTER_HEARTBEAT, request, timeout_s=GOODBYE_WAIT_S + 0.5)
         except WormError as error:
             log.debug("the master got no report of the stop: %s", error.message)
 

@@ -32,6 +32,7 @@ class Catalogued:
         """Begin a catalog, as a new master does; the one before ends."""
         self.scope.cancel()
         node = self.node
+        (node.machine.keeper.disk / "tmp").mkdir(exist_ok=True)
         catalog = self.catalog = Catalog(node.machine, node.nodes, node.links, every_s=0.01)
         scope = self.scope = trio.CancelScope()
 
@@ -65,8 +66,6 @@ class Catalogued:
 async def catalogued(folder: Path, disks: int = 5) -> AsyncIterator[Catalogued]:
     """Such a node, with its first copy of the state stored."""
     async with one_node(folder, (ROOMY,) * disks) as node:
-        for number in (1, 2):
-            (folder / f"disk-{number}/tmp").mkdir()
         made = Catalogued(node, folder)
         made.start()
         await made.current()

@@ -1,16 +1,22 @@
 """The catalog stays whole, fresh and small while disks and masters change."""
 
 import os
+import sqlite3
+from contextlib import closing
 from itertools import combinations
 from pathlib import Path
 from random import Random
 
 import pytest
+import trio
 
+from tests.unit.node.one_node import one_node
 from tests.unit.rescue.catalogued import Catalogued, catalogued
 from tests.waiting import until
-from wormfs.core.catalog import place_catalog
-from wormfs.core.placement import DiskView
+from wormfs.core.catalog import STRIPE_BYTES, place_catalog
+from wormfs.core.placement import FREE_RESERVE_BYTES, DiskView
+from wormfs.metadata.state.files import state_path
+from wormfs.node.admin import disk_care
 from wormfs.node.upkeep import catalog
 from wormfs.store.layout import parse_catalog_name
 
@@ -111,6 +117,45 @@ async def test_an_unfinished_series_leaves_the_older_one_in_use(tmp_path: Path) 
         newer.write_bytes(b"torn")
         assert parse_catalog_name(newer.name)
         assert await names_in(one) == ["a"]
+
+
+async def test_a_state_that_does_not_fit_takes_no_room(tmp_path: Path) -> None:
+    """Its first stripes would fill the disks for good: only a complete copy deletes stripes."""
+    async with one_node(tmp_path, (FREE_RESERVE_BYTES + STRIPE_BYTES,) * 3) as node:
+        node.machine.keeper.commit()
+        with closing(sqlite3.connect(state_path(node.machine.keeper.disk))) as state:
+            state.executescript(f"CREATE TABLE ballast AS SELECT zeroblob({2 * STRIPE_BYTES})")
+        one = Catalogued(node, tmp_path)
+        one.start()
+        await until(lambda: one.catalog.status().problem or one.chunks(), "it has tried")
+        assert not one.chunks()
+        assert "add disks" in one.catalog.status().problem
+
+
+async def test_records_do_not_pile_up_while_no_copy_can_be_made(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(catalog, "SLACK_BYTES", 0)
+    monkeypatch.setattr(catalog, "STRIPE_MIN_BYTES", 1 << 30)
+    async with catalogued(tmp_path) as one:
+        with monkeypatch.context() as patch:
+            patch.setattr(catalog, "SPARE_BYTES", 1 << 62)
+            await add_files(one, "a")
+            await until(lambda: one.catalog.status().problem, "the copy has failed")
+            chunks = one.chunks()
+            one.node.make_file(b"b")
+            await trio.sleep(30 * one.catalog.every_s)  # nothing announces that nothing is written
+            assert one.chunks() == chunks
+
+            assert not list(disk_care.catalog_problems(one.catalog))
+            patch.setattr(disk_care, "CATALOG_LATE_S", 0.0)
+            (problem,) = disk_care.catalog_problems(one.catalog)
+            assert problem.alert == "CatalogOld"
+            assert "no room for a copy" in problem.remedy
+        await one.current()
+        monkeypatch.setattr(disk_care, "CATALOG_LATE_S", 0.0)
+        assert not list(disk_care.catalog_problems(one.catalog))
+        assert await names_in(one) == ["a", "b"]
 
 
 def test_the_catalog_outlives_the_server_with_most_disks() -> None:

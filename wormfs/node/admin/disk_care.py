@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from wormfs.core.wording import human_time
 from wormfs.node.admin.operations import Cluster
 from wormfs.node.admin.problems import Grade, Problem
+from wormfs.node.upkeep.catalog import Catalog
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import job_pb2
 
@@ -16,16 +17,18 @@ def add_disk_care(cluster: Cluster, reply: pb.StatusReply) -> Iterator[Problem]:
     """Add both to a status that has its map and its jobs; yields their problems."""
     if cluster.catalog is not None:
         reply.catalog.CopyFrom(cluster.catalog.status())
-        if reply.catalog.behind_s > CATALOG_LATE_S + cluster.catalog.every_s:
-            text = (
-                f"the catalog for `wormfs rescue` lacks the changes of {human_time(reply.catalog.behind_s)}"
-            )
-            yield Problem(
-                Grade.NOTE, text, reply.catalog.problem or "the master is still writing it", "CatalogOld"
-            )
+        yield from catalog_problems(cluster.catalog)
     if cluster.disk_watch is not None:
         reply.disk_health.extend(cluster.disk_watch.verdicts())
         yield from disk_problems(reply)
+
+
+def catalog_problems(catalog: Catalog) -> Iterator[Problem]:
+    """One if the catalog is old, else none."""
+    status = catalog.status()
+    if status.behind_s > CATALOG_LATE_S + catalog.every_s:
+        text = f"the catalog for `wormfs rescue` lacks the changes of {human_time(status.behind_s)}"
+        yield Problem(Grade.NOTE, text, status.problem or "the master is still writing it", "CatalogOld")
 
 
 def disk_problems(reply: pb.StatusReply) -> Iterator[Problem]:

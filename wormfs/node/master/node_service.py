@@ -1,6 +1,6 @@
 """What the master answers other nodes: they register, report, and fetch the cluster map."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 import trio
 
@@ -18,6 +18,11 @@ from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import access_pb2
 from wormfs.rpc.v1 import cluster_pb2 as pb
 
+GOODBYE_WAIT_S = 1.0
+"""The master may keep a stopping node so long, to bring the catalog on its disks up to date."""
+STOPPED = "its node was stopped"
+"""The problem of each disk in the last heartbeat of a node."""
+
 
 class NodeService:
     """Handlers of one mastership."""
@@ -29,16 +34,19 @@ class NodeService:
         note_damaged: Callable[[int, ChunkKey], None],
         share_keys: ShareKeyService,
         access: AccessCopy | None = None,
+        before_goodbye: Callable[[float], Awaitable[None]] | None = None,
     ) -> None:
         """`note_damaged`: called with disk and name of each chunk that a node cannot read.
 
         `access`: this node's copy of the access table.
+        `before_goodbye`: may use the disks of a stopping node once more, for the seconds that it is given.
         """
         self._access = access or AccessCopy()
         self._machine = machine
         self._nodes = nodes
         self._note_damaged = note_damaged
         self._share_keys = share_keys
+        self._before_goodbye = before_goodbye
 
     def register(self, registry: Registry) -> None:
         """Add the handlers. They reply once it is confirmed that this node is still master."""
@@ -64,7 +72,11 @@ class NodeService:
     async def _heartbeat(
         self, _: RequestContext, request: pb.HeartbeatRequest, __: DataBuffer | None
     ) -> pb.HeartbeatReply:
-        known = self._nodes.heartbeat(request)
+        try:
+            if self._before_goodbye is not None and any(disk.problem == STOPPED for disk in request.disks):
+                await self._before_goodbye(GOODBYE_WAIT_S)
+        finally:  # an older program does not wait so long
+            known = self._nodes.heartbeat(request)
         for each in request.damaged:
             self._note_damaged(each.disk, key_from(each.chunk))
             await trio.lowlevel.checkpoint()  # each may look through all stripes of a long file

@@ -43,6 +43,10 @@ REST_FACTOR = 10
 """After a copy of the state the next one waits so many times as long as this one took."""
 SPARE_BYTES = 256 << 20
 """A temporary copy of the state leaves so much of the metadata disk free."""
+CATCH_UP_S = 5.0
+"""A master that stops waits at most so long for its catalog."""
+_POLL_S = 0.01
+_RECORDS, _COPY = "the newest changes", "a copy of the state"
 
 
 class Catalog:
@@ -56,12 +60,14 @@ class Catalog:
         self._log = machine.keeper.log
         self._waiting: deque[bytes] = deque()  # packed records
         self._waiting_bytes = 0
-        self._many_wait = trio.Event()
+        self._store_now = trio.Event()
+        self._copy_now = trio.Event()
         self._records_after = 0  # no record behind this entry was dropped
         self._records_through = 0  # the records up to this entry are stored
         self._records_bytes = 0  # stored since the last copy began
         self._copy_sequence = 0  # 0: this series has no complete copy of the state
         self._copy_bytes = 0
+        self._state_bytes = 0  # at the last look
         self._copied_s = 0.0
         self._next_copy_s = 0.0
         self._floor = (0, 0)  # series and number of the oldest stripe that is needed
@@ -79,8 +85,8 @@ class Catalog:
         self._log.tap = self._take
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._repeat, "the newest changes", self._store_records)
-                nursery.start_soon(self._repeat, "a copy of the state", self._mind_copy)
+                nursery.start_soon(self._repeat, _RECORDS, self._store_records)
+                nursery.start_soon(self._repeat, _COPY, self._mind_copy)
         except* NotMasterError as group:
             log.info("the catalog is left to the next master: %s", group.exceptions[0])
         finally:
@@ -108,9 +114,36 @@ class Catalog:
         """Whether the stored records begin where the copy of the state ends, or before."""
         return self._copy_sequence > 0 and self._copy_sequence >= self._records_after
 
+    @property
+    def _is_paused(self) -> bool:
+        """Only a new copy frees space. While none can be made, records must not fill the disks."""
+        return _COPY in self._problems and (not self._is_whole or self._is_too_long)
+
+    @property
+    def _is_too_long(self) -> bool:
+        return self._copy_bytes + self._records_bytes > SLACK_BYTES + 2 * self._state_bytes
+
+    @property
+    def _sequence(self) -> int:
+        """A rescue gets the entries up to this one."""
+        return max(self._copy_sequence, self._records_through if self._is_whole else 0)
+
+    async def catch_up(self, patience_s: float = CATCH_UP_S) -> None:
+        """Store all changes so far at once, because a node stops. Gives up if the catalog has a problem."""
+        wanted = self._machine.log.last_sequence
+        with trio.move_on_after(patience_s):
+            while self._log.tap == self._take and self._sequence < wanted:
+                if _RECORDS in self._problems or self._is_paused:
+                    return
+                self._store_now.set()
+                if not self._is_whole:
+                    self._next_copy_s = 0.0
+                    self._copy_now.set()
+                await trio.sleep(_POLL_S)
+
     def status(self) -> CatalogStatus:
         """For GetStatus."""
-        sequence = max(self._copy_sequence, self._records_through if self._is_whole else 0)
+        sequence = self._sequence
         behind_s = max(1, round(trio.current_time() - self._current_s))
         lost = sum(not self._nodes.is_online(disk) for disk in self._live.disks)
         return CatalogStatus(
@@ -129,7 +162,7 @@ class Catalog:
         self._waiting.append(records)
         self._waiting_bytes += len(records)
         if self._waiting_bytes >= STRIPE_BYTES:
-            self._many_wait.set()
+            self._store_now.set()
             if self._waiting_bytes > WAITING_MAX_BYTES:
                 self._waiting, self._waiting_bytes = deque(), 0
                 self._records_after = self._log.last_sequence
@@ -137,8 +170,10 @@ class Catalog:
     async def _store_records(self) -> None:
         """Wait for a full stripe or for `every_s`, then store all records that wait."""
         with trio.move_on_after(self.every_s):
-            await self._many_wait.wait()
-        self._many_wait = trio.Event()
+            await self._store_now.wait()
+        while self._is_paused:  # noqa: ASYNC110 - a state without an event
+            await trio.sleep(self.every_s)
+        self._store_now = trio.Event()
         waiting, left_bytes = self._waiting, self._waiting_bytes
         began_s, through = trio.current_time(), self._log.last_sequence
         head = Head(Kind.LOG, 0, 0, 0, self._machine.now_ns())
@@ -159,11 +194,16 @@ class Catalog:
     # Copies of the state
 
     async def _mind_copy(self) -> None:
-        await trio.sleep(self.every_s)
+        with trio.move_on_after(self.every_s):
+            await self._copy_now.wait()
+        self._copy_now = trio.Event()
+        if _COPY in self._problems:  # a round without an attempt would pass for the end of the problem
+            await trio.sleep_until(self._next_copy_s)
         newest = await self._stripes.trim(self._floor)
         if newest > self._stripes.series:  # an earlier master's clock was ahead, or this is an old master
             await self._machine.log.confirm()
             self._stripes.series, self._copy_sequence = newest + 1, 0
+        self._state_bytes = state_path(self._machine.keeper.disk).stat().st_size
         if trio.current_time() >= self._next_copy_s and self._needs_copy():
             began_s = trio.current_time()
             try:
@@ -173,11 +213,10 @@ class Catalog:
 
     def _needs_copy(self) -> bool:
         _, possible = self._stripes.placement()
-        state_bytes = state_path(self._machine.keeper.disk).stat().st_size
         staying = {disk.number for disk in self._nodes.views()} - self._nodes.drained
         return (
             not self._is_whole
-            or self._copy_bytes + self._records_bytes > SLACK_BYTES + 2 * state_bytes
+            or self._is_too_long
             or trio.current_time() > self._copied_s + RENEW_S
             or not self._live.disks <= staying - self._nodes.offline(OFFLINE_S).keys()
             or not all(strength.reaches(possible) for strength in self._live.strengths)
@@ -186,6 +225,7 @@ class Catalog:
     async def _store_copy(self) -> None:
         """Store a whole copy of the state. The stripes from before it began are then not needed."""
         stripes, keeper = self._stripes, self._machine.keeper
+        stripes.require_room(self._state_bytes)
         written = Written()
         async with self._machine.log.settled():
             keeper.commit()

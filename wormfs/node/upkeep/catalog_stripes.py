@@ -11,10 +11,12 @@ from wormfs.codec.catalog_format import HEAD_BYTES, Head
 from wormfs.codec.checksums import block_checksums
 from wormfs.codec.erasure import codec_for, get_codec
 from wormfs.core.catalog import Strength, place_catalog, usable
-from wormfs.core.errors import UnavailableError, WormError
+from wormfs.core.draining import spare_bytes
+from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
 from wormfs.core.placement import Placement
 from wormfs.core.stripes import chunk_length_bytes
 from wormfs.core.types import Codec
+from wormfs.core.wording import human_bytes
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
@@ -71,6 +73,15 @@ class CatalogStripes:
         if self._chosen is None or self._chosen[0] != choice:
             self._chosen = (choice, *place_catalog(disks, m, self._random))
         return self._chosen[1:]
+
+    def require_room(self, content_bytes: int) -> None:
+        """Raise NoSpaceError unless so much content takes at most half of the room on the usable disks."""
+        placement, _ = self.placement()
+        needed_bytes = 2 * content_bytes * len(placement.disks) // placement.k
+        if needed_bytes > spare_bytes(usable(self._nodes.views(self._avoided_now()))):
+            raise NoSpaceError(
+                f"the catalog needs {human_bytes(needed_bytes)} free: add disks, or delete files"
+            )
 
     async def write(self, head: Head, content: Buffer) -> None:
         """Store one more stripe, durably and with all its chunks. Raises UnavailableError, NoSpaceError."""
