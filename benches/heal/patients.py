@@ -4,8 +4,8 @@ Their delays and limits are set as an admin in a hurry would set them. docs/stor
 """
 
 import os
-import re
 import signal
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -117,6 +117,14 @@ class Gluster:
         for option in self._HURRY:
             systems.gluster_volume(host, "set", "bench", *option)
         self._unhealed: list[File] = []
+        self._urge_s = 0.0
+
+    def _urge(self) -> None:
+        """Run `volume heal` every few seconds: the daemon that heals may pause between its crawls."""
+        if time.monotonic() >= self._urge_s:
+            with suppress(programs.BenchError):  # the daemon may not be up yet
+                systems.gluster_volume(self._host, "heal", "bench")
+                self._urge_s = time.monotonic() + 3
 
     def _brick(self, number: int) -> Path:
         return self._host.folder / f"disk-{number}" / "brick"
@@ -128,13 +136,10 @@ class Gluster:
         _take_away(self._brick(0))
         systems.gluster_volume(self._host, "reset-brick", "bench", brick, "start")
         systems.gluster_volume(self._host, "reset-brick", "bench", brick, brick, "commit", "force")
-        with suppress(
-            programs.BenchError
-        ):  # the daemon that heals may not be up yet; it then begins by itself
-            systems.gluster_volume(self._host, "heal", "bench")
 
     def is_healed(self) -> bool:
         """Looks at the bricks: `volume heal info` would take locks, and slow the healing down."""
+        self._urge()
         while self._unhealed:
             paths = [self._brick(number) / self._unhealed[-1].name for number in (0, 1)]
             try:
@@ -146,11 +151,12 @@ class Gluster:
         return True
 
     def lose_other_disks(self) -> None:
-        def pending() -> list[str]:
-            info = systems.gluster_volume(self._host, "heal", "bench", "info")
-            return re.findall(r"Number of entries: [^0]", info)
+        def is_all_healed() -> bool:
+            self._urge()
+            indexes = (self._brick(number) / ".glusterfs/indices/xattrop" for number in range(_DISKS))
+            return all(path.name.startswith("xattrop") for index in indexes for path in index.glob("*"))
 
-        programs.wait_until(lambda: not pending(), "the healing of directories, and of the user's files", 300)
+        programs.wait_until(is_all_healed, "the healing of directories, and of the user's files", 300)
         for number in (1, 2):
             self._host.kill(self._brick(number))
 
