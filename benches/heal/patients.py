@@ -86,9 +86,14 @@ class Wormfs:
         self._kill(self._node)
         _take_away(self._disk)
         spawn_node(self._dev_node(self._node))
-        programs.wait_until(lambda: len(self._status().map.disks) > _DISKS, "the new disk")
+        programs.wait_until(lambda: len(self._map().disks) > _DISKS, "the new disk")
         call(self._address, methods.CLUSTER_REPAIR_NOW, cluster_pb2.RepairNowRequest(), timeout_s=30)
         self._sequence = self._status().sequence
+
+    def _map(self) -> cluster_pb2.ClusterMap:
+        """Quicker than the status, which waits until the stripes are counted."""
+        request = cluster_pb2.GetClusterMapRequest()
+        return call(self._address, methods.CLUSTER_GET_CLUSTER_MAP, request, timeout_s=30)
 
     def is_healed(self) -> bool:
         status = self._status()
