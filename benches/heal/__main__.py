@@ -20,17 +20,17 @@ from benches.programs import BenchError, run
 WANTED_TIME_SHARE = 0.5
 WANTED_RATE_SHARE = 0.6
 _WARM_S, _BEFORE_S = 3.0, 8.0
-_HEAL_MAX_S = 1800.0
 
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """Rates are the user's rounds a second."""
+    """Rates are the user's rounds a second. Without `is_healed`, `healed_s` is how long the bench waited."""
 
     version: str
     healed_s: float
     rate_before: float
     rate_meanwhile: float
+    is_healed: bool
 
     @property
     def rate_share(self) -> float:
@@ -42,6 +42,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m benches.heal", description=__doc__)
     parser.add_argument("--systems", nargs="+", choices=PATIENTS, default=list(PATIENTS), help="(all)")
     parser.add_argument("--scale", type=float, default=1.0, help="share of the files (1.0)")
+    parser.add_argument("--patience", type=float, default=600, help="seconds to wait for healing (600)")
     parser.add_argument("--folder", type=Path, help="where the systems store data (a temporary folder)")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # clusters and peers end too
@@ -53,7 +54,7 @@ def main() -> int:
                 tempfile.TemporaryDirectory(prefix="wormfs-heal-", dir=options.folder) as folder,
                 PATIENTS[system](Path(folder).resolve()) as patient,
             ):
-                found[system] = _measure(system, patient, options.scale)
+                found[system] = _measure(system, patient, options.scale, options.patience)
         except (BenchError, OSError) as error:  # the other figures are worth having all the same
             problems.append(f"{system}: {error}")
     problems += shortfalls(found)
@@ -81,7 +82,7 @@ def shortfalls(found: dict[str, Figures]) -> list[str]:
     return lines
 
 
-def _measure(system: str, patient: Patient, scale: float) -> Figures:
+def _measure(system: str, patient: Patient, scale: float, patience_s: float) -> Figures:
     def tell(step: str) -> None:
         print(f"{time.strftime('%X')} {system}: {step}", file=sys.stderr)
 
@@ -97,11 +98,13 @@ def _measure(system: str, patient: Patient, scale: float) -> Figures:
         rate_before, began_s = user.rate(), time.monotonic()
         patient.replace_disk(files)
         tell(f"the disk is replaced after {time.monotonic() - began_s:.1f} s")
-        while not patient.is_healed():
-            if time.monotonic() > began_s + _HEAL_MAX_S:
-                raise BenchError(f"not healed after {_HEAL_MAX_S:.0f} s")
+        while not (is_healed := patient.is_healed()) and time.monotonic() < began_s + patience_s:
             time.sleep(patient.poll_s)
-        figures = Figures(patient.version, time.monotonic() - began_s, rate_before, user.rate())
+        figures = Figures(patient.version, time.monotonic() - began_s, rate_before, user.rate(), is_healed)
+    if not is_healed:
+        if system == OURS:
+            raise BenchError(f"not healed after {patience_s:.0f} s")
+        return figures
     tell(f"healed after {figures.healed_s:.1f} s; reading all files without other disks")
     patient.lose_other_disks()
     _drop_caches()
@@ -118,7 +121,8 @@ def _table(found: dict[str, Figures]) -> str:
     lines = [
         [
             f"{system} {each.version}",
-            *(f"{figure:.1f}" for figure in (each.healed_s, each.rate_before, each.rate_meanwhile)),
+            f"{'' if each.is_healed else 'over '}{each.healed_s:.1f}",
+            *(f"{figure:.1f}" for figure in (each.rate_before, each.rate_meanwhile)),
             f"{each.rate_share:.0%}",
         ]
         for system, each in found.items()
