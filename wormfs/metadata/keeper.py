@@ -57,9 +57,8 @@ class StateKeeper:
         self._no_rebuild_before_s = 0.0  # the last attempt failed just now
         self.short_of_space = ""  # why commands that need space are refused; empty: they are not
         self.has_room = True  # False: no disk has room for the state to grow
-        self.on_loss: Callable[[str], None] | None = (
-            None  # gets the reason when the state is lost, or its room
-        )
+        self.on_loss: Callable[[str], None] | None = None
+        """Called with the reason when the state is lost, or has no room left."""
         self._state: SqliteState | None = None
         self._last: SqliteState | None = None  # the newest state, maybe closed; its memory can be read
         self._problem = ""  # why there is no state
