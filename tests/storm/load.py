@@ -22,7 +22,7 @@ FILES = 80
 _SIZES_BYTES = ((1, 60_000), (70_000, 250_000), (70_000, 250_000), (260_000, 1_300_000))
 """In the metadata, one stripe, several stripes."""
 _PIECES_BYTES = (100, 5000, 100_000, 300_000)
-_PAUSE_S = 0.05
+_PAUSE_S = 0.25
 _BLOCK_BYTES = 4096
 
 

@@ -17,7 +17,7 @@ REPLICAS = NODES[:4]
 """Nodes with a replica of the metadata. The first three run the members of etcd."""
 MASTER = 0
 """As a victim: the node that is master when the wave begins."""
-CHUNK_FAULTS = 56
+CHUNK_FAULTS = 100
 """In each wave."""
 
 _Card = TypeVar("_Card")

@@ -12,7 +12,7 @@ from tests.sampling import rounds
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.long, pytest.mark.timeout(1300)]
 
-FAULTS = 200
+FAULTS = 340
 """Four waves, which have every kind of fault."""
 
 
