@@ -170,16 +170,14 @@ class Moosefs:
     """Two copies on six chunk servers. The master has its metadata on none of these disks."""
 
     poll_s = 0.5
-    _HURRY = (
-        ("REPLICATIONS_DELAY_INIT", 0),
-        ("CHUNKS_LOOP_MIN_TIME", 60),
-        ("CHUNKS_WRITE_REP_LIMIT", 100),
-        ("CHUNKS_READ_REP_LIMIT", 100),
-    )
+    _AT_ONCE = (("REPLICATIONS_DELAY_INIT", 0), ("CHUNKS_LOOP_MIN_TIME", 60))
+    _NO_LIMITS = (("CHUNKS_WRITE_REP_LIMIT", 100), ("CHUNKS_READ_REP_LIMIT", 100))
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: Host, *, is_limited: bool) -> None:
+        """`is_limited`: keep the default limits of replication, with which MooseFS protects its users."""
         self._host, self.mount = host, host.mount
-        self.version = systems.version_in(systems.moosefs(host, _DISKS, **dict(self._HURRY)))
+        settings = dict(self._AT_ONCE if is_limited else self._AT_ONCE + self._NO_LIMITS)
+        self.version = systems.version_in(systems.moosefs(host, _DISKS, **settings))
         self._wiped = host.folder
         self._lost: list[str] = []
 
@@ -227,7 +225,8 @@ def _peer(kind: Callable[[Host], Patient], folder: Path) -> Iterator[Patient]:
 OURS = "wormfs"
 PATIENTS: dict[str, Callable[[Path], AbstractContextManager[Patient]]] = {
     OURS: _wormfs,
-    "moosefs": partial(_peer, Moosefs),
+    "moosefs": partial(_peer, partial(Moosefs, is_limited=True)),
+    "moosefs-unlimited": partial(_peer, partial(Moosefs, is_limited=False)),
     "gluster": partial(_peer, Gluster),
 }
 """Each function starts and mounts a system in an empty folder, and ends it afterwards."""
