@@ -63,4 +63,6 @@ def test_a_backup_follows_its_source_through_breaks_and_damage(cluster: ClusterF
     assert piped(backup, "receive", stream=changes).returncode == 0  # without a token it skips what it has
     assert describe(copy) == describe(copy / ".snapshots/b") == second
     assert describe(copy / ".snapshots/a") == first
+    backup.wormfs("snapshot delete", "b")
+    assert "does not have the snapshot a" in refusal(changes)  # that was no receive to go on with
     backup.fsck()

@@ -1,7 +1,7 @@
 """`wormfs snapshot receive`: makes a directory equal to a snapshot of another cluster, and snapshots it.
 
 The directory's attribute OWN_XATTR holds a `Receipt`. It moves on only when everything before is durable, so
-a receive that was cut off goes on from there. A receipt is complete when its snapshot exists.
+a receive that was cut off goes on from there.
 """
 
 import argparse
@@ -56,7 +56,11 @@ class Receipt:
     name: str  # of the snapshot here that is taken at the end
     change: int = 0  # with the next field: a StreamPlace
     offset_bytes: int = 0
-    is_through: bool = False  # only the snapshot may be missing
+    is_taken: bool = False  # the snapshot here was taken, although it may be deleted by now
+
+    def is_cut_off(self, snapshot_names: set[str]) -> bool:
+        """Whether the receive must go on. The snapshot itself holds a receipt without `is_taken`."""
+        return not self.is_taken and self.name not in snapshot_names
 
     @property
     def token(self) -> str:
@@ -92,7 +96,7 @@ def _receive(arguments: argparse.Namespace) -> int:
     with open_gateway(target) as gateway:
         if arguments.token:
             last = _receipt(Tree(gateway), clean_path(paths[0] if paths else "/"))
-            if last is None or last.name in _snapshot_names(gateway):
+            if last is None or not last.is_cut_off(_snapshot_names(gateway)):
                 raise NotFoundError(f"no receive into {arguments.path or '/'} is interrupted")
             print(last.token)
             return 0
@@ -111,6 +115,10 @@ def _receive(arguments: argparse.Namespace) -> int:
             ) from error
         request = snapshots_pb2.CreateSnapshotRequest(name=receipt.name)
         gateway.call(methods.SNAPSHOTS_CREATE_SNAPSHOT, request, timeout_s=REPLY_TIMEOUT_S)
+        value = json.dumps(asdict(receipt) | {"is_taken": True}).encode()
+        inode = Tree(gateway).resolve(path).inode
+        note = filesystem_pb2.SetXattrRequest(inode=inode, name=OWN_XATTR, value=value)
+        gateway.call(methods.FILESYSTEM_SET_XATTR, note)
     print(f"received {head.snapshot.name} into {printable(path)}; the snapshot {receipt.name} keeps it")
     return 0
 
@@ -132,42 +140,30 @@ def _prepare(gateway: Gateway, head: StreamHead, path: bytes, name: str) -> Rece
     """Check that the stream fits the directory, which is made if need be. Returns its receipt."""
     tree, names, shown = Tree(gateway), _snapshot_names(gateway), printable(path)
     check_snapshot_name(name)
+    sender = head.cluster_id, os.fsdecode(head.path)
+    new = Receipt(*sender, head.since.taken_ns, head.snapshot.taken_ns, "", name)
     last = _receipt(tree, path)
-    if last is not None and (last.cluster_id, last.path) != (head.cluster_id, os.fsdecode(head.path)):
+    if last is not None and (last.cluster_id, last.path) != sender:
         last = None
-    is_cut_off = last is not None and last.name not in names
-    if (
-        last is not None
-        and is_cut_off
-        and (last.since, last.snapshot) == (head.since.taken_ns, head.snapshot.taken_ns)
-    ):
+    if last is not None and last.is_cut_off(names):
+        if (last.since, last.snapshot) != (new.since, new.snapshot):
+            raise InvalidError(f"the receive of {last.name} into {shown} was cut off: send that stream again")
         if order_of(head.start) > (last.change, last.offset_bytes):
             raise InvalidError(f"the stream leaves out too much: send it with --resume {last.token}")
         return last
-    if last is not None and is_cut_off and not last.is_through:
-        raise InvalidError(f"the receive of {last.name} into {shown} was cut off: send that snapshot again")
     if name in names:
         raise ExistsError(f"there is a snapshot {name} here already: --name chooses another name")
     if order_of(head.start) > (0, 0):
         raise InvalidError(f"no receive of this stream into {shown} was cut off: send it without --resume")
-    base_name = ""
-    if not head.HasField("since"):
+    if not new.since:
         _make_empty(tree, path)
-    elif last is None or last.snapshot != head.since.taken_ns or is_cut_off:
-        has = (
-            f"its last one is {last.name}"
-            if last is not None and not is_cut_off
-            else "send one without --since"
-        )
-        raise InvalidError(
-            f"{shown} does not have the snapshot {head.since.name} that the stream needs: {has}"
-        )
+    elif last is None or last.snapshot != new.since:
+        remedy = "send one without --since" if last is None else f"its last one is {last.name}"
+        raise InvalidError(f"{shown} does not have the snapshot {head.since.name}: {remedy}")
     else:
-        base_name = last.name
-        _check_unchanged(gateway, base_name, path)
-    return Receipt(
-        head.cluster_id, os.fsdecode(head.path), head.since.taken_ns, head.snapshot.taken_ns, base_name, name
-    )
+        new.base_name = last.name
+        _check_unchanged(gateway, last.name, path)
+    return new
 
 
 def _make_empty(tree: Tree, path: bytes) -> None:
@@ -208,9 +204,8 @@ async def _write_all(
         )
         start = done = (receipt.change, receipt.offset_bytes)
 
-        async def save(*, is_through: bool = False) -> None:
+        async def save() -> None:
             await writer.sync()
-            receipt.is_through = is_through
             saved = asdict(receipt) | {"change": done[0], "offset_bytes": done[1]}
             await filesystem.setxattr(top, OWN_XATTR, json.dumps(saved).encode(), 0)
             await filesystem.fsync_directory(top)
@@ -226,7 +221,7 @@ async def _write_all(
                     await save()
                 raise
             if record.end:
-                return await save(is_through=True)
+                return await save()
             after = order_of(record.after)
             # The record that makes a file moves the place no further: it is repeated until bytes follow it.
             if after > start or (after == start and _makes_file(record)):

@@ -124,80 +124,97 @@ class MasterRole:
             lacking = changes_after_restore(parts.access.table, machine.cluster.access)
             machine.change(lambda _: Decision(tuple(lacking)))
         async with trio.open_nursery() as nursery:
-            links = NodeLinks(nodes, nursery)
-            health = Health(machine, nodes)
-            master = MasterService(
-                machine,
-                nodes,
-                lease_s=parts.config.lease_s,
-                random=random.Random(),
-                cluster_keys=ClusterKeys(parts.config.security_folder),
-                capability_keys=lambda: parts.access.table.keys,
+            cluster = self._make_parts(nursery)
+            assert cluster.catalog is not None
+            master, found_damaged, catch_up = (
+                cluster.master,
+                cluster.repair.note_damaged,
+                cluster.catalog.catch_up,
             )
             master.register(registry, confirmed=confirmed)
-            repair = Repair(
-                machine,
-                nodes,
-                master,
-                links,
-                after_s=parts.config.repair_after_s,
-                rate_bytes=parts.config.repair_rate_bytes,
-                random=random.Random(),
-                round_ended=health.note_change,
-            )
-            jobs = Jobs(machine, nodes, links, repair)
-            disk_watch = DiskWatch(machine, nodes, links, repair, jobs, parts.config.disk_health)
-            catalog = Catalog(machine, nodes, links, every_s=parts.config.catalog_every_s)
-            share_marker = ShareMarker(machine, master)
-            parts.found_damaged, parts.before_stop = repair.note_damaged, catalog.catch_up
-            NodeService(
-                machine, nodes, repair.note_damaged, master.share_keys, parts.access, catalog.catch_up
-            ).register(registry)
-            cluster = Cluster(
-                machine=machine,
-                nodes=nodes,
-                master=master,
-                health=health,
-                links=links,
-                repair=repair,
-                jobs=jobs,
-                catalog=catalog,
-                disk_watch=disk_watch,
-                share_marker=share_marker,
-                snapshots=SnapshotKeeper(machine, master),
-                savings=ClusterSavings(machine),
-                engine=parts.config.metadata.engine,
-                own_disk_count=len(parts.config.disks),
-                replication=self._replication,
-                log_members=parts.log_members,
-                trail=parts.trail,
-                access=parts.access,
-                past=parts.past,
-                complete_status=parts.monitoring.complete_status,
-                form_authority=partial(form_authority, parts.config, machine.cluster.id),
-                resign=self._resign,
+            parts.found_damaged, parts.before_stop = found_damaged, catch_up
+            NodeService(machine, nodes, found_damaged, master.share_keys, parts.access, catch_up).register(
+                registry
             )
             register_operations(registry, cluster)
             LoginService(cluster).register(registry)
             nursery.start_soon(witness.run, cluster)
             await nursery.start(master.run)
             task_status.started()
-            nursery.start_soon(health.run)
-            parts.monitoring.lead(master, nursery)
-            nursery.start_soon(repair.run)
-            self._start_saving(master, links, jobs, nursery)
-            nursery.start_soon(jobs.run)
-            catalog.start(nursery)
-            disk_watch.start(nursery)
-            nursery.start_soon(share_marker.run)
-            nursery.start_soon(cluster.snapshots.run)
-            nursery.start_soon(cluster.savings.run)
-            nursery.start_soon(Folding(machine, master, parts.seeds).run, parts.config.fold_after_s)
-            nursery.start_soon(Routine(machine, nodes, jobs).run)
-            nursery.start_soon(Collector(machine, nodes, links, master, copies=repair.mover.copies).run)
-            nursery.start_soon(self._watch_disks)
-            nursery.start_soon(self._sweep)
-            nursery.start_soon(self._keep_trust)
+            self._start_upkeep(cluster, nursery)
+
+    def _make_parts(self, nursery: trio.Nursery) -> Cluster:
+        parts, machine, nodes = self._parts, self._machine, self.nodes
+        links = NodeLinks(nodes, nursery)
+        health = Health(machine, nodes)
+        master = MasterService(
+            machine,
+            nodes,
+            lease_s=parts.config.lease_s,
+            random=random.Random(),
+            cluster_keys=ClusterKeys(parts.config.security_folder),
+            capability_keys=lambda: parts.access.table.keys,
+        )
+        repair = Repair(
+            machine,
+            nodes,
+            master,
+            links,
+            after_s=parts.config.repair_after_s,
+            rate_bytes=parts.config.repair_rate_bytes,
+            random=random.Random(),
+            round_ended=health.note_change,
+        )
+        jobs = Jobs(machine, nodes, links, repair)
+        disk_watch = DiskWatch(machine, nodes, links, repair, jobs, parts.config.disk_health)
+        catalog = Catalog(machine, nodes, links, every_s=parts.config.catalog_every_s)
+        share_marker = ShareMarker(machine, master)
+        return Cluster(
+            machine=machine,
+            nodes=nodes,
+            master=master,
+            health=health,
+            links=links,
+            repair=repair,
+            jobs=jobs,
+            catalog=catalog,
+            disk_watch=disk_watch,
+            share_marker=share_marker,
+            snapshots=SnapshotKeeper(machine, master),
+            savings=ClusterSavings(machine),
+            engine=parts.config.metadata.engine,
+            own_disk_count=len(parts.config.disks),
+            replication=self._replication,
+            log_members=parts.log_members,
+            trail=parts.trail,
+            access=parts.access,
+            past=parts.past,
+            complete_status=parts.monitoring.complete_status,
+            form_authority=partial(form_authority, parts.config, machine.cluster.id),
+            resign=self._resign,
+        )
+
+    def _start_upkeep(self, cluster: Cluster, nursery: trio.Nursery) -> None:
+        parts, machine, nodes, master = self._parts, self._machine, self.nodes, cluster.master
+        nursery.start_soon(cluster.health.run)
+        parts.monitoring.lead(master, nursery)
+        nursery.start_soon(cluster.repair.run)
+        self._start_saving(master, cluster.links, cluster.jobs, nursery)
+        nursery.start_soon(cluster.jobs.run)
+        for part in (cluster.catalog, cluster.disk_watch):
+            assert part is not None  # only tests make a Cluster without them
+            part.start(nursery)
+        nursery.start_soon(cluster.share_marker.run)
+        nursery.start_soon(cluster.snapshots.run)
+        nursery.start_soon(cluster.savings.run)
+        nursery.start_soon(Folding(machine, master, parts.seeds).run, parts.config.fold_after_s)
+        nursery.start_soon(Routine(machine, nodes, cluster.jobs).run)
+        nursery.start_soon(
+            Collector(machine, nodes, cluster.links, master, copies=cluster.repair.mover.copies).run
+        )
+        nursery.start_soon(self._watch_disks)
+        nursery.start_soon(self._sweep)
+        nursery.start_soon(self._keep_trust)
 
     def _start_saving(
         self, master: MasterService, links: NodeLinks, jobs: Jobs, nursery: trio.Nursery

@@ -1,8 +1,9 @@
 """Snapshots, and the copies that come out of them: clones and restored paths."""
 
 import posixpath
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, aclosing
+from functools import partial
 
 from wormfs.core.access import Permission, Principal
 from wormfs.core.errors import ExistsError, InvalidError, NotDirectoryError, NotFoundError, RefusedError
@@ -15,6 +16,7 @@ from wormfs.core.snapshot_inodes import MADE_UP, Shown, parts_of, slot_of
 from wormfs.core.snapshot_schedule import parse_schedule, time_name
 from wormfs.core.snapshots import TEMPORARY, snapshot_named
 from wormfs.core.state import Decision
+from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state.convert import fill_attributes
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import check_all_files, resolve
@@ -83,25 +85,32 @@ async def diff(
         if old is None and new is None:
             raise NotFoundError(f"{_shown(request.path)}: no such file or directory in these snapshots")
         reply, pacer, compared = pb.DiffReply(), Pacer(machine), 0
-        last_path = None  # of the last change; a directory is left only if something in it was named
-        for pair in pairs(machine, old, new):
+        for pair, change in _changes(machine, old, new, details=request.details):
             compared += not pair.leaves
-            holds_last = last_path is not None and (last_path + b"/").startswith(
-                pair.path + b"/" * bool(pair.path)
-            )
-            if (request.details and holds_last) if pair.leaves else pair.differs:
-                last_path = pair.path
-                change = machine.read(lambda state: _change(state, pair, details=request.details))  # noqa: B023
+            if change is not None:
                 reply.changes.append(change)
-            elif request.details and not pair.is_dir and pair.new is not None and pair.new.nlink > 1:
-                reply.changes.add(path=pair.path, stays=True).new.inode = pair.new.inode
-            is_long = request.details and pair.differs and reply.ByteSize() > _REPLY_BYTES
-            if await pacer.rest_if_due() or is_long:
+            if await pacer.rest_if_due() or (change is not None and reply.ByteSize() > _REPLY_BYTES):
                 reply.compared = compared
                 yield reply
                 reply = pb.DiffReply()
         reply.compared, reply.end = compared, True
         yield reply
+
+
+def _changes(
+    machine: Machine, old: Inode | None, new: Inode | None, *, details: bool
+) -> Iterator[tuple[Pair, pb.PathChange | None]]:
+    """Every path of two trees, with what a diff says about it."""
+    last_path = None  # of the last change; a directory is named again only if something in it was named
+    for pair in pairs(machine, old, new):
+        holds_last = last_path is not None and (last_path + b"/").startswith(posixpath.join(pair.path, b""))
+        if (details and holds_last) if pair.leaves else pair.differs:
+            last_path = pair.path
+            yield pair, machine.read(partial(_change, pair=pair, details=details))
+        elif details and not pair.is_dir and pair.new is not None and pair.new.nlink > 1:
+            yield pair, pb.PathChange(path=pair.path, stays=True, new={"inode": pair.new.inode})
+        else:
+            yield pair, None
 
 
 @operation(m.SNAPSHOTS_DIFF_FILE, _READS_ALL)
