@@ -21,6 +21,7 @@ _IDLE_S = 30.0
 _OPTIONS = ClientOptions(
     overlays=False,  # only mounts can close the way back to 0.3.0
     early_answers=False,
+    local_reads=False,  # they need buffers of their own for each session
     access_times=False,
     cache_bytes=0,
     block_cache_bytes=1 << 20,

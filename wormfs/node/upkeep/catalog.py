@@ -9,6 +9,7 @@ import sqlite3
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import closing
+from dataclasses import dataclass
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import BinaryIO
@@ -232,8 +233,8 @@ class Catalog:
             first, records_bytes = stripes.next_number, self._records_bytes
         stripes.tallies = [self._live, written]
         began_s, time_ns = trio.current_time(), self._machine.now_ns()
-        file, sequence = await trio.to_thread.run_sync(_copy_state, keeper.disk, abandon_on_cancel=True)
-        with file:
+        copy = await trio.to_thread.run_sync(_copy_state, keeper.disk, abandon_on_cancel=True)
+        with copy.file as file:
             total_bytes = file.seek(0, 2)
             file.seek(0)
             content = memoryview(bytearray(min(total_bytes, STRIPE_BYTES)))
@@ -244,7 +245,7 @@ class Catalog:
                 )
         await self._machine.log.confirm()
         self._floor, self._live, stripes.tallies = (stripes.series, first), written, [written]
-        self._copy_sequence, self._copy_bytes, self._copied_s = sequence, total_bytes, began_s
+        self._copy_sequence, self._copy_bytes, self._copied_s = copy.sequence, total_bytes, began_s
         self._records_bytes -= records_bytes
         self._current_s = max(self._current_s, began_s)
 
@@ -260,8 +261,19 @@ def _first_records(waiting: deque[bytes], wanted_bytes: int) -> tuple[int, bytes
     return len(taken), b"".join(taken)
 
 
-def _copy_state(disk: Path) -> tuple[BinaryIO, int]:
-    """A copy of the committed state in a file without a name, and its sequence. Blocks."""
+@dataclass(frozen=True)
+class _StateCopy:
+    """A file without a name. It closes itself, because nobody takes it from a thread that was given up."""
+
+    file: BinaryIO
+    sequence: int
+
+    def __del__(self) -> None:
+        self.file.close()
+
+
+def _copy_state(disk: Path) -> _StateCopy:
+    """A copy of the committed state. Blocks."""
     database = state_path(disk)
     if free_bytes(disk) < database.stat().st_size + SPARE_BYTES:
         raise NoSpaceError(f"{disk} has no room for a copy of the metadata state: free some space")
@@ -273,4 +285,4 @@ def _copy_state(disk: Path) -> tuple[BinaryIO, int]:
             target.execute("PRAGMA synchronous=OFF")
             source.backup(target)
             (sequence,) = target.execute("SELECT value FROM head WHERE key = 'applied'").fetchone()
-        return open(copy.name, "rb"), int(sequence)
+        return _StateCopy(open(copy.name, "rb"), int(sequence))
