@@ -19,8 +19,8 @@ from wormfs.rpc.memory import raise_mmap_threshold
 from wormfs.rpc.sockets import listen
 from wormfs.settings.node import NodeConfig, load_node_config
 
-_REUSED_MAX_BYTES = 12 << 20
-"""Memory of stripes is used again; the 19 MiB that a password's hash takes go back to the system."""
+_REUSED_MAX_BYTES = 1 << 20
+"""Longer blocks, such as stripes and the 19 MiB of a password's hash, go back to the system when freed."""
 
 
 def main() -> int:
