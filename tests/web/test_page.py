@@ -245,6 +245,9 @@ def test_upkeep_is_started_and_shown(tab: Tab, mount: Path) -> None:
     tab.shows(re.compile(r"Deep scrub\s*done"))
     tab.do("Rebalance")
     tab.shows(re.compile(r"Rebalance\s*done"))
+    for kind in ("pack", "dedup"):
+        ok(tab.site.admin.post(f"/jobs/{kind}"))
+        tab.shows(re.compile(rf"{kind.title()}\s*done"))
     tab.do("Compare the copies")
     tab.do("Check the file system")
     tab.shows(re.compile(r"Clean: [1-9]\d* chunks"))

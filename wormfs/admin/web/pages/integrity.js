@@ -7,7 +7,15 @@ import { Badge, Button, Card, Empty, Facts, Failure, Meter, Notice, Page, Table 
 
 const RATE_WINDOW_MS = 30000;
 const FINDINGS_MAX = 200;
-const NAMES = { drain: "Drain", rebalance: "Rebalance", convert: "Convert", scrub: "Scrub", parity: "Parity scrub" };
+const NAMES = {
+  drain: "Drain",
+  rebalance: "Rebalance",
+  convert: "Convert",
+  scrub: "Scrub",
+  parity: "Parity scrub",
+  pack: "Pack",
+  dedup: "Dedup",
+};
 
 export function RepairNow({ repair }) {
   if (!repair?.pending.length) return null;
