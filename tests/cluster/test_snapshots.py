@@ -13,9 +13,10 @@ import pytest
 from tests.cluster.test_shared_copies import chunk_files
 from tests.cluster.trees import change_tree, describe, make_tree
 from tests.conftest import ClusterFactory
-from tests.harness import Cluster, run, wait_until
+from tests.harness import WORMFS, Cluster, run, wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
+NOBODY = 65534
 
 
 @pytest.fixture(scope="module")
@@ -209,6 +210,35 @@ def test_undelete_takes_the_newest_copy(one: Cluster, top: Path) -> None:
     assert "from a-new" in one.wormfs("undelete", top / "sub" / "note")
     assert (top / "sub" / "note").read_text() == "a-new"
     assert "no snapshot has it" in run("undelete", top / "never").stderr
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="runs a command as another user")
+def test_a_user_undeletes_only_files_that_the_user_may_read(one: Cluster, top: Path) -> None:
+    (top / "own").write_text("own")
+    (top / "secret").write_text("secret")
+    (top / "secret").chmod(0o600)
+    for path in (top, top / "own"):
+        os.chown(path, NOBODY, NOBODY)
+    one.wormfs("snapshot create", "for-a-user")
+
+    def undelete(path: Path) -> subprocess.CompletedProcess[str]:
+        path.unlink()
+        return subprocess.run(
+            [WORMFS, "undelete", path],
+            user=NOBODY,
+            group=NOBODY,
+            extra_groups=[],
+            env={"HOME": "/nonexistent"},
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+
+    done = undelete(top / "own")
+    assert done.returncode == 0, done.stderr
+    assert ((top / "own").read_text(), (top / "own").stat().st_uid) == ("own", NOBODY)
+    refused = undelete(top / "secret")
+    assert (refused.returncode, (top / "secret").exists()) == (1, False), refused.stderr
 
 
 def test_a_schedule_keeps_the_newest(one: Cluster) -> None:
