@@ -42,7 +42,7 @@ class Patient(Protocol):
         """Whether all that the disk held is there again."""
 
     def lose_other_disks(self) -> None:
-        """Kill as many other disks as the system survives, so that reads need what was healed."""
+        """Kill as many other disks as the system survives. Reads must then use the healed data."""
 
 
 def _take_away(disk: Path) -> Path:

@@ -168,9 +168,8 @@ async def _ask_masters(
     while True:
         connection = await peers.reach_master()
         try:
-            left_s = max(
-                _RETRY_PAUSE_S, deadline - trio.current_time()
-            )  # else a timeout would hide the cause
+            # With less time, a timeout would hide the cause of the last failure.
+            left_s = max(_RETRY_PAUSE_S, deadline - trio.current_time())
             return (await connection.call(method, request, timeout_s=left_s)).message
         except UnavailableError as error:
             moved = isinstance(error, NotMasterError) or connection.closed.is_set()

@@ -175,7 +175,7 @@ def _make_empty(tree: Tree, path: bytes) -> None:
 
 
 def _check_unchanged(gateway: Gateway, name: str, path: bytes) -> None:
-    """Compare by content: a restore has made new inodes, which keep the modification times."""
+    """Compare attributes, not inode numbers: a restore makes new inodes, but keeps modification times."""
     for change in changes_between(gateway, snapshots_pb2.DiffRequest(old=name, path=path)):
         old, new = (
             (each.mode, each.uid, each.gid, each.size_bytes, each.mtime_ns)
