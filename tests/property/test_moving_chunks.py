@@ -17,7 +17,7 @@ from wormfs.node.upkeep import jobs as jobs_module
 from wormfs.node.upkeep import repair as repair_module
 from wormfs.node.upkeep.collector import Collector
 from wormfs.node.upkeep.jobs import Jobs
-from wormfs.node.upkeep.mover import Mover
+from wormfs.node.upkeep.mover import SESSION_LABEL
 from wormfs.node.upkeep.repair import Repair
 from wormfs.rpc.v1 import cluster_pb2
 
@@ -41,7 +41,7 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
 @asynccontextmanager
 async def mastership(world: OneNode) -> AsyncIterator[tuple[Jobs, Repair]]:
     """A master's background work, which ends in the middle of whatever it does."""
-    Mover.close_old_sessions(world.machine)
+    world.machine.sessions.close_labelled(SESSION_LABEL)
     repair = world.repair()
     jobs = Jobs(world.machine, world.nodes, world.links, repair)
     collector = Collector(world.machine, world.nodes, world.links, world.master, copies=repair.mover.copies)

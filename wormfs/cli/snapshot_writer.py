@@ -18,11 +18,10 @@ from wormfs.core.errors import (
     NotFoundError,
     WormError,
 )
+from wormfs.core.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.namespace import check_name
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamChange, StreamRecord
 from wormfs.rpc.v1.snapshots_pb2 import PathChange
-
-_PUNCH_HOLE = 3  # FALLOC_FL_KEEP_SIZE | FALLOC_FL_PUNCH_HOLE
 
 
 class TreeWriter:
@@ -126,7 +125,7 @@ class TreeWriter:
             )
         handle, offset = self._open[1], content.offset_bytes
         if content.zero_bytes and offset < handle.state.size_bytes:
-            await self._fs.allocate(handle, _PUNCH_HOLE, offset, content.zero_bytes)
+            await self._fs.allocate(handle, KEEP_SIZE | PUNCH_HOLE, offset, content.zero_bytes)
         data = content.data
         while data:
             written = await self._fs.write(handle, offset, data)

@@ -67,12 +67,13 @@ def _undelete(arguments: argparse.Namespace) -> int:
             )
             return 0
         newest = copies[0]
-        place = None
-        with suppress(NotFoundError):
+        try:
             place = tree.place(target, follow=False)
-        if place is None:
+        except NotFoundError:
             above = printable(posixpath.dirname(target))
-            raise NotFoundError(f"{above} is gone, too: undelete that directory, or choose a place with --to")
+            raise NotFoundError(
+                f"{above} is gone, too: undelete that directory, or choose a place with --to"
+            ) from None
         if place.attributes is not None:
             raise ExistsError(f"{printable(target)} exists: --to brings the old one back under another name")
         print(

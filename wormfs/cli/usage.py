@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from wormfs.cli.connection import add_cluster_options, call_master, master_map
 from wormfs.cli.output import print_json, printable, table, to_plain
-from wormfs.cli.parsing import Subparsers, command
+from wormfs.cli.parsing import Subparsers, command, positive_int
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import Progress
 from wormfs.cli.savings_text import WAYS, saved_bytes, savings_text, snapshots_text
@@ -27,16 +27,14 @@ def add_parsers(subparsers: Subparsers) -> None:
         "path", nargs="?", default="/", metavar="PATH", help="from the cluster's root, or below a mount point"
     )
     parser.add_argument(
-        "--top", type=_count, default=0, metavar="N", help="list the N largest subdirectories (20)"
+        "--top",
+        type=positive_int(10_000),
+        default=0,
+        metavar="N",
+        help="list the N largest subdirectories (20)",
     )
     add_cluster_options(parser)
     parser.add_argument("--json", action="store_true", help="for programs; the fields are in docs/space.md")
-
-
-def _count(text: str) -> int:
-    if not text.isdecimal() or not 1 <= int(text) <= 10_000:
-        raise argparse.ArgumentTypeError(f"expected a number from 1 to 10000, not {text!r}")
-    return int(text)
 
 
 def _usage(arguments: argparse.Namespace) -> int:

@@ -5,12 +5,12 @@ The metadata is lost when its m+1 disks are. The catalog is needed just then, so
 
 from collections import Counter
 from collections.abc import Sequence
-from itertools import accumulate
 from random import Random
 from typing import NamedTuple
 
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.placement import FREE_RESERVE_BYTES, DiskView, Placement, place_stripes
+from wormfs.core.survival import servers_outlived
 from wormfs.core.types import Policy
 
 STRIPE_BYTES = 4 << 20
@@ -48,6 +48,6 @@ def place_catalog(disks: Sequence[DiskView], m: int, random: Random) -> tuple[Pl
     chosen = []
     for k in range(min(DATA_CHUNKS_MAX, len(disks) - parity), 0, -1):
         (placement,) = place_stripes(disks, Policy(k, parity, STRIPE_BYTES), 1, random)
-        counts = sorted(Counter(nodes[disk] for disk in placement.disks).values(), reverse=True)
-        chosen.append((placement, Strength(parity, sum(lost <= parity for lost in accumulate(counts)))))
+        counts = Counter(nodes[disk] for disk in placement.disks).values()
+        chosen.append((placement, Strength(parity, servers_outlived(counts, parity))))
     return next((each for each in chosen if each[1].servers), chosen[0])

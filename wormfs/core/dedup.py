@@ -12,6 +12,7 @@ from wormfs.core.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.records import FileStripe, Stripe
 from wormfs.core.sealing import Seal
 from wormfs.core.state import Decision, StateView
+from wormfs.core.survival import servers_outlived
 
 OWNERS_MAX = 1024
 """Dedup gives a stripe no more owners: the mover switches all of them in one event."""
@@ -64,8 +65,7 @@ def is_as_safe(kept: Stripe, freed: Stripe, unsound: Collection[int], node_of: C
     """
 
     def nodes_survived(stripe: Stripe) -> int:
-        counts = sorted(Counter(map(node_of, stripe.disks)).values(), reverse=True)
-        return sum([sum(counts[: lost + 1]) <= stripe.m for lost in range(len(counts))])
+        return servers_outlived(Counter(map(node_of, stripe.disks)).values(), stripe.m)
 
     if kept.m < freed.m or any(disk in unsound for disk in kept.disks):
         return False

@@ -29,6 +29,7 @@ from wormfs.node.replica.status import ReplicationStatus
 from wormfs.node.snapshots.keeper import SnapshotKeeper
 from wormfs.node.trust.file_records import hand_over
 from wormfs.node.trust.going_over import form_authority
+from wormfs.node.upkeep import mover, space_work
 from wormfs.node.upkeep.catalog import Catalog
 from wormfs.node.upkeep.collector import Collector
 from wormfs.node.upkeep.dedup import Dedup
@@ -36,13 +37,11 @@ from wormfs.node.upkeep.disk_watch import DiskWatch
 from wormfs.node.upkeep.folding import Folding
 from wormfs.node.upkeep.health import Health
 from wormfs.node.upkeep.jobs import Jobs
-from wormfs.node.upkeep.mover import Mover
 from wormfs.node.upkeep.packing import Packing
 from wormfs.node.upkeep.repair import Repair
 from wormfs.node.upkeep.routine import Routine
 from wormfs.node.upkeep.savings import ClusterSavings
 from wormfs.node.upkeep.share_marker import ShareMarker
-from wormfs.node.upkeep.space_work import close_old_sessions, connector
 from wormfs.node.upkeep.stripe_copier import StripeCopier
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.v1 import cluster_pb2
@@ -118,8 +117,8 @@ class MasterRole:
         for session in machine.sessions.all():
             if session.label == parts.gateway_label and not confirmed:
                 machine.sessions.close(session.session_id)  # of this node's earlier process
-        Mover.close_old_sessions(machine)
-        close_old_sessions(machine)
+        # The stripes that the upkeep of an earlier master left unfinished become garbage.
+        machine.sessions.close_labelled(mover.SESSION_LABEL, space_work.SESSION_LABEL)
         if machine.cluster.access.version <= machine.cluster.restored.sequence:
             lacking = changes_after_restore(parts.access.table, machine.cluster.access)
             machine.change(lambda _: Decision(tuple(lacking)))
@@ -220,7 +219,7 @@ class MasterRole:
         self, master: MasterService, links: NodeLinks, jobs: Jobs, nursery: trio.Nursery
     ) -> None:
         """Start packing and dedup, and let them do their jobs."""
-        machine, config, connect = self._machine, self._parts.config, connector(self._parts.seeds)
+        machine, config, connect = self._machine, self._parts.config, space_work.connector(self._parts.seeds)
         packing = Packing(machine, self.nodes, master, connect)
         dedup = Dedup(machine, self.nodes, master, StripeCopier(links, machine.cluster.id), connect)
         jobs.savers |= {JobKind.PACK: packing.work, JobKind.DEDUP: dedup.work}

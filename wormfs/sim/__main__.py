@@ -30,10 +30,8 @@ def _arguments() -> argparse.Namespace:
 def _run(seeds: Iterable[int], until_s: float) -> int:
     """Run seeds up to the first that fails; answers the exit code."""
     begun_s = time.monotonic()
-    ran = commands = faults = undecided = adopted = losses = cached = snapshots = locks = own = overlays = (
-        folds
-    ) = 0
-    own_commits = compressed = packs = merges = 0
+    ran = commands = faults = undecided = adopted = losses = cached = locks = own = overlays = folds = 0
+    own_commits = compressed = packs = merges = snapshots = 0
     simulated_s = 0.0
     failed: Report | None = None
     for seed in seeds:

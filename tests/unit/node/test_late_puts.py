@@ -15,7 +15,7 @@ from wormfs.core.access import Principal
 from wormfs.core.types import ChunkKey
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.service import ChunkService, id_from
-from wormfs.node.upkeep.mover import SESSION_LABEL, Mover
+from wormfs.node.upkeep.mover import SESSION_LABEL
 from wormfs.node.upkeep.stripe_copier import PutFailedError
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import HeapBuffer, Registry, RequestContext
@@ -32,7 +32,7 @@ async def collected_stripe(world: OneNode, inode: int) -> types_pb2.Stripe:
     request.caller.session_id = world.machine.sessions.open(SESSION_LABEL)
     place = types_pb2.Stripe(codec=types_pb2.CODEC_ZFEC, k=2, m=1, disks=DISKS)
     reply: Any = world.machine.allocate(request, [place]).reply
-    Mover.close_old_sessions(world.machine)
+    world.machine.sessions.close_labelled(SESSION_LABEL)
     assert world.machine.garbage.disks() == DISKS
     for disk in DISKS:  # as the collector does
         chunks = [

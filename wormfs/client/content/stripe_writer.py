@@ -50,8 +50,7 @@ class _Ahead:
 
     session_id: int = 0
     batch: int = 1
-    compress: bool = False  # the file's settings, as they came with the last placements
-    dedup: bool = False
+    compress: bool = False  # the file's setting, as it came with the last placements
     stripes: list[types_pb2.Stripe] = field(default_factory=list)
 
 
@@ -235,7 +234,7 @@ class StripeWriter:
         ahead.session_id = self._session.session_id
         ahead.batch = min(ahead.batch * 2, ALLOCATE_AHEAD_MAX)
         stripes = list(reply.message.stripes)
-        ahead.compress, ahead.dedup = reply.message.compress, reply.message.dedup
+        ahead.compress = reply.message.compress
         if any(not self._peers.knows_disk(disk) for stripe in stripes for disk in stripe.disks):
             await self._peers.refresh()
         ahead.stripes.extend(stripes[1:])

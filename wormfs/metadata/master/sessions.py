@@ -30,6 +30,12 @@ class Sessions:
         """End a session: its allocated stripes become garbage. Idempotent."""
         self._change(lambda state: decide_close_session(state, session_id))
 
+    def close_labelled(self, *labels: str) -> None:
+        """End all sessions that have one of these labels."""
+        for session in self.all():
+            if session.label in labels:
+                self.close(session.session_id)
+
     def all(self) -> list[SessionRow]:
         """Every session, by id."""
         return self._read(lambda state: state.sessions.all())

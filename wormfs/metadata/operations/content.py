@@ -221,12 +221,10 @@ def _replace_stripe(state: "SqliteState", _: At, request: md.ReplaceStripeReques
     )
 
 
-def _files_of_stripe(
-    state: "SqliteState", request: md.ReplaceStripeRequest | md.MoveChunksRequest
-) -> Iterable[int]:
+def files_of_stripe(state: "SqliteState", inode: int, index: int) -> Iterable[int]:
     """All files that share the stripe at this place."""
-    stripe = state.content.stripe(request.inode, request.index)
-    return {owner.inode for owner in owners_of(state, request.inode, stripe)} if stripe is not None else ()
+    stripe = state.content.stripe(inode, index)
+    return {owner.inode for owner in owners_of(state, inode, stripe)} if stripe is not None else ()
 
 
 REPLACE_STRIPE = Operation(
@@ -234,7 +232,7 @@ REPLACE_STRIPE = Operation(
     Permission.SERVE,
     inodes=("inode",),
     decide=_replace_stripe,
-    reaches=_files_of_stripe,
+    reaches=lambda state, request: files_of_stripe(state, request.inode, request.index),
     describes=lambda request, _: (request.inode,),
 )
 """Only repair, inside the master, asks for this: no service has the method."""
@@ -256,7 +254,7 @@ MOVE_CHUNKS = Operation(
     Permission.SERVE,
     inodes=("inode",),
     decide=_move_chunks,
-    reaches=_files_of_stripe,
+    reaches=lambda state, request: files_of_stripe(state, request.inode, request.index),
     describes=lambda request, _: (request.inode,),
 )
 """Only the mover, inside the master, asks for this."""

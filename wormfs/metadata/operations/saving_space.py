@@ -1,15 +1,13 @@
 """The master's own operations for packing and dedup. No service has their methods."""
 
-from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from wormfs.core.access import Permission
 from wormfs.core.dedup import decide_merge
-from wormfs.core.owners import owners_of
 from wormfs.core.packs import PackedFile, decide_pack
 from wormfs.core.records import FileStripe
 from wormfs.core.state import At, Decision
-from wormfs.metadata.operations.content import written_stripe
+from wormfs.metadata.operations.content import files_of_stripe, written_stripe
 from wormfs.metadata.operations.record import Operation
 from wormfs.metadata.state.convert import stripe_record
 from wormfs.rpc import methods as m
@@ -47,15 +45,10 @@ def _merge_stripes(state: "SqliteState", _: At, request: md.MergeStripesRequest)
     )
 
 
-def _switched_files(state: "SqliteState", request: md.MergeStripesRequest) -> Iterable[int]:
-    stripe = state.content.stripe(request.inode, request.freed.index)
-    return {owner.inode for owner in owners_of(state, request.inode, stripe)} if stripe is not None else ()
-
-
 MERGE_STRIPES = Operation(
     m.Method("MergeStripes", md.MergeStripesRequest, types_pb2.Empty),
     Permission.SERVE,
     inodes=("inode", "source"),
     decide=_merge_stripes,
-    reaches=_switched_files,
+    reaches=lambda state, request: files_of_stripe(state, request.inode, request.freed.index),
 )

@@ -5,7 +5,6 @@ from collections.abc import Iterable
 from wormfs.core.access import Permission, Principal
 from wormfs.core.errors import InvalidError, NotFoundError
 from wormfs.core.jobs import Job, JobKind
-from wormfs.core.snapshot_inodes import check_real
 from wormfs.metadata.state.convert import job_message
 from wormfs.node.admin.files import resolve
 from wormfs.node.admin.operations import Cluster, operation
@@ -26,7 +25,6 @@ async def start_job(cluster: Cluster, _: Principal, request: pb.StartJobRequest)
     path = request.path.strip(b"/")
     inode = resolve(cluster.machine, path) if path else 0
     if kind in SAVING:
-        check_real(inode)
         cluster.master.formats.require("packs and shared equal stripes")
     job = cluster.jobs.start(
         kind,

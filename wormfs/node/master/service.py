@@ -273,7 +273,7 @@ class MasterService:
             outcome = self._machine.remembered(request) or self._machine.allocate(request, placed)
         reply = cast("metadata_pb2.AllocateStripesReply", outcome.reply)
         settings = self._machine.read(lambda state: state.space_settings.own(request.inode))
-        reply.compress, reply.dedup = settings.compression == "zstd", settings.dedup == "on"
+        reply.compress = settings.compression == "zstd"
         return reply
 
     def _check_allocated(self, session: int, count: int) -> None:

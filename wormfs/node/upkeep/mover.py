@@ -48,13 +48,6 @@ class Mover:
         self.copies: set[tuple[int, int]] = set()
         """Disk and stripe id of the running copies: garbage that the collector leaves alone."""
 
-    @staticmethod
-    def close_old_sessions(machine: Machine) -> None:
-        """At a master's start: make the unfinished stripes of an earlier master's mover garbage."""
-        for session in machine.sessions.all():
-            if session.label == SESSION_LABEL:
-                machine.sessions.close(session.session_id)
-
     @property
     def users_bytes_s(self) -> int:
         """How busy users keep the node that the mover used last: bytes a second."""

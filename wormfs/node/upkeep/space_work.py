@@ -37,13 +37,6 @@ def connector(addresses: Sequence[str]) -> Connect:
     return partial(open_filesystem, addresses, label=SESSION_LABEL, options=_OPTIONS)
 
 
-def close_old_sessions(machine: Machine) -> None:
-    """At a master's start: make the unfinished packs of an earlier master garbage."""
-    for session in machine.sessions.all():
-        if session.label == SESSION_LABEL:
-            machine.sessions.close(session.session_id)
-
-
 class EndedError(Exception):
     """An administrator has ended the job."""
 

@@ -373,14 +373,12 @@ class AllocateStripesRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., count: _Optional[int] = ..., suspect_disks: _Optional[_Iterable[int]] = ..., abandoned: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class AllocateStripesReply(_message.Message):
-    __slots__ = ("stripes", "compress", "dedup")
+    __slots__ = ("stripes", "compress")
     STRIPES_FIELD_NUMBER: _ClassVar[int]
     COMPRESS_FIELD_NUMBER: _ClassVar[int]
-    DEDUP_FIELD_NUMBER: _ClassVar[int]
     stripes: _containers.RepeatedCompositeFieldContainer[_types_pb2.Stripe]
     compress: bool
-    dedup: bool
-    def __init__(self, stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., compress: _Optional[bool] = ..., dedup: _Optional[bool] = ...) -> None: ...
+    def __init__(self, stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., compress: _Optional[bool] = ...) -> None: ...
 
 class CommitWriteRequest(_message.Message):
     __slots__ = ("caller", "sync", "inode", "stripes", "extents", "patches", "size_bytes", "mtime_ns")
