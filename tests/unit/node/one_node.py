@@ -129,12 +129,10 @@ class OneNode:
             round_ended=self.rounds,
         )
 
-    async def problems(
-        self, *, verify_data: bool = False, collect_unknown: bool = False
-    ) -> list[cluster_pb2.FsckReply]:
-        """What fsck finds."""
+    def new_fsck(self, *, verify_data: bool = False, collect_unknown: bool = False) -> Fsck:
+        """An fsck that has not begun."""
         found = self.damaged.append
-        check = Fsck(
+        return Fsck(
             self.machine,
             self.nodes,
             self.links,
@@ -143,6 +141,12 @@ class OneNode:
             collect_unknown=collect_unknown,
             moved=MovedChunks(self.machine, self.master, self.links),
         )
+
+    async def problems(
+        self, *, verify_data: bool = False, collect_unknown: bool = False
+    ) -> list[cluster_pb2.FsckReply]:
+        """What fsck finds."""
+        check = self.new_fsck(verify_data=verify_data, collect_unknown=collect_unknown)
         return [each async for each in check.run() if each.problem]
 
     async def fsck(self, *, verify_data: bool = False, collect_unknown: bool = False) -> list[str]:

@@ -184,3 +184,24 @@ async def test_damaged_chunks_are_not_adopted_but_stay_while_their_file_is_lost(
         assert found == ["missing-chunk", "missing-chunk", "lost-file", "unknown-chunks"]
         assert world.stripes(inode)[0].disks == (1, 2, 3)
         assert all(path.exists() for path in paths)
+
+
+async def test_garbage_of_a_backup_that_is_collected_during_fsck_is_not_unknown(tmp_path: Path) -> None:
+    async with one_node(tmp_path, (ROOMY,) * 5) as world:
+        inode, paths = await moved_after_a_backup(world)
+        stripe_id = world.stripes(inode)[0].stripe_id
+        old_places = [
+            world.store.chunk_path(1 + index, ChunkKey(inode, stripe_id, index)) for index in (0, 1)
+        ]
+        assert await world.fsck() == ["adopted"]  # the old places are garbage now
+        for path, old in zip(paths, old_places, strict=True):
+            old.write_bytes(path.read_bytes())
+        chunk(world, inode, 1, 0).unlink()  # its report pauses fsck after the disks are listed
+        kinds = []
+        async for reply in world.new_fsck().run():
+            if reply.kind == "missing-chunk":
+                for disk, old in enumerate(old_places, 1):
+                    old.unlink()
+                    world.machine.garbage.collected(disk, [stripe_id])
+            kinds += [reply.kind] if reply.problem else []
+        assert kinds == ["missing-chunk"]

@@ -263,14 +263,13 @@ class Fsck:
             leftover = []
             for stripe_id, disk, index, file in rows:
                 place = _Place(disk, ChunkKey(file, stripe_id, index))
-                if self._has_use(place):
+                if not await self._is_left_over(place):
                     continue
                 if self._is_of_before(stripe_id):
                     self._scratch.execute(
                         "INSERT INTO unknown VALUES (?, ?, ?, ?)", (file, stripe_id, disk, index)
                     )
-                # Report the chunk only if it still exists, damaged or not, and still has no use.
-                elif not isinstance(await self._look(place), NotFoundError) and not self._has_use(place):
+                else:
                     leftover.append(place)
                     if not self._collect:
                         yield self._problem(
@@ -282,6 +281,14 @@ class Fsck:
                 async for reply in self._delete(leftover, "that belonged to no file"):
                     yield reply
             await trio.lowlevel.checkpoint()
+
+    async def _is_left_over(self, place: _Place) -> bool:
+        """Whether a listed chunk has no use, and still exists: the collector may have deleted it."""
+        return (
+            not self._has_use(place)
+            and not isinstance(await self._look(place), NotFoundError)
+            and not self._has_use(place)
+        )
 
     def _is_of_before(self, stripe_id: int) -> bool:
         """Whether the chunk may be of a file that this metadata has lost: from before a restore, or newer."""
