@@ -14,6 +14,7 @@ from wormfs.sim.runs import (
     LOCKING_FROM,
     OVERLAYS_FROM,
     OWNING_FROM,
+    OWNING_SNAPSHOT_SEEDS,
     SAVING_FROM,
     SNAPSHOT_SEEDS,
 )
@@ -71,8 +72,9 @@ def test_overlays_keep_every_promise() -> None:
     assert re.search(r"; [1-9]\d* overlays", done.stdout)
 
 
-def test_snapshots_keep_every_promise() -> None:
-    done = run("wormfs.sim", "--seeds", f"{SNAPSHOT_SEEDS[1]}-{SNAPSHOT_SEEDS[1]}")
+@pytest.mark.parametrize("seed", [SNAPSHOT_SEEDS[1], OWNING_SNAPSHOT_SEEDS[1]])
+def test_snapshots_keep_every_promise(seed: int) -> None:
+    done = run("wormfs.sim", "--seeds", f"{seed}-{seed}")
     assert done.returncode == 0, done.stdout + done.stderr
     assert re.search(r"; [1-9]\d* snapshots read again", done.stdout)
 

@@ -1,9 +1,10 @@
 """What happens in a run, and what came of it."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from wormfs.sim.faults import FAULTS_MEAN, KINDS
 
+OWNING_SNAPSHOT_SEEDS = range(1 << 24, 1 << 25)
 SNAPSHOT_SEEDS = range(1 << 25, 1 << 26)
 COMPRESSED_FROM = 1 << 28
 SAVING_FROM = 3 << 27
@@ -40,6 +41,8 @@ class Size:
         """High seeds have one subject each: see the constants above."""
         if SAVING_FROM <= seed < OVERLAYS_FROM:
             return cls(owners=2, names=0, operations=12, own_operations=150, reads=1, changes=40, saving=True)
+        if seed in OWNING_SNAPSHOT_SEEDS:
+            return replace(cls.of(OWNING_FROM), snapshots=True)
         if seed in SNAPSHOT_SEEDS:
             return cls(names=2, reads=2, changes=40, overlays=bool(seed % 2), snapshots=True)
         if COMPRESSED_FROM <= seed < SAVING_FROM:

@@ -470,3 +470,23 @@ async def test_a_lookup_under_way_does_not_show_a_removed_name_with_the_new_link
         monkeypatch.setattr(fs.session, "query", unlink_before_the_reply)
         with pytest.raises(NotFoundError):
             await fs.lookup(folder, b"goes")
+
+
+async def test_a_snapshot_gets_all_answered_changes_and_takes_no_exclusive_lease(tmp_path: Path) -> None:
+    async with holding(tmp_path) as site:
+        fs, folder, service = site.fs, site.folder, site.made.service
+        _, handle = await fs.create(folder, b"open", 0o644, 0, 0, os.O_WRONLY)
+        await fs.write(handle, 0, b"unsaved")
+        await write(fs, folder, b"closed", b"own")
+        await service.admit_to_content()
+        listing = site.made.machine.read(lambda state: state.names.listing(folder, b"", 10))
+        assert {name: row.size_bytes for name, row in listing} == {b"closed": 3, b"open": 7}
+        site.made.asked.clear()
+        await mkdir(fs, folder, b"later")
+        await fs.unlink(folder, b"closed")
+        assert site.waited() == {}
+        await fs.write(handle, 7, b", and more")
+        await fs.flush(handle)
+        await fs.release(handle)
+        await fs.rmdir(folder, b"later")
+        assert await contents(site.other, folder) == {b"open": b"unsaved, and more"}

@@ -28,7 +28,7 @@ class Caches:
         """Another mount changes what the recall names."""
         self.access_times.forget(recall.inode)
         if recall.exclusive_inodes:
-            self.holdings.drop(recall.exclusive_inodes)
+            self.holdings.drop(inode for inode in recall.exclusive_inodes if inode)
         elif recall.exclusive:
             self.holdings.clear()
         elif not recall.lock_right:

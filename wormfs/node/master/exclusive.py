@@ -24,6 +24,8 @@ from wormfs.rpc.registry import DataBuffer, RequestContext
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 
 _NAMING_FIELDS = ("inode", "parent", "new_parent", "source")
+_NO_INODES = (0,)
+"""A recall of these takes no lease away. The holder only has its own commands confirmed."""
 
 
 class Exclusive:
@@ -176,6 +178,17 @@ class Exclusive:
         holders = self._leases.exclusive.sessions
         while sessions := [each for each in sessions if each in holders]:
             await self._recalls.wait_answered([self._recall(each, ()) for each in sessions])
+
+    async def wait_own_commands(self) -> None:
+        """Return when the state has every change that mounts have answered so far. They keep their leases.
+
+        Raises NotMasterError.
+        """
+        # The answer to an older recall may be on its way already, ahead of further commands.
+        older = map(self._leases.exclusive_recall, self._leases.exclusive.sessions)
+        await self._recalls.wait_answered([recall.recall_id for recall in older if recall is not None])
+        owed = [self._recall(holder, _NO_INODES) for holder in self._leases.exclusive.sessions]
+        await self._recalls.wait_answered(owed)
 
     async def recall_all(self) -> None:
         """Return when no session has an exclusive lease. Raises NotMasterError."""

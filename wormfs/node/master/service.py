@@ -196,8 +196,9 @@ class MasterService:
         await self._exclusive.recall_all()
 
     async def admit_to_content(self) -> None:
-        """As `admit_to_names`, and have all sessions save the bytes that programs have written so far."""
-        await self.admit_to_names()
+        """As `admit`, and wait until the state has all changes and bytes that mounts have answered so far."""
+        await self.admit()
+        await self._exclusive.wait_own_commands()
         now_s = trio.current_time()
         owed: set[int] = set()
         for inode in list(self.leases.writers):
