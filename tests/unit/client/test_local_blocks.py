@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from tests.harness import drop_caches, wait_until
 from wormfs.client.content.local_blocks import NODE_EVERY, LocalBlocks
 from wormfs.client.content.local_chunks import LocalChunks
 from wormfs.codec.checksums import block_checksums
@@ -56,6 +57,14 @@ def test_all_blocks_are_read_but_some_are_left_to_the_node(tmp_path: Path) -> No
     assert 10 <= sum(each is None for _, each in found) < 5 * NODE_EVERY
     assert {block for block, each in found if each} == {0, 1, 2}
     assert len(os.listdir("/proc/self/fd")) == descriptors
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can drop the kernel's caches")
+def test_chunks_whose_names_are_not_cached_are_soon_read_too(tmp_path: Path) -> None:
+    _, data = put(tmp_path, 0)
+    drop_caches()
+    blocks = LocalBlocks()
+    wait_until(lambda: read(blocks, tmp_path, 0) == data[:BLOCK], "a block is read without the node", 10)
 
 
 def flip(path: Path) -> None:

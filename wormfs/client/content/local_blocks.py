@@ -12,6 +12,7 @@ import struct
 from collections import OrderedDict
 from typing import NamedTuple
 
+from wormfs.client.content.local_folders import LocalFolders
 from wormfs.codec.checksums import CHECKSUM_BYTES, block_checksums
 from wormfs.codec.chunk_format import check_identity, header_bytes_for, parse_header
 from wormfs.core.backoff import Backoff
@@ -46,6 +47,7 @@ class LocalBlocks:
     def __init__(self) -> None:
         self._chunks: OrderedDict[tuple[str, int, int], _Chunk] = OrderedDict()  # by disk, stripe id, index
         self._backoff = Backoff()
+        self._folders = LocalFolders()
         self._count = 0
 
     def read(
@@ -62,7 +64,9 @@ class LocalBlocks:
             chunk = _Chunk(os.fsencode(f"{disk_path}/{layout.CHUNKS_NAME}/{layout.chunk_path(key)}"), b"")
         descriptor = _syscall(_OPENAT2, _AT_FDCWD, chunk.path, _HOW, len(_HOW))
         if descriptor < 0:
-            if ctypes.get_errno() != errno.EAGAIN:  # else the kernel would have to read a folder first
+            if ctypes.get_errno() == errno.EAGAIN:  # the kernel would have to read a folder first
+                self._folders.missed(disk_path, os.path.dirname(chunk.path))
+            else:
                 self._backoff.failed()
             return None
         header_bytes, start = header_bytes_for(stripe.chunk_length_bytes), block * CHECKSUM_BLOCK_BYTES
