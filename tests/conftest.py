@@ -18,6 +18,7 @@ from tests.leftovers import TOKEN_VARIABLE, Leftovers, run_folder, worker_token
 
 ClusterFactory = Callable[..., Cluster]
 _RUN = pytest.StashKey[Leftovers]()
+_RERUN_CHARACTERS = 2000
 _FIRST = ("tests/web/", "tests/storm/")
 """The longest files: at the end they would run alone."""
 _LAST = ("tests/unit/codec/", "tests/unit/core/", "tests/unit/settings/", "tests/unit/store/")
@@ -94,6 +95,10 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
+    # A second attempt may fail only because the first one left a shared cluster half changed.
+    for report in terminalreporter.stats.get("rerun", ()):
+        terminalreporter.section(f"first attempt of {report.nodeid}", yellow=True)
+        terminalreporter.write_line(report.longreprtext[-_RERUN_CHARACTERS:])
     found = config.stash[_RUN].found
     if found:
         terminalreporter.section("left behind (killed and unmounted now; the run fails)", red=True)
