@@ -1,5 +1,6 @@
 """`snapshot send` and `snapshot receive` between two real clusters."""
 
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -8,7 +9,7 @@ import pytest
 from tests.cluster.files import LONG_BYTES
 from tests.cluster.trees import change_tree, describe, make_tree
 from tests.conftest import ClusterFactory
-from tests.harness import WORMFS, Cluster
+from tests.harness import WORMFS, Cluster, run_well
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
 
@@ -66,3 +67,26 @@ def test_a_backup_follows_its_source_through_breaks_and_damage(cluster: ClusterF
     backup.wormfs("snapshot delete", "b")
     assert "does not have the snapshot a" in refusal(changes)  # that was no receive to go on with
     backup.fsck()
+
+
+def test_a_base_is_not_confused_with_its_namesake_after_a_restore(
+    cluster: ClusterFactory, tmp_path: Path
+) -> None:
+    """The restored metadata gives the number of snapshot a to another snapshot."""
+    one = cluster(nodes=1, disks=3, policy="2+1")
+    backup = cluster(nodes=1, disks=3, policy="2+1")
+    one.wormfs("mkdir", "/tree")
+    one.wormfs("metadata backup", tmp_path / "metadata")
+    one.wormfs("mkdir", "/tree/lost-by-the-restore")
+    one.wormfs("snapshot create", "a")
+    assert piped(backup, "receive", stream=piped(one, "send", "--path", "/tree", "a").stdout).returncode == 0
+    one.stop(1)
+    for metadata in one.folder.glob("node-1/disk-*/metadata"):
+        shutil.rmtree(metadata)
+    run_well("metadata", "restore", tmp_path / "metadata", "--node-config", one.folder / "node-1/node.yaml")
+    one.start(1)
+    for name in ("a", "b"):
+        one.wormfs("snapshot create", name)
+    done = piped(backup, "receive", stream=piped(one, "send", "--path", "/tree", "--since", "a", "b").stdout)
+    assert done.returncode == 2
+    assert b"does not have the snapshot a" in done.stderr
