@@ -15,13 +15,14 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from benches import fs
+from benches import fs, programs
 from benches.scale import stopped
 from benches.scale.axes import fill
 from benches.scale.cluster import Cluster
 from benches.scale.figures import time_each
 from wormfs.cli.connection import Target, call_master
 from wormfs.rpc import methods
+from wormfs.rpc.v1 import cluster_pb2
 from wormfs.rpc.v1 import snapshots_pb2 as pb
 from wormfs.settings.client import load_client_config
 
@@ -51,6 +52,12 @@ def _writing(folder: Path, times_s: list[float]) -> Iterator[None]:
     finally:
         stop.set()
         thread.join()
+
+
+def _has_catalog(target: Target) -> bool:
+    time.sleep(1)
+    status = call_master(target, methods.CLUSTER_GET_STATUS, cluster_pb2.GetStatusRequest())
+    return status.catalog.sequence > 0
 
 
 def _take(target: Target, name: str) -> None:
@@ -84,13 +91,21 @@ def main() -> None:
     """Print the figures."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--files", type=int, default=10_000_000)
-    albums = parser.parse_args().files // FILES_EACH
+    parser.add_argument(
+        "--at-once",
+        action="store_true",
+        help="measure while the new master copies its state into the catalog",
+    )
+    options = parser.parse_args()
+    albums = options.files // FILES_EACH
     with tempfile.TemporaryDirectory(prefix="wormfs-bench-") as folder:
         cluster, config = Cluster(Path(folder), "embedded", 1), Path(folder, "client.yaml")
         fill(albums, FILES_EACH, 0)(cluster)
         with cluster.running(), cluster.mounted() as mount:
             target = Target(tuple(load_client_config(cluster=None, config=config).cluster), 60.0)
             print(f"{albums * FILES_EACH:,} files")
+            if not options.at_once:
+                programs.wait_until(partial(_has_catalog, target), "the catalog's first copy", 600)
             _change_old_files(cluster, mount, 0, "no snapshot")
             alone: list[float] = []
             with _writing(mount / "alone", alone):
