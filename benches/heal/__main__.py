@@ -1,7 +1,8 @@
 """`make bench-heal`: one of six disks is wiped while a user works. WormFS, MooseFS and GlusterFS in one run.
 
 docs/storm.md says how it is measured. Needs root. Exits 1 if a system failed, if WormFS needs more than half
-the time of a peer, or if its user keeps less than 60 percent of the rate before.
+the time of a peer, or if its user keeps less than 60 percent of the rate before. MooseFS without its limits of
+replication is shown, but is no goal: it leaves its user a sixth of the rate or less.
 """
 
 import argparse
@@ -14,12 +15,12 @@ from pathlib import Path
 
 from benches import results
 from benches.heal.files import check_all, files_of, working_user, write_all
-from benches.heal.patients import OURS, PATIENTS, Patient
+from benches.heal.patients import OURS, PATIENTS, UNLIMITED, Patient
 from benches.programs import BenchError, run
 
 WANTED_TIME_SHARE = 0.5
 WANTED_RATE_SHARE = 0.6
-_WARM_S, _BEFORE_S = 3.0, 8.0
+_WARM_S, _BEFORE_S = 3.0, 20.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +74,7 @@ def shortfalls(found: dict[str, Figures]) -> list[str]:
     lines = [
         f"{OURS} needs {ours.healed_s / peer.healed_s:.2f} of the time of {name}, not {WANTED_TIME_SHARE}"
         for name, peer in found.items()
-        if name != OURS and ours.healed_s > WANTED_TIME_SHARE * peer.healed_s
+        if name not in (OURS, UNLIMITED) and ours.healed_s > WANTED_TIME_SHARE * peer.healed_s
     ]
     if ours.rate_share < WANTED_RATE_SHARE:
         lines.append(

@@ -222,11 +222,11 @@ def _peer(kind: Callable[[Host], Patient], folder: Path) -> Iterator[Patient]:
         yield patient
 
 
-OURS = "wormfs"
+OURS, UNLIMITED = "wormfs", "moosefs-unlimited"
 PATIENTS: dict[str, Callable[[Path], AbstractContextManager[Patient]]] = {
     OURS: _wormfs,
     "moosefs": partial(_peer, partial(Moosefs, is_limited=True)),
-    "moosefs-unlimited": partial(_peer, partial(Moosefs, is_limited=False)),
+    UNLIMITED: partial(_peer, partial(Moosefs, is_limited=False)),
     "gluster": partial(_peer, Gluster),
 }
 """Each function starts and mounts a system in an empty folder, and ends it afterwards."""

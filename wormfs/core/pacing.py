@@ -6,7 +6,7 @@ BUSY_BYTES_S = 1 << 20
 """Below this speed of the users' reads and writes, background work does not rest."""
 SHARE = 0.2
 """The part of the time in which background work goes on while users are busy."""
-REPAIR_SHARE = 0.5
+REPAIR_SHARE = 1 / 3
 """The same for the rebuilding of lost disks. Stripes that can lose no further chunk never wait."""
 REST_MAX_S = 10.0
 """The longest rest. Then the background work checks again whether users are busy."""
