@@ -88,7 +88,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
                     parsed = _parse(sys.argv[1:] if arguments is None else arguments)
                 code: int = parsed.run(parsed)
             finally:
-                sys.stdout.flush()  # here, where a reader that went away is no traceback
+                _flush_stdout()
     except BaseException as error:  # the last line of defence: what it was, in one line
         return _report(error)
     return code
@@ -168,8 +168,17 @@ def _fail(lines: Sequence[str], code: int) -> int:
     return code
 
 
+def _flush_stdout() -> None:
+    """Flush now, where a full disk or a reader that went away is no traceback. Raises OSError."""
+    try:
+        sys.stdout.flush()
+    except OSError:
+        _silence_stdout()
+        raise
+
+
 def _silence_stdout() -> None:
-    """Nobody reads our output any more: keep the interpreter's last flush from complaining."""
+    """Our output cannot be written any more: keep the interpreter's last flush from complaining."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 

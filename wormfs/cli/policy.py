@@ -91,7 +91,7 @@ def _size(text: str) -> int:
     try:
         return parse_size_bytes(text)
     except ValueError as error:
-        raise argparse.ArgumentTypeError(str(error)) from error
+        raise argparse.ArgumentTypeError(f"expected a size such as 1MiB, not {text!r}") from error
 
 
 def _set(arguments: argparse.Namespace) -> int:

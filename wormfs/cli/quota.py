@@ -57,7 +57,9 @@ def _limit(text: str) -> int:
     try:
         limit = parse_size_bytes(text)
     except ValueError as error:
-        raise argparse.ArgumentTypeError(f"{text!r}: {error}") from error
+        raise argparse.ArgumentTypeError(
+            f"expected an amount such as 500GiB or 20000; not {text!r}"
+        ) from error
     if not 0 < limit <= NUMBER_MAX:
         raise argparse.ArgumentTypeError(f"expected 1 to {NUMBER_MAX}, or {_NO_LIMIT}; not {text!r}")
     return limit

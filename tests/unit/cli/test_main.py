@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness import WORMFS
 from wormfs.cli import main as main_module
 from wormfs.cli.commands import COMMANDS, module_of
 from wormfs.cli.main import build_parser, main
@@ -234,3 +235,21 @@ def test_stop_makes_no_folder(tmp_path: Path, capsys: pytest.CaptureFixture[str]
     assert main(["dev", "stop", "--dir", str(tmp_path / "c"), "--node", "1"]) == 1
     assert "holds no dev cluster" in capsys.readouterr().err
     assert not (tmp_path / "c").exists()
+
+
+def test_output_to_a_full_disk_is_one_line_of_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
+    with open("/dev/full", "wb") as full:
+        done = subprocess.run(
+            [WORMFS, "--version"], stdout=full, stderr=subprocess.PIPE, timeout=60, check=False
+        )
+    assert (done.returncode, done.stderr) == (1, b"wormfs: No space left on device\n")
+
+
+@pytest.mark.parametrize("limit", ["-1", "nan", "3 parsecs"])
+def test_a_wrong_limit_of_a_quota_gets_an_example(limit: str) -> None:
+    done = subprocess.run(
+        [WORMFS, "quota", "set", "/", f"--bytes={limit}"], capture_output=True, timeout=60, check=False
+    )
+    assert done.returncode == 2
+    assert b"such as 500GiB" in done.stderr

@@ -64,7 +64,7 @@ def test_chunks_whose_names_are_not_cached_are_soon_read_too(tmp_path: Path) -> 
     _, data = put(tmp_path, 0)
     drop_caches()
     blocks = LocalBlocks()
-    wait_until(lambda: read(blocks, tmp_path, 0) == data[:BLOCK], "a block is read without the node", 10)
+    wait_until(lambda: read(blocks, tmp_path, 0) == bytearray(data[:BLOCK]), "a block is read here", 10)
 
 
 def flip(path: Path) -> None:
