@@ -239,7 +239,7 @@ PLANTED: dict[str, Bug] = {
     "replicas apply a change twice": Bug(replica, "apply_record", _apply_attributes_twice),
     "a deposed master keeps its state": Bug(Replica, "follow", _keep_what_was_not_committed, NAMES, 10),
     "late attempts are done": Bug(
-        admission, "check_connection", _forget, Size(files=0, operations=40, faults=("cut_client",)), 155
+        admission, "check_connection", _forget, Size(files=0, operations=40, faults=("cut_client",)), 78
     ),
     "a failed commit changes nothing": Bug(StateKeeper, "commit", _commit_or_not, _under(NAMES, "full_disk")),
     "a lost state stays lost": Bug(StateKeeper, "_make_again", _forget, _under(NAMES, "full_disk")),
@@ -314,7 +314,7 @@ PLANTED: dict[str, Bug] = {
         OwnCommands, "_question", _ask_again_without_bytes, OWN_CUT_OFF
     ),
     "holes leave patches": Bug(overlays, "without", lambda packed, *_: packed, OVERLAYS, 10),
-    "a mount forgets its own patches": Bug(InodeState, "committed_overlay", _forget, OVERLAYS, 38),
+    "a mount forgets its own patches": Bug(InodeState, "committed_overlay", _forget, OVERLAYS, 75),
     "lost changes are not told": Bug(SessionEvents, "on_lost", _forget, MISSES_A_MASTER),
     "bytes that could not be saved are dropped": Bug(
         FileWriter, "_take_back_failed", _drop_failed, _under(CONTENT, "full_disk"), 16
