@@ -5,7 +5,6 @@ milliseconds, so it is repeated far more often than in `make bench-peers`.
 """
 
 import argparse
-import mmap
 import os
 import shutil
 import signal
@@ -13,29 +12,22 @@ import statistics
 import subprocess
 import sys
 import tempfile
-import time
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from benches import programs, results
+from benches.fsbench import timed
 from benches.peers.systems import running
 
 FILES = 2000
-_WARM_BYTES = 256 << 20
 
 
 def _list_cold_s(folder: Path) -> float:
     """As the row of fsbench.py."""
-    os.sync()
-    Path("/proc/sys/vm/drop_caches").write_text("3", encoding="ascii")
-    with mmap.mmap(-1, _WARM_BYTES) as memory:
-        for at in range(0, _WARM_BYTES, mmap.PAGESIZE):
-            memory[at] = 1
-    began_s = time.perf_counter()
-    found = [entry.stat() for entry in os.scandir(folder)]
-    length_s = time.perf_counter() - began_s
+    found: list[os.stat_result] = []
+    length_s = timed(lambda: found.extend([entry.stat() for entry in os.scandir(folder)]), cold=True)
     if len(found) != FILES:
         raise programs.BenchError(f"{folder} lists {len(found)} files, not {FILES}")
     return length_s

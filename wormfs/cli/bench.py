@@ -10,10 +10,9 @@ from pathlib import Path
 from wormfs.cli.bench_work import BLOCK_BYTES, SMALL_BYTES, WORKLOADS, Result, Worker, Workload, measure
 from wormfs.cli.mounts import kernel_mounts
 from wormfs.cli.output import print_json
-from wormfs.cli.parsing import Subparsers, command, positive_int
+from wormfs.cli.parsing import Subparsers, command, positive_int, size_bytes
 from wormfs.core.errors import NoSpaceError, NotDirectoryError
 from wormfs.core.wording import counted, human_bytes, human_latency
-from wormfs.settings.kinds import parse_size_bytes
 
 _ROW = "{:<34}{:>14}{:>10}{:>10}"
 _NOTE = (
@@ -35,18 +34,13 @@ def add_parsers(subparsers: Subparsers) -> None:
     )
     text = "or any directory; the files go into a new folder there, which is removed at the end"
     parser.add_argument("mountpoint", type=Path, metavar="MOUNTPOINT", help=text)
-    parser.add_argument("--size", type=_size, default=512 << 20, help="of the large files together (512MiB)")
+    parser.add_argument(
+        "--size", type=size_bytes, default=512 << 20, help="of the large files together (512MiB)"
+    )
     text = "small files, and random reads and writes, of all threads together (1000)"
     parser.add_argument("--files", type=positive_int(10**6), default=1000, metavar="N", help=text)
     parser.add_argument("--threads", type=positive_int(256), default=1, metavar="N", help="(1)")
     parser.add_argument("--json", action="store_true", help="for programs")
-
-
-def _size(text: str) -> int:
-    try:
-        return parse_size_bytes(text)
-    except ValueError:
-        raise argparse.ArgumentTypeError(f"expected a size such as 1GiB, not {text!r}") from None
 
 
 def _bench(arguments: argparse.Namespace) -> int:

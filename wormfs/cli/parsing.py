@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from wormfs.cli.commands import summary_of
-from wormfs.settings.kinds import parse_duration_s
+from wormfs.settings.kinds import parse_duration_s, parse_size_bytes
 
 if TYPE_CHECKING:
     Subparsers = argparse._SubParsersAction[argparse.ArgumentParser]
@@ -90,6 +90,14 @@ def positive_int(most: int) -> Callable[[str], int]:
         return int(text)
 
     return parse
+
+
+def size_bytes(text: str) -> int:
+    """An argument type: bytes, from a size such as 512KiB."""
+    try:
+        return parse_size_bytes(text)
+    except ValueError:
+        raise argparse.ArgumentTypeError(f"expected a size such as 1MiB, not {text!r}") from None
 
 
 def validity(text: str) -> int:

@@ -8,13 +8,12 @@ from wormfs.cli.connection import Target, add_cluster_options, call_master, targ
 from wormfs.cli.job_text import job_text
 from wormfs.cli.jobs import run_job
 from wormfs.cli.output import print_json, printable, table, to_plain
-from wormfs.cli.parsing import Subparsers, command, command_with_actions
+from wormfs.cli.parsing import Subparsers, command, command_with_actions, size_bytes
 from wormfs.cli.paths import places_of
 from wormfs.core.wording import counted, human_bytes
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import job_pb2, types_pb2
-from wormfs.settings.kinds import parse_size_bytes
 
 _CODECS = {
     "auto": types_pb2.CODEC_UNSPECIFIED,
@@ -47,7 +46,11 @@ def add_parsers(subparsers: Subparsers) -> None:
         "--codec", choices=_CODECS, default="auto", help="the erasure code (auto: the fastest)"
     )
     setting.add_argument(
-        "--chunk-size", type=_size, default=0, metavar="SIZE", help="longest chunk, as 512KiB (as before)"
+        "--chunk-size",
+        type=size_bytes,
+        default=0,
+        metavar="SIZE",
+        help="longest chunk, as 512KiB (as before)",
     )
     setting.add_argument(
         "--convert", action="store_true", help="also write anew what is there already, in the background"
@@ -85,13 +88,6 @@ def _policy(text: str) -> tuple[int, int]:
     if found is None:
         raise argparse.ArgumentTypeError(f"expected K+M, such as 4+2, not {text!r}")
     return int(found[1]), int(found[2])
-
-
-def _size(text: str) -> int:
-    try:
-        return parse_size_bytes(text)
-    except ValueError as error:
-        raise argparse.ArgumentTypeError(f"expected a size such as 1MiB, not {text!r}") from error
 
 
 def _set(arguments: argparse.Namespace) -> int:
