@@ -29,8 +29,9 @@ UPTIME_WANTED = 950
 WARNING_HOURS = 7 * 24
 """An account is warned if its balance lasts no longer than this."""
 READ_ONLY_HOURS = 7 * 24
+"""After so many hours in debt an account becomes read-only."""
 KEPT_HOURS = 90 * 24
-"""After so many hours in debt an account becomes read-only, and an administrator may delete its files."""
+"""After so many hours in debt an administrator may delete the account's files."""
 
 
 class Kept(NamedTuple):
