@@ -175,6 +175,17 @@ disk_health:
   smartctl: smartctl
   smart_every: 1h
 
+# Servers of many owners: docs/hosting.md. The same on every node that may be master; hosted nodes need none of it.
+hosting:
+  # true: hosted nodes get chunks of encrypted shares, prove that they keep them, and earn credits.
+  enabled: false
+  # The length of an hour for credits and reputation. Only tests and demos shorten it.
+  hour: 1h
+  # So often the master asks for a proof of each stripe on hosted disks.
+  prove_every: 4h
+  # The length of a proof's chain of hashes. Each link reads 4 KiB at a place that the link before names.
+  proof_links: 64
+
 # What follows but for `drain` counts on the master: the same on every node that may become it.
 # How long a mount may trust its caches without word from the master; also how long operations can
 # pause after a mount or the master died.

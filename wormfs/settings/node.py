@@ -19,6 +19,7 @@ from wormfs.core.limits import (
 from wormfs.core.tokens import parse_token
 from wormfs.core.types import Codec, Policy
 from wormfs.settings.alerts import AlertsConfig
+from wormfs.settings.hosting import HostingConfig
 from wormfs.settings.kinds import (
     ADDRESS,
     BOOLEAN,
@@ -272,6 +273,7 @@ class NodeConfig:
     log: LogConfig = section(LogConfig)  # noqa: RUF009
     audit: AuditConfig = section(AuditConfig)  # noqa: RUF009
     disk_health: DiskHealthConfig = section(DiskHealthConfig)  # noqa: RUF009
+    hosting: HostingConfig = section(HostingConfig)  # noqa: RUF009
     lease_s: float = setting(duration(1, 60), default=6.0)
     silent_after_s: float = setting(duration(1, 600), default=3.0)
     drain_s: float = setting(duration(0, 600), default=10.0)

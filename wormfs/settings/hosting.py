@@ -1,0 +1,16 @@
+"""`hosting:` of node.yaml: servers of many owners (docs/hosting.md)."""
+
+from dataclasses import dataclass
+
+from wormfs.settings.kinds import BOOLEAN, duration, integer
+from wormfs.settings.loader import setting
+
+
+@dataclass(frozen=True, slots=True)
+class HostingConfig:
+    """`hosting:`; config/node.yaml explains every key."""
+
+    enabled: bool = setting(BOOLEAN, default=False)
+    hour_s: float = setting(duration(0.05, 3600), default=3600.0)
+    prove_every_s: float = setting(duration(0.1, 4 * 3600), default=4 * 3600.0)
+    proof_links: int = setting(integer(0, 10_000), default=64)
