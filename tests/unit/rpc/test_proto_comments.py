@@ -30,6 +30,7 @@ from wormfs.rpc.v1 import (
     snapshot_stream_pb2,
     snapshots_pb2,
     space_pb2,
+    storage_credits_pb2,
     types_pb2,
 )
 
@@ -58,6 +59,7 @@ FILES: tuple[FileDescriptor, ...] = tuple(
         snapshot_stream_pb2,
         snapshots_pb2,
         space_pb2,
+        storage_credits_pb2,
         types_pb2,
     )
 )

@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, rebuild_pb2, replication_pb2, shares_pb2, snapshots_pb2, space_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, rebuild_pb2, replication_pb2, shares_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -166,3 +166,11 @@ SNAPSHOTS_DIFF = Method("wormfs.v1.Snapshots/Diff", snapshots_pb2.DiffRequest, s
 SNAPSHOTS_DIFF_FILE = Method("wormfs.v1.Snapshots/DiffFile", snapshots_pb2.DiffFileRequest, snapshots_pb2.DiffFileReply)
 SNAPSHOTS_RESTORE = Method("wormfs.v1.Snapshots/Restore", snapshots_pb2.RestoreRequest, snapshots_pb2.CopyProgress, server_streaming=True)
 SNAPSHOTS_CLONE = Method("wormfs.v1.Snapshots/Clone", snapshots_pb2.CloneRequest, snapshots_pb2.CopyProgress, server_streaming=True)
+STORAGECREDITS_GET_BALANCE = Method("wormfs.v1.StorageCredits/GetBalance", storage_credits_pb2.GetBalanceRequest, storage_credits_pb2.Balance)
+STORAGECREDITS_LIST_BALANCES = Method("wormfs.v1.StorageCredits/ListBalances", storage_credits_pb2.ListBalancesRequest, storage_credits_pb2.ListBalancesReply)
+STORAGECREDITS_LIST_STATEMENTS = Method("wormfs.v1.StorageCredits/ListStatements", storage_credits_pb2.ListStatementsRequest, storage_credits_pb2.ListStatementsReply)
+STORAGECREDITS_LIST_PAYMENTS = Method("wormfs.v1.StorageCredits/ListPayments", storage_credits_pb2.ListPaymentsRequest, storage_credits_pb2.ListPaymentsReply)
+STORAGECREDITS_TRANSFER = Method("wormfs.v1.StorageCredits/Transfer", storage_credits_pb2.TransferRequest, storage_credits_pb2.Payment)
+STORAGECREDITS_PURCHASE = Method("wormfs.v1.StorageCredits/Purchase", storage_credits_pb2.PurchaseRequest, storage_credits_pb2.Payment)
+STORAGECREDITS_GIVE = Method("wormfs.v1.StorageCredits/Give", storage_credits_pb2.GiveRequest, storage_credits_pb2.Payment)
+STORAGECREDITS_SET_PAYER = Method("wormfs.v1.StorageCredits/SetPayer", storage_credits_pb2.SetPayerRequest, storage_credits_pb2.SetPayerReply)

@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Share(_message.Message):
-    __slots__ = ("number", "name", "path", "unmarked_directories", "problem", "encrypted", "users")
+    __slots__ = ("number", "name", "path", "unmarked_directories", "problem", "encrypted", "users", "payer")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PATH_FIELD_NUMBER: _ClassVar[int]
@@ -15,6 +15,7 @@ class Share(_message.Message):
     PROBLEM_FIELD_NUMBER: _ClassVar[int]
     ENCRYPTED_FIELD_NUMBER: _ClassVar[int]
     USERS_FIELD_NUMBER: _ClassVar[int]
+    PAYER_FIELD_NUMBER: _ClassVar[int]
     number: int
     name: str
     path: bytes
@@ -22,7 +23,8 @@ class Share(_message.Message):
     problem: str
     encrypted: bool
     users: _containers.RepeatedCompositeFieldContainer[ShareUser]
-    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., path: _Optional[bytes] = ..., unmarked_directories: _Optional[int] = ..., problem: _Optional[str] = ..., encrypted: _Optional[bool] = ..., users: _Optional[_Iterable[_Union[ShareUser, _Mapping]]] = ...) -> None: ...
+    payer: str
+    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., path: _Optional[bytes] = ..., unmarked_directories: _Optional[int] = ..., problem: _Optional[str] = ..., encrypted: _Optional[bool] = ..., users: _Optional[_Iterable[_Union[ShareUser, _Mapping]]] = ..., payer: _Optional[str] = ...) -> None: ...
 
 class ShareUser(_message.Message):
     __slots__ = ("identity", "read_only", "uid", "gid")
@@ -37,14 +39,16 @@ class ShareUser(_message.Message):
     def __init__(self, identity: _Optional[str] = ..., read_only: _Optional[bool] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ...) -> None: ...
 
 class CreateShareRequest(_message.Message):
-    __slots__ = ("name", "path", "encrypted")
+    __slots__ = ("name", "path", "encrypted", "payer")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PATH_FIELD_NUMBER: _ClassVar[int]
     ENCRYPTED_FIELD_NUMBER: _ClassVar[int]
+    PAYER_FIELD_NUMBER: _ClassVar[int]
     name: str
     path: bytes
     encrypted: bool
-    def __init__(self, name: _Optional[str] = ..., path: _Optional[bytes] = ..., encrypted: _Optional[bool] = ...) -> None: ...
+    payer: str
+    def __init__(self, name: _Optional[str] = ..., path: _Optional[bytes] = ..., encrypted: _Optional[bool] = ..., payer: _Optional[str] = ...) -> None: ...
 
 class ListSharesRequest(_message.Message):
     __slots__ = ()
