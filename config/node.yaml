@@ -40,6 +40,7 @@ listen: 127.0.0.1:7400
 
 # What `wormfs token create --role node` printed there: it lets this node in, once. The line may stay.
 # With the engine etcd it needs no `join`: the token is shown to the nodes beside etcd's members.
+# Else, without `join`, the node finds the token's cluster on the local network (docs/discovery.md).
 # join_token: worm1....
 
 # Read when the first node forms the cluster.
@@ -179,6 +180,8 @@ disk_health:
 hosting:
   # true: hosted nodes get chunks of encrypted shares, prove that they keep them, and earn credits.
   enabled: false
+  # With `enabled`: announce this server on the local network, so that a token is enough to join (docs/discovery.md).
+  announce: true
   # The length of an hour for credits and reputation. Only tests and demos shorten it.
   hour: 1h
   # So often the master asks for a proof of each stripe on hosted disks.

@@ -3,7 +3,7 @@
 import signal
 import subprocess
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +17,9 @@ NODE = str(Path(sys.executable).parent / "wormfs-node")
 
 class Server:
     """One `wormfs-node` with everything in a folder of its own. `given`: more of its configuration."""
+
+    within: Sequence[str] = ()
+    """What to put before its command, such as NetHosts.within()."""
 
     def __init__(self, folder: Path, name: str, address: str, given: Mapping[str, Any]) -> None:
         self.folder = folder / name
@@ -45,7 +48,7 @@ class Server:
         """
         self._before = self._served()
         with self.log.open("ab") as log:
-            command = [NODE, "--config", str(self.config), *arguments]
+            command = [*self.within, NODE, "--config", str(self.config), *arguments]
             self._process = subprocess.Popen(command, stdout=log, stderr=log)
         if wait:
             self.wait_served()

@@ -14,6 +14,7 @@ from typing import TypeVar
 import trio
 from google.protobuf.message import Message
 
+from wormfs.cli.nearby import find_again
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.client.renewal import show_identity
@@ -49,12 +50,15 @@ def add_cluster_options(parser: argparse.ArgumentParser) -> None:
     group.add_argument("--config", metavar="FILE", type=Path, help="a client.yaml")
 
 
-def target_of(arguments: argparse.Namespace) -> Target:
+def target_of(arguments: argparse.Namespace, wait_s: float = 0.0) -> Target:
     """The cluster that the options, the environment or a config file name. Raises ConfigError.
 
-    From now on this process shows the machine's identity.
+    A machine that joined without addresses looks on the local network for up to `wait_s`, and may raise
+    UnavailableError. From now on this process shows the machine's identity.
     """
-    config = load_client_config(cluster=arguments.cluster, config=arguments.config)
+    config = load_client_config(
+        cluster=arguments.cluster, config=arguments.config, find=lambda read: find_again(read, wait_s)
+    )
     trio.run(show_identity, config)
     return Target(tuple(config.cluster), config.options.deadline_s)
 

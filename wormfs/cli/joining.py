@@ -8,18 +8,26 @@ from pathlib import Path
 
 import trio
 
+from wormfs.cli.nearby import find_by_token
 from wormfs.client.joining import Joiner, join
 from wormfs.core.errors import ConfigError, NotPermittedError
 from wormfs.core.identities import Kind
 from wormfs.core.tokens import parse_token
+from wormfs.hosting.discovery import note_found
 from wormfs.security.credentials import Credentials, has_identity
-from wormfs.settings.client import SYSTEM_FILE, identity_folders, load_client_config
+from wormfs.settings.client import SYSTEM_FILE, ClientConfig, identity_folders, load_client_config
 
 
 def join_cluster(arguments: argparse.Namespace) -> None:
     """Use the token of `--join`, and keep the identity for later commands. Raises WormError."""
     token = parse_token(arguments.join)
-    config = load_client_config(cluster=arguments.cluster, config=arguments.config)
+    nearby: list[str] = []
+
+    def find(_: ClientConfig) -> tuple[str, ...]:
+        nearby.extend(find_by_token(token, arguments.wait))
+        return tuple(nearby)
+
+    config = load_client_config(cluster=arguments.cluster, config=arguments.config, find=find)
     folder = identity_folders(config)[0]
 
     async def work() -> Credentials:
@@ -27,6 +35,8 @@ def join_cluster(arguments: argparse.Namespace) -> None:
 
     try:
         found = trio.run(work)
+        if nearby:
+            note_found(folder, nearby)
     except NotPermittedError as error:
         if not has_identity(folder):
             raise
@@ -35,7 +45,9 @@ def join_cluster(arguments: argparse.Namespace) -> None:
     except OSError as error:
         raise ConfigError(f"the identity cannot be kept in {folder}: {error.strerror}") from None
     print(f"this machine is {found.identity.short} now (identity in {folder})")
-    if config.identity is None:
+    if nearby:
+        print(f"found the cluster on the local network: {', '.join(nearby)}")
+    elif config.identity is None:
         remember(config.cluster, folder.with_name("client.yaml"))
 
 

@@ -60,6 +60,7 @@ def add_parsers(subparsers: Subparsers) -> None:
             "wormfs mount /mnt/wormfs",
             "wormfs mount /mnt/wormfs --cluster host1:7400,host2:7400",
             "wormfs mount /mnt/wormfs --cluster host1:7400 --join TOKEN   # the first time on this machine",
+            "wormfs mount /mnt/wormfs --join TOKEN   # the same, if a server with hosting is on this network",
         ),
     )
     mounting.add_argument("mountpoint", metavar="MOUNTPOINT", help="a directory")
@@ -105,9 +106,10 @@ def run_mount(arguments: argparse.Namespace) -> int:
     point = _usable_point(arguments.mountpoint)
     if arguments.join:
         join_cluster(arguments)
-    target = target_of(arguments)  # reports a wrong configuration before the mount process starts
+    target = target_of(arguments, arguments.wait)  # reports a wrong configuration before the process starts
     if arguments.wait > 0:
         wait_for_master(target, arguments.wait)
+    arguments.cluster = ",".join(target.addresses)  # they may have been found on the local network
     given = _process_command(arguments, point)
     log_file = _log_file(arguments.log_file, point)
     with _alone_at(point) as lock:
@@ -233,8 +235,7 @@ def _alone_at(point: Path) -> Iterator[int | None]:
 def _process_command(arguments: argparse.Namespace, point: Path) -> list[str]:
     # -P: without it, Python would import modules from the current folder, where anybody may put some.
     made = [sys.executable, "-P", "-m", "fuse_client", str(point), "--log-level", arguments.log_level]
-    if arguments.cluster is not None:
-        made += ["--cluster", arguments.cluster]
+    made += ["--cluster", arguments.cluster]
     if arguments.config is not None:
         made += ["--config", str(arguments.config.absolute())]
     if arguments.read_only:

@@ -20,6 +20,7 @@ from wormfs.node.logging import set_up_logging
 from wormfs.node.node import run_node
 from wormfs.node.replica_role import etcd_options
 from wormfs.node.trust.lost_authority import replace_lost_authority
+from wormfs.node.trust.nearby import announce_server
 from wormfs.rpc.memory import collect_rarely, raise_mmap_threshold
 from wormfs.settings.loader import Override
 from wormfs.settings.node import ENVIRONMENT_PREFIX, NodeConfig, load_node_config
@@ -127,6 +128,7 @@ async def _serve(config: NodeConfig) -> None:
         async with trio.open_nursery() as nursery:
             stop = trio.CancelScope()
             nursery.start_soon(_stop_on_signal, signals, stop)
+            nursery.start_soon(announce_server, config)  # not in run_node, which the simulator runs, too
             with stop:
                 await run_node(config)
             nursery.cancel_scope.cancel()

@@ -13,6 +13,7 @@ import trio
 from wormfs.audit.sending import Sender
 from wormfs.audit.trail import NO_TRAIL, FileTrail, Trail
 from wormfs.core.errors import DataLossError, WrongClusterError
+from wormfs.hosting.discovery import note_found
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.admin_process import keep_admin_running
 from wormfs.node.chunks.disks import NodeDisks
@@ -26,6 +27,7 @@ from wormfs.node.trust.first_start import own_credentials
 from wormfs.node.trust.going_over import follow_closing
 from wormfs.node.trust.joining import join_with_token
 from wormfs.node.trust.lost_authority import refuse_lost_identity
+from wormfs.node.trust.nearby import with_found_cluster
 from wormfs.node.trust.upkeep import IdentityUpkeep
 from wormfs.rpc.registry import Registry
 from wormfs.security.credentials import Credentials, use
@@ -45,6 +47,7 @@ async def run_node(config: NodeConfig) -> None:
     Raises ConfigError, WrongClusterError, DiskError and similar errors when the node cannot start or the
     master refuses it.
     """
+    given, config = config, await with_found_cluster(config)
     disks = NodeDisks(config)
     trail = open_trail(config)
     try:
@@ -52,6 +55,8 @@ async def run_node(config: NodeConfig) -> None:
         cluster_id = next((disk.cluster_id for disk in disks.disks if disk.cluster_id), "")
         await join_with_token(config, cluster_id)
         credentials = own_credentials(config, cluster_id, datetime.datetime.now(datetime.UTC))
+        if credentials is not None and config is not given:
+            note_found(credentials.folder, config.join)
         use(credentials)
         await IdentityUpkeep(config).wait_usable()
         await _Node(config, disks, credentials, trail).run()

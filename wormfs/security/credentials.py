@@ -7,6 +7,7 @@
 | `authority.pem` | only on nodes that may be master: private key and certificate of the cluster's authority |
 | `open` | exists while the cluster is open: it may have nodes without an identity, which speak no TLS |
 | `joining.pem` | only while the machine joins: its private key |
+| `found-nearby` | only if the machine joined without addresses: where it found the cluster last |
 | `unknown-to-cluster` | exists while the authority replaces a lost one, and the metadata do not name it yet |
 
 Only their owner may read the files with private keys. The folder is on no disk of a node, and in no backup.

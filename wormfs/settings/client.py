@@ -6,8 +6,8 @@ WORMFS_CLUSTER variable, the file of `--config`, ~/.config/wormfs/client.yaml,
 """
 
 import os
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from wormfs.core.errors import ConfigError
@@ -113,9 +113,11 @@ def load_client_config(
     metrics: str | None = None,
     environment: Mapping[str, str] | None = None,
     system_file: Path = SYSTEM_FILE,
+    find: Callable[[ClientConfig], tuple[str, ...]] = lambda _: (),
 ) -> ClientConfig:
     """The client's configuration; `cluster`, `config` and `metrics` are the flags, None where not given.
 
+    `find` returns the cluster's addresses if no source names any.
     Raises ConfigError when a source is wrong or no source names a cluster.
     """
     env = os.environ if environment is None else environment
@@ -137,8 +139,9 @@ def load_client_config(
         strict_environment=False,
         overrides=overrides,
     )
-    if made.cluster:
-        return made
+    cluster_addresses = made.cluster or find(made)
+    if cluster_addresses:
+        return replace(made, cluster=cluster_addresses)
     looked = config or f"{user_file(env)} or {system_file}"
     raise ConfigError(
         "no cluster is named: give --cluster ADDR[,ADDR], set WORMFS_CLUSTER, "

@@ -11,6 +11,7 @@ class HostingConfig:
     """`hosting:`; config/node.yaml explains every key."""
 
     enabled: bool = setting(BOOLEAN, default=False)
+    announce: bool = setting(BOOLEAN, default=True)
     hour_s: float = setting(duration(0.05, 3600), default=3600.0)
     prove_every_s: float = setting(duration(0.1, 4 * 3600), default=4 * 3600.0)
     proof_links: int = setting(integer(0, 10_000), default=64)

@@ -37,6 +37,7 @@ from wormfs.settings.loader import Override, load, read_secret, section, setting
 from wormfs.settings.metrics import MetricsConfig
 
 ENVIRONMENT_PREFIX = "WORMFS_NODE_"
+DEFAULT_LISTEN = "127.0.0.1:7400"
 _UNIX_PATH_MAX_BYTES = 107  # sun_path of unix(7), without its NUL
 _ETCD_HOST = re.compile(r"[A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\]")  # what a member's name in etcd may hold
 _CODECS = {"auto": Codec.UNSPECIFIED, "zfec": Codec.ZFEC, "isal": Codec.ISAL_CAUCHY}
@@ -256,7 +257,7 @@ class NodeConfig:
     mounted_disks: bool = setting(BOOLEAN, default=True)
     home: Path | None = setting(optional(PATH), default=Path("/var/lib/wormfs"))  # noqa: RUF009
     name: str = setting(FULL_TEXT, default="")
-    listen: str = setting(ADDRESS, default="127.0.0.1:7400")
+    listen: str = setting(ADDRESS, default=DEFAULT_LISTEN)
     advertise: str = setting(optional(ADDRESS), default="")
     unix_socket: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
     grpc_listen: str = setting(optional(ADDRESS), default="")
@@ -321,13 +322,11 @@ class NodeConfig:
             parse_token(self.join_token)
         except InvalidError as error:
             raise ConfigError(f"join_token: {error.message}") from None
-        if self.is_master:
-            raise ConfigError("join_token needs `join` too: addresses of nodes that are in the cluster")
 
     @property
     def is_master(self) -> bool:
-        """The embedded engine's first node, without `join`, holds the metadata."""
-        return not self.join and self.metadata.engine == "embedded"
+        """The embedded engine's first node, without `join` and without a token, holds the metadata."""
+        return not self.join and not self.join_token and self.metadata.engine == "embedded"
 
     @property
     def security_folder(self) -> Path | None:

@@ -6,6 +6,7 @@ import trio
 
 from wormfs.core.errors import ConfigError, WormError, WrongClusterError
 from wormfs.etcd.client import EtcdClient
+from wormfs.hosting.discovery import FOUND_FILE
 from wormfs.metadata.etcd_seed import refuse_log
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import REPLICA_COPIES
@@ -26,8 +27,8 @@ async def restore_metadata(config: NodeConfig, file: Path) -> Backup:
     """
     if config.metadata.engine == "embedded" and not config.is_master:
         raise ConfigError(
-            "this node has `join` addresses: another one keeps the metadata; restore there, or take `join` "
-            "out of the configuration"
+            "this node has `join` addresses or a token: another one keeps the metadata; restore there, or "
+            "take `join` and `join_token` out of the configuration"
         )
     backup = await trio.to_thread.run_sync(check_backup, file)
     with disks_of(config) as disks:
@@ -48,6 +49,8 @@ async def restore_metadata(config: NodeConfig, file: Path) -> Backup:
             await with_etcd(config, lambda client: _restore_with_etcd(config, file, disks, client))
         else:
             await _install(file, disks, config.policy.policy().m + 1)
+    if config.security_folder is not None:  # this node must not search for another one with the metadata
+        (config.security_folder / FOUND_FILE).unlink(missing_ok=True)
     NodeDisks(config).forget_missing()  # the disks with the old metadata are not needed any more
     return backup
 

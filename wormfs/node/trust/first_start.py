@@ -12,6 +12,7 @@ from pathlib import Path
 from wormfs.core.errors import ConfigError, InvalidError, WrongClusterError
 from wormfs.core.identities import Identity, Kind
 from wormfs.node.trust.file_records import note_certificate
+from wormfs.node.trust.joining import has_joined
 from wormfs.security.authority import Authority
 from wormfs.security.credentials import Credentials, has_identity
 from wormfs.security.offline import give_identity
@@ -37,6 +38,11 @@ def own_credentials(config: NodeConfig, cluster_id: str, now: datetime.datetime)
             raise WrongClusterError(
                 f"this node's disks belong to cluster {cluster_id}, and its identity in {folder} to {own}: "
                 f"bring the right disks, or move {folder} away and join the disks' cluster with a token"
+            )
+        if not cluster_id and config.is_master and has_joined(folder):
+            raise ConfigError(
+                f"this node joined cluster {own} with a token, so it forms no cluster of its own: "
+                f"set `join`, or move {folder} away"
             )
         if cluster_id or not config.is_master or not was_formed(folder):
             return found

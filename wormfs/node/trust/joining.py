@@ -45,6 +45,17 @@ async def _join_founder(config: NodeConfig, folder: Path) -> None:
     await _join_patiently(Joiner(NO_TOKEN, Kind.NODE, config.name), [address], folder)
 
 
+def has_joined(folder: Path) -> bool:
+    """Whether this folder has an identity that a join token gave."""
+    return has_identity(folder) and (folder / _JOINED_WITH).exists()
+
+
+def has_used_token(config: NodeConfig) -> bool:
+    """Whether this server got its identity with the configured token."""
+    folder, number = config.security_folder, parse_token(config.join_token).number
+    return folder is not None and has_joined(folder) and (folder / _JOINED_WITH).read_text("ascii") == number
+
+
 async def join_with_token(config: NodeConfig, cluster_id: str) -> None:
     """Use the configured token, unless this server did so before. The first servers need none.
 
@@ -61,8 +72,7 @@ async def join_with_token(config: NodeConfig, cluster_id: str) -> None:
             "join_token: `home` is empty, so there is no place for an identity: set `security.folder`"
         )
     token = parse_token(config.join_token)
-    used = folder / _JOINED_WITH
-    if has_identity(folder) and used.exists() and used.read_text(encoding="ascii") == token.number:
+    if has_used_token(config):
         return
     joiner = Joiner(token, Kind.NODE, proper_name(config.name), cluster_id)
     try:
@@ -73,7 +83,7 @@ async def join_with_token(config: NodeConfig, cluster_id: str) -> None:
         log.warning("the identity of this node stays as it is: %s", error.message)
     else:
         log.info("%s has its identity, of cluster %s", config.name, credentials.identity.cluster_id)
-    write_file(used, token.number.encode())
+    write_file(folder / _JOINED_WITH, token.number.encode())
 
 
 async def _join_patiently(joiner: Joiner, addresses: list[str], folder: Path) -> Credentials:

@@ -1,0 +1,96 @@
+"""A node on the local network: a server announces itself, and a node without `join` finds the servers."""
+
+import dataclasses
+import logging
+import socket
+from contextlib import suppress
+from ipaddress import IPv4Address
+
+import trio
+
+from wormfs.core.errors import UnavailableError
+from wormfs.core.identities import Kind
+from wormfs.core.lasting import Lasting
+from wormfs.core.tokens import parse_token
+from wormfs.hosting.discovery import Wanted, find_servers, last_found
+from wormfs.node.trust.joining import has_used_token
+from wormfs.security.credentials import Credentials, own
+from wormfs.settings.node import DEFAULT_LISTEN, NodeConfig, host_of
+
+_LOOK_S = 0.5
+_ADVICE = "or give its address with --join HOST:PORT"
+log = logging.getLogger(__name__)
+
+
+async def with_found_cluster(config: NodeConfig) -> NodeConfig:
+    """The configuration with the addresses of the cluster in `join`; `config` itself if it needs none.
+
+    A new node raises UnavailableError if it finds no server. A node that has joined waits for one.
+    """
+    folder = config.security_folder
+    if config.join or config.metadata.engine != "embedded" or folder is None:
+        return config
+    last = last_found(folder)
+    if config.join_token and not has_used_token(config):
+        try:
+            found = await find_servers(Wanted(authority_sha256=parse_token(config.join_token).authority))
+        except UnavailableError as error:
+            raise UnavailableError(f"{error.message}, {_ADVICE}") from None
+    elif config.join_token or last is not None:
+        found = await _wait_found(Wanted(trusted_pem=Credentials(folder).trusted_pem), last or [])
+    else:
+        return config
+    log.info("found the cluster on the local network: %s", ", ".join(found))
+    return dataclasses.replace(config, join=tuple(found), listen=_listen_address(config, found[0]))
+
+
+async def _wait_found(wanted: Wanted, last: list[str]) -> list[str]:
+    waiting = Lasting()
+    while True:
+        try:
+            return await find_servers(wanted, last=last)
+        except UnavailableError as error:
+            if waiting.is_news(error.message):
+                log.warning("waiting to join the cluster: %s, %s", error.message, _ADVICE)
+
+
+def _listen_address(config: NodeConfig, server: str) -> str:
+    """No other machine reaches the default of `listen`: take this machine's address towards the server."""
+    if config.listen != DEFAULT_LISTEN or config.advertise:
+        return config.listen
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        sock.connect((host_of(server), 1))  # sends nothing
+        return f"{sock.getsockname()[0]}:{config.listen.rpartition(':')[2]}"
+
+
+async def announce_server(config: NodeConfig) -> None:
+    """With hosting on, announce this node if it is a trusted server, until cancelled. Failures are logged."""
+    if not (config.hosting.enabled and config.hosting.announce):
+        return
+    address = config.advertise or config.listen
+    hosts = await _ipv4_addresses(host_of(address))
+    if not hosts:
+        log.info("this server is not announced by mDNS: %s is no IPv4 address of a network", address)
+        return
+    while (credentials := own()) is None:  # noqa: ASYNC110 - the node gets its identity beside this task
+        await trio.sleep(_LOOK_S)
+    if credentials.identity.kind is not Kind.NODE:
+        return
+    from wormfs.hosting import mdns  # noqa: PLC0415 - a slow import
+
+    host = next((each.ip for each in mdns.own_interfaces() if each.ip in hosts), None)
+    if host is None:
+        log.info("this server is not announced by mDNS: %s is no address of this machine", address)
+        return
+    try:
+        await mdns.announce(host, int(address.rpartition(":")[2]))
+    except OSError as error:
+        log.warning("this server is not announced by mDNS, so machines need its address to join: %s", error)
+
+
+async def _ipv4_addresses(host: str) -> list[IPv4Address]:
+    """What a host name or address stands for, without loopback."""
+    with suppress(OSError):
+        found = [IPv4Address(each[4][0]) for each in await trio.socket.getaddrinfo(host, 0, socket.AF_INET)]
+        return [each for each in found if not each.is_loopback]
+    return []
