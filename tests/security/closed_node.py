@@ -7,7 +7,7 @@ import os
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -96,7 +96,8 @@ class ClosedNode:
         return len(os.listdir(f"/proc/{self.process.pid}/fd"))
 
 
-def _free_ports(count: int) -> list[int]:
+def free_ports(count: int) -> list[int]:
+    """Ports of 127.0.0.1 that nobody listens on now."""
     with contextlib.ExitStack() as stack:
         probes = [stack.enter_context(socket.socket()) for _ in range(count)]
         for probe in probes:
@@ -105,12 +106,15 @@ def _free_ports(count: int) -> list[int]:
 
 
 @contextlib.contextmanager
-def closed_node(folder: Path, *, disks: int = 1, local: bool = True) -> Iterator[ClosedNode]:
+def closed_node(
+    folder: Path, *, disks: int = 1, local: bool = True, more: Mapping[str, object] | None = None
+) -> Iterator[ClosedNode]:
     """Start a node that forms a closed cluster in `folder`. Policy: (disks - 1)+1; 1+0 on one disk.
 
     `local=False`: it has no unix socket, so mounts of this machine show their identity as others do.
+    `more`: other settings.
     """
-    streams, grpc = (f"127.0.0.1:{port}" for port in _free_ports(2))
+    streams, grpc = (f"127.0.0.1:{port}" for port in free_ports(2))
     settings = {
         "home": folder / "home",
         "security.folder": folder / "security",
@@ -119,6 +123,7 @@ def closed_node(folder: Path, *, disks: int = 1, local: bool = True) -> Iterator
         "grpc_listen": grpc,
         "policy.k": max(1, disks - 1),
         "policy.m": min(1, disks - 1),
+        **(more or {}),
     }
     command = [_NODE, "--name", "node-1", "--listen", streams]
     for number in range(1, disks + 1):

@@ -24,7 +24,7 @@ from wormfs.cli.node_config import SYSTEM_FILE
 from wormfs.cli.output import print_json, to_plain
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.status import STATUS_LIMIT_S, ask_status, status_json
-from wormfs.client.master.search import usable_addresses
+from wormfs.client.master.search import trusted_nodes, usable_addresses
 from wormfs.core.errors import ConfigError, ExistsError, WormError
 from wormfs.core.wording import counted, human_bytes
 from wormfs.metrics.report import machine_facts, plain_settings
@@ -146,7 +146,7 @@ async def _add_cluster(archive: _Archive, addresses: Sequence[str]) -> None:
     with archive.trying("status.json"):
         status = await ask_status(addresses, STATUS_LIMIT_S)
         archive.add_json("status.json", status_json(status))
-        nodes = {node.name: usable_addresses(node) for node in status.map.nodes}
+        nodes = {node.name: usable_addresses(node) for node in trusted_nodes(status.map)}
     async with trio.open_nursery() as nursery:
         for name, reached in nodes.items():
             nursery.start_soon(_add_node, archive, archive.folder_of(name), reached)

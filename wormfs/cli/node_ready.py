@@ -38,10 +38,10 @@ def add_ready_parser(actions: Subparsers) -> None:
 
 
 def reasons_to_wait(status: cluster_pb2.StatusReply, names: Sequence[str]) -> list[str]:
-    """Why these nodes are not ready, a line for each reason. Without `names`: all nodes."""
+    """Why these nodes are not ready, a line for each reason. Without `names`: all trusted nodes."""
     if not status.master:
         return list(status.warnings) or ["the cluster has no master"]
-    nodes = {node.name: node for node in status.map.nodes if node.name in names or not names}
+    nodes = {node.name: node for node in status.map.nodes if node.name in names or not (names or node.owner)}
     others = [node for node in status.map.nodes if node.name not in nodes]
     elsewhere = _hosts(others) - _hosts(list(nodes.values()))
     reasons = [f"the cluster has no node {name}" for name in names if name not in nodes]

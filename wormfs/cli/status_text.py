@@ -160,7 +160,7 @@ def _node_table(reply: cluster_pb2.StatusReply, *, old: bool) -> str:
             "SUSPECTED" if node.suspected else "online" if node.online else "OFFLINE",
             "master" if node.master else copies.get(node.name, ""),
             f"{node.load:.2f}" if node.online and not old else "",
-            next((address for address in node.addresses if not address.startswith("unix:")), ""),
+            next((each.rpartition("@")[2] for each in node.addresses if not each.startswith("unix:")), ""),
             node.grpc_address,
             node.version,
         ]

@@ -15,7 +15,12 @@ from wormfs.rpc.v1 import enrollment_pb2 as pb
 _USE = {
     Kind.NODE: "on the new server:  wormfs-node --config FILE --join TOKEN",
     Kind.CLIENT: "on that machine:  wormfs mount --cluster HOST:PORT --join TOKEN /mnt/wormfs",
+    Kind.HOST: "on the owner's machine:  wormfs-node --config FILE --join TOKEN",
 }
+_NO_OWNER = (
+    "this node will be its own owner: if one person has several nodes, name the person with --owner, or that "
+    "person can hold more chunks of a stripe than the cluster can spare"
+)
 
 
 def add_parsers(subparsers: Subparsers) -> None:
@@ -30,12 +35,17 @@ def add_parsers(subparsers: Subparsers) -> None:
             "wormfs token create --role client",
             "wormfs token create --role node --name server-4 --valid 1h",
             "wormfs token create --share photos --read-only",
+            "wormfs token create --role host --owner anna",
         ],
     )
     add_cluster_options(create)
     create.add_argument(
-        "--role", choices=[*_USE], default=Kind.CLIENT, help="node: serves disks; client: mounts (client)"
+        "--role",
+        choices=[*_USE],
+        default=Kind.CLIENT,
+        help="node: serves disks; client: mounts; host: keeps encrypted chunks, and is not trusted (client)",
     )
+    create.add_argument("--owner", default="", metavar="USER", help="with --role host: who owns the node")
     create.add_argument("--name", default="", help="the machine's name in the cluster (that of its host)")
     create.add_argument(
         "--valid", type=validity, default=86400, metavar="TIME", help="until when it can be used (24h)"
@@ -68,10 +78,13 @@ def _create(arguments: argparse.Namespace) -> int:
         name=arguments.name,
         share=arguments.share,
         read_only=arguments.read_only,
+        owner=arguments.owner.removeprefix(f"{Kind.USER}/"),
     )
     reply = call_any_node(target_of(arguments), methods.ENROLLMENT_CREATE_TOKEN, request)
     print(reply.text)
     print(f"\nfor one {kind}, until {time_text(reply.token.until_ns)}; {_USE[kind]}", file=sys.stderr)
+    if kind is Kind.HOST and not arguments.owner:
+        print(_NO_OWNER, file=sys.stderr)
     return 0
 
 

@@ -40,6 +40,8 @@ class Permission(Flag):
     """Be a node of the cluster. Nodes have all other permissions, too."""
     ENROLL = auto()
     """Ask for an identity with a join token, or for a newer certificate. Everybody may do that."""
+    HOST = auto()
+    """Register with the master, and report on the own disks: all that a hosted node may do."""
 
 
 EVERYTHING = ~Permission(0)
@@ -48,6 +50,7 @@ _FILES = Permission.READ | Permission.WRITE | Permission.MOUNT
 _OF_ORDINARY_USERS = (
     Permission.CONNECT | Permission.READ | Permission.WRITE | Permission.VIEW | Permission.ENROLL
 )
+_OF_HOSTED_NODES = Permission.CONNECT | Permission.ENROLL | Permission.HOST
 _OF_ROLES = {
     Role.NONE: _NOTHING,
     Role.VIEWER: Permission.VIEW,
@@ -205,6 +208,8 @@ def _identified(principal: Principal, identity: Identity, table: AccessTable) ->
         return replace(principal, user=None, permissions=_NOTHING, grants={})
     if identity.kind is Kind.NODE:
         return replace(principal, user=None, permissions=EVERYTHING)
+    if identity.kind is Kind.HOST:  # no entry in the table gives it more
+        return replace(principal, user=None, permissions=_OF_HOSTED_NODES, grants={})
     permissions = Permission.CONNECT | Permission.ENROLL | _OF_ROLES[rights.role]
     if rights.all_files or rights.shares:
         permissions |= Permission.READ
@@ -236,6 +241,8 @@ def _refusal(principal: Principal) -> str:
             return f"{principal.short} has no access any more"
         if not principal.permissions:
             return f"{principal.short} was revoked: join the cluster again with a new token"
+        if parse_identity(principal.identity).kind is Kind.HOST:
+            return f"{principal.short} is a hosted node, and may only keep chunks"
         return f"{principal.short} may not do this: an administrator can give it more rights"
     if principal.user is not None:
         return f"user {principal.user.uid} may not do this: run the command as root"

@@ -17,6 +17,9 @@ Format, big endian: number of the key (4 bytes) and share (4), then proofs of 16
 BLAKE2b of these, the inode that names the chunks (8), the id of the stripe (8), a place (8), and
 `client/laptop`. The first proof has place 0, and lets its owner read. If the owner may write, one follows for
 each chunk: its place is 1 + the chunk's index (4), and the disk (4).
+
+A hosted node gets keys of its own (`key_of_host`), so it can make no capability for another node. A proof for
+reading, and one for writing if need be, follow with that key for each chunk on a hosted node.
 """
 
 import hmac
@@ -34,6 +37,7 @@ _KEY_LASTS_NS = 12 * 3600 * 10**9
 _HEAD = struct.Struct("!II")
 _CHUNK = struct.Struct("!QQII")
 _PROOF_BYTES = 16
+_CAPABILITY_MAX_BYTES = _HEAD.size + (1 + 3 * STRIPE_WIDTH_MAX) * _PROOF_BYTES
 
 
 def needs_key(table: AccessTable, made_ns: int, now_ns: int) -> bool:
@@ -55,18 +59,35 @@ def key_in_use(keys: Sequence[CapabilityKey]) -> CapabilityKey:
     return keys[-2:][0]
 
 
+def key_of_host(key: CapabilityKey, node_name: str) -> CapabilityKey:
+    """What a hosted node gets instead of `key`."""
+    secret = blake2b(node_name.encode(), key=key.secret, person=b"wormfs host", digest_size=32).digest()
+    return CapabilityKey(key.number, secret)
+
+
 def issue(
-    key: CapabilityKey, identity: str, share: int, file: int, stripe_id: int, *, disks: Sequence[int] = ()
+    key: CapabilityKey,
+    identity: str,
+    share: int,
+    file: int,
+    stripe_id: int,
+    *,
+    disks: Sequence[int] = (),
+    hosts: Sequence[str] = (),
 ) -> bytes:
     """A capability for the chunks of one stripe. `file`: the inode that names them (core/owners.py).
 
     `disks`: where the identity may write them, in their order; it may always read them. Equal arguments give
-    equal capabilities.
+    equal capabilities. `hosts`: for each chunk the name of its hosted node, or "".
     """
     head = _HEAD.pack(key.number, share)
     places = [(0, 0), *enumerate(disks, 1)]
+    keyed = [(key, place) for place in places]
+    for index, host in enumerate(hosts, 1):
+        if host:
+            keyed += [(key_of_host(key, host), place) for place in (places[0], *places[index : index + 1])]
     return head + b"".join(
-        [_proof(key.secret, head, identity, _CHUNK.pack(file, stripe_id, *place)) for place in places]
+        [_proof(each.secret, head, identity, _CHUNK.pack(file, stripe_id, *place)) for each, place in keyed]
     )
 
 
@@ -86,21 +107,25 @@ def check(
     CapabilityError.
     """
     index, disk = (write[0] + 1, write[1]) if write is not None else (0, 0)
-    begin = _HEAD.size + index * _PROOF_BYTES
-    head, proof = capability[: _HEAD.size], capability[begin : begin + _PROOF_BYTES]
-    if index <= STRIPE_WIDTH_MAX and len(proof) == _PROOF_BYTES:
+    head = capability[: _HEAD.size]
+    if index <= STRIPE_WIDTH_MAX and _HEAD.size < len(capability) <= _CAPABILITY_MAX_BYTES:
         number, share = _HEAD.unpack(head)
         secret = next((key.secret for key in keys if key.number == number), None)
         chunk = _CHUNK.pack(file, stripe_id, index, disk)
         if (
             secret is not None
-            and hmac.compare_digest(proof, _proof(secret, head, identity, chunk))
+            and _has_proof(capability, _proof(secret, head, identity, chunk))
             and share in grants
             and (write is None or not grants[share].read_only)
         ):
             return
     doing = "read chunks" if write is None else f"write chunk {write[0]} on disk {write[1]},"
     raise CapabilityError(f"{identity} may not {doing} of stripe {stripe_id} of inode {file}")
+
+
+def _has_proof(capability: bytes, proof: bytes) -> bool:
+    begins = range(_HEAD.size, len(capability), _PROOF_BYTES)
+    return any(hmac.compare_digest(capability[at : at + _PROOF_BYTES], proof) for at in begins)
 
 
 def _proof(secret: bytes, head: bytes, identity: str, chunk: bytes) -> bytes:

@@ -6,6 +6,9 @@ client may do only what the access table grants it (core/rights.py): a node whos
 client refuses it.
 
 A person or program with an account (core/accounts.py) is `user/anna`; with an API key `user/anna/backup`.
+
+A hosted node (docs/hosting.md) of that account is `host/anna/box`; one that is its own owner is `host/box`.
+In the cluster's list of nodes, this text is the name of a hosted node. So the name says who owns the node.
 """
 
 import re
@@ -16,7 +19,7 @@ from wormfs.core.errors import InvalidError
 
 _NAME_MAX = 63
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
-_URI = re.compile(r"wormfs://([0-9a-z-]{1,64})/(node|client|user)/([^?]+)(\?restricted)?")
+_URI = re.compile(r"wormfs://([0-9a-z-]{1,64})/(node|client|user|host)/([^?]+)(\?restricted)?")
 _NO_CLUSTER = "-"
 
 
@@ -27,6 +30,8 @@ class Kind(StrEnum):
     CLIENT = "client"
     USER = "user"
     """No machine: it has no certificate."""
+    HOST = "host"
+    """A hosted node: it keeps encrypted chunks, and is trusted with nothing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +45,10 @@ class Identity:
     """It has no rights but those that the access table names."""
 
     def __post_init__(self) -> None:
+        if self.kind is Kind.HOST:
+            for part in self.name.split("/", 1):
+                check_name(part, "hosted node or its owner")
+            return
         if self.kind is not Kind.USER:
             check_name(self.name, "machine")
             return
@@ -55,6 +64,15 @@ class Identity:
     def short(self) -> str:
         """`node/server-1`: enough within one cluster, and what people type."""
         return f"{self.kind}/{self.name}"
+
+
+def owner_of(node_name: str) -> str:
+    """Who owns a hosted node: `user/anna`, or the node itself, `host/box`. Empty for other nodes."""
+    kind, slash, name = node_name.partition("/")
+    if kind != Kind.HOST or not slash:
+        return ""
+    account, has_account, _ = name.partition("/")
+    return f"{Kind.USER}/{account}" if has_account else node_name
 
 
 def check_name(text: str, what: str) -> None:
@@ -98,6 +116,6 @@ def parse_identity(text: str) -> Identity:
 def parse_short(text: str) -> str:
     """A short identity, as people type it: `client/laptop`. Raises InvalidError."""
     kind, _, name = text.partition("/")
-    if kind not in [*Kind] or not name or "/" in name:
-        raise InvalidError(f"{text!r} is no identity: write client/NAME, node/NAME or user/NAME")
+    if kind not in [*Kind] or not name or ("/" in name and kind != Kind.HOST):
+        raise InvalidError(f"{text!r} is no identity: write client/NAME, node/NAME, user/NAME or host/NAME")
     return Identity("", Kind(kind), name).short

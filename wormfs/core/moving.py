@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from wormfs.core.errors import InvalidError, UnavailableError
 from wormfs.core.events import ChunksMoved, CopiesBegun
+from wormfs.core.hosts import is_allowed
 from wormfs.core.owners import tell_owners
 from wormfs.core.records import Stripe
 from wormfs.core.state import Decision, StateView
@@ -65,7 +66,7 @@ def decide_move_chunks(
 ) -> Decision:
     """Replace chunks by their copies. No events if the stripe or its chunks have changed since.
 
-    Raises InvalidError when a copy was not announced, or was collected since.
+    Raises InvalidError when a copy was not announced or was collected since, or a host would get too much.
     """
     stripe = _current(view, inode, index, stripe_id, moves)
     if stripe is None:
@@ -94,5 +95,10 @@ def _moved(view: StateView, inode: int, stripe: Stripe, moves: Sequence[Move]) -
     disks = list(stripe.disks)
     for move in moves:
         disks[move.index] = move.new_disk
+    owners = view.cluster.disk_owners()  # two jobs may have planned moves of one stripe
+    if not is_allowed(
+        [owners.get(disk, "") for disk in disks], stripe.k, stripe.m, is_sealed=bool(stripe.seal)
+    ):
+        raise InvalidError(f"stripe {stripe.stripe_id}: one host may not have so many chunks: disks {disks}")
     event = ChunksMoved(inode, stripe.index, stripe.stripe_id, tuple(disks))
     return Decision((event,), touched=tell_owners(view, inode, stripe))

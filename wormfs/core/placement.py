@@ -4,13 +4,17 @@ Rules, in order: never two chunks of a stripe on one disk; as few chunks of a st
 as the live disks allow; disks with more free space are drawn more often (weighted sampling
 without replacement by exponential keys, Efraimidis and Spirakis 2006). With fewer than k+m usable
 disks stripes are written narrower: k' = min(k, usable - m), m the same.
+
+All hosted disks of one owner count as one node, and get no more chunks than core/hosts.py allows.
 """
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from random import Random
 
 from wormfs.core.errors import NoSpaceError, TooFewDisksError
+from wormfs.core.hosts import chunks_per_owner, widest_k
 from wormfs.core.types import Policy
 
 FREE_RESERVE_BYTES = 64 << 20
@@ -23,6 +27,8 @@ class DiskView:
 
     `suspect`: a write to it just failed, or its node is late with its heartbeats.
     `file_system`: disks with the same name here share their free bytes; a disk with "" shares with none.
+    `owner`: of a hosted disk. `weight`: its reputation makes a hosted disk as likely as one with this part of
+    its free space.
     """
 
     number: int
@@ -31,6 +37,13 @@ class DiskView:
     online: bool = True
     suspect: bool = False
     file_system: str = ""
+    owner: str = ""
+    weight: float = 1.0
+
+    @property
+    def domain(self) -> int | str:
+        """What fails together with the disk: its node, or all that its owner has."""
+        return self.owner or self.node
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +59,12 @@ def usable_count(disks: Sequence[DiskView], policy: Policy) -> int:
     """How many disks can take a chunk of a new stripe now; a write needs m+1."""
     needed = FREE_RESERVE_BYTES + policy.chunk_size_bytes
     return sum(disk.online and disk.free_bytes >= needed for disk in disks)
+
+
+def disk_counts(disks: Sequence[DiskView]) -> tuple[int, list[int]]:
+    """How many of these disks are trusted, and how many each owner has."""
+    counts = Counter(disk.owner for disk in disks)
+    return counts.pop("", 0), list(counts.values())
 
 
 def place_stripes(
@@ -80,32 +99,41 @@ def place_stripes(
             f"{len(roomy)} of {len(online)} online disks have {needed >> 20} MiB free, "
             f"a write with policy {policy} needs {least}: free space or add disks"
         )
-    trusted = [disk for disk in roomy if not disk.suspect]
-    usable = trusted if len(trusted) >= least else roomy
-    k = min(policy.k, len(usable) - policy.m)
-    free = {disk.number: float(disk.free_bytes - reserve_bytes) for disk in usable}
-    nodes = {disk.number: disk.node for disk in usable}
+    sound = [disk for disk in roomy if not disk.suspect]
+    usable = sound if widest_k(1, policy.m, *disk_counts(sound)) > 0 else roomy
+    k = widest_k(policy.k, policy.m, *disk_counts(usable))
+    if k < 1:
+        raise NoSpaceError(
+            f"policy {policy} needs {least} disks to write to, and the disks with room have too few owners: "
+            "add disks of other owners, or trusted ones"
+        )
+    free = {disk.number: disk.weight * (disk.free_bytes - reserve_bytes) for disk in usable}
+    domains = {disk.number: disk.domain for disk in usable}
     placements = []
     for _ in range(count):
-        chosen = _draw(free, nodes, k + policy.m, random)
+        chosen = _draw(free, domains, k, policy.m, random)
         for number in chosen:  # later stripes of this call see the space as taken
             free[number] = max(free[number] - policy.chunk_size_bytes, 1.0)
         placements.append(Placement(k, policy.m, chosen))
     return placements
 
 
-def _draw(free: dict[int, float], nodes: dict[int, int], width: int, random: Random) -> tuple[int, ...]:
-    """`width` different disks, over as many nodes as possible, in random order."""
+def _draw(
+    free: dict[int, float], domains: dict[int, int | str], k: int, m: int, random: Random
+) -> tuple[int, ...]:
+    """k+m different disks, over as many domains as possible, in random order."""
+    width = k + m
     keyed = sorted(free, key=lambda number: random.expovariate(1.0) / free[number])
     if width < len(keyed):
-        # Deal in rounds: the r-th best disk of every node comes before any (r+1)-th best.
-        dealt: dict[int, int] = {}
+        # Deal in rounds: the r-th best disk of every domain comes before any (r+1)-th best.
+        dealt: dict[int | str, int] = {}
         ranked = []
         for place, number in enumerate(keyed):
-            node = nodes[number]
-            turn = dealt.get(node, 0)
-            dealt[node] = turn + 1
-            ranked.append((turn, place, number))
+            domain = domains[number]
+            turn = dealt.get(domain, 0)
+            dealt[domain] = turn + 1
+            if isinstance(domain, int) or turn < chunks_per_owner(k, m):
+                ranked.append((turn, place, number))
         ranked.sort()
         keyed = [number for _, _, number in ranked[:width]]
     # Shuffled: which disk holds data and which parity must not follow from its free space.

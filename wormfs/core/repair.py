@@ -8,10 +8,11 @@ A rebuilt stripe gets the width of the policy that it was written for, and is na
 that it survives m losses again wherever that is possible.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 
+from wormfs.core.hosts import widest_k
 from wormfs.core.records import Stripe
 from wormfs.core.types import Policy
 
@@ -41,6 +42,9 @@ class Situation:
     usable_count: int
     widen: bool = True  # no disk has come or gone for long enough
     registered: frozenset[int] | None = None  # disks that are not in it were forgotten; None: none was
+    owner_counts: Sequence[
+        int
+    ] = ()  # hosted disks that take new chunks, of each owner; not in `usable_count`
 
 
 def target_policy(stripe: Stripe, policies: Mapping[int, Policy]) -> Policy:
@@ -80,7 +84,7 @@ def need_of(stripe: Stripe, situation: Situation, damaged: Collection[int] = ())
     gone = _gone(stripe, situation)
     lost = sum(disk in gone or index in damaged for index, disk in enumerate(stripe.disks))
     wanted = target_policy(stripe, situation.policies)
-    k = min(wanted.k, situation.usable_count - wanted.m)
+    k = widest_k(wanted.k, wanted.m, situation.usable_count, situation.owner_counts if stripe.seal else ())
     if not lost:
         if situation.widen and not situation.offline.intersection(stripe.disks) and stripe.k < k:
             return Need.WIDEN

@@ -18,6 +18,12 @@ def newest_key(view: StateView, share: int) -> int:
     return view.share_keys.newest.get(share, 0)
 
 
+def is_encrypted(view: StateView, inode: int) -> bool:
+    """Whether new bytes of a file, or of the files in a directory, are encrypted."""
+    row = view.inodes.get(inode)
+    return row is not None and newest_key(view, row.share) != 0
+
+
 MakeKey = Callable[[int], bytes]
 """Makes a wrapped key for a number."""
 

@@ -7,12 +7,14 @@ Pure planning for one stripe at a time, against the levels of all disks. Rules, 
    When no such move is left, no placement outlives the loss of more servers.
 3. Space: a chunk moves from a disk above its share to one below its share, unless that crowds a server.
 
-Each move is needed by one of the rules, and none is taken back by a later one.
+Each move is needed by one of the rules, and none is taken back by a later one. All hosted disks of one
+owner count as one server, and take only what core/hosts.py allows.
 """
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
+from wormfs.core.hosts import chunks_per_owner
 from wormfs.core.moving import Move
 from wormfs.core.placement import FREE_RESERVE_BYTES, DiskView
 from wormfs.core.records import Stripe
@@ -34,7 +36,8 @@ class Levels:
     ) -> None:
         """`used_bytes`: bytes of chunks on each disk. Disks without room for `chunk_size_bytes` take none."""
         self.drained = frozenset(drained)
-        self.node_of = {disk.number: disk.node for disk in disks}
+        self.node_of = {disk.number: disk.domain for disk in disks}
+        self.owner_of = {disk.number: disk.owner for disk in disks if disk.owner}
         self.used_bytes = {disk.number: used_bytes.get(disk.number, 0) for disk in disks}
         needed = FREE_RESERVE_BYTES + chunk_size_bytes
         self.online = frozenset(disk.number for disk in disks if disk.online)
@@ -92,14 +95,20 @@ class _Plan:
         self.disks = list(stripe.disks)
         self.levels = levels
         self._target = target
+        self._per_owner = chunks_per_owner(stripe.k, stripe.m) if stripe.seal else 0
         self.on_node = Counter(levels.node_of[disk] for disk in self.disks)
+
+    def may_take(self, disk: int) -> bool:
+        """Whether the disk's owner, if it has one, may have one more chunk."""
+        owner = self.levels.owner_of.get(disk)
+        return owner is None or self.on_node[owner] < self._per_owner
 
     def targets(self, crowd: int = 0) -> list[int]:
         """Disks that may take a chunk, the best first.
 
         The disk that was named comes first if its server has no more than `crowd` chunks of the stripe.
         """
-        free = self.levels.open.difference(self.disks)
+        free = filter(self.may_take, self.levels.open.difference(self.disks))
         node_of = self.levels.node_of
         return sorted(
             free,
@@ -157,7 +166,8 @@ def _even_out(plan: _Plan) -> Iterator[Move]:
                 break  # as all that follow
             here, there = node_of[disk], node_of[target]
             crowds = here != there and plan.on_node[there] >= plan.on_node[here]
-            if target not in plan.disks and not crowds and levels.gains(disk, target, plan.length_bytes):
+            is_free = target not in plan.disks and plan.may_take(target)
+            if is_free and not crowds and levels.gains(disk, target, plan.length_bytes):
                 yield plan.move(index, target)
                 break
 

@@ -533,7 +533,14 @@ class JobTable(Protocol):
         """Forget one."""
 
 
-class Cluster(Protocol):
+class ClusterView(Protocol):
+    """The cluster, as rules may see it."""
+
+    def disk_owners(self) -> Mapping[int, str]:
+        """The owner of each hosted disk."""
+
+
+class Cluster(ClusterView, Protocol):
     """The cluster, as `apply` may change it."""
 
     def set_identity(self, cluster_id: str, name: str) -> None:
@@ -557,6 +564,10 @@ class Cluster(Protocol):
 
 class StateView(Protocol):
     """What `decide` may ask, a part for each subject. Everything applied so far is seen."""
+
+    @property
+    def cluster(self) -> ClusterView:
+        """Nodes and disks."""
 
     @property
     def inodes(self) -> InodesView:

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from typing import NamedTuple, Protocol
 
 from wormfs.core.errors import InvalidError, RefusedError
-from wormfs.core.identities import Kind
+from wormfs.core.identities import Kind, check_name
 
 _FORMAT = "worm1"
 _PARTS = 4
@@ -74,7 +74,9 @@ class Token(NamedTuple):
     made_ns: int
     until_ns: int
     name: str = ""
-    """The name that the machine gets. Empty: the machine proposes one."""
+    """The name that the machine gets. Empty: the machine proposes one.
+
+    For a hosted node of an account it begins with the account: `anna/box`, or `anna/`."""
     revoked: bool = False
     used_by: str = ""
     """The identity that the machine got, as Identity.short. Empty: nobody has used the token."""
@@ -144,33 +146,34 @@ def decide_join(view: JoiningView, joining: Joining, now_ns: int) -> Token:
         raise RefusedError(f"{token.used_by} has used join token {token.number}: {_MAKE_ANOTHER}")
     if now_ns > token.until_ns:
         raise RefusedError(f"join token {token.number} has expired: {_MAKE_ANOTHER}")
-    if token.kind is not joining.kind:
+    if (Kind.NODE if token.kind is Kind.HOST else token.kind) is not joining.kind:
         raise RefusedError(
             f"join token {token.number} is for a {token.kind}, not for a {joining.kind}: "
             f"make one with `wormfs token create --role {joining.kind}`"
         )
     if token.used_by:
         return token
-    if token.name or token.kind is Kind.NODE:  # a server that is set up anew is the same node
+    if token.name.rpartition("/")[2] or token.kind is Kind.NODE:  # a server set up anew is the same node
         used_by = f"{token.kind}/{token.name or joining.name}"
     else:
-        used_by = _free_identity(view, joining.name, joining.key_hash)
+        check_name(joining.name, "machine")  # with a slash it would name an owner
+        used_by = _free_identity(view, f"{token.kind}/{token.name}{joining.name}", joining.key_hash)
     return token._replace(used_by=used_by, key_hash=joining.key_hash)
 
 
-def _free_identity(view: JoiningView, name: str, key_hash: str) -> str:
-    """`client/NAME`, with a number if another machine has that identity, or may get it.
+def _free_identity(view: JoiningView, wanted: str, key_hash: str) -> str:
+    """The wanted identity, with a number if another machine has that identity, or may get it.
 
     The machine proposes the name itself: it must not get rights that were meant for another machine.
     """
-    identity, number = f"{Kind.CLIENT}/{name}", 1
+    identity, number = wanted, 1
     while True:
         found = view.certificate(identity)
         is_its_own = found is not None and found.key_hash == key_hash
         if is_its_own or (found is None and not view.has_rights(identity)):
             return identity
         number += 1
-        identity = f"{Kind.CLIENT}/{name}-{number}"
+        identity = f"{wanted}-{number}"
 
 
 def outdated_tokens(tokens: Iterable[Token], now_ns: int) -> list[Token]:

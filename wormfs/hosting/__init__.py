@@ -1,1 +1,1 @@
-"""Servers of many owners (docs/hosting.md). Only pure rules so far: no node uses them yet."""
+"""Servers of many owners (docs/hosting.md)."""

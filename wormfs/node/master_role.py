@@ -71,7 +71,9 @@ class MasterRole:
         self._machine = machine
         self._replication = replication
         self._resign = resign
-        self.nodes = Nodes(machine, silent_after_s=parts.config.silent_after_s)
+        self.nodes = Nodes(
+            machine, silent_after_s=parts.config.silent_after_s, is_hosting=parts.config.hosting.enabled
+        )
         if seen is not None:
             self.nodes.adopt(seen)
 

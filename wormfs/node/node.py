@@ -13,10 +13,12 @@ import trio
 from wormfs.audit.sending import Sender
 from wormfs.audit.trail import NO_TRAIL, FileTrail, Trail
 from wormfs.core.errors import DataLossError, WrongClusterError
+from wormfs.core.identities import Kind
 from wormfs.hosting.discovery import note_found
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.admin_process import keep_admin_running
 from wormfs.node.chunks.disks import NodeDisks
+from wormfs.node.hosted_role import HostedRole
 from wormfs.node.master_role import MasterRole
 from wormfs.node.parts import NodeParts
 from wormfs.node.registration import Registration
@@ -59,7 +61,10 @@ async def run_node(config: NodeConfig) -> None:
             note_found(credentials.folder, config.join)
         use(credentials)
         await IdentityUpkeep(config).wait_usable()
-        await _Node(config, disks, credentials, trail).run()
+        if credentials is not None and credentials.identity.kind is Kind.HOST:
+            await HostedRole(config, disks, credentials.identity.short, trail).run()
+        else:
+            await _Node(config, disks, credentials, trail).run()
     finally:
         disks.close()
         trail.close()

@@ -37,6 +37,7 @@ from wormfs.settings.machine import machine_id, package_version
 from wormfs.settings.node import NodeConfig
 from wormfs.store.buffer_pool import BufferPool
 from wormfs.store.chunk_store import ChunkStore
+from wormfs.store.disk import Disk
 
 log = logging.getLogger(__name__)
 
@@ -67,14 +68,7 @@ class NodeParts:
         self.access = AccessCopy(self.admission)
         self.people = People(self.registry, self.access)
         PeopleService(self.people, self.registry).register()
-        self.info = cluster_pb2.NodeInfo(
-            number=next((disk.node for disk in self.disks if disk.node), 0),
-            name=config.name,
-            addresses=_advertised(config),
-            grpc_address=config.grpc_advertise or config.grpc_listen,
-            version=package_version(),
-            machine_id=machine_id(config.unix_socket and config.unix_socket.absolute()),
-        )
+        self.info = node_info(config, self.disks)
         self.found_damaged: Callable[[int, ChunkKey], None] = lambda _disk, _key: None
         self.before_stop: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
         chunks = ChunkService(
@@ -140,6 +134,18 @@ class NodeParts:
             counted(len(self.disks), "disk"),
             ", ".join(map(str, addresses)),
         )
+
+
+def node_info(config: NodeConfig, disks: Sequence[Disk]) -> cluster_pb2.NodeInfo:
+    """What a node says of itself when it registers."""
+    return cluster_pb2.NodeInfo(
+        number=next((disk.node for disk in disks if disk.node), 0),
+        name=config.name,
+        addresses=_advertised(config),
+        grpc_address=config.grpc_advertise or config.grpc_listen,
+        version=package_version(),
+        machine_id=machine_id(config.unix_socket and config.unix_socket.absolute()),
+    )
 
 
 def _advertised(config: NodeConfig) -> list[str]:

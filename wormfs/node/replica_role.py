@@ -352,7 +352,7 @@ class ReplicaRole:
                 mastership.epoch,
                 table,
                 own=lambda: (parts.config.name, replica.sequence, replica.log.durable_sequence),
-                members=lambda: [node.name for node in machine.cluster.nodes()],
+                members=lambda: [node.name for node in machine.cluster.nodes() if not node.owner],
             )
             entries.listeners += [trimmer.note, followers.push]
             nursery.start_soon(entries.run)

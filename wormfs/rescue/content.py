@@ -52,6 +52,9 @@ class _ChunkFiles(StripeReader):
         for index, chunk in enumerate(self._stored(inode, stripe).read(0, length)):
             out[index * length : (index + 1) * length] = chunk
 
+    async def read_past_forgery(self, inode: int, stripe: types_pb2.Stripe, key: ShareKey) -> None:
+        """`read_full` has compared all chunks already."""
+
     async def read_range(
         self, inode: int, stripe: types_pb2.Stripe, chunk: int, start: int, end: int
     ) -> bytearray:

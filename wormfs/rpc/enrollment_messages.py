@@ -5,7 +5,11 @@ from wormfs.core.identities import Kind
 from wormfs.core.tokens import Certificate, Token
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 
-_NUMBERS = {Kind.NODE: pb.MACHINE_KIND_NODE, Kind.CLIENT: pb.MACHINE_KIND_CLIENT}
+_NUMBERS = {
+    Kind.NODE: pb.MACHINE_KIND_NODE,
+    Kind.CLIENT: pb.MACHINE_KIND_CLIENT,
+    Kind.HOST: pb.MACHINE_KIND_HOST,
+}
 _KINDS = {number: kind for kind, number in _NUMBERS.items()}
 
 

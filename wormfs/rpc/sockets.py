@@ -52,26 +52,30 @@ class TcpAddress:
 
     host: str
     port: int
+    name: str = ""
+    """Of a hosted node: its certificate must have this name. Empty: a trusted node must answer."""
 
     def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        place = f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return f"{self.name}@{place}" if self.name else place
 
 
 def parse_address(text: str) -> UnixAddress | TcpAddress:
-    """`unix:/path`, `host:port` or `[::1]:port`. Raises ConfigError."""
+    """`unix:/path`, `host:port` or `[::1]:port`; for a hosted node `NAME@host:port`. Raises ConfigError."""
     if text.startswith("unix:"):
         path = Path(text.removeprefix("unix:"))
         if not path.is_absolute():
             raise ConfigError(f"address {text!r}: a unix socket needs an absolute path")
         return UnixAddress(path)
-    host, _, port = text.rpartition(":")
+    name, _, place = text.rpartition("@")
+    host, _, port = place.rpartition(":")
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
     elif ":" in host:
         raise ConfigError(f"address {text!r}: write an IPv6 host in brackets")
     if not host or not port.isdecimal() or int(port) > 65_535:
         raise ConfigError(f"address {text!r} is neither unix:/path nor host:port")
-    return TcpAddress(host, int(port))
+    return TcpAddress(host, int(port), name)
 
 
 def _tune(sock: socket.socket) -> None:
@@ -137,13 +141,15 @@ async def dial(
         tls = identity.client_context()
     if tls is None and why_not_plain():
         raise PermissionError(errno.EACCES, why_not_plain())
+    if tls is None and address.name:
+        raise PermissionError(errno.EACCES, "a hosted node answers only machines that have an identity")
     sock = await (_connect_as_root(address) if as_root else _connect(address))
     if tls is None:
         return sock
     try:
-        return TlsSocket(await shake_hands(sock, tls, server=False))
+        return TlsSocket(await shake_hands(sock, tls, server=False, name=address.name))
     except ConnectionError:
-        if identity is None or not identity.plain_allowed:
+        if identity is None or not identity.plain_allowed or address.name:
             raise
     return await _connect(address)  # a node of an open cluster, which has no identity yet
 

@@ -41,7 +41,7 @@ _VERIFY_REASONS = {  # by OpenSSL's X509_V_ERR numbers
     19: "it belongs to another cluster",
     20: "it belongs to another cluster",
     26: "it is no node: its certificate is one of a client",
-    62: "it is no node: its certificate is one of a client",
+    62: "it is no node, or not the one that was dialed: its certificate is one of a client or of a host",
 }
 
 
@@ -196,8 +196,12 @@ def plain_error(error: OSError) -> OSError:
     return OSError(errno.EPROTO, reason)
 
 
-async def shake_hands(sock: socket.socket, context: ssl.SSLContext, *, server: bool) -> ssl.SSLSocket:
+async def shake_hands(
+    sock: socket.socket, context: ssl.SSLContext, *, server: bool, name: str = ""
+) -> ssl.SSLSocket:
     """Begin TLS on a non-blocking socket, which is closed if that fails. Raises OSError.
+
+    `name`: the hosted node that must answer; empty: any trusted node.
 
     The caller holds the deadline. Signing and checking certificates take milliseconds, so threads do
     that: only two, because hundreds of clients may come back at once, and the event loop needs processor
@@ -208,7 +212,7 @@ async def shake_hands(sock: socket.socket, context: ssl.SSLContext, *, server: b
             sock,
             server_side=server,
             do_handshake_on_connect=False,
-            server_hostname=None if server else NODE_DNS_NAME,
+            server_hostname=None if server else name or NODE_DNS_NAME,
         )
     except BaseException:
         sock.close()

@@ -26,6 +26,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from wormfs.core.errors import InvalidError
 from wormfs.core.identities import Identity, Kind, parse_identity
 
+_COMMON_NAME_MAX = 64  # RFC 5280; the URI in a certificate counts, and this name is only for people
+_OWN_DOMAIN = ".wormfs"
 NODE_DNS_NAME = "node.wormfs"
 """The DNS name in the certificate of every node, and of no client."""
 VALID_DAYS = 90
@@ -74,6 +76,11 @@ def _host_name(host: str) -> x509.GeneralName:
         return x509.IPAddress(ip_address(host))
     except ValueError:
         return x509.DNSName(host)
+
+
+def hosted_dns_name(identity: str) -> str:
+    """The name that only the certificate of this hosted node has. `identity`: as Identity.short."""
+    return f"h{hashlib.sha256(identity.encode()).hexdigest()[:32]}{_OWN_DOMAIN}"
 
 
 class Authority:
@@ -176,14 +183,17 @@ class Authority:
             usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
             subject += [x509.DNSName(name) for name in (NODE_DNS_NAME, *names)]
             subject += [x509.IPAddress(address) for address in addresses]
-        return self._certify(key, identity.short, subject, usages, now, valid)
+        elif identity.kind is Kind.HOST:
+            usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
+            subject.append(x509.DNSName(hosted_dns_name(identity.short)))
+        return self._certify(key, identity.short[:_COMMON_NAME_MAX], subject, usages, now, valid)
 
     def issue_for_browsers(self, key: PrivateKey, hosts: Iterable[str], now: datetime.datetime) -> bytes:
         """A certificate, PEM, for an HTTPS server with these names and IP addresses.
 
         The certificate names no identity, so its key gives no access to the cluster.
         """
-        subject = [_host_name(host) for host in hosts if host.lower() != NODE_DNS_NAME]
+        subject = [_host_name(host) for host in hosts if not host.lower().endswith(_OWN_DOMAIN)]
         usages = [ExtendedKeyUsageOID.SERVER_AUTH]
         return self._certify(key.public_key(), "WormFS web page", subject, usages, now, _FOR_BROWSERS)
 

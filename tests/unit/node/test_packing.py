@@ -166,7 +166,9 @@ async def test_a_new_share_gets_no_capability_until_it_has_its_own_pack(tmp_path
         await world.pack()
         assert len(world.stripe_ids()) == 1
         await world.share(folder)
-        capabilities = Capabilities(world.node.machine, lambda: [CapabilityKey(1, bytes(32))])
+        capabilities = Capabilities(
+            world.node.machine, world.node.nodes, lambda: [CapabilityKey(1, bytes(32))]
+        )
         capabilities.foreign_packs = world.node.master.foreign_packs
         assert not has_capability(world, capabilities, inside[0])
         async with trio.open_nursery() as nursery:
@@ -318,7 +320,9 @@ async def test_a_foreign_pack_in_a_snapshot_spoils_no_listing(tmp_path: Path) ->
         shown = Shown(folder, slot_of(taken.number)).number
         request = filesystem_pb2.ReadDirRequest(inode=shown, want_attributes=True, content_bytes=1 << 20)
         listing: Any = world.node.machine.execute(request).reply
-        capabilities = Capabilities(world.node.machine, lambda: [CapabilityKey(1, bytes(32))])
+        capabilities = Capabilities(
+            world.node.machine, world.node.nodes, lambda: [CapabilityKey(1, bytes(32))]
+        )
         capabilities.add_to(listing, Principal("client/laptop"), None)
         assert len(listing.entries) == 10
         assert not any(each.stripes or each.patches or each.has_content for each in listing.entries)

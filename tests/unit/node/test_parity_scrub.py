@@ -12,6 +12,7 @@ from wormfs.core.jobs import JobKind
 from wormfs.core.moving import Move
 from wormfs.core.records import FileStripe
 from wormfs.node.upkeep.parity_check import ParityCheck
+from wormfs.node.upkeep.stripe_copier import StripeCopier
 
 pytestmark = pytest.mark.timeout(90)
 CONTENT = Random(7).randbytes(4 * CHUNK_BYTES)
@@ -72,6 +73,7 @@ async def test_a_chunk_that_moved_during_the_check_is_not_deleted(tmp_path: Path
         before = FileStripe(inode, world.stripes(inode)[0])
         flip(chunk_file(world, inode, 0, 0), 1, fix_checksums=True)
         await jobs._repair.mover.move(before, [Move(0, 1, 5)])
-        checked = await ParityCheck(world.machine, world.nodes, world.links).check(before)
+        copier = StripeCopier(world.links, world.machine.cluster.id)
+        checked = await ParityCheck(world.machine, world.nodes, world.links, copier).check(before)
         assert (checked.bad, checked.contradicts) == ({}, True)
         assert chunk_file(world, inode, 0, 0).exists()

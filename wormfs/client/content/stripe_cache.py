@@ -91,11 +91,10 @@ class StripeCache:
         return data
 
     def put_block(self, stripe_id: int, chunk: int, block: int, data: bytearray) -> None:
-        """Keep a checksum block."""
+        """Keep a checksum block, or replace it."""
         key = (stripe_id, chunk, block)
-        if key not in self._blocks:
-            self._blocks[key] = data
-            self._block_bytes += len(data)
+        self._block_bytes += len(data) - len(self._blocks.get(key, b""))
+        self._blocks[key] = data
         while self._block_bytes > self._block_limit_bytes:
             _, old = self._blocks.popitem(last=False)
             self._block_bytes -= len(old)

@@ -90,9 +90,31 @@ class StripeContent:
             await self._read_full(inode, stripe, sealed)
             for run in runs(payload_bytes(stripe), seal.parts, 0, len(out)):
                 blocks = sealed[run.coded_start_bytes : run.coded_start_bytes + run.coded_length_bytes]
-                _open(inode, stripe, key, run, blocks, out[run.start_bytes : run.end_bytes])
+                opened = out[run.start_bytes : run.end_bytes]
+                if mended := await self._open_run(inode, stripe, key, run, blocks, opened):
+                    sealed[:] = mended
                 blocks.release()
         self._pool.release(buffer)
+
+    async def _open_run(
+        self,
+        inode: int,
+        stripe: types_pb2.Stripe,
+        key: ShareKey,
+        run: Run,
+        sealed: memoryview,
+        out: memoryview,
+    ) -> bytes | None:
+        """Decrypt blocks into `out`. If a hosted node has forged them, returns the true data chunks."""
+        try:
+            _open(inode, stripe, key, run, sealed, out)
+        except SealBrokenError:
+            mended = await self._stripes.read_past_forgery(inode, stripe, key)
+            if mended is None:
+                raise
+            _open(inode, stripe, key, run, memoryview(mended)[run.coded_start_bytes :][: len(sealed)], out)
+            return mended
+        return None
 
     async def _read_full(self, inode: int, stripe: types_pb2.Stripe, out: memoryview) -> None:
         if not await self._ahead.take(inode, stripe, out):
@@ -125,7 +147,14 @@ class StripeContent:
             sealed, opened = bytearray(run.coded_length_bytes), bytearray(run.length_bytes)
             coded_end = run.coded_start_bytes + run.coded_length_bytes
             await self._read_coded(inode, stripe, run.coded_start_bytes, coded_end, memoryview(sealed))
-            _open(inode, stripe, key, run, memoryview(sealed), memoryview(opened))
+            if mended := await self._open_run(
+                inode, stripe, key, run, memoryview(sealed), memoryview(opened)
+            ):
+                length = stripe.chunk_length_bytes
+                for chunk in range(stripe.k):  # in the place of the forged blocks
+                    self._keep_blocks(
+                        stripe.stripe_id, chunk, 0, bytearray(mended[chunk * length :][:length])
+                    )
             low, high = max(start, run.start_bytes), min(end, run.end_bytes)
             out[low - start : high - start] = memoryview(opened)[
                 low - run.start_bytes : high - run.start_bytes

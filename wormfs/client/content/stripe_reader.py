@@ -6,6 +6,7 @@ from the same range of any k others.
 
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 import trio
@@ -13,14 +14,16 @@ import trio
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.chunk_calls import get_chunk, payload_bytes
 from wormfs.client.content.local_chunks import LocalChunks
+from wormfs.client.content.true_stripes import read_true
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.codec.erasure import get_codec
-from wormfs.core.errors import ChunksRefusedError, RefusedError, TooFewChunksError, WormError
+from wormfs.core.errors import ChunksRefusedError, NotFoundError, RefusedError, TooFewChunksError, WormError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.core.sealing import coded_length_bytes
 from wormfs.core.types import ChunkKey
 from wormfs.rpc.v1 import types_pb2
+from wormfs.security.sealing import ShareKey
 
 log = logging.getLogger(__name__)
 
@@ -89,6 +92,24 @@ class StripeReader:
                 return out
         await self._read_chunks(inode, stripe, start, end - start, {chunk: memoryview(out)})
         return out
+
+    async def read_past_forgery(self, inode: int, stripe: types_pb2.Stripe, key: ShareKey) -> bytes | None:
+        """The data chunks of a stripe whose seal did not open. None: no hosted node can have forged a chunk.
+
+        The forgers are asked last for a while. Raises SealBrokenError.
+        """
+        peers = self._peers
+        if not any(peers.knows_disk(disk) and peers.peer_of_disk(disk).owner for disk in stripe.disks):
+            return None
+        timeout_s = self._options.chunk_read_s
+        found = await read_true(
+            peers.peer_of_disk, inode, stripe, key, offline=peers.offline_disks, timeout_s=timeout_s
+        )
+        for disk in (stripe.disks[index] for index in found.forged):
+            log.warning("disk %d sent a forged chunk of stripe %d: others are used", disk, stripe.stripe_id)
+            with suppress(NotFoundError):
+                peers.peer_of_disk(disk).mark_suspect()
+        return b"".join(found.chunks[: stripe.k])
 
     async def _read_chunks(
         self, inode: int, stripe: types_pb2.Stripe, start: int, length: int, wanted: dict[int, memoryview]

@@ -10,7 +10,7 @@ from typing import NoReturn, TypeVar
 import trio
 from google.protobuf.message import Message
 
-from wormfs.client.master.search import MasterSearch, addresses_of_master, usable_addresses
+from wormfs.client.master.search import MasterSearch, addresses_of_master, trusted_nodes, usable_addresses
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import DeadlineError, NotFoundError, UnavailableError, WormError
 from wormfs.core.lasting import Lasting
@@ -29,8 +29,12 @@ log = logging.getLogger(__name__)
 class Peer:
     """One node. Its connection is shared by all calls and made again when it broke."""
 
-    def __init__(self, addresses: Sequence[str], nursery: trio.Nursery, options: ClientOptions) -> None:
+    def __init__(
+        self, addresses: Sequence[str], nursery: trio.Nursery, options: ClientOptions, owner: str = ""
+    ) -> None:
         self.addresses = list(addresses)
+        self.owner = owner
+        """Of a hosted node; empty for a trusted one."""
         self._nursery = nursery
         self._options = options
         self._connection: StreamConnection | None = None
@@ -117,7 +121,7 @@ class PeerTable:
         self._nodes_by_disk: dict[int, int] = {}
         self.disk_paths: dict[int, str] = {}
         """The folder of each disk, on its node's machine."""
-        self._offline_disks: frozenset[int] = frozenset()
+        self.offline_disks: frozenset[int] = frozenset()
         self._refreshed_s = -1e9
         self._refreshing = trio.Lock()
         self.map = cluster_pb2.ClusterMap()
@@ -135,7 +139,7 @@ class PeerTable:
 
     def likely_down(self, disk: int) -> bool:
         """True if a request to the disk would probably fail: it is offline, or its node failed lately."""
-        if disk in self._offline_disks:
+        if disk in self.offline_disks:
             return True
         node = self._nodes_by_disk.get(disk)
         return node is None or self._peers[node].suspect
@@ -143,7 +147,7 @@ class PeerTable:
     def connection_of_disk(self, disk: int) -> StreamConnection | None:
         """The connection to that disk's node, if it can be asked at once and will probably answer."""
         node = self._nodes_by_disk.get(disk)
-        return None if node is None or disk in self._offline_disks else self._peers[node].ready
+        return None if node is None or disk in self.offline_disks else self._peers[node].ready
 
     def knows_disk(self, disk: int) -> bool:
         """Whether the map names the disk."""
@@ -151,7 +155,7 @@ class PeerTable:
 
     def addresses(self) -> list[str]:
         """Where some node is reached: nodes that are online in any order, then those given at the start."""
-        online = [usable_addresses(node) for node in self.map.nodes if node.online]
+        online = [usable_addresses(node) for node in trusted_nodes(self.map) if node.online]
         random.shuffle(online)
         return [*chain.from_iterable(online), *self._seeds]
 
@@ -173,11 +177,11 @@ class PeerTable:
             addresses = usable_addresses(node)
             peer = self._peers.get(node.number)
             if peer is None or peer.addresses != addresses:
-                self._peers[node.number] = Peer(addresses, self._nursery, self._options)
+                self._peers[node.number] = Peer(addresses, self._nursery, self._options, node.owner)
         offline_nodes = {node.number for node in new.nodes if not node.online}
         self._nodes_by_disk = {disk.number: disk.node for disk in new.disks}
         self.disk_paths = {disk.number: disk.path for disk in new.disks}
-        self._offline_disks = frozenset(
+        self.offline_disks = frozenset(
             disk.number
             for disk in new.disks
             if disk.node in offline_nodes or disk.state == cluster_pb2.DISK_STATE_OFFLINE
@@ -226,7 +230,7 @@ class PeerTable:
     async def _search(self) -> MasterSearch:
         search = MasterSearch(self._nursery, limit_s=self._options.connect_s, cluster_id=self.cluster_id)
         candidates = [self.master_addresses(), *([seed] for seed in self._seeds)]
-        candidates += [peer.addresses for peer in self._peers.values()]
+        candidates += [peer.addresses for peer in self._peers.values() if not peer.owner]
         try:
             await search.run(candidates)
         except BaseException:

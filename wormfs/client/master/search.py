@@ -28,6 +28,11 @@ def usable_addresses(node: cluster_pb2.NodeInfo) -> list[str]:
     return [each for each in node.addresses if reaches(each, node.machine_id)]
 
 
+def trusted_nodes(found: cluster_pb2.ClusterMap) -> list[cluster_pb2.NodeInfo]:
+    """All nodes but the hosted ones, which are asked for chunks and for nothing else."""
+    return [node for node in found.nodes if not node.owner]
+
+
 def addresses_of_master(found: cluster_pb2.ClusterMap) -> list[str]:
     """Where the master that the map names is reached; empty when it names none."""
     for node in found.nodes:

@@ -6,6 +6,7 @@ from contextlib import suppress
 from wormfs.core import events as ev
 from wormfs.core.capabilities import needs_key
 from wormfs.core.errors import ExistsError, NotFoundError, UnavailableError
+from wormfs.core.identities import owner_of
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace import directory, existing_inode
 from wormfs.core.policies import decide_set_policy, file_policy
@@ -102,6 +103,7 @@ class Cluster:
                 addresses=row.addresses,
                 grpc_address=row.grpc_address,
                 machine_id=row.machine_id,
+                owner=owner_of(row.name),
             )
             for row in self._nodes
         ]

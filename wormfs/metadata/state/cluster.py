@@ -2,6 +2,7 @@
 
 import sqlite3
 
+from wormfs.core.identities import Kind, owner_of
 from wormfs.core.records import DiskRecord, NodeRecord
 from wormfs.metadata.state.head import Head
 
@@ -74,6 +75,11 @@ class Cluster:
     def disks(self) -> list[DiskRecord]:
         """All disks, by number."""
         return [DiskRecord._make(row) for row in self._execute("SELECT * FROM disks ORDER BY number")]
+
+    def disk_owners(self) -> dict[int, str]:
+        """The owner of each hosted disk."""
+        query = "SELECT disks.number, name FROM nodes JOIN disks ON node = nodes.number WHERE name GLOB ?"
+        return {disk: owner_of(name) for disk, name in self._execute(query, (f"{Kind.HOST}/*",))}
 
     def put_disk(self, disk: DiskRecord) -> None:
         """Make or replace."""

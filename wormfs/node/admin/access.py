@@ -88,7 +88,7 @@ async def enforce(cluster: Cluster, _: Principal, request: pb.EnforceRequest) ->
 def machines_left(cluster: Cluster) -> list[str]:
     """Machines that would be shut out if the cluster were closed now, each with the reason."""
     nodes, left = cluster.nodes, _nodes_left(cluster)
-    known = nodes.map().nodes
+    known = nodes.trusted()
     for host in sorted({host for each in known if each.online for host in nodes.plain.get(each.number, ())}):
         left.append(f"{host}: {cluster.master.sessions.label_at(host) or 'it'} connects without encryption")
     return left
@@ -97,7 +97,7 @@ def machines_left(cluster: Cluster) -> list[str]:
 def _nodes_left(cluster: Cluster, *, may_begin: bool = False) -> list[str]:
     """Nodes that would be shut out. `may_begin`: without those that only wait for an identity."""
     left = []
-    for node in cluster.nodes.map().nodes:
+    for node in cluster.nodes.trusted():
         identity = cluster.nodes.identities.get(node.number)
         if not node.online:
             left.append(f"{node.name}: it is offline")
@@ -134,7 +134,7 @@ def _authority_elsewhere(cluster: Cluster) -> str:
     if cluster.access.identity:
         return ""
     nodes = cluster.nodes
-    online = (each for each in nodes.map().nodes if each.online)
+    online = (each for each in nodes.trusted() if each.online)
     return next((each.name for each in online if nodes.identities.get(each.number)), "")
 
 

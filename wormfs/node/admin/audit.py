@@ -51,7 +51,7 @@ async def search(
 
 async def _newest_first(cluster: Cluster, request: pb.SearchAuditRequest) -> AsyncGenerator[Record, None]:
     """All records in the order of their times; what may be missing is a record with `problem`."""
-    trails = [_Trail(cluster, node, request) for node in cluster.nodes.map().nodes]
+    trails = [_Trail(cluster, node, request) for node in cluster.nodes.trusted()]
     async with trio.open_nursery() as nursery:
         for trail in trails:
             nursery.start_soon(trail.fetch)
@@ -129,7 +129,7 @@ async def _fill(cluster: Cluster, gap: LogSpan) -> None:
     """Take a part of the log that the master's replica never had from the other replicas."""
     assert cluster.past is not None
     after = gap.first - 1
-    for node in cluster.nodes.map().nodes:
+    for node in cluster.nodes.trusted():
         while not node.master and node.online and after < gap.last:
             request = pb.ReadPastRequest(after=after, through=gap.last)
             try:
@@ -157,7 +157,7 @@ async def check(cluster: Cluster, _: Principal, __: pb.CheckAuditRequest) -> pb.
             found[node.number] = pb.TrailState(node=node.name, problems=[error.message])
 
     async with trio.open_nursery() as nursery:
-        for node in cluster.nodes.map().nodes:
+        for node in cluster.nodes.trusted():
             nursery.start_soon(ask, node)
     trails = [found[number] for number in sorted(found)]
     await witness.compare(cluster, {trail.node: trail for trail in trails})

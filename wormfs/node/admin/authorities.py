@@ -61,7 +61,7 @@ def _nodes_behind(cluster: Cluster, authority: str) -> list[str]:
     They would be shut out. And if the only node with the key were lost, nobody could let machines in.
     """
     known = cluster.nodes.authorities
-    online = [node for node in cluster.nodes.map().nodes if node.online]
+    online = [node for node in cluster.nodes.trusted() if node.online]
     return [node.name for node in online if known.get(node.number) != authority]
 
 

@@ -4,7 +4,9 @@ from collections.abc import Sequence
 from functools import partial
 
 from wormfs.core.access import Permission, Principal
-from wormfs.core.events import CertificateIssued, Event, TokenRemoved, TokenSet
+from wormfs.core.errors import NotSupportedError
+from wormfs.core.events import CertificateIssued, Event, NewFormatUsed, TokenRemoved, TokenSet
+from wormfs.core.identities import Kind
 from wormfs.core.rights import ShareGrant
 from wormfs.core.share_access import decide_grant
 from wormfs.core.shares import share_named
@@ -57,7 +59,8 @@ class MetadataRecords:
 
     async def keep(self, tokens: Sequence[Token], certificates: Sequence[Certificate] = ()) -> None:
         """Make or replace them, in one log entry; durable at the return."""
-        events: list[Event] = [TokenSet(token) for token in tokens]
+        events: list[Event] = [NewFormatUsed()] if any(token.kind is Kind.HOST for token in tokens) else []
+        events += [TokenSet(token) for token in tokens]
         events += [CertificateIssued(certificate) for certificate in certificates]
         for token in tokens:
             if token.share and token.used_by and token != self.token(token.number):
@@ -81,6 +84,10 @@ def enroller_of(cluster: Cluster) -> Enroller:
 @operation(m.ENROLLMENT_CREATE_TOKEN, Permission.ADMINISTER)
 async def create_token(cluster: Cluster, _: Principal, request: pb.CreateTokenRequest) -> pb.CreateTokenReply:
     """Make a join token."""
+    if request.kind == pb.MACHINE_KIND_HOST:
+        if not cluster.nodes.is_hosting:
+            raise NotSupportedError("hosting is off: set `hosting.enabled` on all servers that may be master")
+        cluster.master.formats.require("hosted nodes")
     return await enroller_of(cluster).create_token(request)
 
 

@@ -23,11 +23,11 @@ async def verify_metadata(
     cluster: Cluster, _: Principal, __: pb.VerifyMetadataRequest
 ) -> pb.VerifyMetadataReply:
     """Compare the state of all reachable replicas at one log entry."""
-    master = next(node.name for node in cluster.nodes.map().nodes if node.master)
+    master = next(node.name for node in cluster.nodes.trusted() if node.master)
     if cluster.replication is None:  # the embedded engine: fsck compares the copies on the master's disks
         only = pb.ReplicaDigest(name=master)
         return pb.VerifyMetadataReply(sequence=cluster.machine.sequence, replicas=[only])
-    numbers = {node.name: node.number for node in cluster.nodes.map().nodes}
+    numbers = {node.name: node.number for node in cluster.nodes.trusted()}
     replicas = [
         _Replica(cluster, name, numbers[name]) for name in cluster.replication.names if name in numbers
     ]

@@ -77,7 +77,7 @@ def _open(reply: pb.StatusReply) -> Iterator[Problem]:
 def host_of(node: pb.NodeInfo) -> str:
     """The host in the node's TCP address; the node's name when it has only a unix socket."""
     tcp = next((address for address in node.addresses if not address.startswith("unix:")), "")
-    return tcp.rpartition(":")[0] or node.name
+    return tcp.rpartition("@")[2].rpartition(":")[0] or node.name
 
 
 def _online(reply: pb.StatusReply) -> list[pb.DiskInfo]:

@@ -33,7 +33,7 @@ async def run(cluster: Cluster) -> None:
 
 async def note_newest(cluster: Cluster, noted: dict[str, int]) -> None:
     """One round. `noted`: the last record noted of each node."""
-    nodes = cluster.nodes.map().nodes
+    nodes = cluster.nodes.trusted()
     master = next((node.name for node in nodes if node.master), "")
     for node in nodes:
         line = None if node.master or not node.online else await _newest_before(cluster, node, 0)
@@ -49,7 +49,7 @@ async def note_newest(cluster: Cluster, noted: dict[str, int]) -> None:
 
 async def compare(cluster: Cluster, trails: dict[str, pb.TrailState]) -> None:
     """Add a problem to each trail that is not the one that another node saw."""
-    nodes = {node.name: node for node in cluster.nodes.map().nodes}
+    nodes = {node.name: node for node in cluster.nodes.trusted()}
     for witness in nodes.values():
         for seen in await _seen_by(cluster, witness):
             node, trail = nodes.get(seen["seen_of"]), trails.get(seen["seen_of"])

@@ -114,8 +114,8 @@ class ChunkService:
         self.counts = ChunkCounts()
         self._deleted: OrderedDict[tuple[int, ChunkKey], None] = OrderedDict()
 
-    def register(self, registry: Registry) -> None:
-        """Add the handlers."""
+    def register(self, registry: Registry, *, rebuilds: bool = True) -> None:
+        """Add the handlers. `rebuilds=False`: for a hosted node, which may not read from other nodes."""
         registry.add(
             m.CHUNKS_PUT_CHUNK,
             self._put,
@@ -126,8 +126,9 @@ class ChunkService:
         registry.add(m.CHUNKS_DELETE_CHUNKS, self._delete)
         registry.add(m.CHUNKS_LIST_CHUNKS, self._list)
         registry.add(m.CHUNKS_CHECK_CHUNKS, self._check)
-        registry.add(m.REBUILDS_REBUILD_CHUNKS, self._rebuild)
-        registry.add(m.REBUILDS_READ_CHUNKS, self._read_whole)
+        if rebuilds:
+            registry.add(m.REBUILDS_REBUILD_CHUNKS, self._rebuild)
+            registry.add(m.REBUILDS_READ_CHUNKS, self._read_whole)
 
     def _store(self) -> ChunkStore:
         store = self._get_store()

@@ -14,6 +14,7 @@ from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.core.state import StateView
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.foreign_packs import ForeignPacks
+from wormfs.node.master.nodes import Nodes
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 
 
@@ -31,9 +32,10 @@ def _is_allocated(
 class Capabilities:
     """Issues them."""
 
-    def __init__(self, machine: Machine, keys: Callable[[], Sequence[CapabilityKey]]) -> None:
+    def __init__(self, machine: Machine, nodes: Nodes, keys: Callable[[], Sequence[CapabilityKey]]) -> None:
         """`keys`: those that all nodes know."""
         self._machine = machine
+        self._nodes = nodes
         self._keys = keys
         self.foreign_packs = ForeignPacks()
 
@@ -69,7 +71,7 @@ class Capabilities:
         keys = self._keys()
         if not stripes or not keys:
             return
-        identity, key = principal.short, key_in_use(keys)
+        identity, key, hosted = principal.short, key_in_use(keys), self._nodes.hosted
         share = self._machine.read(lambda state: share_with(state, inode))
         for stripe in stripes:
             if is_pack(stripe.index) and self._is_foreign(inode, stripe.stripe_id):
@@ -80,7 +82,8 @@ class Capabilities:
                 self.foreign_packs.files.add(inode)
                 continue
             file, disks = (inode, stripe.disks) if write else (stripe.file or inode, ())
-            stripe.capability = issue(key, identity, share, file, stripe.stripe_id, disks=disks)
+            hosts = [hosted.get(disk, "") for disk in stripe.disks] if hosted else ()
+            stripe.capability = issue(key, identity, share, file, stripe.stripe_id, disks=disks, hosts=hosts)
 
     def _is_foreign(self, inode: int, stripe_id: int) -> bool:
         def look(view: StateView) -> bool:

@@ -1,5 +1,7 @@
 """Connections from the master to the nodes, by node number, made on demand."""
 
+from collections.abc import Iterable
+
 import trio
 
 from wormfs.client.master.peers import Peer, usable_addresses
@@ -24,9 +26,13 @@ class NodeLinks:
                 addresses = usable_addresses(node)
                 peer = self._peers.get(number)
                 if peer is None or peer.addresses != addresses:
-                    peer = self._peers[number] = Peer(addresses, self._nursery, self._options)
+                    peer = self._peers[number] = Peer(addresses, self._nursery, self._options, node.owner)
                 return peer
         raise NotFoundError(f"node number {number} is not registered")
+
+    def has_hosted(self, disks: Iterable[int]) -> bool:
+        """Whether one of these disks is a hosted one."""
+        return not self._nodes.hosted.keys().isdisjoint(disks)
 
     def of_disk(self, disk: int) -> Peer:
         """The peer of the disk's node."""

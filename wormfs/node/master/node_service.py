@@ -6,10 +6,12 @@ import trio
 
 from wormfs.core.access import Permission
 from wormfs.core.types import ChunkKey
+from wormfs.hosting.reports import is_hosted, table_for
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.access import AccessCopy
 from wormfs.node.chunks.service import key_from
 from wormfs.node.master.early_answers import confirming
+from wormfs.node.master.host_gate import HostGate
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.master.share_keys import ShareKeyService
 from wormfs.rpc import methods as m
@@ -47,14 +49,25 @@ class NodeService:
         self._note_damaged = note_damaged
         self._share_keys = share_keys
         self._before_goodbye = before_goodbye
+        self._hosts = HostGate(machine, nodes)
 
     def register(self, registry: Registry) -> None:
         """Add the handlers. They reply once it is confirmed that this node is still master."""
         get_map = confirming(self._machine, self._get_map)
         registry.add(m.CLUSTER_GET_CLUSTER_MAP, get_map, permission=Permission.CONNECT)
-        registry.add(m.CLUSTER_REGISTER_NODE, confirming(self._machine, self._register_node))
-        registry.add(m.CLUSTER_HEARTBEAT, confirming(self._machine, self._heartbeat, hurry=False))
-        registry.add(m.ACCESS_FETCH_TABLE, confirming(self._machine, self._fetch_table))
+        registry.add(
+            m.CLUSTER_REGISTER_NODE,
+            confirming(self._machine, self._register_node),
+            permission=Permission.HOST,
+        )
+        registry.add(
+            m.CLUSTER_HEARTBEAT,
+            confirming(self._machine, self._heartbeat, hurry=False),
+            permission=Permission.HOST,
+        )
+        registry.add(
+            m.ACCESS_FETCH_TABLE, confirming(self._machine, self._fetch_table), permission=Permission.HOST
+        )
 
     async def _get_map(
         self, _: RequestContext, __: pb.GetClusterMapRequest, ___: DataBuffer | None
@@ -62,18 +75,20 @@ class NodeService:
         return self._nodes.map()
 
     async def _register_node(
-        self, _: RequestContext, request: pb.RegisterNodeRequest, __: DataBuffer | None
+        self, context: RequestContext, request: pb.RegisterNodeRequest, __: DataBuffer | None
     ) -> pb.RegisterNodeReply:
-        reply = self._nodes.register(request)
+        reply = self._nodes.register(await self._hosts.registration(context.principal, request))
         # The node writes the numbers on its disks next: they must survive a power loss of the master.
         await self._machine.log.wait_durable(self._machine.sequence)
         return reply
 
     async def _heartbeat(
-        self, _: RequestContext, request: pb.HeartbeatRequest, __: DataBuffer | None
+        self, context: RequestContext, request: pb.HeartbeatRequest, __: DataBuffer | None
     ) -> pb.HeartbeatReply:
+        request = await self._hosts.heartbeat(context.principal, request)
+        stops = not is_hosted(context.principal) and any(disk.problem == STOPPED for disk in request.disks)
         try:
-            if self._before_goodbye is not None and any(disk.problem == STOPPED for disk in request.disks):
+            if self._before_goodbye is not None and stops:
                 await self._before_goodbye(GOODBYE_WAIT_S)
         finally:  # an older program does not wait so long
             known = self._nodes.heartbeat(request)
@@ -86,7 +101,7 @@ class NodeService:
         return reply
 
     async def _fetch_table(
-        self, _: RequestContext, __: access_pb2.FetchTableRequest, ___: DataBuffer | None
+        self, context: RequestContext, __: access_pb2.FetchTableRequest, ___: DataBuffer | None
     ) -> access_pb2.AccessTable:
         self._access.take(self._machine.cluster.access)
-        return table_message(self._access.table)
+        return table_message(table_for(context.principal, self._access.table))

@@ -7,12 +7,14 @@ and its disks with it.
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 import trio
 
+from wormfs.client.master.search import trusted_nodes
 from wormfs.core.errors import InvalidError, NotFoundError, UnavailableError, WrongClusterError
+from wormfs.core.identities import owner_of
 from wormfs.core.placement import FREE_RESERVE_BYTES, DiskView
 from wormfs.core.room import room_bytes, space_of
 from wormfs.core.types import Codec, Policy
@@ -69,8 +71,19 @@ class Nodes:
     """Nodes and disks. `changed` is called when one registers, or goes online or offline."""
 
     def __init__(
-        self, machine: Machine, *, silent_after_s: float, clock_s: Callable[[], float] = trio.current_time
+        self,
+        machine: Machine,
+        *,
+        silent_after_s: float,
+        clock_s: Callable[[], float] = trio.current_time,
+        is_hosting: bool = False,
     ) -> None:
+        """`is_hosting`: hosted disks may get new chunks."""
+        self.is_hosting = is_hosting
+        self.hosted: dict[int, str] = {}
+        """By hosted disk, the name of its node."""
+        self.weights: Mapping[int, float] = {}
+        """By hosted disk, how much placement prefers it: from 0, which gets no chunks, to the default 1."""
         self._machine = machine
         self._silent_after_s = silent_after_s
         self._suspect_after_s = max(silent_after_s / 2, LATE_S)
@@ -96,7 +109,7 @@ class Nodes:
         """By node, the machines that are connected to it without encryption."""
         self.access_versions: dict[int, int] = {}
         """By node, the version of the access table that it had at its last heartbeat."""
-        self._rooms: dict[Policy, tuple[float, int]] = {}  # computed when, and bytes
+        self._rooms: dict[tuple[Policy, bool], tuple[float, int]] = {}  # computed when, and bytes
 
     def adopt(self, seen: cluster_pb2.ClusterMap) -> None:
         """Start with the nodes that were online in an earlier master's map, until they are silent."""
@@ -129,6 +142,8 @@ class Nodes:
 
     def _learn_nodes(self) -> None:
         self._node_of = {info.number: info.node for info in self._machine.cluster.disks()}
+        names = {info.number: info.name for info in self._machine.cluster.nodes() if info.owner}
+        self.hosted = {disk: names[node] for disk, node in self._node_of.items() if node in names}
 
     def _renew_map(self) -> None:
         self.version += 1
@@ -166,6 +181,7 @@ class Nodes:
         forgotten = [disk for disk in request.disks if disk.number and disk.uuid not in known]
         if len(forgotten) == len(request.disks):  # the node may join with its other disks
             raise InvalidError(f"{who}: {self._why_unknown(forgotten[0])}")
+        self._refuse_other_owners(request)
         self._refuse_namesake(node)
         if not own:  # the master's records of its own node may be old
             self._refuse_copies(request)
@@ -208,6 +224,20 @@ class Nodes:
                 life.online = False
                 life.problem = "its node no longer serves it"
                 log.warning("disk %d of %s is offline: %s", number, self._called(node), life.problem)
+
+    def _refuse_other_owners(self, request: cluster_pb2.RegisterNodeRequest) -> None:
+        """A disk keeps its owner, or stays a trusted one: placement relies on it. Raises InvalidError."""
+        name, known = request.node.name, {info.number: info for info in self._machine.cluster.nodes()}
+        before = known.get(request.node.number)
+        if before is not None and before.name != name and (before.owner or owner_of(name)):
+            raise InvalidError(f"the disks of {name} are those of {before.name}: give {name} empty disks")
+        uuids = {disk.uuid: disk.path for disk in request.disks}
+        for disk in self._machine.cluster.disks():
+            if disk.uuid in uuids and known[disk.node].owner != owner_of(name):
+                raise InvalidError(
+                    f"{uuids[disk.uuid]} is a disk of {known[disk.node].name}, which has another owner than "
+                    f"{name}: empty the folder to add it as a new disk"
+                )
 
     def _refuse_namesake(self, node: cluster_pb2.NodeInfo) -> None:
         for known in self._machine.cluster.nodes():
@@ -260,8 +290,8 @@ class Nodes:
         return life is not None and life.online
 
     def lacks_access(self, version: int) -> bool:
-        """Whether another node is online that does not have this version of the access table yet."""
-        others = [number for number, life in self._nodes.items() if life.online and number != self.own_node]
+        """Whether another trusted node is online that does not have this version of the access table yet."""
+        others = [node.number for node in self.trusted() if node.online and not node.master]
         return any(self.access_versions.get(number, 0) < version for number in others)
 
     def heartbeat(self, request: cluster_pb2.HeartbeatRequest) -> bool:
@@ -369,12 +399,12 @@ class Nodes:
     @property
     def is_upgrading(self) -> bool:
         """Whether nodes run different versions: the replicas of older ones stop at events new to them."""
-        return len({life.version for life in self._nodes.values() if life.online}) > 1
+        return len({node.version for node in self.trusted() if node.online}) > 1
 
     @property
     def have_one_version(self) -> bool:
         """Whether all nodes, also those offline, are known to run the same version."""
-        lives = [self._nodes.get(node.number) for node in self._machine.cluster.nodes()]
+        lives = [self._nodes.get(node.number) for node in self.trusted()]
         return len({life.version if life else None for life in lives}) <= 1
 
     def node_of(self, disk: int) -> int:
@@ -392,6 +422,10 @@ class Nodes:
             self._map = self._make_map()
             self._uuids = {disk.number: disk.uuid for disk in self._map.disks}
         return self._map
+
+    def trusted(self) -> list[cluster_pb2.NodeInfo]:
+        """The nodes of the map, without the hosted ones."""
+        return trusted_nodes(self.map())
 
     def _make_map(self) -> cluster_pb2.ClusterMap:
         made = cluster_pb2.ClusterMap(
@@ -444,8 +478,8 @@ class Nodes:
                 disk.free_bytes = life.free_bytes
         return made
 
-    def views(self, suspects: Iterable[int] = ()) -> list[DiskView]:
-        """Every registered disk, for placement.
+    def views(self, suspects: Iterable[int] = (), *, hosted: bool = False) -> list[DiskView]:
+        """Every trusted disk, for placement. `hosted`: the hosted ones, too, for encrypted stripes.
 
         Disks of suspected nodes are suspect only while the other disks are enough for whole stripes that are
         as safe: a short delay of one node must not make stripes narrower, or put them on fewer nodes.
@@ -468,25 +502,35 @@ class Nodes:
             for number, node in self._node_of.items()
             if number not in self._disks
         ]
+        if self.hosted:
+            made = [self._with_owner(disk) for disk in made if hosted or disk.number not in self.hosted]
         late = {number for number, life in self._nodes.items() if life.suspected}
         others = [disk for disk in made if disk.node not in late and not disk.suspect]
         if late and _hold_safely(others, self._machine.cluster.policy):
             return [replace(disk, suspect=disk.suspect or disk.node in late) for disk in made]
         return made
 
-    def room_bytes(self, policy: Policy | None = None) -> int:
-        """Bytes of files that still fit, with the root's policy or another.
+    def _with_owner(self, disk: DiskView) -> DiskView:
+        if disk.number not in self.hosted:
+            return disk
+        weight = self.weights.get(disk.number, 1.0) if self.is_hosting else 0.0
+        owner = owner_of(self.hosted[disk.number])
+        return replace(disk, owner=owner, weight=weight, free_bytes=disk.free_bytes if weight else 0)
+
+    def room_bytes(self, policy: Policy | None = None, *, hosted: bool = False) -> int:
+        """Bytes of files that still fit, with the root's policy or another. `hosted`: as for `views`.
 
         Kept for a second, because computing it takes milliseconds.
         """
         policy = policy or self._machine.cluster.policy
         now_s = self._clock_s()
-        computed_s, found_bytes = self._rooms.get(policy, (float("-inf"), 0))
+        computed_s, found_bytes = self._rooms.get((policy, hosted), (float("-inf"), 0))
         if now_s >= computed_s + ROOM_FRESH_S:
-            found_bytes = room_bytes(self.views(), policy)
-            self._rooms[policy] = now_s, found_bytes
+            found_bytes = room_bytes(self.views(hosted=hosted), policy)
+            self._rooms[policy, hosted] = now_s, found_bytes
         return found_bytes
 
-    def space_bytes(self) -> tuple[int, int]:
-        """Total and free bytes of all disks that are online."""
-        return space_of([life for number, life in self._disks.items() if self.is_online(number)])
+    def space_bytes(self, *, hosted: bool = False) -> tuple[int, int]:
+        """Total and free bytes of all disks that are online. `hosted`: as for `views`."""
+        counted_in = (disk for disk in self._disks if hosted or disk not in self.hosted)
+        return space_of([self._disks[disk] for disk in counted_in if self.is_online(disk)])

@@ -20,15 +20,21 @@ _PAUSE_S = 0.1
 
 
 async def place(
-    nodes: Nodes, policy: Policy, request: metadata_pb2.AllocateStripesRequest, random: Random
+    nodes: Nodes,
+    policy: Policy,
+    request: metadata_pb2.AllocateStripesRequest,
+    random: Random,
+    *,
+    hosted: bool = False,
 ) -> list[types_pb2.Stripe]:
-    """Codec, k, m and disks of the requested stripes.
+    """Codec, k, m and disks of the requested stripes. `hosted`: they may go to hosted disks.
 
     Raises NoSpaceError, and TooFewDisksError when there have been too few disks for PATIENCE_S.
     """
     while True:
         try:
-            placements = place_stripes(nodes.views(request.suspect_disks), policy, request.count, random)
+            disks = nodes.views(request.suspect_disks, hosted=hosted)
+            placements = place_stripes(disks, policy, request.count, random)
         except TooFewDisksError:
             if trio.current_time() > max(nodes.offline().values(), default=0.0) + PATIENCE_S:
                 raise

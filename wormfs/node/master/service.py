@@ -22,6 +22,7 @@ from wormfs.core.leases import LeaseTable, first_recall_of
 from wormfs.core.limits import ALLOCATE_MAX, RECALL_LIMIT_S, ROOT_INODE
 from wormfs.core.policies import policy_for
 from wormfs.core.rights import CapabilityKey
+from wormfs.core.share_keys import is_encrypted
 from wormfs.core.shares import share_with
 from wormfs.core.state import Touch
 from wormfs.metadata.master.machine import Machine
@@ -102,7 +103,7 @@ class MasterService:
             share_of=lambda inode: machine.read(lambda state: share_with(state, inode)),
         )
         self.locks = LockService(machine, self.leases, self._admission, recalls)
-        capabilities = Capabilities(machine, capability_keys)
+        capabilities = Capabilities(machine, nodes, capability_keys)
         self.foreign_packs = capabilities.foreign_packs
         self._gate = ShareGate(machine, capabilities)
         self.sessions = SessionService(
@@ -267,7 +268,9 @@ class MasterService:
         if outcome is None:
             self._check_allocated(request.caller.session_id, request.count)
             number, policy = self._machine.cluster.file_policy(request.inode)
-            placed = await place(self._nodes, policy, request, self._random)
+            placed = await place(
+                self._nodes, policy, request, self._random, hosted=self._is_hosted(request.inode)
+            )
             for stripe in placed:
                 stripe.policy = number
             # A retry may have been served while this request waited for disks.
@@ -276,6 +279,10 @@ class MasterService:
         settings = self._machine.read(lambda state: state.space_settings.own(request.inode))
         reply.compress = settings.compression == "zstd"
         return reply
+
+    def _is_hosted(self, inode: int) -> bool:
+        """Whether hosted disks take new chunks of a file, or of the files in a directory."""
+        return bool(self._nodes.hosted) and self._machine.read(lambda state: is_encrypted(state, inode))
 
     def _check_allocated(self, session: int, count: int) -> None:
         """Refuse stripes to a session that has many, and does not write them: the metadata keep them all."""
@@ -291,7 +298,8 @@ class MasterService:
     async def _stat_fs(
         self, _: RequestContext, request: filesystem_pb2.StatFsRequest, __: DataBuffer | None
     ) -> filesystem_pb2.StatFsReply:
-        total, free = self._nodes.space_bytes()
+        hosted = self._is_hosted(request.inode)
+        total, free = self._nodes.space_bytes(hosted=hosted)
         policy = self._machine.read(lambda state: policy_for(state, request.inode or ROOT_INODE))
         width = policy.k + policy.m
         reply = filesystem_pb2.StatFsReply(
@@ -299,7 +307,9 @@ class MasterService:
             free_bytes=free * policy.k // width,
             inode_count=self._machine.counts().inodes,
             free_inodes=1 << 40,
-            room_bytes=0 if self._machine.keeper.short_of_space else self._nodes.room_bytes(policy),
+            room_bytes=0
+            if self._machine.keeper.short_of_space
+            else self._nodes.room_bytes(policy, hosted=hosted),
         )
         if not request.without_quotas:
             await self.figures.narrow(request.inode or ROOT_INODE, reply)

@@ -19,7 +19,7 @@ from wormfs.node.master.nodes import Nodes
 from wormfs.rpc.registry import DataBuffer, RequestContext
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.security.cluster_keys import ClusterKeys, wrapped_by
-from wormfs.security.sealing import KEY_BYTES
+from wormfs.security.sealing import KEY_BYTES, ShareKey
 
 SPREAD_S = 20.0
 """How long to wait until all nodes that may be master have a new cluster key."""
@@ -58,6 +58,13 @@ class ShareKeyService:
                 continue
             reply.keys.add(number=number, share=share, secret=self._cluster_keys.unwrap(number, wrapped))
         return reply
+
+    def key(self, number: int) -> ShareKey:
+        """A share key, for the master's own checks of chunks. Raises NoKeyError, ConfigError."""
+        found = self._machine.read(lambda state: state.share_keys.all.get(number))
+        if found is None:
+            raise NoKeyError(f"there is no share key {number}")
+        return ShareKey(number, self._cluster_keys.unwrap(number, found.wrapped))
 
     def _all(self) -> list[WrappedKey]:
         return self._machine.read(lambda state: list(state.share_keys.all.values()))

@@ -26,8 +26,10 @@ class Neighbours:
         self._peers: dict[str, Peer] = {}
 
     def learn(self, nodes: Iterable[NodeInfo]) -> None:
-        """These are the nodes of the cluster now."""
-        self._addresses = {node.name: usable_addresses(node) for node in nodes if node.name != self.own}
+        """These are the nodes of the cluster now. Hosted ones have no part in monitoring."""
+        self._addresses = {
+            node.name: usable_addresses(node) for node in nodes if node.name != self.own and not node.owner
+        }
 
     @property
     def others(self) -> list[str]:

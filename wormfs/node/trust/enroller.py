@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from wormfs.core.errors import InvalidError, NotFoundError, RefusedError, UnavailableError
-from wormfs.core.identities import Identity, Kind
+from wormfs.core.identities import Identity, Kind, check_name
 from wormfs.core.tokens import (
     Certificate,
     Joining,
@@ -79,13 +79,15 @@ class Enroller:
 
     async def create_token(self, request: pb.CreateTokenRequest) -> pb.CreateTokenReply:
         """Make a join token. Raises InvalidError, NotFoundError, UnavailableError."""
-        credentials, authority = self._issuer()
+        _, authority = self._issuer()
         kind, now_ns = kind_of(request.kind), wall_time_ns()
         if not 0 < request.valid_s <= _VALID_MAX_S:
             raise InvalidError("a join token can be valid for up to a year")
         if request.name:
-            Identity(credentials.identity.cluster_id, kind, request.name)  # refuses impossible names
-        if request.share and kind is Kind.NODE:
+            check_name(request.name, "machine")
+        if request.owner:
+            self._check_owner(kind, request.owner)
+        if request.share and kind is not Kind.CLIENT:
             raise InvalidError("a node serves all shares: only a client can be held to one")
         if request.read_only and not request.share:
             raise InvalidError("name the share that the client may read")
@@ -96,13 +98,20 @@ class Enroller:
             kind,
             now_ns,
             now_ns + request.valid_s * _S_NS,
-            request.name,
+            f"{request.owner}/{request.name}" if request.owner else request.name,
             share=self._records.share_number(request.share) if request.share else 0,
             read_only=request.read_only,
         )
         await self._records.keep([token])
         text = JoinToken(authority.fingerprint, number, secret).text
         return pb.CreateTokenReply(text=text, token=_shown(token))
+
+    def _check_owner(self, kind: Kind, owner: str) -> None:
+        if kind is not Kind.HOST:
+            raise InvalidError("only a hosted node has an owner: add `--role host`")
+        check_name(owner, "user")
+        if not self._records.has_rights(f"{Kind.USER}/{owner}"):
+            raise NotFoundError(f"there is no user {owner}: `wormfs user add {owner}` makes the account")
 
     def list_tokens(self) -> pb.ListTokensReply:
         """All tokens, without what is secret."""

@@ -11,9 +11,10 @@ from typing import NoReturn
 import trio
 
 from wormfs.client.joining import fetch_authority
-from wormfs.client.master.search import usable_addresses
+from wormfs.client.master.search import trusted_nodes, usable_addresses
 from wormfs.client.renewal import CHECK_S, TIMEOUT_S, is_due, renew
 from wormfs.core.errors import UnavailableError, WormError
+from wormfs.core.identities import Kind
 from wormfs.core.lasting import Lasting
 from wormfs.node.trust.file_records import note_certificate
 from wormfs.node.trust.joining import enrollment_addresses
@@ -93,7 +94,7 @@ class IdentityUpkeep:
                 request = cluster_pb2.GetClusterMapRequest()
                 call = connection.call(m.CLUSTER_GET_CLUSTER_MAP, request, timeout_s=TIMEOUT_S)
                 found = (await call).message
-        nodes = (node for node in found.nodes if node.online and node.name != self._config.name)
+        nodes = (node for node in trusted_nodes(found) if node.online and node.name != self._config.name)
         return list(dict.fromkeys(chain(configured, *map(usable_addresses, nodes))))
 
     async def _mend(self, credentials: Credentials, trusted: str) -> None:
@@ -116,7 +117,7 @@ class IdentityUpkeep:
 
         A node needs the key without etcd, too: the metadata may go there one day.
         """
-        if not _is_of(credentials.authority(), issuer):
+        if credentials.identity.kind is not Kind.HOST and not _is_of(credentials.authority(), issuer):
             await fetch_authority(credentials, await self._others(), fingerprint(issuer))
             log.info("this node has the key of the cluster's authority: as master it can let machines in")
 

@@ -87,7 +87,7 @@ class DiskWatch:
         self._note_cancelled()
         seen = self._nodes.map()
         async with trio.open_nursery() as nursery:
-            for node in seen.nodes:
+            for node in self._nodes.trusted():
                 if node.online:
                     disks = [disk.number for disk in seen.disks if disk.node == node.number]
                     nursery.start_soon(self._exchange, node.number, disks)

@@ -141,7 +141,8 @@ class Jobs:
         leaving = self._nodes.drained | set(disks)
         held_bytes = sum(self._repair.used_bytes.get(disk, 0) for disk in disks)
         policies = [self._machine.cluster.policies[number] for number in sorted(self._repair.used_policies)]
-        check_drain(self._nodes.views(), leaving, [self._machine.cluster.policy, *policies], held_bytes)
+        staying = self._nodes.views(hosted=self._nodes.hosted.keys() >= set(disks))
+        check_drain(staying, leaving, [self._machine.cluster.policy, *policies], held_bytes)
 
     def cancel(self, number: int) -> Job:
         """End a job before it is done. The disks of a drain take chunks again. NotFoundError."""

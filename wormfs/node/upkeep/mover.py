@@ -10,12 +10,20 @@ event switches the file over, if the file still has the old stripe. The mover do
 is committed, because the old chunks are deleted only when it is durable (collector.py).
 """
 
+import logging
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from random import Random
 
 from wormfs.codec.erasure import codec_for
-from wormfs.core.errors import NoSpaceError, NotFoundError, StaleError, TooFewChunksError, UnavailableError
+from wormfs.core.errors import (
+    NoSpaceError,
+    NotFoundError,
+    SealBrokenError,
+    StaleError,
+    TooFewChunksError,
+    UnavailableError,
+)
 from wormfs.core.events import PolicyGiven
 from wormfs.core.moving import Move, decide_begin_copies
 from wormfs.core.placement import Placement, place_stripes
@@ -31,6 +39,7 @@ from wormfs.node.upkeep.stripe_copier import PutFailedError, StripeCopier
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 
 SESSION_LABEL = "repair"
+log = logging.getLogger(__name__)
 
 
 class Mover:
@@ -42,7 +51,7 @@ class Mover:
         self._machine = machine
         self._nodes = nodes
         self._master = master
-        self._copier = StripeCopier(links, machine.cluster.id)
+        self.copier = StripeCopier(links, machine.cluster.id, master.share_keys.key)
         self._random = random
         self._session = 0
         self.copies: set[tuple[int, int]] = set()
@@ -51,7 +60,7 @@ class Mover:
     @property
     def users_bytes_s(self) -> int:
         """How busy users keep the node that the mover used last: bytes a second."""
-        return self._copier.users_bytes_s
+        return self.copier.users_bytes_s
 
     def begin(self) -> None:
         """Open the session that new stripes are allocated to."""
@@ -86,8 +95,8 @@ class Mover:
         self._place(stripe, policy, (), wider=wider)  # before anything is read for nothing
         offline = self._nodes.offline()
         try:
-            data = await self._copier.read(inode, stripe, offline, damaged)
-        except TooFewChunksError:
+            data = await self.copier.read(inode, stripe, offline, damaged)
+        except (TooFewChunksError, SealBrokenError):
             if self._machine.content.is_owned(each):
                 raise
             return False  # a program overwrote or removed it, and the collector deleted its chunks
@@ -98,7 +107,7 @@ class Mover:
             new = self._allocate(inode, placement, number, policy.codec)
             try:
                 await self._machine.log.confirm()
-                await self._copier.write(inode, stripe, new, data, stripe_size_bytes)
+                await self.copier.write(inode, stripe, new, data, stripe_size_bytes)
                 return await self._master.replace_stripe(
                     metadata_pb2.ReplaceStripeRequest(
                         inode=inode,
@@ -117,7 +126,8 @@ class Mover:
 
     def _place(self, stripe: Stripe, policy: Policy, suspects: Collection[int], *, wider: bool) -> Placement:
         """Choose disks. NoSpaceError when a stripe to widen would stay as narrow: that would never end."""
-        (placement,) = place_stripes(self._nodes.views(suspects), policy, 1, self._random)
+        disks = self._nodes.views(suspects, hosted=bool(stripe.seal))
+        (placement,) = place_stripes(disks, policy, 1, self._random)
         if wider and placement.k <= stripe.k:
             raise NoSpaceError(
                 f"stripe {stripe.stripe_id} stays {stripe.k}+{stripe.m}: too few disks have room for more"
@@ -163,8 +173,16 @@ class Mover:
                 return
             await self._machine.log.wait_durable(self._machine.sequence)
             size_bytes = self.stripe_size_bytes(inode)
-            await self._copier.copy(inode, stripe, moves, size_bytes, self._nodes.offline())
+            await self.copier.copy(inode, stripe, moves, size_bytes, self._nodes.offline())
             await self.switch(each, moves)
+
+    async def move_or_rewrite(self, each: FileStripe, moves: Sequence[Move]) -> None:
+        """As `move`; the stripe is written anew if a disk refuses its chunk. Raises as both."""
+        try:
+            await self.move(each, moves)
+        except PutFailedError as error:  # such as a disk that had this chunk before
+            log.info("the stripe is written anew instead: %s", error.message)
+            await self.rewrite(each)
 
     def check_free(self, stripe_id: int, moves: Sequence[Move]) -> None:
         """Raise UnavailableError if one of the copies runs already: the first to end would unprotect both."""

@@ -18,6 +18,7 @@ from wormfs.metadata.state.convert import stripe_message
 from wormfs.node.chunks.service import id_from
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
+from wormfs.node.upkeep.stripe_copier import StripeCopier
 from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2
 from wormfs.store.buffer_pool import BufferPool
@@ -38,7 +39,8 @@ class Checked(NamedTuple):
 class ParityCheck:
     """See the module."""
 
-    def __init__(self, machine: Machine, nodes: Nodes, links: NodeLinks) -> None:
+    def __init__(self, machine: Machine, nodes: Nodes, links: NodeLinks, copier: StripeCopier) -> None:
+        self._copier = copier
         self._machine = machine
         self._nodes = nodes
         self._links = links
@@ -83,12 +85,20 @@ class ParityCheck:
                 misfits = await trio.to_thread.run_sync(find_misfits, codec, have)
         finally:
             (buffer.release if len(have) == width else buffer.disown)()
+        if misfits != () and self._links.has_hosted(stripe.disks):  # two hosts can make a third look wrong
+            misfits = await self._forged(each)
         deleted = [index for index in misfits or () if await self._delete(each, index)]
         found.bad.update(dict.fromkeys(deleted, MISFIT))
         contradicts = misfits is None or len(deleted) < len(misfits)
         return found._replace(
             contradicts=contradicts and self._machine.content.is_owned(each), users_bytes_s=max(users_bytes_s)
         )
+
+    async def _forged(self, each: FileStripe) -> tuple[int, ...] | None:
+        try:
+            return tuple((await self._copier.read_true(*each, self._nodes.offline())).forged)
+        except WormError:
+            return None
 
     async def _delete(self, each: FileStripe, index: int) -> bool:
         """Delete a chunk, unless it has moved since it was read: a rebuilt chunk may be in its place."""

@@ -1,18 +1,15 @@
 """What each kind of job has to do about a stripe, and how to do it."""
 
-import logging
 import stat
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import NamedTuple, TypeAlias
 
 from wormfs.core.events import PolicyGiven
 from wormfs.core.jobs import Job, JobKind
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.moving import Move
 from wormfs.core.policies import must_convert, policy_below, wanted_policy
-from wormfs.core.records import FileStripe
 from wormfs.core.spreading import Levels, plan_moves
 from wormfs.core.state import Decision, StateView
 from wormfs.core.stripes import chunk_length_bytes
@@ -20,10 +17,7 @@ from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.upkeep.mover import Mover
 from wormfs.node.upkeep.name_walk import NamePage, NameWalk
-from wormfs.node.upkeep.stripe_copier import PutFailedError
 from wormfs.node.upkeep.walk import Page, StripeWalk, Task
-
-log = logging.getLogger(__name__)
 
 EVEN_ROUNDS = 3
 """Later rounds only spread chunks over servers: users write meanwhile, so disks are never quite even."""
@@ -60,7 +54,7 @@ async def plan_round(job: Job, rounds: int, machine: Machine, nodes: Nodes, move
 
     def make() -> Planner:
         levels = Levels(
-            nodes.views(),
+            nodes.views(hosted=True),
             used_bytes,
             drained=job.disks,
             chunk_size_bytes=machine.cluster.policy.chunk_size_bytes,
@@ -80,16 +74,8 @@ def _moves(page: Page, *, job: Job, levels: Levels, even: bool, mover: Mover) ->
         moves = plan_moves(each.stripe, levels, spread=spread, even=spread and even, target=job.target)
         if moves:
             length_bytes = len(moves) * each.stripe.chunk_length_bytes
-            found.append(Work(length_bytes, partial(_move, mover, each, moves)))
+            found.append(Work(length_bytes, partial(mover.move_or_rewrite, each, moves)))
     return found
-
-
-async def _move(mover: Mover, each: FileStripe, moves: Sequence[Move]) -> None:
-    try:
-        await mover.move(each, moves)
-    except PutFailedError as error:  # such as a disk that had this chunk before, and refuses it
-        log.info("the stripe is written anew instead: %s", error.message)
-        await mover.rewrite(each)
 
 
 # Conversion to another policy

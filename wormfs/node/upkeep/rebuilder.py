@@ -2,10 +2,12 @@
 
 The steps are those of the mover's `move` (core/moving.py). But one log entry announces the copies of all
 stripes, and each node gets one request (chunks/rebuilding.py).
+
+Hosted nodes compute nothing, and only the master can check their chunks. So the mover takes their stripes.
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -28,6 +30,7 @@ from wormfs.rpc.methods import REBUILDS_REBUILD_CHUNKS
 from wormfs.rpc.v1 import rebuild_pb2 as pb
 
 TIMEOUT_S = 30.0
+_Step = Callable[[FileStripe, Sequence[Move]], Awaitable[None]]
 
 
 class Replacement(NamedTuple):
@@ -35,6 +38,11 @@ class Replacement(NamedTuple):
 
     each: FileStripe
     moves: Sequence[Move]
+
+    @property
+    def disks(self) -> list[int]:
+        """Those that have a chunk, and those that get one."""
+        return [*self.each.stripe.disks, *(move.new_disk for move in self.moves)]
 
 
 class Rebuilder:
@@ -53,6 +61,13 @@ class Rebuilder:
 
         Raises NotMasterError, and UnavailableError or NoSpaceError if the log takes no entry.
         """
+        hosted = [each for each in batch if self._links.has_hosted(each.disks)]
+        problems = await self._ask_nodes([each for each in batch if each not in hosted])
+        for replacement in hosted:  # one after the other: the master holds the bytes
+            await self._try(self._mover.move, replacement, problems)
+        return problems
+
+    async def _ask_nodes(self, batch: Sequence[Replacement]) -> dict[int, str]:
         problems: dict[int, str] = {}
         begun: dict[int, Replacement] = {}
 
@@ -84,7 +99,7 @@ class Rebuilder:
                     nursery.start_soon(self._ask, node, request, problems)
             made = [replacement for stripe_id, replacement in begun.items() if stripe_id not in problems]
             await side_by_side(
-                partial(self._switch, each, problems) for each in made
+                partial(self._try, self._mover.switch, each, problems) for each in made
             )  # each may need a recall
         return problems
 
@@ -127,9 +142,9 @@ class Rebuilder:
             if problem := reply.problems[at] if at < len(reply.problems) else "the reply left it out":
                 problems[rebuild.put.chunk.stripe_id] = problem
 
-    async def _switch(self, replacement: Replacement, problems: dict[int, str]) -> None:
+    async def _try(self, step: _Step, replacement: Replacement, problems: dict[int, str]) -> None:
         try:
-            await self._mover.switch(*replacement)
+            await step(*replacement)
         except NotMasterError:
             raise
         except WormError as error:

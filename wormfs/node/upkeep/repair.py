@@ -23,6 +23,7 @@ from wormfs.core.batches import Limit, batches
 from wormfs.core.errors import NotMasterError, WormError
 from wormfs.core.moving import Move
 from wormfs.core.pacing import REPAIR_SHARE, rest_s
+from wormfs.core.placement import disk_counts
 from wormfs.core.records import FileStripe, Stripe
 from wormfs.core.repair import URGENCY, Need, Situation, need_of, spare_chunks, target_policy
 from wormfs.core.spreading import Levels, plan_moves
@@ -239,11 +240,17 @@ class Repair:
 
     def _situation(self) -> Situation:
         offline = frozenset(self._nodes.offline())
+        disks = self._nodes.views(hosted=True)
+        usable = [
+            disk for disk in disks if disk.online and disk.weight and disk.number not in self._nodes.drained
+        ]
+        trusted_count, owner_counts = disk_counts(usable)
         return Situation(
             self._machine.cluster.policies,
             offline,
             self._given_up.disks(),
-            sum(view.online and view.number not in self._nodes.drained for view in self._nodes.views()),
+            trusted_count,
+            owner_counts=owner_counts,
             widen=trio.current_time() >= self._changed_s + self._settle_s(),
             registered=frozenset(info.number for info in self._machine.cluster.disks()),
         )
@@ -305,7 +312,7 @@ class Repair:
 
         def tasks_of(page: Page) -> Iterator[Task]:
             situation = self._situation()
-            levels = Levels(self._nodes.views(), self.used_bytes, drained=situation.gone)
+            levels = Levels(self._nodes.views(hosted=True), self.used_bytes, drained=situation.gone)
             anew: list[FileStripe] = []
 
             def replacements() -> Iterator[Replacement]:

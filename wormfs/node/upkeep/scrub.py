@@ -71,7 +71,7 @@ class Scrub:
         self._nodes = nodes
         self._links = links
         self._repair = repair
-        self._parity = ParityCheck(machine, nodes, links)
+        self._parity = ParityCheck(machine, nodes, links, repair.mover.copier)
 
     async def work(self, job: Job, tally: Tally, save: Callable[[], bool]) -> None:
         """Check everything once. `save` is called after each page; False: the job was cancelled.

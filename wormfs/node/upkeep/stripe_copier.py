@@ -2,23 +2,28 @@
 
 Works on the master, for the mover. Memory: about twice the stripe for each running call. Coding runs in
 threads, because the master's own thread answers all requests.
+
+No byte from a hosted node is written anywhere before the stripe's seal has proved it.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 import trio
 
 from wormfs.client.content.chunk_calls import get_chunk, put_chunk
+from wormfs.client.content.true_stripes import TrueStripe, is_true, read_true
 from wormfs.codec.checksums import block_checksums
 from wormfs.codec.erasure import get_codec
-from wormfs.core.errors import TooFewChunksError, UnavailableError, WormError
+from wormfs.core.errors import NoKeyError, TooFewChunksError, UnavailableError, WormError
 from wormfs.core.moving import Move
 from wormfs.core.records import Stripe
 from wormfs.core.repair import readable_chunks
+from wormfs.core.sealing import Seal
 from wormfs.core.stripes import chunk_length_bytes
 from wormfs.metadata.state.convert import stripe_message
 from wormfs.node.master.links import NodeLinks
 from wormfs.rpc.v1 import types_pb2
+from wormfs.security.sealing import ShareKey
 
 READ_TIMEOUT_S = 10.0
 PUT_TIMEOUT_S = 20.0
@@ -32,10 +37,18 @@ class PutFailedError(UnavailableError):
         self.disks = tuple(disks)
 
 
+def _no_key(number: int) -> ShareKey:
+    raise NoKeyError(f"share key {number} is not at hand")
+
+
 class StripeCopier:
     """Reads and writes whole stripes through the nodes' links."""
 
-    def __init__(self, links: NodeLinks, cluster_id: str) -> None:
+    def __init__(
+        self, links: NodeLinks, cluster_id: str, key_of: Callable[[int], ShareKey] = _no_key
+    ) -> None:
+        """`key_of`: gives the share key with a number."""
+        self._key_of = key_of
         self._links = links
         self._cluster_id = cluster_id
         self.users_bytes_s = 0
@@ -44,7 +57,28 @@ class StripeCopier:
     async def read(
         self, inode: int, stripe: Stripe, offline: Collection[int], damaged: Collection[int]
     ) -> bytearray:
-        """The stripe's bytes, zero padded to k chunks. TooFewChunksError when fewer than k can be read."""
+        """The stripe's bytes, zero padded to k chunks. TooFewChunksError when fewer than k can be read.
+
+        With hosted chunks also raises as `read_true`.
+        """
+        data = await self._read_any(inode, stripe, offline, damaged)
+        if not self._links.has_hosted(stripe.disks):
+            return data
+        key = self._key_of(Seal.unpack(stripe.seal).key)
+        if await trio.to_thread.run_sync(is_true, stripe_message(stripe), key, memoryview(data)):
+            return data
+        return bytearray().join((await self.read_true(inode, stripe, offline)).chunks[: stripe.k])
+
+    async def read_true(self, inode: int, stripe: Stripe, offline: Collection[int]) -> TrueStripe:
+        """All chunks of an encrypted stripe as they were written. Raises SealBrokenError, NoKeyError."""
+        key = self._key_of(Seal.unpack(stripe.seal).key)
+        return await read_true(
+            self._links.of_disk, inode, stripe_message(stripe), key, offline=offline, timeout_s=READ_TIMEOUT_S
+        )
+
+    async def _read_any(
+        self, inode: int, stripe: Stripe, offline: Collection[int], damaged: Collection[int]
+    ) -> bytearray:
         length = stripe.chunk_length_bytes
         out = bytearray(stripe.k * length)
         view = memoryview(out)
@@ -151,7 +185,7 @@ class StripeCopier:
         problems: dict[int, str] = {}
         async with trio.open_nursery() as nursery:
             for move in moves:
-                if move.old_disk not in offline:
+                if move.old_disk not in offline and not self._links.has_hosted([move.old_disk]):
                     place = memoryview(bytearray(stripe.chunk_length_bytes))
                     nursery.start_soon(self._get, inode, message, move.index, place, have, problems)
         missing = [move.index for move in moves if move.index not in have]

@@ -45,7 +45,7 @@ class DiskInfo(_message.Message):
     def __init__(self, number: _Optional[int] = ..., uuid: _Optional[str] = ..., node: _Optional[int] = ..., path: _Optional[str] = ..., state: _Optional[_Union[DiskState, str]] = ..., total_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., problem: _Optional[str] = ..., file_system: _Optional[str] = ...) -> None: ...
 
 class NodeInfo(_message.Message):
-    __slots__ = ("number", "name", "addresses", "grpc_address", "online", "master", "version", "machine_id", "suspected", "load")
+    __slots__ = ("number", "name", "addresses", "grpc_address", "online", "master", "version", "machine_id", "suspected", "load", "owner")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESSES_FIELD_NUMBER: _ClassVar[int]
@@ -56,6 +56,7 @@ class NodeInfo(_message.Message):
     MACHINE_ID_FIELD_NUMBER: _ClassVar[int]
     SUSPECTED_FIELD_NUMBER: _ClassVar[int]
     LOAD_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     number: int
     name: str
     addresses: _containers.RepeatedScalarFieldContainer[str]
@@ -66,7 +67,8 @@ class NodeInfo(_message.Message):
     machine_id: str
     suspected: bool
     load: float
-    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., addresses: _Optional[_Iterable[str]] = ..., grpc_address: _Optional[str] = ..., online: _Optional[bool] = ..., master: _Optional[bool] = ..., version: _Optional[str] = ..., machine_id: _Optional[str] = ..., suspected: _Optional[bool] = ..., load: _Optional[float] = ...) -> None: ...
+    owner: str
+    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., addresses: _Optional[_Iterable[str]] = ..., grpc_address: _Optional[str] = ..., online: _Optional[bool] = ..., master: _Optional[bool] = ..., version: _Optional[str] = ..., machine_id: _Optional[str] = ..., suspected: _Optional[bool] = ..., load: _Optional[float] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class GetClusterMapRequest(_message.Message):
     __slots__ = ()

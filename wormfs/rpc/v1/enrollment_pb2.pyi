@@ -13,9 +13,11 @@ class MachineKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     MACHINE_KIND_UNSPECIFIED: _ClassVar[MachineKind]
     MACHINE_KIND_NODE: _ClassVar[MachineKind]
     MACHINE_KIND_CLIENT: _ClassVar[MachineKind]
+    MACHINE_KIND_HOST: _ClassVar[MachineKind]
 MACHINE_KIND_UNSPECIFIED: MachineKind
 MACHINE_KIND_NODE: MachineKind
 MACHINE_KIND_CLIENT: MachineKind
+MACHINE_KIND_HOST: MachineKind
 
 class Token(_message.Message):
     __slots__ = ("number", "secret_hash", "kind", "made_ns", "until_ns", "name", "revoked", "used_by", "key_hash", "share", "read_only")
@@ -110,18 +112,20 @@ class AuthorityReply(_message.Message):
     def __init__(self, authority: _Optional[bytes] = ...) -> None: ...
 
 class CreateTokenRequest(_message.Message):
-    __slots__ = ("kind", "valid_s", "name", "share", "read_only")
+    __slots__ = ("kind", "valid_s", "name", "share", "read_only", "owner")
     KIND_FIELD_NUMBER: _ClassVar[int]
     VALID_S_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
     READ_ONLY_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     kind: MachineKind
     valid_s: int
     name: str
     share: str
     read_only: bool
-    def __init__(self, kind: _Optional[_Union[MachineKind, str]] = ..., valid_s: _Optional[int] = ..., name: _Optional[str] = ..., share: _Optional[str] = ..., read_only: _Optional[bool] = ...) -> None: ...
+    owner: str
+    def __init__(self, kind: _Optional[_Union[MachineKind, str]] = ..., valid_s: _Optional[int] = ..., name: _Optional[str] = ..., share: _Optional[str] = ..., read_only: _Optional[bool] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class CreateTokenReply(_message.Message):
     __slots__ = ("text", "token")

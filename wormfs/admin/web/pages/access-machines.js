@@ -10,7 +10,7 @@ import { changeRights, filesText, ListCard, ONE_SHARE, READ_ONLY, Remove, RowBut
 const USUAL_RIGHTS = { role: "viewer", all_files: true, shares: [], revoked_s: 0 }; // as access.proto says
 
 function joinCommand(kind, token) {
-  const addresses = live.value.nodes.filter((node) => node.online).slice(0, 3).map((node) => node.addresses.at(-1));
+  const addresses = live.value.nodes.filter((node) => node.online && !node.owner).slice(0, 3).map((node) => node.addresses.at(-1));
   if (kind === "node") return `wormfs-node --config /etc/wormfs/node.yaml --join ${addresses},${token}`;
   return `wormfs mount /mnt/wormfs --cluster ${addresses} --join ${token}`;
 }

@@ -32,7 +32,7 @@ export function serversOf({ status, nodes, disks, jobs, lost, problem }) {
     ...node,
     ...judged(node.online, node.number, 0),
     ...(node.suspected && known ? { tone: "warn", word: "silent" } : {}),
-    address: node.addresses.find((address) => !address.startsWith("unix:")),
+    address: node.addresses.find((address) => !address.startsWith("unix:"))?.split("@").at(-1),
     disks: disks.filter((disk) => disk.node === node.number).map(diskOf),
   }));
 }

@@ -1,0 +1,109 @@
+"""What the master believes of a hosted node's reports, and what it tells such a node. Pure.
+
+A report is never passed on as it came. The functions here build a new one from the fields that a hosted node
+may set, so a field that is added later is left out until somebody allows it here.
+"""
+
+import re
+from collections.abc import Collection, Iterable
+from dataclasses import replace
+
+from wormfs.core.access import Permission, Principal
+from wormfs.core.capabilities import key_of_host
+from wormfs.core.errors import ConfigError, InvalidError
+from wormfs.core.identities import Kind
+from wormfs.core.rights import AccessTable
+from wormfs.rpc.sockets import TcpAddress, parse_address
+from wormfs.rpc.v1 import cluster_pb2 as pb
+from wormfs.security.authority import hosted_dns_name
+
+DISKS_MAX = 64
+"""Of one hosted node, with those that it had before and that are not forgotten yet."""
+ADDRESSES_MAX = 8
+DAMAGED_MAX = 100
+SPACE_MAX_BYTES = 1 << 45
+"""A disk that claims more counts as this large."""
+_TEXT_MAX = 200
+_UUID = re.compile(r"[0-9a-f-]{32,36}")
+_HOST = re.compile(r"[0-9A-Za-z:-]{1,63}(\.[0-9A-Za-z-]{1,63}){0,8}")
+
+
+def is_hosted(principal: Principal) -> bool:
+    """Whether a caller that has the permission HOST is a hosted node, and no trusted one."""
+    return Permission.SERVE not in principal.permissions
+
+
+def table_for(principal: Principal, table: AccessTable) -> AccessTable:
+    """The access table for a node. A hosted node gets no accounts, no API keys, and keys of its own."""
+    if not is_hosted(principal):
+        return table
+    rights = {name: each for name, each in table.rights.items() if not name.startswith(f"{Kind.USER}/")}
+    keys = tuple(key_of_host(key, principal.short) for key in table.keys)
+    return replace(table, rights=rights, api_keys={}, keys=keys)
+
+
+def believed_registration(
+    name: str, request: pb.RegisterNodeRequest, known_uuids: Collection[str]
+) -> pb.RegisterNodeRequest:
+    """`name`: the node's identity. `known_uuids`: of its registered disks. Raises InvalidError."""
+    uuids = {disk.uuid for disk in request.disks}
+    if len(request.disks) > DISKS_MAX or len(uuids.union(known_uuids)) > DISKS_MAX:
+        raise InvalidError(f"{name} may have {DISKS_MAX} disks: `wormfs disk forget` removes old ones")
+    if not all(map(_UUID.fullmatch, uuids)):
+        raise InvalidError(f"{name} has a disk without a proper uuid: empty its folder")
+    node = pb.NodeInfo(
+        number=request.node.number,
+        name=name,
+        addresses=_addresses(name, request.node.addresses[:ADDRESSES_MAX]),
+        version=_text(request.node.version),
+    )
+    disks = [_disk(name, disk) for disk in request.disks]
+    return pb.RegisterNodeRequest(cluster_id=_text(request.cluster_id), node=node, disks=disks)
+
+
+def believed_heartbeat(
+    name: str, request: pb.HeartbeatRequest, disks: Collection[int]
+) -> pb.HeartbeatRequest:
+    """`disks`: the numbers of the node's disks. The caller has checked the node's number."""
+    believed = pb.HeartbeatRequest(
+        cluster_id=_text(request.cluster_id),
+        node=request.node,
+        disks=[_disk(name, disk) for disk in request.disks[:DISKS_MAX]],
+        damaged=[each for each in request.damaged[:DAMAGED_MAX] if each.disk in disks],
+        version=_text(request.version),
+    )
+    for each in request.missing[:DISKS_MAX]:
+        believed.missing.add(path=_text(each.path), problem=_text(each.problem))
+    return believed
+
+
+def _addresses(name: str, claimed: Iterable[str]) -> list[str]:
+    """Each with the name that the node's certificate has: no other machine can answer in its place."""
+    found = []
+    for text in claimed:
+        try:
+            address = parse_address(text)
+        except ConfigError:
+            raise InvalidError(f"{name} has the address {_text(text)!r}, which is no host:port") from None
+        if isinstance(address, TcpAddress) and _HOST.fullmatch(address.host):
+            found.append(str(replace(address, name=hosted_dns_name(name))))
+    return found
+
+
+def _disk(name: str, disk: pb.DiskInfo) -> pb.DiskInfo:
+    return pb.DiskInfo(
+        number=disk.number,
+        uuid=_text(disk.uuid),
+        path=_text(disk.path),
+        state=pb.DISK_STATE_ONLINE if disk.state == pb.DISK_STATE_ONLINE else pb.DISK_STATE_OFFLINE,
+        total_bytes=min(disk.total_bytes, SPACE_MAX_BYTES),
+        free_bytes=min(disk.free_bytes, SPACE_MAX_BYTES),
+        problem=_text(disk.problem),
+        # Disks of one file system share their free space, so a host may not name that of others.
+        file_system=f"{name}:{_text(disk.file_system)}" if disk.file_system else "",
+    )
+
+
+def _text(text: str) -> str:
+    """Short, and safe for logs and terminals."""
+    return "".join(each if each.isprintable() else "?" for each in text[:_TEXT_MAX])
