@@ -184,6 +184,8 @@ hosting:
   announce: true
   # The length of an hour for credits and reputation. Only tests and demos shorten it.
   hour: 1h
+  # Who sells storage credits (docs/credits.md). `mock` takes no money: every user can make credits out of nothing.
+  payment_provider: none
   # So often the master asks for a proof of each stripe on hosted disks.
   prove_every: 4h
   # The length of a proof's chain of hashes. Each link reads 4 KiB at a place that the link before names.

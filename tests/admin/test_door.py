@@ -37,7 +37,8 @@ def test_every_route_refuses_strangers_and_users_without_rights(site: Site) -> N
         for verb, route in verbs.items() if path not in ("/session", "/links/x") else ():
             content = route.get("requestBody", {}).get("content", {}).get("application/json")
             body = content and BODIES.get(path, content["schema"].get("examples", [{}])[0])
-            for client, status in ((site.stranger, 401), (nobody, 403)):
+            is_own = path.startswith("/credits") and path != "/credits/gifts"  # allowed, but hosting is off
+            for client, status in ((site.stranger, 401), (nobody, 400 if is_own else 403)):
                 refused(
                     client.request(verb, path, json=body, params={"path": "/x", "sha256": "0" * 64}), status
                 )

@@ -61,6 +61,7 @@ GROUPS = (
             "usage": ("usage", "show what directories take on the disks, and what is saved"),
             "settings": ("space_settings", "turn compression and dedup on or off for a directory"),
             "quota": ("quota", "limit the bytes and files of a directory, a share or a user"),
+            "credits": ("storage_credits", "show what accounts pay and earn; transfer and buy credits"),
             "fsck": ("fsck", "check the metadata against the chunks, both ways"),
             "repair": ("repair", "rebuild what lost disks held"),
             "rebalance": ("jobs", "spread chunks over all servers and fill disks evenly"),

@@ -39,6 +39,9 @@ def add_parsers(subparsers: Subparsers) -> None:
         action="store_true",
         help="disks and metadata get file contents encrypted only; the directory must be empty",
     )
+    create.add_argument(
+        "--payer", default="", metavar="USER", help="who pays storage credits for it (docs/credits.md)"
+    )
     listing = command(actions, "list", _list, "list all shares, and who may use them")
     grant = command(
         actions,
@@ -102,7 +105,9 @@ def _create(arguments: argparse.Namespace) -> int:
     name = arguments.name or os.path.basename(os.path.normpath(path))
     if not name or name == "/":
         raise InvalidError("the root cannot be a share: machines without a share may use all files")
-    request = pb.CreateShareRequest(name=name, path=os.fsencode(path), encrypted=arguments.encrypted)
+    request = pb.CreateShareRequest(
+        name=name, path=os.fsencode(path), encrypted=arguments.encrypted, payer=arguments.payer
+    )
     share = call_master(target, methods.CLUSTER_CREATE_SHARE, request)
     said = ""
     while share.unmarked_directories:
@@ -147,7 +152,8 @@ def _show(share: pb.Share, *, as_json: bool) -> int:
         print_json(to_plain(share))
     else:
         encrypted = "encrypted; " if share.encrypted else ""
-        print(f"{share.name}: {printable(share.path)}; {encrypted}{_users(share)}")
+        payer = f"paid by {share.payer}; " if share.payer else ""
+        print(f"{share.name}: {printable(share.path)}; {encrypted}{payer}{_users(share)}")
     return 0
 
 

@@ -9,10 +9,12 @@ from typing import Any, Concatenate, TypeVar
 
 from wormfs.core import events as ev
 from wormfs.core import owners
+from wormfs.core.bookings import Payment
 from wormfs.core.content import plan_fold, plan_truncate, plan_write
 from wormfs.core.copying import plan_copy
 from wormfs.core.errors import DataLossError
 from wormfs.core.holes import plan_punch
+from wormfs.core.identities import Kind
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace import (
     attributes_set,
@@ -484,6 +486,28 @@ def _quota_set(state: State, event: ev.QuotaSet, _at: At) -> None:
 @_applies(ev.ShareRemoved)
 def _share_removed(state: State, event: ev.ShareRemoved, _at: At) -> None:
     state.shares.delete(event.number)
+    state.ledger.set_payer(event.number, "")
+
+
+@_applies(ev.PayerSet)
+def _payer_set(state: State, event: ev.PayerSet, _at: At) -> None:
+    state.ledger.set_payer(event.share, event.payer)
+
+
+@_applies(ev.HourBegun)
+def _hour_begun(state: State, _event: ev.HourBegun, at: At) -> None:
+    state.ledger.begin_hour(at.time_ns)
+
+
+@_applies(ev.HourSettled)
+def _hour_settled(state: State, event: ev.HourSettled, at: At) -> None:
+    state.ledger.settle(event.hour_items, event.kept_until_ns, at.time_ns)
+
+
+@_applies(ev.PaymentBooked)
+def _payment_booked(state: State, event: ev.PaymentBooked, at: At) -> None:
+    payment = Payment(event.kind, event.giver, event.taker, event.units, event.request_id, event.note)
+    state.ledger.pay(payment, at.time_ns)
 
 
 @_applies(ev.ShareKeySet)
@@ -549,6 +573,7 @@ def _account_set(state: State, event: ev.AccountSet, _at: At) -> None:
 def _account_removed(state: State, event: ev.AccountRemoved, at: At) -> None:
     state.accounts.delete(event.name)
     state.access.delete_account(event.name)
+    state.ledger.close_account(f"{Kind.USER}/{event.name}", at.time_ns)
     state.access.set_version(at.sequence)
 
 

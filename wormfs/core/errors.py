@@ -176,6 +176,12 @@ class QuotaError(WormError):
     errno = errno.EDQUOT
 
 
+class PaymentError(WormError):
+    """Storage credits were not paid: the account has too few, or the provider declined."""
+
+    errno = errno.EDQUOT
+
+
 class ReadOnlyError(WormError):
     """Nothing may be changed now."""
 

@@ -7,6 +7,7 @@ decides anything, so equal sequences of events give equal states.
 from dataclasses import dataclass
 
 from wormfs.core.accounts import Account, Login
+from wormfs.core.bookings import HourItem
 from wormfs.core.jobs import Job
 from wormfs.core.records import Extent, RangePatches, Stripe
 from wormfs.core.rights import ApiKey, Rights
@@ -478,6 +479,40 @@ class ShareRemoved(Event):
 
 
 @dataclass(frozen=True, slots=True)
+class PayerSet(Independent):
+    """This account pays storage credits for a share from now on (core.bookings). Empty: nobody."""
+
+    share: int
+    payer: str
+
+
+@dataclass(frozen=True, slots=True)
+class HourBegun(Independent):
+    """The hour of the ledger that is not settled yet begins at the time of this entry."""
+
+
+@dataclass(frozen=True, slots=True)
+class HourSettled(Independent):
+    """One hour of the ledger is booked, and the next one begins."""
+
+    hour_items: tuple[HourItem, ...]
+    kept_until_ns: int
+    """For accounts whose debt begins: no file is deleted before."""
+
+
+@dataclass(frozen=True, slots=True)
+class PaymentBooked(Independent):
+    """Storage credits went from one account to another. The fields are those of core.bookings.Payment."""
+
+    kind: int
+    giver: str
+    taker: str
+    units: int
+    request_id: str
+    note: str
+
+
+@dataclass(frozen=True, slots=True)
 class AccessEnforced(Independent):
     """The cluster is closed to those without an identity, or open to whoever reaches it."""
 
@@ -546,7 +581,7 @@ class AccountSet(Independent):
 
 @dataclass(frozen=True, slots=True)
 class AccountRemoved(Independent):
-    """An account is gone, with its rights, API keys and logins."""
+    """An account is gone, with its rights, API keys and logins. The cluster takes its storage credits."""
 
     name: str
 

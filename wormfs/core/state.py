@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from wormfs.core.accounts import Account, Login
+from wormfs.core.bookings import Ledger, LedgerView
 from wormfs.core.events import Event
 from wormfs.core.jobs import Job
 from wormfs.core.records import (
@@ -630,6 +631,10 @@ class StateView(Protocol):
         """Limits for directories and users."""
 
     @property
+    def ledger(self) -> LedgerView:
+        """Storage credits."""
+
+    @property
     def shares(self) -> SharesView:
         """Directories to which identities are given access."""
 
@@ -700,6 +705,10 @@ class State(StateView, Protocol):
     @property
     def quotas(self) -> Quotas:
         """Limits for directories and users."""
+
+    @property
+    def ledger(self) -> Ledger:
+        """Storage credits."""
 
     @property
     def shares(self) -> Shares:

@@ -1,37 +1,40 @@
-"""The ledger of storage credits: who pays for stored chunks, and who earns for keeping them. Pure.
+"""The rules of the ledger of storage credits: who pays for stored chunks, and who earns for keeping them.
+
+Pure: a rule checks the state, and returns events. core/bookings.py has the rows, docs/credits.md the prices.
 
 One *credit* pays for one GiB of chunks for 30 days. Chunks include parity, so a policy's overhead is paid.
-Amounts are whole *units* of one KiB for one hour. Rules decide a booking, and `booked` applies it.
+Amounts are whole *units* of one KiB for one hour.
 
-Invariant: the balances of all accounts sum to zero, because a booking's amounts do.
-
-The ledger has no clock. It counts settlements, and the master makes one for each hour that it has run. So a
-clock that jumps charges nobody, and an outage of the cluster shortens no grace period.
+No sum passes 63 bits. Balances sum to zero, so none is further from zero than the *circulation*, the sum of
+all positive balances, and the rules keep that below CIRCULATION_MAX_UNITS. A line of a statement sums up a
+limited number of limited bookings.
 """
 
-from collections import Counter
+import re
 from collections.abc import Iterable, Mapping
-from enum import Enum, auto
 from typing import NamedTuple
 
-from wormfs.core.errors import ExistsError, InvalidError, QuotaError
+from wormfs.core.bookings import CLUSTER, DAY_HOURS, PROVIDER, Balance, BookingKind, HourItem, Payment
+from wormfs.core.errors import ExistsError, InvalidError, NotFoundError, PaymentError
+from wormfs.core.events import Event, HourBegun, HourSettled, NewFormatUsed, PayerSet, PaymentBooked
+from wormfs.core.identities import Kind
+from wormfs.core.state import Decision, StateView
 
-CREDIT_UNITS = (1 << 20) * 30 * 24
-PURCHASE_MAX_UNITS = 10**7 * CREDIT_UNITS
-"""A thousand such purchases fit into the 63 bits of SQLite's integers."""
-CLUSTER = "(cluster)"
-"""Gets all charges, and pays all earnings. No identity can have this name, or the next."""
-PROVIDER = "(provider)"
-"""Its debt is the sum of all purchases."""
+CREDIT_UNITS = (1 << 20) * 30 * DAY_HOURS
+PAYMENT_MAX_UNITS = 10**7 * CREDIT_UNITS
+DAILY_PAYMENTS_MAX = 200
+"""Of one account and kind. So nobody can fill the metadata with payments."""
+CIRCULATION_MAX_UNITS = 1 << 62
+"""Purchases and gifts stop at half of it, so that they never stop the settlements."""
+HOUR_MAX_UNITS = 1 << 56
+"""All items of one hour: 64 EiB of chunks."""
+NOTE_MAX = 200
 WHOLE = 1000
 """Reputation and uptime are thousandths."""
 UPTIME_WANTED = 950
-WARNING_HOURS = 7 * 24
-"""An account is warned if its balance lasts no longer than this."""
-READ_ONLY_HOURS = 7 * 24
-"""After so many hours in debt an account becomes read-only."""
-KEPT_HOURS = 90 * 24
-"""After so many hours in debt an administrator may delete the account's files."""
+KEPT_HOURS = 90 * DAY_HOURS
+"""The files of an account are kept for at least so many hours in debt."""
+_REQUEST_ID = re.compile(r"[A-Za-z0-9_.:-]{1,64}")
 
 
 class Kept(NamedTuple):
@@ -41,35 +44,18 @@ class Kept(NamedTuple):
     chunk_bytes: int
     reputation: int  # thousandths; missed and failed proofs lower it
     uptime: int  # thousandths
+    disk: int = 0  # its number
+    node: str = ""  # the name of its node
 
 
-class Booking(NamedTuple):
-    """One change of the ledger, with every decision in it."""
-
-    units: Mapping[str, int]  # what each account gains; the sum is zero
-    is_settlement: bool = False
-    receipt: str = ""  # of a purchase
-
-
-class Ledger(NamedTuple):
-    """All accounts. An account that is not named has nothing."""
-
-    balances: Mapping[str, int]
-    debt_hours: Mapping[str, int]  # settlements in a row that left the account in debt
-    receipts: frozenset[str]
-
-
-EMPTY = Ledger({}, {}, frozenset())
-
-
-class Standing(Enum):
-    """What an account may do."""
-
-    GOOD = auto()
-    WARNED = auto()
-    READ_ONLY = auto()
-    DELETABLE = auto()
-    """Read-only, and an administrator may delete its files. Nothing deletes them by itself."""
+def credits_text(units: int) -> str:
+    """An amount in credits, such as `-12.5`. Rounded to six decimals, or to the first two that count."""
+    for decimals in range(6, 11):
+        scaled = (abs(units) * 10**decimals + CREDIT_UNITS // 2) // CREDIT_UNITS
+        if scaled >= 10:
+            break
+    whole, part = divmod(scaled, 10**decimals)
+    return f"{'-' * (units < 0)}{whole}.{part:0{decimals}}".rstrip("0").rstrip(".")
 
 
 def charge_units(chunk_bytes: int) -> int:
@@ -86,60 +72,108 @@ def earned_units(kept: Kept) -> int:
     return kept.chunk_bytes * min(kept.reputation, WHOLE) * uptime_share // (1024 * WHOLE * WHOLE)
 
 
-def decide_settlement(stored_bytes: Mapping[str, int], disks: Iterable[Kept]) -> Booking:
-    """One hour. `stored_bytes`: the bytes of each account's chunks."""
-    units = Counter({account: -charge_units(chunk_bytes) for account, chunk_bytes in stored_bytes.items()})
+def account_named(text: str) -> str:
+    """`user/anna`, which people may type as `anna`. Other accounts have a slash or brackets."""
+    return text if "/" in text or text in (CLUSTER, PROVIDER) else f"{Kind.USER}/{text}"
+
+
+def check_account(view: StateView, account: str) -> None:
+    """Check that an account is a user's, or a host's that has earned. Raises InvalidError, NotFoundError."""
+    if account in (CLUSTER, PROVIDER):
+        raise InvalidError(f"{account} belongs to the ledger itself: name a user")
+    kind, _, name = account.partition("/")
+    if account not in view.ledger.balances and (kind != Kind.USER or view.accounts.get(name) is None):
+        raise NotFoundError(f"there is no account {account[:80]!r}: check the name of the user")
+
+
+def decide_begin_hour(view: StateView, now_ns: int) -> Decision:
+    """Begin the ledger's first hour. Begin an hour anew if the clock was set back behind its start."""
+    return Decision(()) if 0 < view.ledger.hour_began_ns <= now_ns else _logged(view, HourBegun())
+
+
+def decide_settlement(
+    view: StateView, share_bytes: Mapping[int, int], disks: Iterable[Kept], *, now_ns: int, hour_ns: int
+) -> Decision:
+    """Book one hour. `share_bytes`: the bytes of each share's chunks, by its number.
+
+    Nobody is charged for a share without a payer. Items that would pass the limits of the sums are left out.
+    """
+    items = []
+    for share, payer in sorted(view.ledger.payers.items()):
+        size_bytes, name = share_bytes.get(share, 0), view.shares.all[share].name
+        items.append(HourItem(payer, BookingKind.STORING, share, name, size_bytes, -charge_units(size_bytes)))
     for kept in disks:
-        units[kept.host] += earned_units(kept)
-    units[CLUSTER] -= units.total()
-    return Booking(units, is_settlement=True)
+        figures = kept.chunk_bytes, earned_units(kept), kept.reputation, kept.uptime
+        items.append(HourItem(kept.host, BookingKind.KEEPING, kept.disk, kept.node, *figures))
+    room_units = min(HOUR_MAX_UNITS, CIRCULATION_MAX_UNITS - _circulation_units(view))
+    fitting = []
+    for item in items:
+        if abs(item.units) <= room_units and item.chunk_bytes < 1 << 63:
+            room_units -= abs(item.units)
+            fitting.append(item)
+    return _logged(view, HourSettled(tuple(fitting), now_ns + KEPT_HOURS * hour_ns))
 
 
-def decide_transfer(ledger: Ledger, giver: str, taker: str, units: int) -> Booking:
-    """Raises InvalidError; QuotaError if the giver has less."""
-    _check_payment(units, giver, taker)
-    if giver == taker:
+def decide_set_payer(view: StateView, share: int, payer: str) -> Decision:
+    """`payer`: an account; empty: nobody. Raises InvalidError, NotFoundError."""
+    if payer:
+        check_account(view, payer)
+    return (
+        Decision(()) if view.ledger.payers.get(share, "") == payer else _logged(view, PayerSet(share, payer))
+    )
+
+
+def is_repeated(view: StateView, payment: Payment) -> bool:
+    """Whether this very payment is booked already. Raises ExistsError if another one has its request id."""
+    booked = view.ledger.asked_for(payment)
+    if booked is not None and (booked.taker, booked.units) != (payment.taker, payment.units):
+        raise ExistsError(f"payment {booked.number} has the request id {booked.request_id}: choose a new id")
+    return booked is not None
+
+
+def decide_payment(view: StateView, payment: Payment) -> Decision:
+    """Book a transfer, a purchase or a gift. No events: the request is a repeated one.
+
+    Raises InvalidError, NotFoundError, ExistsError; PaymentError if the giver has less, or at a limit.
+    """
+    _check_form(payment)
+    if is_repeated(view, payment):
+        return Decision(())
+    check_account(view, payment.taker)
+    if payment.kind == BookingKind.TRANSFER:
+        _check_giver(view, payment)
+    elif _circulation_units(view) + payment.units > CIRCULATION_MAX_UNITS // 2:
+        raise PaymentError("the ledger has no room for so many more credits: ask for less")
+    if payment.kind == BookingKind.PURCHASE and view.ledger.has_receipt(payment.note):
+        raise ExistsError(f"the provider's payment {payment.note} is booked already: choose a new request id")
+    if view.ledger.count_today(payment) >= DAILY_PAYMENTS_MAX:
+        raise PaymentError(f"{payment.owner} has had {DAILY_PAYMENTS_MAX} such payments today: try tomorrow")
+    return _logged(view, PaymentBooked(*payment[:6]))
+
+
+def _check_form(payment: Payment) -> None:
+    if not 0 < payment.units <= PAYMENT_MAX_UNITS:
+        most = PAYMENT_MAX_UNITS // CREDIT_UNITS
+        raise InvalidError(f"the amount must be more than zero, and {most:,} credits at most")
+    if not _REQUEST_ID.fullmatch(payment.request_id):
+        raise InvalidError("a payment needs a request id: use 1 to 64 letters, digits and _ . : -")
+    if len(payment.note) > NOTE_MAX or not payment.note.isprintable():
+        raise InvalidError(f"a note must be one line of {NOTE_MAX} printable characters at most")
+
+
+def _check_giver(view: StateView, payment: Payment) -> None:
+    giver = payment.giver
+    check_account(view, giver)
+    if giver == payment.taker:
         raise InvalidError(f"{giver} cannot give credits to itself")
-    if (has := ledger.balances.get(giver, 0)) < units:
-        raise QuotaError(f"{giver} has only {has / CREDIT_UNITS:.3f} credits: give less, or buy more")
-    return Booking({giver: -units, taker: units})
+    if (has := view.ledger.balances.get(giver, Balance()).units) < payment.units:
+        raise PaymentError(f"{giver} has only {credits_text(has)} credits: give less")
 
 
-def decide_purchase(ledger: Ledger, buyer: str, units: int, receipt: str) -> Booking:
-    """`receipt`: the provider's name of the payment. Raises InvalidError; ExistsError if it was booked."""
-    _check_payment(units, buyer)
-    if not receipt or units > PURCHASE_MAX_UNITS:
-        most = PURCHASE_MAX_UNITS // CREDIT_UNITS
-        raise InvalidError(f"a purchase needs a receipt, and buys {most:,} credits at most")
-    if receipt in ledger.receipts:
-        raise ExistsError(f"the payment {receipt} is booked already")
-    return Booking({PROVIDER: -units, buyer: units}, receipt=receipt)
+def _circulation_units(view: StateView) -> int:
+    return sum([max(0, balance.units) for balance in view.ledger.balances.values()])
 
 
-def _check_payment(units: int, *accounts: str) -> None:
-    if units <= 0:
-        raise InvalidError("the amount must be more than zero")
-    if CLUSTER in accounts or PROVIDER in accounts:
-        raise InvalidError(f"{CLUSTER} and {PROVIDER} belong to the ledger itself: name an identity")
-
-
-def booked(ledger: Ledger, booking: Booking) -> Ledger:
-    """The ledger after a booking."""
-    balances = Counter(ledger.balances)
-    balances.update(booking.units)
-    debt_hours = {
-        account: ledger.debt_hours.get(account, 0) + booking.is_settlement
-        for account, units in balances.items()
-        if units < 0
-    }
-    return Ledger(balances, debt_hours, ledger.receipts | {booking.receipt} - {""})
-
-
-def standing(ledger: Ledger, account: str, hourly_units: int) -> Standing:
-    """`hourly_units`: what the account gained at the last settlement; negative if it paid."""
-    balance, debt_hours = ledger.balances.get(account, 0), ledger.debt_hours.get(account, 0)
-    if debt_hours > KEPT_HOURS:
-        return Standing.DELETABLE
-    if debt_hours > READ_ONLY_HOURS:
-        return Standing.READ_ONLY
-    return Standing.WARNED if min(balance, balance + WARNING_HOURS * hourly_units) < 0 else Standing.GOOD
+def _logged(view: StateView, event: Event) -> Decision:
+    """NewFormatUsed is logged only once: it would keep sessions from replaying their entries."""
+    return Decision((event,) if view.content.new_format_used else (NewFormatUsed(), event))

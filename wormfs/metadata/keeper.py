@@ -82,7 +82,7 @@ class StateKeeper:
 
     @property
     def identity(self) -> SqliteState:
-        """The state, or the last one after a loss: only for its head and policy, which are in memory.
+        """The state, or the last one after a loss: only for the parts that are in memory, as its head.
 
         Raises UnavailableError when there was no state since the start.
         """

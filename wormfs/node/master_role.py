@@ -12,6 +12,7 @@ import trio
 from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
 from wormfs.core.jobs import JobKind
 from wormfs.core.state import Decision
+from wormfs.hosting.bookkeeper import Bookkeeper
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.access import changes_after_restore
 from wormfs.node.admin import witness
@@ -170,6 +171,7 @@ class MasterRole:
         disk_watch = DiskWatch(machine, nodes, links, repair, jobs, parts.config.disk_health)
         catalog = Catalog(machine, nodes, links, every_s=parts.config.catalog_every_s)
         share_marker = ShareMarker(machine, master)
+        hosting = parts.config.hosting
         return Cluster(
             machine=machine,
             nodes=nodes,
@@ -180,6 +182,7 @@ class MasterRole:
             jobs=jobs,
             catalog=catalog,
             disk_watch=disk_watch,
+            bookkeeper=Bookkeeper(machine, master, hosting, list) if hosting.enabled else None,
             share_marker=share_marker,
             snapshots=SnapshotKeeper(machine, master),
             savings=ClusterSavings(machine),
@@ -208,6 +211,9 @@ class MasterRole:
         nursery.start_soon(cluster.share_marker.run)
         nursery.start_soon(cluster.snapshots.run)
         nursery.start_soon(cluster.savings.run)
+        if cluster.bookkeeper is not None:
+            nursery.start_soon(cluster.bookkeeper.run)
+            nursery.start_soon(master.watch_unpaid)
         nursery.start_soon(Folding(machine, master, parts.seeds).run, parts.config.fold_after_s)
         nursery.start_soon(Routine(machine, nodes, cluster.jobs).run)
         nursery.start_soon(

@@ -42,6 +42,7 @@ _STATUS_NAMES: dict[type[WormError], str] = {
     errors.NoSpaceError: "RESOURCE_EXHAUSTED",
     errors.QuotaError: "RESOURCE_EXHAUSTED",
     errors.ReadOnlyError: "FAILED_PRECONDITION",
+    errors.PaymentError: "FAILED_PRECONDITION",
     errors.UnavailableError: "UNAVAILABLE",
     errors.DeadlineError: "DEADLINE_EXCEEDED",
     errors.DataLossError: "DATA_LOSS",

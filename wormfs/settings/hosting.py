@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from wormfs.settings.kinds import BOOLEAN, duration, integer
+from wormfs.settings.kinds import BOOLEAN, choice, duration, integer
 from wormfs.settings.loader import setting
 
 
@@ -13,5 +13,6 @@ class HostingConfig:
     enabled: bool = setting(BOOLEAN, default=False)
     announce: bool = setting(BOOLEAN, default=True)
     hour_s: float = setting(duration(0.05, 3600), default=3600.0)
+    payment_provider: str = setting(choice("none", "mock"), default="none")
     prove_every_s: float = setting(duration(0.1, 4 * 3600), default=4 * 3600.0)
     proof_links: int = setting(integer(0, 10_000), default=64)

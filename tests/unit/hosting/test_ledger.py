@@ -1,114 +1,157 @@
-"""Prices, the way from a warning to read-only, and sums that hold after every booking."""
-
-from contextlib import suppress
+"""Prices, payments, and the way from a warning to read-only."""
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
-from wormfs.core.errors import ExistsError, InvalidError, QuotaError
-from wormfs.hosting.ledger import (
-    CLUSTER,
-    CREDIT_UNITS,
-    EMPTY,
-    PROVIDER,
-    PURCHASE_MAX_UNITS,
-    Kept,
-    Standing,
-    booked,
-    decide_purchase,
-    decide_settlement,
-    decide_transfer,
-    earned_units,
-    standing,
-)
-
-GIB = 1 << 30
-ACCOUNTS = st.sampled_from(["anna", "ben", "cem"])
-THOUSANDTHS = st.integers(0, 1000)
-UNITS = st.integers(1, 1 << 40)
-HOLDINGS = st.lists(
-    st.tuples(ACCOUNTS, st.builds(Kept, ACCOUNTS, UNITS, THOUSANDTHS, THOUSANDTHS)), max_size=4
-)
+from tests.unit.hosting.books import ANNA, BEN, CEM, GIB, HOUR_NS, Books
+from wormfs.core import events as ev
+from wormfs.core.bookings import CLUSTER, HISTORY_DAYS, PROVIDER, BookingKind, Payment
+from wormfs.core.errors import ExistsError, InvalidError, NotFoundError, PaymentError, WormError
+from wormfs.core.limits import NUMBER_MAX
+from wormfs.hosting import ledger
+from wormfs.hosting.ledger import CREDIT_UNITS, PAYMENT_MAX_UNITS, Kept, credits_text, earned_units
+from wormfs.hosting.standing import Standing, outlooks
+from wormfs.metadata.state.checks import check_namespace
 
 
-@given(st.lists(st.tuples(ACCOUNTS, ACCOUNTS, UNITS, st.sampled_from("abc"), HOLDINGS), max_size=10))
-def test_the_sums_hold_after_every_booking(
-    steps: list[tuple[str, str, int, str, list[tuple[str, Kept]]]],
-) -> None:
-    ledger, paid = EMPTY, dict[str, int]()
-    for one, other, units, receipt, holdings in steps:
-        seen = []
-        with suppress(InvalidError, QuotaError):
-            seen.append(ledger := booked(ledger, decide_transfer(ledger, one, other, units)))
-            assert ledger.balances[one] >= 0
-        with suppress(ExistsError):
-            seen.append(ledger := booked(ledger, decide_purchase(ledger, one, units, receipt)))
-        paid.setdefault(receipt, units)
-        stored_bytes = dict.fromkeys([payer for payer, _ in holdings], 0)
-        for payer, kept in holdings:
-            stored_bytes[payer] += kept.chunk_bytes
-        seen.append(ledger := booked(ledger, decide_settlement(stored_bytes, [kept for _, kept in holdings])))
-        for each in seen:
-            assert sum(each.balances.values()) == 0
-            assert each.balances.get(CLUSTER, 0) >= 0  # no credit comes from nothing
-        assert ledger.balances[PROVIDER] == -sum(paid.values())
+@pytest.fixture
+def books() -> Books:
+    return Books()
 
 
-def test_a_month_of_two_gib_with_4_plus_2_costs_three_credits() -> None:
-    ledger = EMPTY
-    disks = [Kept("ben", 2 * GIB, 1000, 1000), Kept("cem", GIB, 500, 1000)]
-    for _ in range(30 * 24):
-        ledger = booked(ledger, decide_settlement({"anna": 3 * GIB}, disks))
-    credits = {account: units / CREDIT_UNITS for account, units in ledger.balances.items()}
-    assert credits == {"anna": -3, "ben": 2, "cem": 0.5, CLUSTER: 0.5}
+def test_a_month_of_two_gib_with_4_plus_2_costs_three_credits(books: Books) -> None:
+    books.settle({1: 3 * GIB}, [Kept(BEN, 2 * GIB, 1000, 1000, 1), Kept(CEM, GIB, 500, 1000, 2)], 30 * 24)
+    found = [credits_text(books.units(account)) for account in (ANNA, BEN, CEM, CLUSTER)]
+    assert found == ["-3", "2", "0.5", "0.5"]
+
+
+def test_the_cluster_pays_for_a_share_without_a_payer(books: Books) -> None:
+    books.log(ledger.decide_set_payer(books.state, 1, ""))
+    books.settle({1: GIB}, [Kept(BEN, GIB, 1000, 1000, 1)])
+    assert [books.units(account) for account in (ANNA, BEN, CLUSTER)] == [0, 1 << 20, -1 << 20]
 
 
 @pytest.mark.parametrize(("uptime", "units"), [(1000, 1000), (950, 1000), (949, 998), (700, 500), (100, 0)])
 def test_uptime_below_95_percent_earns_less(uptime: int, units: int) -> None:
-    assert earned_units(Kept("ben", 1000 << 10, 1000, uptime)) == units
-
-
-def test_who_runs_out_is_warned_then_read_only_and_keeps_the_files_for_90_days() -> None:
-    ledger = booked(EMPTY, decide_purchase(EMPTY, "anna", CREDIT_UNITS, "first"))
-    hour, first_hours = decide_settlement({"anna": GIB}, []), dict[Standing, int]()
-    for number in range(1, 121 * 24):
-        ledger = booked(ledger, hour)
-        first_hours.setdefault(standing(ledger, "anna", hour.units["anna"]), number)
-    assert {state: (number - 1) / 24 for state, number in first_hours.items()} == {
-        Standing.GOOD: 0,
-        Standing.WARNED: 23,
-        Standing.READ_ONLY: 37,
-        Standing.DELETABLE: 120,
-    }
-    ledger = booked(ledger, decide_purchase(ledger, "anna", 1, "a token payment"))
-    assert standing(ledger, "anna", hour.units["anna"]) is Standing.DELETABLE
-    ledger = booked(ledger, decide_purchase(ledger, "anna", 4 * CREDIT_UNITS, "enough"))
-    assert standing(ledger, "anna", hour.units["anna"]) is Standing.GOOD
-
-
-def test_only_settlements_count_as_hours_in_debt() -> None:
-    ledger = booked(EMPTY, decide_settlement({"anna": GIB}, []))
-    assert booked(ledger, decide_purchase(ledger, "ben", 5, "receipt")).debt_hours["anna"] == 1
+    assert earned_units(Kept(BEN, 1000 << 10, 1000, uptime)) == units
 
 
 @pytest.mark.parametrize(
-    ("giver", "taker", "units"),
+    ("units", "text"),
+    [(0, "0"), (-1, "-0.0000000013"), (CREDIT_UNITS // 100, "0.01"), (10 * CREDIT_UNITS, "10")],
+)
+def test_no_amount_is_shown_as_nothing(units: int, text: str) -> None:
+    assert credits_text(units) == text
+
+
+def test_who_runs_out_is_warned_then_read_only_at_the_stated_times(books: Books) -> None:
+    books.pay(PROVIDER, ANNA, CREDIT_UNITS)
+    first_hours, times_ns, read_only_ns, kept_ns = dict[Standing, int](), {}, set(), set()
+    for hour in range(121 * 24):
+        books.settle({1: GIB})
+        outlook = books.outlook(ANNA)
+        first_hours.setdefault(outlook.standing, hour)
+        times_ns[hour] = books.at.time_ns
+        read_only_ns.add(outlook.read_only_ns)
+        kept_ns.add(outlook.kept_until_ns)
+    days = {standing: hour / 24 for standing, hour in first_hours.items()}
+    assert days == {Standing.GOOD: 0, Standing.WARNED: 23, Standing.READ_ONLY: 37, Standing.DELETABLE: 120}
+    assert (read_only_ns, kept_ns) == ({0, times_ns[37 * 24]}, {0, times_ns[120 * 24]})
+    books.pay(PROVIDER, ANNA, 1)
+    assert books.outlook(ANNA).standing is Standing.DELETABLE
+    books.pay(PROVIDER, ANNA, 4 * CREDIT_UNITS)
+    assert books.outlook(ANNA)[4:] == (Standing.GOOD, 0, 0)
+
+
+def test_deletion_needs_both_the_hours_and_the_stated_time(books: Books) -> None:
+    def standing_at(now_ns: int) -> Standing:
+        return outlooks(books.state.ledger, now_ns=now_ns, hour_ns=HOUR_NS, only=ANNA)[0].standing
+
+    books.settle({1: GIB}, hours=90 * 24)
+    stated_ns = books.outlook(ANNA).kept_until_ns
+    assert standing_at(10 * stated_ns) is Standing.READ_ONLY
+    books.settle({1: GIB})
+    assert [standing_at(stated_ns - 1), standing_at(stated_ns)] == [Standing.READ_ONLY, Standing.DELETABLE]
+
+
+@pytest.mark.parametrize(
+    ("payment", "error"),
     [
-        ("anna", "ben", 0),
-        ("anna", "ben", -1),
-        ("anna", "anna", 1),
-        (CLUSTER, "anna", 1),
-        ("anna", PROVIDER, 1),
+        ((ANNA, BEN, 0, "id"), InvalidError),
+        ((ANNA, BEN, -1, "id"), InvalidError),
+        ((ANNA, BEN, PAYMENT_MAX_UNITS + 1, "id"), InvalidError),
+        ((ANNA, ANNA, 1, "id"), InvalidError),
+        ((CLUSTER, ANNA, 1, "id"), InvalidError),
+        ((ANNA, PROVIDER, 1, "id"), InvalidError),
+        ((ANNA, BEN, 1, ""), InvalidError),
+        ((ANNA, BEN, 1, "id", "clears your terminal\x1b[2J"), InvalidError),
+        ((ANNA, "user/nobody", 1, "id"), NotFoundError),
+        ((ANNA, "client/ben", 1, "id"), NotFoundError),
+        ((ANNA, BEN, 11, "id"), PaymentError),
     ],
 )
-def test_a_transfer_cannot_take_credits_from_others(giver: str, taker: str, units: int) -> None:
-    ledger = booked(EMPTY, decide_purchase(EMPTY, "anna", 10, "receipt"))
-    with pytest.raises(InvalidError):
-        decide_transfer(ledger, giver, taker, units)
+def test_wrong_transfers_are_refused(
+    books: Books, payment: tuple[str, str, int, str], error: type[WormError]
+) -> None:
+    books.pay(PROVIDER, ANNA, 10)
+    with pytest.raises(error):
+        ledger.decide_payment(books.state, Payment(BookingKind.TRANSFER, *payment))
 
 
-@pytest.mark.parametrize(("units", "receipt"), [(1, ""), (0, "receipt"), (PURCHASE_MAX_UNITS + 1, "receipt")])
-def test_a_purchase_needs_a_receipt_and_a_sane_amount(units: int, receipt: str) -> None:
-    with pytest.raises(InvalidError):
-        decide_purchase(EMPTY, "anna", units, receipt)
+def test_a_request_id_pays_once_and_belongs_to_one_account(books: Books) -> None:
+    books.pay(CLUSTER, ANNA, 10, "same")
+    for _ in range(2):
+        books.pay(ANNA, BEN, 10, "same")
+    books.pay(BEN, CEM, 3, "same")
+    assert [books.units(account) for account in (ANNA, BEN, CEM)] == [0, 7, 3]
+    with pytest.raises(ExistsError):
+        books.pay(BEN, CEM, 4, "same")
+
+
+def test_nobody_fills_the_metadata_with_payments(books: Books) -> None:
+    books.pay(CLUSTER, ANNA, 1000)
+    for _ in range(200):
+        books.pay(ANNA, BEN, 1)
+    with pytest.raises(PaymentError, match="tomorrow"):
+        books.pay(ANNA, BEN, 1)
+    books.pay(BEN, ANNA, 1)
+    books.settle({}, hours=24)
+    books.pay(ANNA, BEN, 1)
+
+
+def test_history_ends_after_400_days(books: Books) -> None:
+    books.pay(CLUSTER, ANNA, 1)
+    books.settle({1: 1024}, hours=(HISTORY_DAYS + 2) * 24)
+    days = books.state.ledger.days(ANNA, 1000)
+    assert [(day.day, *[line.units for line in day.lines]) for day in days] == [
+        (day, -24) for day in range(HISTORY_DAYS + 1, 1, -1)
+    ]
+    assert books.state.ledger.payments(ANNA, NUMBER_MAX, 10) == []
+
+
+def test_a_new_user_inherits_nothing_from_a_removed_one_of_the_same_name(books: Books) -> None:
+    books.pay(CLUSTER, ANNA, 100, "welcome", "private")
+    books.pay(ANNA, BEN, 30)
+    books.settle({1: 1024})
+    books.apply(ev.AccountRemoved("anna"))
+    books.add_user(ANNA)
+    rows = books.state.ledger
+    assert (books.units(ANNA), rows.payments(ANNA, NUMBER_MAX, 10), rows.days(ANNA, 10)) == (0, [], [])
+    assert (rows.payers.get(1), books.outlook(ANNA).items, books.units(CLUSTER)) == (None, [], -30)
+    assert rows.payments(BEN, NUMBER_MAX, 10)[0].giver == "user/anna (removed 1)"
+    books.pay(CLUSTER, ANNA, 5, "welcome")
+    assert books.units(ANNA) == 5
+
+
+def test_no_sum_passes_63_bits(books: Books) -> None:
+    books.settle({1: 1 << 62, 2: 1 << 70}, hours=1100)
+    assert (books.units(ANNA), books.units(BEN)) == (-ledger.CIRCULATION_MAX_UNITS, 0)
+    with pytest.raises(PaymentError, match="no room"):
+        books.pay(PROVIDER, CEM, 1)
+
+
+def test_fsck_finds_balances_that_do_not_sum_to_zero(books: Books) -> None:
+    books.pay(CLUSTER, ANNA, 10)
+    books.state.connection.execute("UPDATE ledger_balances SET units = 11 WHERE units = 10")
+    assert list(check_namespace(books.state)) == [
+        "the balances of storage credits sum to 1 units, not to zero"
+    ]

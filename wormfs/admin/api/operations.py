@@ -11,6 +11,8 @@ _POLICY = {**_DIRECTORY, "policy": {"k": 4, "m": 2}}
 _GRANT = {"user": {"identity": "client/laptop", "read_only": True}}
 _KEY = {"name": "anna/backup", "role": "viewer", "valid_s": 31536000}
 _TOKEN = {"kind": "client", "valid_s": 86400}
+_PURCHASE = {"units": 754974720, "request_id": "order-17"}
+_PAYMENT = {"to": "ben", **_PURCHASE}
 _MEMBER = {"address": "10.0.0.4:2379"}
 
 ROUTES = {
@@ -39,6 +41,16 @@ ROUTES = {
     "quotas": (
         Route("GET /quotas", m.QUOTAS_LIST_QUOTAS, "List quotas"),
         Route("PUT /quotas", m.QUOTAS_SET_QUOTA, "Set or remove a quota"),
+    ),
+    "credits": (
+        Route("GET /credits", m.STORAGECREDITS_GET_BALANCE, "Get a balance"),
+        Route("GET /credits/accounts", m.STORAGECREDITS_LIST_BALANCES, "List balances"),
+        Route("GET /credits/statements", m.STORAGECREDITS_LIST_STATEMENTS, "List daily statements"),
+        Route("GET /credits/payments", m.STORAGECREDITS_LIST_PAYMENTS, "List payments"),
+        Route("POST /credits/transfers", m.STORAGECREDITS_TRANSFER, "Transfer credits", _PAYMENT),
+        Route("POST /credits/purchases", m.STORAGECREDITS_PURCHASE, "Buy credits", _PURCHASE),
+        Route("POST /credits/gifts", m.STORAGECREDITS_GIVE, "Give credits", _PAYMENT),
+        Route("PUT /shares/{share}/payer", m.STORAGECREDITS_SET_PAYER, "Set the payer of a share"),
     ),
     "files": (
         Route("GET /files/chunks", m.CLUSTER_LOCATE, "Locate the chunks of a file", _FILE),

@@ -28,6 +28,7 @@ _OF_GRPC = {
     "RESOURCE_EXHAUSTED": 507,
 }
 _OF_CLASS: dict[type[WormError], int] = {
+    errors.PaymentError: 402,
     errors.TooLargeError: 413,
     errors.TooManyAttemptsError: 429,
     errors.ProtocolError: 502,
@@ -37,6 +38,7 @@ _OF_CLASS: dict[type[WormError], int] = {
 _REMEDIES = {
     400: "correct the input, and try again",
     401: "log in, or send an API key as `Authorization: Bearer KEY`",
+    402: "check the balance and the means of payment",
     403: "ask an administrator for the right",
     404: "check the name; somebody may have moved or removed the item",
     405: "/api/v1/openapi.json names the methods of each path",

@@ -63,6 +63,10 @@ _PROBLEMS: tuple[tuple[str, str], ...] = (
         "WHERE k.kept_index IS NOT NULL AND s.inode IS NULL",
     ),
     (
+        "the balances of storage credits sum to {0} units, not to zero",
+        "SELECT units FROM (SELECT sum(units) AS units FROM ledger_balances) WHERE units != 0",
+    ),
+    (
         "stripe {0} is kept, but for no snapshot",
         f"SELECT stripe_id FROM stripes WHERE inode >= {MADE_UP} AND (inode - {MADE_UP}, stripe_index) "
         "NOT IN (SELECT inode, kept_index FROM kept_stripes WHERE kept_index IS NOT NULL)",

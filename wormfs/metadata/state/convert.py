@@ -5,6 +5,7 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 
 from wormfs.core import events as ev
+from wormfs.core.bookings import HourItem
 from wormfs.core.errors import NewerProgramError
 from wormfs.core.jobs import Job
 from wormfs.core.records import Extent, Inode, RangePatches, Span, Stripe
@@ -160,6 +161,7 @@ def job_record(message: job_pb2.Job) -> Job:
     return Job(**values | {"disks": tuple(message.disks), "found": tuple(message.found)})
 
 
+_item_values = attrgetter(*HourItem._fields)
 _FILL: dict[str, Callable[[Any, Any], object]] = {
     "rights": lambda message, rights: message.CopyFrom(rights_message(rights)),
     "account": lambda message, account: message.CopyFrom(account_message(account)),
@@ -169,6 +171,7 @@ _FILL: dict[str, Callable[[Any, Any], object]] = {
     "token": lambda message, token: message.CopyFrom(token_message(token)),
     "certificate": lambda message, certificate: message.CopyFrom(certificate_message(certificate)),
     "job": lambda message, job: message.CopyFrom(job_message(job)),
+    "hour_items": lambda messages, items: [messages.add(**item._asdict()) for item in items],
     "disks": lambda messages, disks: messages.extend(disks),
     "indexes": lambda messages, indexes: messages.extend(indexes),
     "policy": lambda message, policy: message.CopyFrom(policy_message(policy)),
@@ -190,6 +193,7 @@ _TO_RECORD: dict[str, Callable[[Any], Any]] = {
     "token": token_record,
     "certificate": certificate_record,
     "job": job_record,
+    "hour_items": lambda messages: tuple([HourItem._make(_item_values(each)) for each in messages]),
     "disks": tuple,
     "indexes": tuple,
     "policy": policy_record,

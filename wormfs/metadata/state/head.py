@@ -31,6 +31,10 @@ _NEWER = frozenset(
         "trusted",
         "capability_key",
         "capability_key_ns",
+        "settled_hours",
+        "hour_began_ns",
+        "last_payment",
+        "closed_accounts",
     }
 )
 _DEFAULTS: Final[dict[str, int | str]] = {
@@ -57,6 +61,10 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "compression_saved_bytes": 0,  # their difference, with parity
     "packs": 0,  # rows of the tables with these names
     "fingerprints": 0,
+    "settled_hours": 0,  # this and the next three: see ledger.py
+    "hour_began_ns": 0,
+    "last_payment": 0,
+    "closed_accounts": 0,
     "last_inode": 0,
     "last_stripe_id": 0,
     "last_session_id": 0,

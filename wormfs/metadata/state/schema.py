@@ -414,6 +414,35 @@ CREATE TABLE IF NOT EXISTS quotas (
 );
 """
 
+SCHEMA_LEDGER = """
+-- Storage credits: core/bookings.py has the fields. A day is 24 settled hours.
+CREATE TABLE IF NOT EXISTS ledger_balances (  -- the units of all rows sum to zero
+    account       TEXT PRIMARY KEY,
+    units         INTEGER NOT NULL,
+    debt_hours    INTEGER NOT NULL,
+    kept_until_ns INTEGER NOT NULL
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS ledger_payers (share INTEGER PRIMARY KEY, account TEXT NOT NULL);
+CREATE TABLE IF NOT EXISTS ledger_last_hour (
+    account TEXT, kind INTEGER, number INTEGER, name TEXT, chunk_bytes INTEGER, units INTEGER,
+    reputation INTEGER, uptime INTEGER
+);
+CREATE TABLE IF NOT EXISTS ledger_days (day INTEGER PRIMARY KEY, began_ns INTEGER NOT NULL);
+CREATE TABLE IF NOT EXISTS ledger_lines (     -- sums of postings; the units of each day sum to zero
+    day INTEGER, account TEXT, kind INTEGER, subject TEXT, units INTEGER NOT NULL,
+    PRIMARY KEY (day, account, kind, subject)
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS ledger_payments (
+    kind INTEGER, giver TEXT, taker TEXT, units INTEGER, request_id TEXT, note TEXT,
+    number INTEGER PRIMARY KEY, booked_ns INTEGER, owner TEXT, day INTEGER
+);
+CREATE INDEX IF NOT EXISTS payments_by_giver ON ledger_payments (giver);
+CREATE INDEX IF NOT EXISTS payments_by_taker ON ledger_payments (taker);
+CREATE INDEX IF NOT EXISTS payments_by_request ON ledger_payments (owner, kind, request_id);
+CREATE INDEX IF NOT EXISTS payments_by_day ON ledger_payments (day, owner, kind);
+CREATE INDEX IF NOT EXISTS purchases_by_receipt ON ledger_payments (note) WHERE kind = 4;
+"""
+
 MIGRATIONS: tuple[str, ...] = (
     SCHEMA_V1,
     SCHEMA_V2,
@@ -436,6 +465,7 @@ NEW_FORMAT: tuple[str, ...] = (
     SCHEMA_QUOTAS,
     SCHEMA_SPACE_SETTINGS,
     SCHEMA_COMPRESSION,
+    SCHEMA_LEDGER,
 )
 """The step after MIGRATIONS. Its scripts only add tables and indexes (IF NOT EXISTS), and run at each start.
 
@@ -494,6 +524,12 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ),
     ("", "SELECT * FROM share_keys ORDER BY number"),
     ("", "SELECT * FROM quotas ORDER BY subject"),
+    ("", "SELECT * FROM ledger_balances ORDER BY account"),
+    ("", "SELECT * FROM ledger_payers ORDER BY share"),
+    ("", "SELECT * FROM ledger_last_hour ORDER BY kind, number, account, units"),
+    ("", "SELECT * FROM ledger_days ORDER BY day"),
+    ("", "SELECT * FROM ledger_lines ORDER BY day, account, kind, subject"),
+    ("", "SELECT * FROM ledger_payments ORDER BY number"),
     ("", "SELECT * FROM accounts ORDER BY name"),
     ("", "SELECT * FROM api_keys ORDER BY name"),
     ("", "SELECT * FROM logins ORDER BY number"),

@@ -22,6 +22,7 @@ from wormfs.metadata.state.head import Head
 from wormfs.metadata.state.inodes import Inodes
 from wormfs.metadata.state.jobs import JobRows
 from wormfs.metadata.state.kept_rows import KeptRows
+from wormfs.metadata.state.ledger import LedgerRows
 from wormfs.metadata.state.names import Names
 from wormfs.metadata.state.policies import Policies
 from wormfs.metadata.state.quotas import QuotaRows
@@ -115,6 +116,7 @@ class SqliteState:
         self.access = Access(connection, self.head)
         self.accounts = Accounts(connection)
         self.quotas = QuotaRows(connection)
+        self.ledger = LedgerRows(connection, self.head)
         self.totals = TotalsTables(connection, self.head, self.inodes, self.names)
         self._open = False
         self._load()
@@ -127,6 +129,7 @@ class SqliteState:
         self.names.load()
         self.totals.load()
         self.quotas.load()
+        self.ledger.load()
         self.sessions.load()
         self.policies.load()
         self.space_settings.load()

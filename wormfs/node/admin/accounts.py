@@ -80,6 +80,8 @@ async def list_accounts(cluster: Cluster, _: Principal, __: pb.ListAccountsReque
 async def remove_account(cluster: Cluster, _: Principal, request: pb.RemoveAccountRequest) -> Empty:
     """Remove an account. Raises NotFoundError."""
     await _change(cluster, lambda state: decide_remove_account(state, request.name))
+    if cluster.bookkeeper is not None:
+        cluster.bookkeeper.name_unpaid()
     end_sessions(cluster, f"{Kind.USER}/{request.name}")
     return Empty()
 

@@ -29,6 +29,7 @@ from wormfs.audit.records import RecordKind
 from wormfs.audit.trail import NO_TRAIL, Trail
 from wormfs.core.access import Permission, Principal
 from wormfs.core.errors import UnavailableError, WormError
+from wormfs.hosting.bookkeeper import Bookkeeper
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.access import AccessCopy
 from wormfs.node.admin.forwarding import register_forwarding
@@ -83,6 +84,8 @@ class Cluster:
     log_members: LogMembers | None = None
     catalog: Catalog | None = None
     disk_watch: DiskWatch | None = None
+    bookkeeper: Bookkeeper | None = None
+    """Of storage credits. None: hosting is off."""
     trail: Trail = NO_TRAIL
     access: AccessCopy = field(default_factory=AccessCopy)
     """Of the master's node."""
@@ -110,9 +113,9 @@ class _Operation:
     def noted(self, cluster: Cluster, principal: Principal, request: Message) -> Iterator[None]:
         """For the block that runs the operation: log and audit trail name the caller and the result.
 
-        They leave out operations that only show something.
+        They leave out operations that only show something, and those that every user may call.
         """
-        if self.permission is Permission.VIEW:
+        if self.permission in (Permission.VIEW, Permission.CONNECT):
             yield
             return
         log.info("%s, asked by %s", self.method.name, principal)

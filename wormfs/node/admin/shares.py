@@ -10,10 +10,12 @@ from wormfs.core.share_access import decide_grant, decide_revoke, revoked_with
 from wormfs.core.share_keys import newest_key
 from wormfs.core.shares import decide_make_share, decide_remove_share, share_named
 from wormfs.core.state import Decision, StateView
+from wormfs.hosting.ledger import account_named, decide_set_payer
 from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import resolve
 from wormfs.node.admin.operations import Cluster, operation
+from wormfs.node.admin.storage_credits import bookkeeper_of
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import shares_pb2 as pb
 from wormfs.rpc.v1 import types_pb2
@@ -28,6 +30,9 @@ async def create_share(cluster: Cluster, _: Principal, request: pb.CreateShareRe
     """
     if cluster.nodes.is_upgrading:
         raise UnavailableError("some nodes run another version of WormFS: upgrade them all, then make shares")
+    bookkeeper = bookkeeper_of(cluster) if request.payer else None
+    if bookkeeper is not None:
+        await cluster.master.admit_ledger()
     await cluster.master.admit_to_names()
     inode = resolve(cluster.machine, request.path)
 
@@ -35,12 +40,18 @@ async def create_share(cluster: Cluster, _: Principal, request: pb.CreateShareRe
         row = existing_inode(state, inode)
         if not row.is_dir:
             raise NotDirectoryError(f"{request.path.decode(errors='replace')} is not a directory")
-        return decide_make_share(state, request.name, row)
+        made = decide_make_share(state, request.name, row)
+        paid = decide_set_payer(
+            state, state.shares.next_number, request.payer and account_named(request.payer)
+        )
+        return Decision((*made.events, *paid.events))
 
     if request.encrypted:
         await cluster.master.share_keys.make_share(decide)
     else:
         cluster.machine.change(decide)
+    if bookkeeper is not None:
+        bookkeeper.name_unpaid()
     cluster.share_marker.begin()
     cluster.master.foreign_packs.directories.add(inode)
     return await _changed(cluster, request.name)
@@ -136,6 +147,7 @@ def _message(state: SqliteState, name: str, problem: str) -> pb.Share:
         unmarked_directories=left,
         problem=problem if left else "",
         encrypted=newest_key(state, share.number) > 0,
+        payer=state.ledger.payers.get(share.number, ""),
     )
     for rights in state.access.table.rights.values():
         for grant in rights.shares:

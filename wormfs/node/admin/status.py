@@ -19,6 +19,7 @@ from wormfs.node.admin.jobs import job_reports
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.problems import Grade, Problem, find_problems, judge
+from wormfs.node.admin.storage_credits import credit_problems
 from wormfs.node.admin.weak_points import weak_points
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
@@ -74,6 +75,7 @@ async def get_status(cluster: Cluster, _: Principal, __: pb.GetStatusRequest) ->
     )
     problems += _crowded(cluster, reply)
     problems += _without_keys(cluster, reply)
+    problems += credit_problems(cluster)
     problems = sorted([*problems, *add_disk_care(cluster, reply)], key=lambda problem: problem.grade)
     for problem in problems:
         reply.problems.add(

@@ -20,6 +20,7 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.quotas import Quotas
 from wormfs.node.master.recalls import Recalls
+from wormfs.node.master.unpaid import UnpaidShares
 from wormfs.rpc.registry import DataBuffer, RequestContext
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 
@@ -38,6 +39,7 @@ class Exclusive:
         admission: SessionAdmission,
         recalls: Recalls,
         quotas: Quotas,
+        unpaid: UnpaidShares,
         is_upgrading: Callable[[], bool],
     ) -> None:
         self._machine = machine
@@ -45,6 +47,7 @@ class Exclusive:
         self._admission = admission
         self._recalls = recalls
         self._quotas = quotas
+        self._unpaid = unpaid
         quotas.recall_exclusive = self.recall_sessions
         self._is_upgrading = is_upgrading
         self._recalling_all = 0
@@ -93,6 +96,9 @@ class Exclusive:
         row = state.inodes.get(request.inode)
         if row is None or not row.is_dir or not row.nlink or state.shares.unmarked:
             return
+        share = share_of(state, row)
+        if share in self._unpaid.reasons:
+            return
         limit = min(request.names_max, EXCLUSIVE_NAMES_MAX)
         if not is_free(session, row.inode) or len(state.names.page(row.inode, b"", limit + 1)) > limit:
             return
@@ -101,7 +107,6 @@ class Exclusive:
             return
         reply.quota = quota
         reply.limited_uids.extend([uid_of(subject) for subject in state.quotas.all if subject < 0])
-        share = share_of(state, row)
         granted = [row.inode]
         for name, child in state.names.listing(row.inode, b"", limit):
             if is_free(session, child.inode) and share_of(state, child) == share:

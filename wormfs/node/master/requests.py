@@ -44,6 +44,7 @@ from wormfs.node.master.exclusive import Exclusive
 from wormfs.node.master.format_gate import FormatGate
 from wormfs.node.master.gates import Gates
 from wormfs.node.master.recalls import Recalls
+from wormfs.node.master.unpaid import UnpaidShares
 from wormfs.rpc.registry import Connection, DataBuffer, RequestContext
 from wormfs.rpc.v1 import metadata_pb2
 
@@ -60,12 +61,14 @@ class Requests:
         recalls: Recalls,
         exclusive: Exclusive,
         formats: FormatGate,
+        unpaid: UnpaidShares,
     ) -> None:
         self._machine = machine
         self._leases = leases
         self._admission = admission
         self._gates = gates
         self._formats = formats
+        self._unpaid = unpaid
         self._recalls = recalls
         self._holder_ahead = exclusive.holder_ahead
         self._recall_exclusive = exclusive.recall_for
@@ -108,6 +111,7 @@ class Requests:
         self, operation: Operation[Any, Any], session: int, request: Any, exclusive: int
     ) -> tuple[Any, Iterable[int]]:
         """Step 3, without a task switch. Returns the reply, and the recalls that it must wait for."""
+        self._unpaid.check(operation, request)
         if operation.needs_write_lease:
             self._check_lease(session, request)
         try:

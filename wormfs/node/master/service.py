@@ -5,7 +5,7 @@ of their own.
 """
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from random import Random
 from typing import Any, cast
@@ -47,6 +47,7 @@ from wormfs.node.master.requests import Requests
 from wormfs.node.master.sessions import SessionService
 from wormfs.node.master.share_gate import ShareGate
 from wormfs.node.master.share_keys import ShareKeyService
+from wormfs.node.master.unpaid import UnpaidShares
 from wormfs.rpc.methods import METHODS, Reply, Request
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
@@ -90,8 +91,9 @@ class MasterService:
         self._early = EarlyAnswers(machine, connections)
         self.quotas = quotas = Quotas(machine, self.leases, self._admission)
         self.figures = Figures(machine, self._admission, quotas.unsaved)
+        self._unpaid = UnpaidShares(machine)
         self._exclusive = Exclusive(
-            machine, self.leases, self._admission, recalls, quotas, lambda: nodes.is_upgrading
+            machine, self.leases, self._admission, recalls, quotas, self._unpaid, lambda: nodes.is_upgrading
         )
         self.share_keys = ShareKeyService(
             machine, nodes, self._admission, self._exclusive, cluster_keys or ClusterKeys(None)
@@ -122,7 +124,7 @@ class MasterService:
         )
         self.formats = FormatGate(machine, nodes, self._admission)
         self._requests = Requests(
-            machine, self.leases, self._admission, gates, recalls, self._exclusive, self.formats
+            machine, self.leases, self._admission, gates, recalls, self._exclusive, self.formats, self._unpaid
         )
         self._make_plain = self._requests.handler(names.MAKE_NODE)
         self._commit_plain = self._requests.handler(content.COMMIT_WRITE)
@@ -223,6 +225,27 @@ class MasterService:
         """Return when no session can replay kept entries any more: they come before all other changes."""
         await self._admission.wait_kept_entries()
 
+    # Storage credits
+
+    async def admit_ledger(self) -> None:
+        """Return when events of the ledger may be logged. Raises NotSupportedError, NotMasterError."""
+        if not self._machine.keeper.state.content.new_format_used:  # later events are all independent
+            await self.admit()
+            self.formats.require("storage credits", of_mounts=False)
+
+    def set_unpaid(self, reasons: Mapping[int, str]) -> None:
+        """Make these shares read-only, and no others. `reasons`: the message for each share's number."""
+        self._unpaid.set(reasons)
+
+    async def watch_unpaid(self) -> None:
+        """Have mounts save their bytes when shares become read-only, until cancelled."""
+
+        async def recall_all() -> None:
+            await self.admit_to_names()
+            await self.admit_to_content()
+
+        await self._unpaid.run(recall_all)
+
     # Requests with rules of their own
 
     async def _make_node(
@@ -264,6 +287,8 @@ class MasterService:
         content.ALLOCATE_STRIPES.check_real(request)
         if not 1 <= request.count <= ALLOCATE_MAX:
             raise InvalidError(f"between 1 and {ALLOCATE_MAX} stripes can be allocated at once")
+        if Permission.SERVE not in context.principal.permissions:  # upkeep goes on in read-only shares
+            self._unpaid.check(content.ALLOCATE_STRIPES, request)
         outcome = self._machine.remembered(request)
         if outcome is None:
             self._check_allocated(request.caller.session_id, request.count)

@@ -9,6 +9,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 class Standing(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
+    STANDING_UNSPECIFIED: _ClassVar[Standing]
     STANDING_GOOD: _ClassVar[Standing]
     STANDING_WARNED: _ClassVar[Standing]
     STANDING_READ_ONLY: _ClassVar[Standing]
@@ -23,6 +24,7 @@ class BookingKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     BOOKING_KIND_PURCHASE: _ClassVar[BookingKind]
     BOOKING_KIND_GIFT: _ClassVar[BookingKind]
     BOOKING_KIND_CLOSING: _ClassVar[BookingKind]
+STANDING_UNSPECIFIED: Standing
 STANDING_GOOD: Standing
 STANDING_WARNED: Standing
 STANDING_READ_ONLY: Standing

@@ -1,0 +1,146 @@
+"""The hours of a real machine, on trio's clock: restarts, clocks that jump, and long counts."""
+
+import stat
+from collections.abc import AsyncIterator, Mapping
+from pathlib import Path
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from wormfs.core import events as ev
+from wormfs.core.accounts import Account
+from wormfs.core.bookings import Balance
+from wormfs.core.namespace import existing_inode
+from wormfs.core.shares import decide_make_share
+from wormfs.core.state import Decision
+from wormfs.core.types import Policy
+from wormfs.hosting import bookkeeper, meter
+from wormfs.hosting.bookkeeper import Bookkeeper
+from wormfs.hosting.ledger import Kept, decide_set_payer
+from wormfs.metadata.master.machine import Machine
+from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
+from wormfs.settings.hosting import HostingConfig
+
+HOUR_S = 3600
+FILE_UNITS = 2  # one KiB, in two copies of the metadata
+
+
+class Server:
+    """Anna pays for one share with ten small files. Ben earns one unit in an hour."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.offset_s = 1e9
+        self.unpaid: Mapping[int, str] = {}
+        self.machine = machine = self._open()
+        machine.cluster.form("11111111-2222-3333-4444-555555555555", "test", Policy(2, 1, 65536))
+        self.top = top = self._make(1, b"share", stat.S_IFDIR)
+        machine.change(lambda state: decide_make_share(state, "share", existing_inode(state, top)))
+        machine.change(lambda _: Decision((ev.AccountSet(Account("anna", "", 0)),)))
+        machine.change(lambda state: decide_set_payer(state, 1, "user/anna"))
+        for number in range(10):
+            self.add_file(b"%d" % number)
+
+    def _open(self) -> Machine:
+        return Machine.open(
+            [self.folder], copies=1, clock=lambda: int((trio.current_time() + self.offset_s) * 1e9)
+        )
+
+    def _make(self, parent: int, name: bytes, mode: int) -> int:
+        reply = self.machine.execute(
+            filesystem_pb2.MakeNodeRequest(parent=parent, name=name, mode=mode)
+        ).reply
+        assert isinstance(reply, metadata_pb2.FileMapReply)
+        return reply.attributes.inode
+
+    def add_file(self, name: bytes) -> None:
+        request = metadata_pb2.CommitWriteRequest(
+            inode=self._make(self.top, name, stat.S_IFREG), size_bytes=1024
+        )
+        request.extents.add(data=b"x" * 1024)
+        self.machine.execute(request)
+
+    async def admit_ledger(self) -> None:
+        await trio.lowlevel.checkpoint()
+
+    def set_unpaid(self, reasons: Mapping[int, str]) -> None:
+        self.unpaid = reasons
+
+    async def run(self, hours: float) -> None:
+        """Be master for so long, and restart."""
+        keeper = Bookkeeper(self.machine, self, HostingConfig(), lambda: [Kept("user/ben", 1024, 1000, 1000)])
+        with trio.move_on_after(hours * HOUR_S):
+            await keeper.run()
+        self.machine.close()
+        self.machine = self._open()
+
+    def units(self, user: str) -> int:
+        return self.machine.read(lambda state: state.ledger.balances.get(f"user/{user}", Balance()).units)
+
+
+@pytest.fixture
+async def server(tmp_path: Path) -> AsyncIterator[Server]:
+    made = Server(tmp_path)
+    yield made
+    made.machine.close()
+
+
+async def test_restarts_neither_repeat_an_hour_nor_put_it_off(
+    server: Server, autojump_clock: MockClock
+) -> None:
+    for restart in range(1, 12):
+        await server.run(0.37)
+        assert server.units("ben") == int(restart * 0.37)
+    assert server.units("anna") == -4 * 10 * FILE_UNITS
+
+
+async def test_an_outage_or_a_clock_that_jumps_ahead_is_one_hour(
+    server: Server, autojump_clock: MockClock
+) -> None:
+    await server.run(0.5)
+    server.offset_s += 1000 * HOUR_S
+    await server.run(0.9)
+    assert server.units("ben") == 1
+
+
+async def test_a_clock_that_is_set_back_does_not_stop_the_hours(
+    server: Server, autojump_clock: MockClock
+) -> None:
+    await server.run(0.1)
+    server.offset_s -= 1000 * HOUR_S
+    for _ in range(3):
+        await server.run(0.4)
+    assert server.units("ben") == 1
+
+
+async def test_a_change_counts_from_the_next_hour_on(server: Server, autojump_clock: MockClock) -> None:
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(server.run, 4.5)
+        await trio.sleep(2.5 * HOUR_S)
+        server.add_file(b"more")
+    assert server.units("anna") == -(2 * 10 + 2 * 11) * FILE_UNITS
+
+
+async def test_an_hour_does_not_wait_for_a_long_count(
+    server: Server, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await server.run(1.1)
+    server.add_file(b"more")
+    monkeypatch.setattr(meter, "PAGE_ROWS", 2)
+    monkeypatch.setattr(bookkeeper, "PAGE_REST_S", 60)
+    await server.run(0.95)  # ends during the count
+    assert server.units("anna") == -2 * 10 * FILE_UNITS
+    await server.run(2)
+    assert server.units("anna") == -(3 * 10 + 11) * FILE_UNITS
+
+
+async def test_a_new_master_knows_the_read_only_shares_before_it_serves(
+    server: Server, autojump_clock: MockClock
+) -> None:
+    await server.run(168.5)
+    assert not server.unpaid
+    await server.run(1)
+    before, server.unpaid = server.unpaid, {}
+    Bookkeeper(server.machine, server, HostingConfig(), list)
+    assert server.unpaid == before != {}

@@ -1,0 +1,163 @@
+"""`wormfs credits`: balances, statements and payments of storage credits."""
+
+import argparse
+import re
+import uuid
+from fractions import Fraction
+
+from wormfs.cli.connection import add_cluster_options, call_master, target_of
+from wormfs.cli.output import print_json, to_plain
+from wormfs.cli.parsing import Subparsers, command, positive_int
+from wormfs.cli.storage_credits_text import (
+    account_text,
+    accounts_text,
+    history_text,
+    payment_text,
+    statements_text,
+)
+from wormfs.core.bookings import HISTORY_DAYS
+from wormfs.core.errors import UnavailableError
+from wormfs.hosting.ledger import CREDIT_UNITS, PAYMENT_MAX_UNITS
+from wormfs.rpc import methods as m
+from wormfs.rpc.methods import Method, Request
+from wormfs.rpc.v1 import storage_credits_pb2 as pb
+
+_ACCOUNT = "a user, such as anna; only administrators may name another one than their own"
+
+
+def add_parsers(subparsers: Subparsers) -> None:
+    """Add `credits`, and its actions `statement`, `transfer`, `buy`, `give` and `payer`."""
+    examples = [
+        "wormfs credits                    # your account; for an administrator all accounts",
+        "wormfs credits --account anna     # what anna pays for each share, and earns with each disk",
+        "wormfs credits --account anna --history",
+    ]
+    top = command(subparsers, "credits", _show, examples=examples)
+    top.add_argument("--history", action="store_true", help="the last 31 days, and the last 100 payments")
+    actions = top.add_subparsers(metavar="ACTION")
+    statement, transfer, buy, give, payer = _add_actions(actions)
+    for parser in (top, statement, transfer, buy, give, payer):
+        if parser is not top:
+            parser.argument_default = argparse.SUPPRESS  # else options before the action would be lost
+        if parser not in (give, payer):
+            parser.add_argument("--account", metavar="USER", help=_ACCOUNT)
+        add_cluster_options(parser)
+        parser.add_argument("--json", action="store_true", help="for programs; see docs/credits.md")
+
+
+def _add_actions(actions: Subparsers) -> tuple[argparse.ArgumentParser, ...]:
+    text, examples = "show daily statements", ["wormfs credits statement --account anna --days 7"]
+    statement = command(actions, "statement", _statement, text, examples=examples)
+    statement.add_argument(
+        "--days", type=positive_int(HISTORY_DAYS), default=2, help="so many of the newest, with today (2)"
+    )
+    text, examples = "give credits to another account", ["wormfs credits transfer ben 2.5 --note thanks"]
+    transfer = command(actions, "transfer", _transfer, text, examples=examples)
+    text, examples = "buy credits from the payment provider", ["wormfs credits buy 100 --account anna"]
+    buy = command(actions, "buy", _buy, text, examples=examples)
+    buy.add_argument("--card", default="", metavar="TOKEN", help="the provider's name for a means of payment")
+    text, examples = "give credits from the cluster's own account", ["wormfs credits give anna 100"]
+    give = command(actions, "give", _give, text, examples=examples)
+    for parser in (transfer, give):
+        parser.add_argument("to", metavar="USER", help="who gets the credits")
+        parser.add_argument("--note", default="", help="one line, for both accounts")
+    for parser in (transfer, buy, give):
+        parser.add_argument("units", metavar="CREDITS", type=_units, help="such as 100 or 2.5")
+        parser.add_argument(
+            "--request-id", metavar="ID", help="a command with the same id pays only once (a new one)"
+        )
+    examples = ["wormfs credits payer photos anna", "wormfs credits payer photos --nobody"]
+    payer = command(actions, "payer", _payer, "say who pays for a share", examples=examples)
+    payer.add_argument("share", metavar="SHARE", help="as `wormfs share list` shows it")
+    who = payer.add_mutually_exclusive_group(required=True)
+    who.add_argument("payer", nargs="?", metavar="USER", help="pays from the next booked hour on")
+    who.add_argument("--nobody", action="store_true", help="the cluster's own account bears the cost")
+    return statement, transfer, buy, give, payer
+
+
+def _units(text: str) -> int:
+    """An argument type: whole units, from credits. Rounds down."""
+    is_number = re.fullmatch(r"[0-9]{1,12}(\.[0-9]{1,12})?", text)
+    units = int(Fraction(text) * CREDIT_UNITS) if is_number else 0
+    if not 0 < units <= PAYMENT_MAX_UNITS:
+        most = PAYMENT_MAX_UNITS // CREDIT_UNITS
+        raise argparse.ArgumentTypeError(f"expected credits such as 2.5, and {most} at most; not {text!r}")
+    return units
+
+
+def _show(arguments: argparse.Namespace) -> int:
+    if arguments.history:
+        return _history(arguments)
+    target = target_of(arguments)
+    if arguments.account:
+        request = pb.GetBalanceRequest(account=arguments.account)
+        balances = [call_master(target, m.STORAGECREDITS_GET_BALANCE, request)]
+    else:
+        balances = list(
+            call_master(target, m.STORAGECREDITS_LIST_BALANCES, pb.ListBalancesRequest()).balances
+        )
+    if arguments.json:
+        print_json([to_plain(balance) for balance in balances])
+    else:
+        print(account_text(balances[0]) if len(balances) == 1 else accounts_text(balances))
+    return 0
+
+
+def _history(arguments: argparse.Namespace) -> int:
+    target, account = target_of(arguments), arguments.account
+    days = call_master(target, m.STORAGECREDITS_LIST_STATEMENTS, pb.ListStatementsRequest(account=account))
+    paid = call_master(target, m.STORAGECREDITS_LIST_PAYMENTS, pb.ListPaymentsRequest(account=account))
+    if arguments.json:
+        print_json(to_plain(days) | to_plain(paid))
+    else:
+        print(history_text(days, paid))
+    return 0
+
+
+def _statement(arguments: argparse.Namespace) -> int:
+    request = pb.ListStatementsRequest(account=arguments.account, days=arguments.days)
+    reply = call_master(target_of(arguments), m.STORAGECREDITS_LIST_STATEMENTS, request)
+    if arguments.json:
+        print_json(to_plain(reply))
+    else:
+        print(statements_text(reply))
+    return 0
+
+
+def _transfer(arguments: argparse.Namespace) -> int:
+    fields = {"account": arguments.account, "to": arguments.to, "note": arguments.note}
+    return _pay(arguments, m.STORAGECREDITS_TRANSFER, fields)
+
+
+def _buy(arguments: argparse.Namespace) -> int:
+    fields = {"account": arguments.account, "card_token": arguments.card}
+    return _pay(arguments, m.STORAGECREDITS_PURCHASE, fields)
+
+
+def _give(arguments: argparse.Namespace) -> int:
+    return _pay(arguments, m.STORAGECREDITS_GIVE, {"to": arguments.to, "note": arguments.note})
+
+
+def _pay(arguments: argparse.Namespace, method: Method[Request, pb.Payment], fields: dict[str, str]) -> int:
+    request_id = arguments.request_id or str(uuid.uuid4())
+    request = method.request(units=arguments.units, request_id=request_id, **fields)
+    try:
+        payment = call_master(target_of(arguments), method, request)
+    except UnavailableError as error:
+        again = f"the payment may be booked or not: run the command again with --request-id {request_id}"
+        raise UnavailableError(f"{error.message}; {again}") from error
+    if arguments.json:
+        print_json(to_plain(payment))
+    else:
+        print(payment_text(payment))
+    return 0
+
+
+def _payer(arguments: argparse.Namespace) -> int:
+    request = pb.SetPayerRequest(share=arguments.share, payer=arguments.payer)
+    reply = call_master(target_of(arguments), m.STORAGECREDITS_SET_PAYER, request)
+    if arguments.json:
+        print_json(to_plain(reply))
+    else:
+        print(f"{reply.payer or 'nobody'} pays for the share {reply.share}")
+    return 0

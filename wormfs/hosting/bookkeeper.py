@@ -1,0 +1,183 @@
+"""The master's part of the ledger: it settles each hour, books payments, and names the read-only shares.
+
+The state says when the running hour began. A new master waits for the rest of this hour only. So restarts
+neither book an hour twice nor put it off. An outage of any length is booked as one hour.
+"""
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Protocol
+
+import trio
+
+from wormfs.core.bookings import PROVIDER, Balance, BookingKind, Payment
+from wormfs.core.errors import NoSpaceError, NotSupportedError, UnavailableError
+from wormfs.core.state import Decision
+from wormfs.hosting import ledger
+from wormfs.hosting.meter import count_shares
+from wormfs.hosting.provider import PROVIDERS
+from wormfs.hosting.standing import REMEDY, Outlook, is_read_only, outlooks, time_text
+from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.settings.hosting import HostingConfig
+
+COUNT_WAIT_S = 5.0
+"""An hour waits no longer for the count of the shares' bytes. It is then booked with the figures before."""
+PAGE_REST_S = 0.005
+RETRY_S = 1.0
+CHARGE_S = 30.0
+_NOT_NOW = (UnavailableError, NoSpaceError, NotSupportedError)
+log = logging.getLogger(__name__)
+
+
+class Master(Protocol):
+    """What the bookkeeper needs of the master's service."""
+
+    async def admit_ledger(self) -> None:
+        """Return when events of the ledger may be logged. Raises NotSupportedError, UnavailableError."""
+
+    def set_unpaid(self, reasons: Mapping[int, str]) -> None:
+        """Make these shares read-only, and no others. `reasons`: the message for each share's number."""
+
+
+class Bookkeeper:
+    """See the module. One for each mastership, and only if hosting is on."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        master: Master,
+        config: HostingConfig,
+        kept: Callable[[], Iterable[ledger.Kept]],
+    ) -> None:
+        """`kept`: what each hosted disk keeps now."""
+        self._machine = machine
+        self._master = master
+        self._hour_s = config.hour_s
+        self._hour_ns = round(config.hour_s * 1e9)
+        self._kept = kept
+        self.provider = PROVIDERS[config.payment_provider]() if config.payment_provider in PROVIDERS else None
+        self._buying = trio.Lock()  # the checks before a charge must still hold after it
+        self._counting: Iterator[None] | None = None
+        self._counted: Mapping[int, int] | None = None  # bytes by share, of the last complete count
+        self._counted_at = -1  # the log's sequence at which that count is exact
+        self.name_unpaid()
+
+    def outlooks(self, only: str = "") -> list[Outlook]:
+        """Of all accounts, or `only` of this one."""
+        now_ns = self._machine.now_ns()
+        return outlooks(self._machine.keeper.identity.ledger, now_ns=now_ns, hour_ns=self._hour_ns, only=only)
+
+    def name_unpaid(self) -> None:
+        """Tell the master which shares are read-only. Call it after each change of balances or payers."""
+        state, reasons = self._machine.keeper.identity, {}
+        for share, payer in state.ledger.payers.items():
+            balance = state.ledger.balances.get(payer, Balance())
+            if is_read_only(balance):
+                reasons[share] = (
+                    f"the share {state.shares.all[share].name} is read-only, because {payer} is in debt; no "
+                    f"file is deleted before {time_text(balance.kept_until_ns)}: {REMEDY}"
+                )
+        self._master.set_unpaid(reasons)
+
+    # --- payments -----------------------------------------------------------------------------
+
+    async def change(self, decide: Callable[[SqliteState], Decision]) -> None:
+        """Log a decision about the ledger, and wait until it is durable. Raises what `decide` raises."""
+        await self._master.admit_ledger()
+        self._machine.change(decide)
+        self.name_unpaid()
+        await self._machine.log.wait_durable(self._machine.sequence)
+
+    async def pay(self, payment: Payment) -> Payment:
+        """Book a payment, unless it is booked already; returns it as booked. Raises as decide_payment."""
+        await self.change(lambda state: ledger.decide_payment(state, payment))
+        # Without a row: the account was closed a moment later.
+        return self._machine.read(lambda state: state.ledger.asked_for(payment)) or payment
+
+    async def buy(self, account: str, units: int, request_id: str, card_token: str) -> Payment:
+        """Have the provider take the price, and book the purchase.
+
+        Raises as decide_payment and PaymentProvider.charge; NotSupportedError without a provider.
+        """
+        if self.provider is None:
+            raise NotSupportedError("this cluster sells no credits: ask an administrator to give you some")
+        payment = Payment(BookingKind.PURCHASE, PROVIDER, account, units, request_id)
+        await self._master.admit_ledger()
+        async with self._buying:
+            if self._machine.read(lambda state: ledger.decide_payment(state, payment)).events:
+                key = f"{self._machine.cluster.id} {account} {request_id}"
+                with trio.move_on_after(CHARGE_S, shield=True):  # also if the buyer does not wait
+                    receipt = await self.provider.charge(key, units, card_token)
+                    return await self.pay(payment._replace(note=receipt))
+                raise UnavailableError("the purchase takes too long: send the same request again")
+        return await self.pay(payment)
+
+    # --- hours --------------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Settle each hour, until cancelled."""
+        await self._insist(lambda state: ledger.decide_begin_hour(state, self._machine.now_ns()))
+        passed_ns = self._machine.now_ns() - self._machine.keeper.identity.ledger.hour_began_ns
+        due_s = trio.current_time() + max(0, self._hour_s - max(0, passed_ns) / 1e9)
+        while True:
+            await trio.sleep_until(due_s)
+            self._begin_count()
+            await self._count_until(trio.current_time() + min(COUNT_WAIT_S, self._hour_s / 2))
+            await self._insist(self._decide_hour)
+            if (
+                self._counted_at == self._machine.keeper.identity.head.applied - 1
+            ):  # the hour's own entry changes no share
+                self._counted_at += 1
+            self.name_unpaid()
+            due_s = max(due_s + self._hour_s, trio.current_time() + self._hour_s / 2)
+            await self._count_until(due_s)
+
+    async def _insist(self, decide: Callable[[SqliteState], Decision]) -> None:
+        """Log a decision, as soon as the log takes it."""
+        said, hours = "", self._machine.keeper.identity.ledger.settled_hours
+        while True:
+            try:
+                await self._master.admit_ledger()
+                # A failed try may have reached the log all the same.
+                self._machine.change(
+                    lambda state: decide(state) if state.ledger.settled_hours == hours else Decision(())
+                )
+            except _NOT_NOW as error:
+                if error.message != said:
+                    said = error.message
+                    log.info("storage credits are not booked now: %s", said)
+                await trio.sleep(RETRY_S)
+            else:
+                return
+
+    def _decide_hour(self, state: SqliteState) -> Decision:
+        share_bytes = self._counted
+        if share_bytes is None:
+            last = state.ledger.last_items
+            share_bytes = {item.number: item.chunk_bytes for item in last if item.kind == BookingKind.STORING}
+        decide = partial(ledger.decide_settlement, now_ns=self._machine.now_ns(), hour_ns=self._hour_ns)
+        return decide(state, share_bytes, self._kept())
+
+    def _begin_count(self) -> None:
+        if self._counting is None:
+            self._counting = self._count()
+
+    def _count(self) -> Iterator[None]:
+        machine, share_bytes = self._machine, Counter[int]()
+        sequence = machine.sequence
+        if sequence != self._counted_at and machine.keeper.state.ledger.payers:
+            yield from count_shares(machine.read, share_bytes, metadata_copies=machine.cluster.policy.m + 1)
+            self._counted, self._counted_at = share_bytes, sequence
+
+    async def _count_until(self, until_s: float) -> None:
+        """Go on with the count, if one has begun."""
+        with suppress(UnavailableError):  # the next hour begins a new count
+            for _ in self._counting or ():
+                if trio.current_time() >= until_s:
+                    return
+                await trio.sleep(PAGE_REST_S)
+        self._counting = None
