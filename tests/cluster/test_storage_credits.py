@@ -3,6 +3,7 @@
 import errno
 import json
 import os
+import shutil
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -13,6 +14,7 @@ import pytest
 import yaml
 
 from tests.admin_site import Site, begin, get, ok, put, put_part, refused
+from tests.cluster.test_metadata_backup import restore
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, run, wait_until
 from wormfs.cli.dev_layout import DevFolder
@@ -56,11 +58,10 @@ def balance(site: Site, user: str) -> Any:
     return ok(site.admin.get("/credits", params={"account": user}))
 
 
-def paid_share(site: Site, user: str, *options: str) -> Path:
-    """A share with the name of the user who pays for it."""
-    folder = site.cluster.mounts[0] / user
+def new_share(site: Site, name: str, *options: str) -> Path:
+    folder = site.cluster.mounts[0] / name
     folder.mkdir()
-    site.cluster.wormfs("share create", f"/{user}", "--payer", user, *options)
+    site.cluster.wormfs("share create", f"/{name}", *options)
     return folder
 
 
@@ -74,7 +75,7 @@ def test_a_share_costs_its_chunks_and_what_snapshots_keep(site: Site) -> None:
     cluster = site.cluster
     site.new_user("anna")
     cluster.wormfs("credits give", "anna", "100")
-    folder = paid_share(site, "anna")
+    folder = new_share(site, "anna", "--payer", "anna")
     (folder.parent / "outside").write_bytes(DATA)
     (folder / "large").write_bytes(DATA)
     (folder / "small").write_bytes(b"x" * 512)
@@ -106,11 +107,12 @@ def assert_read_only(change: Callable[[], object]) -> None:
 
 def test_who_runs_out_is_warned_then_read_only_until_paid(site: Site) -> None:
     cluster, ben = site.cluster, site.new_user("ben", uid=0)
-    folder = paid_share(site, "ben", "--encrypted")
+    folder = new_share(site, "ben", "--encrypted")
     (folder / "own").mkdir()
     for name in ("kept", "doomed", "own/doomed"):
         (folder / name).write_bytes(DATA[:MIB])
     upload = begin(ben, "/ben/upload", DATA)
+    cluster.wormfs("credits payer", "ben", "ben")  # the days of grace take 8 s from here
     wait_until(lambda: balance(site, "ben")["standing"] == "warned", "ben is warned")
     assert "user/ben is in debt: its shares become read-only on 20" in cluster.wormfs("status").replace(
         "\n", " "
@@ -195,6 +197,23 @@ def test_a_user_reaches_the_own_account_only(site: Site) -> None:
     assert ok(reader.get("/credits"))["units"] == "3"
     refused(reader.post("/credits/transfers", json=transfer | {"units": 1, "request_id": "4"}), 403)
     assert site.cluster.wormfs("audit").count("from user/cem to user/dora") == 1
+
+
+def test_a_backup_brings_the_ledger_back(site: Site, tmp_path: Path) -> None:
+    cluster = site.cluster
+    site.new_user("emil")
+    gift = ("credits give", "emil", "2.5", "--request-id", "before")
+    reply = cluster.wormfs(*gift)
+    cluster.unmount(cluster.mounts[0])
+    cluster.wormfs("metadata backup", tmp_path / "backup")
+    cluster.wormfs("credits give", "emil", "1")
+    cluster.stop(1)
+    for folder in cluster.folder.glob("node-1/disk-*/metadata"):
+        shutil.rmtree(folder)
+    assert restore(cluster, tmp_path / "backup").returncode == 0
+    cluster.up()
+    assert cluster.wormfs(*gift) == reply
+    assert cluster.wormfs("credits", "--account", "emil") == "user/emil has 2.5 credits.\n"
 
 
 def test_a_killed_master_books_nothing_twice(cluster: ClusterFactory) -> None:

@@ -22,13 +22,13 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.methods import Method, Request
 from wormfs.rpc.v1 import storage_credits_pb2 as pb
 
-_ACCOUNT = "a user, such as anna; only administrators may name another one than their own"
+_ACCOUNT = "whose account: a user such as anna, or host/NAME"
 
 
 def add_parsers(subparsers: Subparsers) -> None:
     """Add `credits`, and its actions `statement`, `transfer`, `buy`, `give` and `payer`."""
     examples = [
-        "wormfs credits                    # your account; for an administrator all accounts",
+        "wormfs credits                    # all accounts",
         "wormfs credits --account anna     # what anna pays for each share, and earns with each disk",
         "wormfs credits --account anna --history",
     ]

@@ -14,7 +14,7 @@ from typing import Protocol
 import trio
 
 from wormfs.core.bookings import PROVIDER, Balance, BookingKind, Payment
-from wormfs.core.errors import NoSpaceError, NotSupportedError, UnavailableError
+from wormfs.core.errors import NotSupportedError, UnavailableError, WormError
 from wormfs.core.state import Decision
 from wormfs.hosting import ledger
 from wormfs.hosting.meter import count_shares
@@ -29,7 +29,6 @@ COUNT_WAIT_S = 5.0
 PAGE_REST_S = 0.005
 RETRY_S = 1.0
 CHARGE_S = 30.0
-_NOT_NOW = (UnavailableError, NoSpaceError, NotSupportedError)
 log = logging.getLogger(__name__)
 
 
@@ -61,6 +60,7 @@ class Bookkeeper:
         self._kept = kept
         self.provider = PROVIDERS[config.payment_provider]() if config.payment_provider in PROVIDERS else None
         self._buying = trio.Lock()  # the checks before a charge must still hold after it
+        self._first_hour = machine.keeper.identity.ledger.settled_hours
         self._counting: Iterator[None] | None = None
         self._counted: Mapping[int, int] | None = None  # bytes by share, of the last complete count
         self._counted_at = -1  # the log's sequence at which that count is exact
@@ -88,15 +88,25 @@ class Bookkeeper:
     async def change(self, decide: Callable[[SqliteState], Decision]) -> None:
         """Log a decision about the ledger, and wait until it is durable. Raises what `decide` raises."""
         await self._master.admit_ledger()
+        self._log(decide)
+        await self._machine.log.wait_durable(self._machine.sequence)
+
+    def _log(self, decide: Callable[[SqliteState], Decision]) -> None:
         self._machine.change(decide)
         self.name_unpaid()
-        await self._machine.log.wait_durable(self._machine.sequence)
 
     async def pay(self, payment: Payment) -> Payment:
         """Book a payment, unless it is booked already; returns it as booked. Raises as decide_payment."""
-        await self.change(lambda state: ledger.decide_payment(state, payment))
-        # Without a row: the account was closed a moment later.
-        return self._machine.read(lambda state: state.ledger.asked_for(payment)) or payment
+        await self._master.admit_ledger()
+        self._log(partial(ledger.decide_payment, payment=payment))
+        return await self._booked(payment)
+
+    async def _booked(self, payment: Payment) -> Payment:
+        """The payment with its number, once it is durable."""
+        booked = self._machine.read(lambda state: state.ledger.asked_for(payment))
+        assert booked is not None  # no other task has run since the decision
+        await self._machine.log.wait_durable(self._machine.sequence)
+        return booked
 
     async def buy(self, account: str, units: int, request_id: str, card_token: str) -> Payment:
         """Have the provider take the price, and book the purchase.
@@ -108,13 +118,14 @@ class Bookkeeper:
         payment = Payment(BookingKind.PURCHASE, PROVIDER, account, units, request_id)
         await self._master.admit_ledger()
         async with self._buying:
-            if self._machine.read(lambda state: ledger.decide_payment(state, payment)).events:
+            if self._machine.read(partial(ledger.decide_payment, payment=payment)).events:
                 key = f"{self._machine.cluster.id} {account} {request_id}"
-                with trio.move_on_after(CHARGE_S, shield=True):  # also if the buyer does not wait
-                    receipt = await self.provider.charge(key, units, card_token)
-                    return await self.pay(payment._replace(note=receipt))
-                raise UnavailableError("the purchase takes too long: send the same request again")
-        return await self.pay(payment)
+                with trio.move_on_after(CHARGE_S, shield=True) as charging:  # also if the buyer leaves
+                    payment = payment._replace(note=await self.provider.charge(key, units, card_token))
+                if charging.cancelled_caught:
+                    raise UnavailableError("the provider does not answer: send the same request again")
+                self._log(partial(ledger.decide_payment, payment=payment))
+        return await self._booked(payment)
 
     # --- hours --------------------------------------------------------------------------------
 
@@ -132,7 +143,6 @@ class Bookkeeper:
                 self._counted_at == self._machine.keeper.identity.head.applied - 1
             ):  # the hour's own entry changes no share
                 self._counted_at += 1
-            self.name_unpaid()
             due_s = max(due_s + self._hour_s, trio.current_time() + self._hour_s / 2)
             await self._count_until(due_s)
 
@@ -143,10 +153,10 @@ class Bookkeeper:
             try:
                 await self._master.admit_ledger()
                 # A failed try may have reached the log all the same.
-                self._machine.change(
+                self._log(
                     lambda state: decide(state) if state.ledger.settled_hours == hours else Decision(())
                 )
-            except _NOT_NOW as error:
+            except WormError as error:
                 if error.message != said:
                     said = error.message
                     log.info("storage credits are not booked now: %s", said)
@@ -155,12 +165,15 @@ class Bookkeeper:
                 return
 
     def _decide_hour(self, state: SqliteState) -> Decision:
-        share_bytes = self._counted
+        """A new master that has not counted the shares or disks yet books the bytes of the hour before."""
+        share_bytes, disks = self._counted, list(self._kept())
         if share_bytes is None:
-            last = state.ledger.last_items
-            share_bytes = {item.number: item.chunk_bytes for item in last if item.kind == BookingKind.STORING}
-        decide = partial(ledger.decide_settlement, now_ns=self._machine.now_ns(), hour_ns=self._hour_ns)
-        return decide(state, share_bytes, self._kept())
+            share_bytes = _last_bytes(state, BookingKind.STORING)
+        if state.ledger.settled_hours == self._first_hour and not any(each.chunk_bytes for each in disks):
+            last = _last_bytes(state, BookingKind.KEEPING)
+            disks = [each._replace(chunk_bytes=last.get(each.disk, 0)) for each in disks]
+        now_ns = self._machine.now_ns()
+        return ledger.decide_settlement(state, share_bytes, disks, now_ns=now_ns, hour_ns=self._hour_ns)
 
     def _begin_count(self) -> None:
         if self._counting is None:
@@ -181,3 +194,8 @@ class Bookkeeper:
                     return
                 await trio.sleep(PAGE_REST_S)
         self._counting = None
+
+
+def _last_bytes(state: SqliteState, kind: BookingKind) -> dict[int, int]:
+    """Of each share or disk in the last hour, by its number."""
+    return {item.number: item.chunk_bytes for item in state.ledger.last_items if item.kind == kind}

@@ -100,8 +100,9 @@ def decide_settlement(
     """
     items = []
     for share, payer in sorted(view.ledger.payers.items()):
-        size_bytes, name = share_bytes.get(share, 0), view.shares.all[share].name
-        items.append(HourItem(payer, BookingKind.STORING, share, name, size_bytes, -charge_units(size_bytes)))
+        if size_bytes := share_bytes.get(share, 0):
+            name, units = view.shares.all[share].name, -charge_units(size_bytes)
+            items.append(HourItem(payer, BookingKind.STORING, share, name, size_bytes, units))
     for kept in disks:
         figures = kept.chunk_bytes, earned_units(kept), kept.reputation, kept.uptime
         items.append(HourItem(kept.host, BookingKind.KEEPING, kept.disk, kept.node, *figures))

@@ -32,6 +32,7 @@ class Server:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.offset_s = 1e9
+        self.kept_bytes = 1024
         self.unpaid: Mapping[int, str] = {}
         self.machine = machine = self._open()
         machine.cluster.form("11111111-2222-3333-4444-555555555555", "test", Policy(2, 1, 65536))
@@ -67,9 +68,12 @@ class Server:
     def set_unpaid(self, reasons: Mapping[int, str]) -> None:
         self.unpaid = reasons
 
+    def _kept(self) -> list[Kept]:
+        return [Kept("user/ben", self.kept_bytes, 1000, 1000)]
+
     async def run(self, hours: float) -> None:
         """Be master for so long, and restart."""
-        keeper = Bookkeeper(self.machine, self, HostingConfig(), lambda: [Kept("user/ben", 1024, 1000, 1000)])
+        keeper = Bookkeeper(self.machine, self, HostingConfig(), self._kept)
         with trio.move_on_after(hours * HOUR_S):
             await keeper.run()
         self.machine.close()
@@ -133,6 +137,15 @@ async def test_an_hour_does_not_wait_for_a_long_count(
     assert server.units("anna") == -2 * 10 * FILE_UNITS
     await server.run(2)
     assert server.units("anna") == -(3 * 10 + 11) * FILE_UNITS
+
+
+async def test_hosts_are_paid_while_a_new_master_counts_their_chunks(
+    server: Server, autojump_clock: MockClock
+) -> None:
+    await server.run(1.5)
+    server.kept_bytes = 0
+    await server.run(3)
+    assert server.units("ben") == 2
 
 
 async def test_a_new_master_knows_the_read_only_shares_before_it_serves(

@@ -16,8 +16,8 @@ from wormfs.core.account_changes import (
     existing_account,
 )
 from wormfs.core.accounts import Account, check_validity, key_text
-from wormfs.core.errors import InvalidError, UnavailableError
-from wormfs.core.identities import Kind, check_name, user_uri
+from wormfs.core.errors import BusyError, InvalidError, UnavailableError
+from wormfs.core.identities import Kind, check_name, owner_of, user_uri
 from wormfs.core.rights import ApiKey, Rights, Role
 from wormfs.core.shares import share_named
 from wormfs.core.state import Decision
@@ -78,12 +78,22 @@ async def list_accounts(cluster: Cluster, _: Principal, __: pb.ListAccountsReque
 
 @operation(m.ACCOUNTS_REMOVE_ACCOUNT, Permission.ADMINISTER)
 async def remove_account(cluster: Cluster, _: Principal, request: pb.RemoveAccountRequest) -> Empty:
-    """Remove an account. Raises NotFoundError."""
+    """Remove an account. Raises NotFoundError, BusyError."""
+    cluster.machine.read(lambda state: _check_no_hosted_nodes(state, request.name))
     await _change(cluster, lambda state: decide_remove_account(state, request.name))
     if cluster.bookkeeper is not None:
         cluster.bookkeeper.name_unpaid()
     end_sessions(cluster, f"{Kind.USER}/{request.name}")
     return Empty()
+
+
+def _check_no_hosted_nodes(state: SqliteState, name: str) -> None:
+    """Else the next user of this name would get their earnings. Raises BusyError."""
+    for each in state.enrollment.certificates():
+        rights = state.access.table.rights.get(each.identity)
+        is_revoked = rights is not None and each.made_ns // 10**9 <= rights.revoked_s
+        if owner_of(each.identity) == f"{Kind.USER}/{name}" and not is_revoked:
+            raise BusyError(f"{name} has a hosted node: run `wormfs security revoke {each.identity}` first")
 
 
 @operation(m.ACCOUNTS_CREATE_KEY, Permission.ADMINISTER)

@@ -5,7 +5,8 @@ A share becomes read-only in two steps, so that no byte is lost that a mount has
 1. The master refuses all that begins a change, and recalls the write leases and exclusive leases.
 2. When the mounts have saved their bytes, it refuses commits, too.
 
-Deleting stays allowed, and so do the changes of modes and flags that must come before it. So does upkeep.
+Deleting stays allowed, and so do the changes of modes and flags that must come before it. So do upkeep,
+and an administrator's restore from a snapshot.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
@@ -17,11 +18,11 @@ import trio
 from wormfs.core.errors import ReadOnlyError, UnavailableError
 from wormfs.core.shares import share_with
 from wormfs.metadata.master.machine import Machine
-from wormfs.metadata.operations import attributes, content, names
+from wormfs.metadata.operations import attributes, cloning, content, names
 from wormfs.metadata.operations.record import Operation
 
 RETRY_S = 1.0
-_DELETING = frozenset({names.UNLINK, names.REMOVE_DIR, attributes.REMOVE_XATTR})
+_ALLOWED = frozenset({names.UNLINK, names.REMOVE_DIR, attributes.REMOVE_XATTR, cloning.CLONE_STEP})
 _SAVING = frozenset({content.COMMIT_WRITE, content.ALLOCATE_STRIPES})
 
 
@@ -57,7 +58,7 @@ class UnpaidShares:
 
     def check(self, operation: Operation[Any, Any], request: Any) -> None:
         """Raise ReadOnlyError if a client's request would change a read-only share."""
-        if not self.reasons or not operation.changes(request) or operation in _DELETING:
+        if not self.reasons or not operation.changes(request) or operation in _ALLOWED:
             return
         if operation is attributes.SET_ATTR and not request.HasField("size_bytes"):
             return
