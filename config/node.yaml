@@ -190,6 +190,11 @@ hosting:
   prove_every: 4h
   # The length of a proof's chain of hashes. Each link reads 4 KiB at a place that the link before names.
   proof_links: 64
+  # Read on each trusted node, which is a relay for hosted nodes behind routers (docs/hosting-network.md).
+  # It carries so many links at once, at most; and no more than a quarter of its limit of open files.
+  relay_links: 2048
+  # Bytes that it copies each second for all links together, at most; 0: as many as it can.
+  relay_rate: 0
 
 # What follows but for `drain` counts on the master: the same on every node that may become it.
 # How long a mount may trust its caches without word from the master; also how long operations can

@@ -5,7 +5,9 @@ seen within the namespaces only.
 """
 
 import subprocess
-from collections.abc import Iterable, Sequence
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 from tests.packet_filter import Drop, Way, bytecode
@@ -13,6 +15,16 @@ from tests.packet_filter import Drop, Way, bytecode
 _TOOL_S = 30
 _WAYS: dict[Way, str] = {"in": "ingress", "out": "egress"}
 BRIDGE = "bridge"
+_RECORD = """
+import socket, sys
+every_protocol = socket.htons(3)  # ETH_P_ALL
+sniffer = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, every_protocol)
+sniffer.setsockopt(socket.SOL_SOCKET, 33, 256 << 20)  # SO_RCVBUFFORCE
+with open(sys.argv[1], "wb", buffering=0) as file:
+    print("ready", flush=True)
+    while True:
+        file.write(sniffer.recv(1 << 17))
+"""
 
 
 class NetHosts:
@@ -42,12 +54,12 @@ class NetHosts:
             self._ip(BRIDGE, "link", "set", host, "master", "br0", "up", "gso_max_segs", self._segments)
             self._ip(host, "address", "add", f"{address}/24", "dev", "eth0")
             self._ip(host, "link", "set", "eth0", "up", "gso_max_segs", self._segments)
-            _run(*self.within(host), "tc", "qdisc", "add", "dev", "eth0", "clsact")
+            run_tool(*self.within(host), "tc", "qdisc", "add", "dev", "eth0", "clsact")
 
     def remove(self) -> None:
         """Delete the namespaces, and with them all within; processes there must have ended."""
         for host in reversed(self._made):
-            _run("ip", "netns", "delete", self.name(host))
+            run_tool("ip", "netns", "delete", self.name(host))
         self._made.clear()
 
     def name(self, host: str) -> str:
@@ -63,21 +75,35 @@ class NetHosts:
         wanted = list(drops)
         for way, hook in _WAYS.items():
             code = bytecode(wanted, way)
-            _run(
+            run_tool(
                 *self.within(host), "tc", "filter", "replace", "dev", "eth0", hook,
                 "handle", "1", "prio", "1", "protocol", "all", "bpf", "da", "bytecode", code,
             )  # fmt: skip
 
+    @contextmanager
+    def recorded(self, host: str, file: Path) -> Iterator[None]:
+        """Write all packets that cross a host into a file."""
+        command = [*self.within(host), sys.executable, "-c", _RECORD, str(file)]
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as recorder:
+            assert recorder.stdout is not None
+            assert recorder.stdout.readline() == b"ready\n"
+            try:
+                yield
+            finally:
+                recorder.terminate()
+
     def _add(self, host: str) -> None:
-        _run("ip", "netns", "add", self.name(host))
+        run_tool("ip", "netns", "add", self.name(host))
         self._made.append(host)
         self._ip(host, "link", "set", "lo", "up")
 
     def _ip(self, host: str, *arguments: str) -> None:
-        _run("ip", "-n", self.name(host), *arguments)
+        run_tool("ip", "-n", self.name(host), *arguments)
 
 
-def _run(*command: str) -> None:
+def run_tool(*command: str) -> str:
+    """The output of a command that must succeed."""
     done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=_TOOL_S)
     if done.returncode != 0:
         raise AssertionError(f"{' '.join(command)} exited {done.returncode}: {done.stdout}{done.stderr}")
+    return done.stdout

@@ -80,6 +80,8 @@ async def test_a_hosted_node_may_call_nothing_else(cluster: HostedCluster) -> No
                     continue
             answered.add(method.short_name.partition("/")[2])
     assert answered == {
+        "Attach",
+        "DialBack",
         "FetchTable",
         "GetClusterMap",
         "GetTrusted",
@@ -139,10 +141,10 @@ async def test_a_host_gets_no_chunk_from_other_nodes(cluster: HostedCluster) -> 
     assert list(table.rights) == ["client/laptop"]
     made_up = issue(table.keys[0], "client/laptop", 1, inode, stripe.stripe_id)
     for node in seen.nodes:
-        async with connected(node.addresses[-1], tls) as host:
+        async with connected(node.addresses[0], tls) as host:
             with pytest.raises(RefusedError, match="may only keep chunks"):
                 await host.first_chunk(inode, stripe, made_up)
-        async with connected(node.addresses[-1], laptop) as client:
+        async with connected(node.addresses[0], laptop) as client:
             try:
                 await client.first_chunk(inode, stripe, made_up)
                 is_refused = False
@@ -169,6 +171,7 @@ def test_readers_and_repair_see_through_forged_chunks(cluster: HostedCluster) ->
     )
     assert all(each.total() == 6 and each["user/anna"] <= 2 for each in owners_of(cluster, "/private/file"))
     cluster.wormfs("scrub", "--parity")
+    wait_until(lambda: "job 1 is done" in cluster.server.log.read_text("utf-8"), "the scrub is done")
     for name in ("host/anna/box-1", "host/anna/box-2", "host/anna/box-3"):
         cluster.hosts[name].kill()
     with cluster.mounted() as point:

@@ -10,6 +10,8 @@ FOR_BOUND_MACHINES = {
     "Chunks": "GetChunk PutChunk",
     # Addresses, disks and free space: clients need them to reach the chunks.
     "Cluster": "GetClusterMap",
+    # A link to a hosted node, which asks for capabilities as every node does.
+    "Relays": "Reach",
     # A gateway has a session for each of these machines. The master checks its requests, as those below.
     "FileSystem": "Allocate CopyRange Create Flush Fsync GetAttr GetXattr Link ListXattrs Lookup MakeNode "
     "Open Read ReadDir ReadLink ReadStream Release RemoveDir RemoveXattr Rename Resolve Seek "
@@ -44,6 +46,7 @@ FOR_OTHERS = {
     "Snapshots": "Clone CreateSnapshot DeleteSnapshot Diff DiffFile ListSnapshots Restore SetSchedule",
     "Quotas": "ListQuotas SetQuota",
     "Rebuilds": "ReadChunks RebuildChunks",
+    "Relays": "Attach DialBack",
     "Replication": "Acknowledge Digest Follow GetSnapshot",
     "Space": "GetUsage ListSettings SetSettings",
 }

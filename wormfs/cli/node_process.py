@@ -13,6 +13,7 @@ import trio
 from wormfs.cli.node_user import become_node_user
 from wormfs.cli.secrets import take_secret
 from wormfs.core.errors import ConfigError, WormError
+from wormfs.core.identities import Kind
 from wormfs.core.tokens import is_token
 from wormfs.etcd.client import check_options
 from wormfs.node.chunks.disks import NodeDisks
@@ -22,6 +23,7 @@ from wormfs.node.replica_role import etcd_options
 from wormfs.node.trust.lost_authority import replace_lost_authority
 from wormfs.node.trust.nearby import announce_server
 from wormfs.rpc.memory import collect_rarely, raise_mmap_threshold
+from wormfs.security.credentials import find_identity
 from wormfs.settings.loader import Override
 from wormfs.settings.node import ENVIRONMENT_PREFIX, NodeConfig, load_node_config
 
@@ -95,6 +97,10 @@ def _check_files(config: NodeConfig) -> None:
     """Check the other files that the node reads at its start. Raises ConfigError."""
     if config.metadata.engine == "etcd":
         check_options(etcd_options(config))
+    found = find_identity([config.security_folder] if config.security_folder else [])
+    may_be_hosted = found.identity.kind is Kind.HOST if found else bool(config.join_token)
+    if not may_be_hosted:
+        config.check_advertised()
 
 
 def _replace_authority(config: NodeConfig) -> None:

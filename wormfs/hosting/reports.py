@@ -13,6 +13,7 @@ from wormfs.core.capabilities import key_of_host
 from wormfs.core.errors import ConfigError, InvalidError
 from wormfs.core.identities import Kind
 from wormfs.core.rights import AccessTable
+from wormfs.rpc.relayed import VIA, RelayedAddress
 from wormfs.rpc.sockets import TcpAddress, parse_address
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.security.authority import hosted_dns_name
@@ -79,8 +80,10 @@ def believed_heartbeat(
 
 def _addresses(name: str, claimed: Iterable[str]) -> list[str]:
     """Each with the name that the node's certificate has: no other machine can answer in its place."""
-    found = []
+    found: list[str] = []
     for text in claimed:
+        if text == VIA:  # the last one; the map has it with the node's relays (network/choice.py)
+            return [*found, str(RelayedAddress(hosted_dns_name(name)))]
         try:
             address = parse_address(text)
         except ConfigError:

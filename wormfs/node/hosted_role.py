@@ -11,6 +11,8 @@ import trio
 from wormfs.audit.trail import Trail
 from wormfs.core.errors import ConfigError
 from wormfs.core.wording import counted
+from wormfs.hosting.network import uplinks
+from wormfs.hosting.network.choice import relays_in
 from wormfs.node.access import AccessCopy
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.chunks.drain import Drain
@@ -20,6 +22,8 @@ from wormfs.node.registration import Registration
 from wormfs.node.trust.upkeep import IdentityUpkeep
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.registry import Registry
+from wormfs.rpc.relayed import VIA
+from wormfs.rpc.sockets import TcpAddress
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.settings.node import NodeConfig
 from wormfs.settings.service_manager import tell_ready, tell_stopping
@@ -83,13 +87,19 @@ class HostedRole:
                     await self._registration.say_goodbye()
                 services.cancel()
 
+    def _relays(self) -> tuple[TcpAddress, ...]:
+        return relays_in(self._registration.map, self._identity)
+
     async def _serve(self, scope: trio.CancelScope) -> None:
         with scope:
             async with trio.open_nursery() as nursery:
                 streams = partial(serve_streams, admission=self._admission)
                 addresses = await nursery.start(streams, self._registry, [self._config.listen])
                 tell_ready("waits for the master of its cluster")
+                self._info.addresses[:] = await uplinks.find_addresses(self._config, addresses[0])
                 await self._registration.join(nursery)
+                if VIA in self._info.addresses:
+                    nursery.start_soon(uplinks.Uplinks(self._relays, self._admission.take).run)
                 disks = [disk for disk in self._disks.disks if disk.number]
                 self._store = ChunkStore(disks, cluster_id=self._registration.cluster_id, pool=self._pool)
                 await nursery.start(self._store.run)

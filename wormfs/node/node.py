@@ -64,6 +64,7 @@ async def run_node(config: NodeConfig) -> None:
         if credentials is not None and credentials.identity.kind is Kind.HOST:
             await HostedRole(config, disks, credentials.identity.short, trail).run()
         else:
+            config.check_advertised()
             await _Node(config, disks, credentials, trail).run()
     finally:
         disks.close()

@@ -11,6 +11,7 @@ import trio
 from wormfs.audit.trail import NO_TRAIL, Trail
 from wormfs.core.types import ChunkKey
 from wormfs.core.wording import counted
+from wormfs.hosting.network.relay import Relay
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.node.access import AccessCopy
 from wormfs.node.admin.log_members import LogMembers
@@ -78,7 +79,10 @@ class NodeParts:
         CatalogService(self.disks, self.pool).register(self.registry)
         self.disk_records = DiskRecords(self.disks, config.disk_health, config.home)
         self.disk_records.register(self.registry)
+        relay = Relay(config.hosting, self.admission)
+        relay.register(self.registry)
         self.monitoring = Monitoring(config, self.registry, self.access, chunks.counts, self.disks)
+        self.monitoring.relay = relay
         self.gateway_label = f"gateway of {config.name}"
         self.gateway = Gateways(lambda: list(seeds), self.gateway_label)
         self.gateway.register(self.registry)

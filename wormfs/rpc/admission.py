@@ -1,14 +1,14 @@
 """Who may connect to the servers of a node, and who has.
 
-One port takes plain connections and TLS. The first byte tells them apart. A unix socket is always plain: the
-kernel says who is at its other end.
+One port takes plain connections and TLS. The first byte tells them apart, and also marks the links that a
+relay carries (meeting.py). A unix socket is always plain: the kernel says who is at its other end.
 """
 
 import contextlib
 import errno
 import math
 import socket
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Protocol
 
 import trio
@@ -16,6 +16,7 @@ import trio
 from wormfs.core.access import NEEDS_IDENTITY, Principal, is_unknown, resolve
 from wormfs.core.errors import InvalidError, NotPermittedError, ProtocolError
 from wormfs.core.rights import AccessTable
+from wormfs.rpc import meeting
 from wormfs.rpc.errors_wire import to_reply
 from wormfs.rpc.frames import HEADER_BYTES, KIND_ERROR, pack_frame, parse_header
 from wormfs.rpc.link import LinkSocket
@@ -54,6 +55,10 @@ class Admission:
         """What everybody may do. Whoever replaces it cuts the connections of those with other rights."""
         self.admitted: set[Cuttable] = set()
         self.local_callers = LocalCallers()
+        self.meet: Callable[[socket.socket, Callable[[], None]], Awaitable[None]] | None = None
+        """Set when this node is a relay. It gets the socket, and what to call when that is no stranger's."""
+        self.take: Callable[[socket.socket], None] = socket.socket.close
+        """Serves a connection that no listener accepted. The stream server sets it."""
 
     @property
     def credentials(self) -> Credentials | None:
@@ -105,6 +110,15 @@ async def relay_grpc(sock: socket.socket, admission: Admission) -> None:
     with sock:
         principal = await trio.to_thread.run_sync(principal_of, sock, abandon_on_cancel=True)
         await admission.local_callers.relay(sock, principal)
+
+
+async def is_meeting(sock: socket.socket) -> bool:
+    """Whether an accepted socket is one side of a relayed link. Raises OSError, and closes it then."""
+    try:
+        return sock.family != socket.AF_UNIX and await _first_byte(sock) == meeting.FIRST_BYTE[0]
+    except BaseException:
+        sock.close()
+        raise
 
 
 async def _greet(sock: socket.socket, admission: Admission) -> tuple[LinkSocket, Principal]:

@@ -13,7 +13,7 @@ from wormfs.rpc.method import Method as Method
 from wormfs.rpc.method import Reply as Reply
 from wormfs.rpc.method import Request as Request
 from wormfs.rpc.method import number_of as number_of
-from wormfs.rpc.v1 import metadata_pb2, people_pb2, replication_pb2
+from wormfs.rpc.v1 import metadata_pb2, people_pb2, relay_pb2, replication_pb2
 from wormfs.rpc.v1.methods import *  # noqa: F403
 
 METHODS: tuple[Method[Any, Any], ...] = tuple(
@@ -27,6 +27,7 @@ PUSHED: Mapping[int, type[Message]] = {
         metadata_pb2.AskUsed,
         metadata_pb2.AskUnsaved,
         people_pb2.CallForReply,
+        relay_pb2.RelayTicket,
         replication_pb2.Events,
     )
 }

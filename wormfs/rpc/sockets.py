@@ -156,9 +156,7 @@ async def dial(
 
 async def _connect(address: TcpAddress) -> socket.socket:
     stream = await trio.open_tcp_stream(address.host, address.port)
-    sock = _detach(stream.socket)
-    _tune(sock)
-    return sock
+    return adopt(stream.socket)
 
 
 async def _connect_as_root(address: TcpAddress) -> socket.socket:
@@ -174,9 +172,7 @@ async def _connect_as_root(address: TcpAddress) -> socket.socket:
             else:
                 break
         await stream.connect(where)
-        sock = _detach(stream)
-    _tune(sock)
-    return sock
+        return adopt(stream)
 
 
 def is_roots_port(address: str) -> bool:
@@ -184,9 +180,28 @@ def is_roots_port(address: str) -> bool:
     return int(address.rpartition(":")[2]) in _ROOTS_PORTS
 
 
-def _detach(sock: trio.socket.SocketType) -> socket.socket:
-    family, kind, proto = sock.family, sock.type, sock.proto
-    return socket.socket(family, kind, proto, fileno=sock.detach())
+def adopt(stream: trio.socket.SocketType) -> socket.socket:
+    """Take the connection out of a socket of trio, and tune it."""
+    family, kind, proto = stream.family, stream.type, stream.proto
+    sock = socket.socket(family, kind, proto, fileno=stream.detach())
+    _tune(sock)
+    return sock
+
+
+def peer_of(sock: LinkSocket) -> TcpAddress:
+    """IP address and port of the other end of a TCP connection. Raises OSError if it has left."""
+    with socket.socket(fileno=os.dup(sock.fileno())) as same:
+        return TcpAddress(*same.getpeername()[:2])
+
+
+def reason_of(error: OSError) -> str:
+    """The system's reason, such as `Connection refused`. trio wraps it in a less precise error."""
+    cause = error.__cause__
+    while isinstance(cause, BaseExceptionGroup):
+        cause = cause.exceptions[0]
+    if isinstance(cause, OSError) and cause.errno and not isinstance(cause, ssl.SSLError):
+        return os.strerror(cause.errno)
+    return error.strerror or str(error)
 
 
 class Listener:

@@ -38,7 +38,8 @@ from wormfs.rpc.frames import (
 )
 from wormfs.rpc.link import DataSink, Frame, FrameLink, LinkSocket, Outgoing
 from wormfs.rpc.methods import PUSHED, PUSHED_WITH_REPLY, Method, Reply, Request
-from wormfs.rpc.sockets import TcpAddress, UnixAddress, dial, parse_address
+from wormfs.rpc.relayed import RelayedAddress, dial_relayed, parse_relayed
+from wormfs.rpc.sockets import TcpAddress, UnixAddress, dial, parse_address, reason_of
 from wormfs.rpc.v1 import types_pb2
 
 log = logging.getLogger(__name__)
@@ -115,6 +116,8 @@ class StreamConnection:
         self.closed = trio.Event()
         self.on_push = on_push
         self.pushes_seen = 0
+        self.sock = sock
+        """Only to look at: the connection owns it."""
         self._link = FrameLink(sock)
         self._pending: dict[int, _Call] = {}
         self._next_id = 1
@@ -404,18 +407,8 @@ class StreamConnection:
             self._wake_at = min((call.deadline for call in self._pending.values()), default=math.inf)
 
 
-def _absent(address: UnixAddress | TcpAddress) -> bool:
+def _absent(address: UnixAddress | TcpAddress | RelayedAddress) -> bool:
     return isinstance(address, UnixAddress) and not os.path.exists(address.path)
-
-
-def _reason(error: OSError) -> str:
-    """The system's reason, such as `Connection refused`. trio wraps it in a less precise error."""
-    cause = error.__cause__
-    while isinstance(cause, BaseExceptionGroup):
-        cause = cause.exceptions[0]
-    if isinstance(cause, OSError) and cause.errno and not isinstance(cause, ssl.SSLError):
-        return os.strerror(cause.errno)
-    return error.strerror or str(error)
 
 
 _BUSY_TRIES = 5
@@ -453,18 +446,21 @@ async def connect(
     deadline = trio.current_time() + timeout_s
     reasons = []
     for left, text in zip(range(len(addresses), 0, -1), addresses, strict=True):
-        address = parse_address(text)
+        address = parse_relayed(text) or parse_address(text)
         if _absent(address):
             reasons.append(f"{text}: no such socket, or no way to it")
             continue
         share_s = max(deadline - trio.current_time(), 0) / left
         try:
             with trio.fail_after(share_s):
-                sock = await dial(address, tls, as_root=as_root)
+                if isinstance(address, RelayedAddress):
+                    sock = await dial_relayed(address, tls)
+                else:
+                    sock = await dial(address, tls, as_root=as_root)
         except trio.TooSlowError:
             reasons.append(f"{text}: no connection within {share_s:.1f} s")
         except OSError as error:
-            reasons.append(f"{text}: {_reason(error)}")
+            reasons.append(f"{text}: {reason_of(error)}")
         else:
             connection = StreamConnection(sock, text, on_push)
             if isinstance(address, TcpAddress) and isinstance(sock, socket.socket):

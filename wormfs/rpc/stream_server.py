@@ -32,7 +32,7 @@ from wormfs.core.errors import (
 )
 from wormfs.core.lasting import Lasting
 from wormfs.rpc import strangers
-from wormfs.rpc.admission import Admission, admit, is_local_grpc, relay_grpc
+from wormfs.rpc.admission import Admission, admit, is_local_grpc, is_meeting, relay_grpc
 from wormfs.rpc.errors_wire import to_reply
 from wormfs.rpc.frames import (
     HELD_BACK,
@@ -470,6 +470,7 @@ class _Clients:
     async def run(self, *, task_status: trio.TaskStatus[None]) -> None:
         with self.scope:
             async with trio.open_nursery() as self._nursery:
+                self._admission.take = lambda sock: self._nursery.start_soon(self._serve, sock)
                 task_status.started()
                 await trio.sleep_forever()
 
@@ -494,6 +495,9 @@ class _Clients:
                 if await is_local_grpc(sock):
                     self._strangers.welcome(scope)
                     await relay_grpc(sock, self._admission)
+                    return
+                if self._admission.meet is not None and await is_meeting(sock):
+                    await self._admission.meet(sock, lambda: self._strangers.welcome(scope))
                     return
                 link, principal = await admit(sock, self._admission)
             except OSError as error:

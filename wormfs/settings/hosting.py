@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from wormfs.settings.kinds import BOOLEAN, choice, duration, integer
+from wormfs.settings.kinds import BOOLEAN, choice, duration, integer, size
 from wormfs.settings.loader import setting
 
 
@@ -16,3 +16,5 @@ class HostingConfig:
     payment_provider: str = setting(choice("none", "mock"), default="none")
     prove_every_s: float = setting(duration(0.1, 4 * 3600), default=4 * 3600.0)
     proof_links: int = setting(integer(0, 10_000), default=64)
+    relay_links: int = setting(integer(0, 100_000), default=2048)
+    relay_rate_bytes: int = setting(size(0, 1 << 40), default=0)

@@ -308,14 +308,19 @@ class NodeConfig:
                         f"metadata.folder {folder} and the disk {path} lie within each other; "
                         "etcd's member needs a folder of its own"
                     )
-        if (self.advertise or self.listen).rpartition(":")[0] in ("0.0.0.0", "[::]"):
-            raise ConfigError(
-                f"listen is {self.listen}: set `advertise` to the address others reach this node by"
-            )
+        if self.advertise or self.is_master or self.metadata.engine != "embedded":
+            self.check_advertised()  # else it may be a hosted node, which needs no `advertise`
         if self.listen.startswith("unix:") or self.grpc_listen.startswith("unix:"):
             raise ConfigError("listen and grpc_listen are host:port; a unix socket goes into unix_socket")
         if self.admin.listen and self.security_folder is None:
             raise ConfigError("admin.listen needs `home` or security.folder: its certificate is kept there")
+
+    def check_advertised(self) -> None:
+        """Raise ConfigError unless the settings name an address that others can dial."""
+        if (self.advertise or self.listen).rpartition(":")[0] in ("0.0.0.0", "[::]"):
+            raise ConfigError(
+                f"listen is {self.listen}: set `advertise` to the address others reach this node by"
+            )
 
     def _check_token(self) -> None:
         try:

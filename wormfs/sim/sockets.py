@@ -18,9 +18,11 @@ import trio
 
 from wormfs.core.access import EVERYTHING, Principal
 from wormfs.core.identities import Identity, Kind
+from wormfs.hosting.network import uplinks
 from wormfs.rpc import stream_client, stream_server
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.sockets import TcpAddress, UnixAddress, parse_address
+from wormfs.settings.node import NodeConfig
 from wormfs.sim.network import Network
 from wormfs.sim.processes import Process, current_process
 from wormfs.sim.seams import replaced
@@ -283,6 +285,12 @@ def _address_of(sock: SimSocket) -> str:
     return sock.peer_name
 
 
+async def _find_addresses(_: NodeConfig, listening: str) -> list[str]:
+    """As wormfs.hosting.network.uplinks.find_addresses: this network has no routers."""
+    await trio.lowlevel.checkpoint()
+    return [listening]
+
+
 @contextmanager
 def faked_sockets(sockets: SimSockets) -> Iterator[None]:
     """Let the stream protocol use these sockets."""
@@ -291,6 +299,7 @@ def faked_sockets(sockets: SimSockets) -> Iterator[None]:
         (stream_server, "listen", sockets.listen),
         (stream_server, "admit", _admit),
         (stream_server, "address_of", _address_of),
+        (uplinks, "find_addresses", _find_addresses),
         (trio.lowlevel, "wait_readable", sockets._wait_readable),
         (trio.lowlevel, "wait_writable", sockets._wait_writable),
         (trio.lowlevel, "notify_closing", sockets._notify_closing),

@@ -64,7 +64,7 @@ async def get_chunk(
     """
     request = _get_request(inode, stripe, index, start, len(out))
     request.upkeep = upkeep
-    answer = await peer.call(CHUNKS_GET_CHUNK, request, timeout_s=timeout_s, into=[out])
+    answer = await peer.call(CHUNKS_GET_CHUNK, request, timeout_s=timeout_s, into=[out], repeatable=True)
     if answer.data_bytes != len(out) or answer.message.offset_bytes != start:
         raise ChunkSizeError(
             f"stripe {stripe.stripe_id} chunk {index}: asked for {len(out)} bytes at {start}, "

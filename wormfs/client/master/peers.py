@@ -40,6 +40,7 @@ class Peer:
         self._connection: StreamConnection | None = None
         self._connecting = trio.Lock()
         self._suspect_until_s = 0.0
+        self._reply_count = 0
         self._tries = 0  # to connect, in vain
         self._failed: UnavailableError | None = None
 
@@ -53,6 +54,15 @@ class Peer:
         """The connection, if a call would go out at once and the node has not failed lately."""
         live = self._connection
         return None if live is None or live.closed.is_set() or self.suspect else live
+
+    def follow(self, addresses: Sequence[str]) -> bool:
+        """Take the addresses of a newer map. False: they may be another node's, so make another Peer.
+
+        A hosted node keeps its connection when its relays change: TLS has checked the name in its addresses.
+        """
+        if self.owner and len({each.partition("@")[0] for each in (*self.addresses, *addresses)}) == 1:
+            self.addresses = list(addresses)
+        return self.addresses == list(addresses)
 
     def mark_suspect(self) -> None:
         """Ask this node last for a while."""
@@ -88,18 +98,32 @@ class Peer:
         timeout_s: float,
         data: Sequence[Buffer] = (),
         into: Sequence[memoryview] = (),
+        repeatable: bool = False,
     ) -> CallReply[Rep]:
-        """Call a method; the node becomes suspect when it does not answer."""
+        """Call a method; the node becomes suspect when it does not answer.
+
+        A router that restarts loses connections without a word. So the connection to a hosted node is given
+        up when it has brought no reply for `chunk_read_s`. A `repeatable` call is then made once more.
+        """
+        old, reply_count = self._connection, self._reply_count
+        if old is not None and old.closed.is_set():
+            old = None
         try:
-            connection = self._connection
-            if connection is None or connection.closed.is_set():
-                connection = await self.connection()
-            return await connection.call(method, request, timeout_s=timeout_s, data=data, into=into)
+            connection = old or await self.connection()
+            reply = await connection.call(method, request, timeout_s=timeout_s, data=data, into=into)
         except UnavailableError as error:
             # A node that misses the short timeout of a hedged read is slow, not failed.
             if not isinstance(error, DeadlineError) or timeout_s > self._options.hedge_s:
                 self.mark_suspect()
-            raise
+            is_silent = reply_count == self._reply_count and timeout_s >= self._options.chunk_read_s
+            if not self.owner or old is None or not is_silent:
+                raise
+            await old.aclose()
+            if not repeatable:
+                raise
+            return await self.call(method, request, timeout_s=timeout_s, data=data, into=into)
+        self._reply_count += 1
+        return reply
 
 
 class PeerTable:
@@ -176,7 +200,7 @@ class PeerTable:
         for node in new.nodes:
             addresses = usable_addresses(node)
             peer = self._peers.get(node.number)
-            if peer is None or peer.addresses != addresses:
+            if peer is None or not peer.follow(addresses):
                 self._peers[node.number] = Peer(addresses, self._nursery, self._options, node.owner)
         offline_nodes = {node.number for node in new.nodes if not node.online}
         self._nodes_by_disk = {disk.number: disk.node for disk in new.disks}

@@ -25,7 +25,7 @@ class NodeLinks:
             if node.number == number:
                 addresses = usable_addresses(node)
                 peer = self._peers.get(number)
-                if peer is None or peer.addresses != addresses:
+                if peer is None or not peer.follow(addresses):
                     peer = self._peers[number] = Peer(addresses, self._nursery, self._options, node.owner)
                 return peer
         raise NotFoundError(f"node number {number} is not registered")

@@ -19,6 +19,7 @@ from wormfs.core.placement import FREE_RESERVE_BYTES, DiskView
 from wormfs.core.room import room_bytes, space_of
 from wormfs.core.types import Codec, Policy
 from wormfs.core.wording import counted
+from wormfs.hosting.network.choice import name_relays
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state.convert import policy_message
 from wormfs.rpc.v1 import cluster_pb2, types_pb2
@@ -446,6 +447,7 @@ class Nodes:
                 node.suspected = life.suspected
                 node.load = life.load
             node.master = info.number == self.own_node
+        name_relays(made)
         for disk_info in self._machine.cluster.disks():
             disk = made.disks.add()
             disk.CopyFrom(disk_info)

@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 
 from wormfs.core.room import space_of
+from wormfs.hosting.network.relay import Relay
 from wormfs.metrics.page import Page
 from wormfs.node.chunks.service import ChunkCounts
 from wormfs.node.master.service import MasterService
@@ -34,6 +35,14 @@ def add_chunks(page: Page, counts: ChunkCounts, disks: Iterable[Disk]) -> None:
             page.gauge(
                 "node_disk_free_bytes", "Bytes that chunks may still take.", status.free_bytes, disk=disk
             )
+
+
+def add_relay(page: Page, relay: Relay) -> None:
+    """What this node does for hosted nodes behind routers."""
+    page.gauge("relay_nodes", "Hosted nodes that keep a stream to this node.", relay.node_count)
+    page.gauge("relay_links", "Relayed links that this node carries.", relay.link_count)
+    page.counter("relay_bytes_total", "Bytes copied for relayed links.", relay.copier.copied_bytes)
+    page.counter("relay_refusals_total", "Bad tickets, and requests above a limit.", relay.refused_count)
 
 
 def add_leases(page: Page, master: MasterService) -> None:

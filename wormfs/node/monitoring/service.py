@@ -11,6 +11,7 @@ from wormfs.audit.records import RecordKind
 from wormfs.core.access import Permission
 from wormfs.core.errors import WormError
 from wormfs.core.timings import BOUNDS_S
+from wormfs.hosting.network.relay import Relay
 from wormfs.metrics.endpoint import METRICS_TYPE, Endpoint, Route
 from wormfs.metrics.page import new_page
 from wormfs.metrics.process import ProcessFigures
@@ -65,6 +66,7 @@ class Monitoring:
         self._alerts = Alerts(config.alerts, neighbours, self._shared)
         self._activity = ClusterActivity(neighbours, self._shared)
         self._master: MasterService | None = None
+        self.relay: Relay | None = None
         self._status = cluster_pb2.StatusReply()
         self._status_s = -math.inf
         registry.add(m.MONITORING_GET_METRICS, self._get_metrics, permission=Permission.VIEW)
@@ -125,6 +127,8 @@ class Monitoring:
         )
         page.operations("node_request", "method", self._figures.timings)
         exposition.add_chunks(page, self._chunks, self._disks)
+        if self.relay is not None:
+            exposition.add_relay(page, self.relay)
         if master is not None:
             exposition.add_leases(page, master)
             exposition.add_status(page, self._status)

@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, rebuild_pb2, replication_pb2, shares_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, shares_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -154,6 +154,9 @@ QUOTAS_SET_QUOTA = Method("wormfs.v1.Quotas/SetQuota", quotas_pb2.SetQuotaReques
 QUOTAS_LIST_QUOTAS = Method("wormfs.v1.Quotas/ListQuotas", quotas_pb2.ListQuotasRequest, quotas_pb2.ListQuotasReply)
 REBUILDS_REBUILD_CHUNKS = Method("wormfs.v1.Rebuilds/RebuildChunks", rebuild_pb2.RebuildChunksRequest, rebuild_pb2.RebuildChunksReply)
 REBUILDS_READ_CHUNKS = Method("wormfs.v1.Rebuilds/ReadChunks", rebuild_pb2.ReadChunksRequest, rebuild_pb2.ReadChunksReply)
+RELAYS_DIAL_BACK = Method("wormfs.v1.Relays/DialBack", relay_pb2.DialBackRequest, relay_pb2.DialBackReply)
+RELAYS_ATTACH = Method("wormfs.v1.Relays/Attach", types_pb2.Empty, types_pb2.Empty)
+RELAYS_REACH = Method("wormfs.v1.Relays/Reach", relay_pb2.ReachRequest, relay_pb2.RelayTicket)
 REPLICATION_FOLLOW = Method("wormfs.v1.Replication/Follow", replication_pb2.FollowRequest, replication_pb2.FollowReply)
 REPLICATION_ACKNOWLEDGE = Method("wormfs.v1.Replication/Acknowledge", replication_pb2.AcknowledgeRequest, replication_pb2.AcknowledgeReply)
 REPLICATION_GET_SNAPSHOT = Method("wormfs.v1.Replication/GetSnapshot", replication_pb2.GetSnapshotRequest, replication_pb2.GetSnapshotReply)

@@ -1,0 +1,205 @@
+"""Hosted nodes and a mount behind two routers that translate addresses. All are real."""
+
+import os
+import random
+import signal
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.harness import wait_until
+from tests.hosting.routed_cluster import BOXES, CAFE, HOME, PORT, SERVERS, RoutedCluster, routed_cluster
+from tests.leftovers import TOKEN_VARIABLE, run_folder
+from tests.net_hosts import BRIDGE
+from tests.net_routers import Manner
+from wormfs.core.errors import UnavailableError
+from wormfs.rpc.frames import KIND_REPLY, KIND_REQUEST, MAGIC, VERSION
+
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.fuse,
+    pytest.mark.timeout(240),
+    pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces are root's to make"),
+]
+CONTENT = random.Random(18).randbytes(8 << 20)
+HOSTED_BYTES = len(CONTENT) * 3 // 4
+"""Of the chunks of CONTENT on hosted disks."""
+ALL_NODES = [*(f"host/{box}" for box in BOXES), *SERVERS]
+
+
+@pytest.fixture(scope="module")
+def running(short_folder: Callable[[], Path]) -> Iterator[RoutedCluster]:
+    with routed_cluster(short_folder() / "c", run_folder(os.environ[TOKEN_VARIABLE]).name) as made:
+        yield made
+
+
+@pytest.fixture
+def cluster(running: RoutedCluster) -> Iterator[RoutedCluster]:
+    for router in (HOME, CAFE):
+        running.net.behave(router, "keeps ports")
+    yield running
+    logs = {host: running.log(host) for host in running.processes}
+    print(*(f"--- {host}\n{log[-3000:]}" for host, log in logs.items()), sep="\n")
+    assert not [host for host, log in logs.items() if "Traceback" in log]
+
+
+def relayed_bytes(cluster: RoutedCluster) -> float:
+    return sum(cluster.metric(server, "relay_bytes_total") for server in SERVERS)
+
+
+def write_and_read(cluster: RoutedCluster, name: str) -> None:
+    """With two mounts, so that no cache answers."""
+    with cluster.mounted() as point:
+        (point / name).write_bytes(CONTENT)
+    assert cluster.chunk_nodes(f"/private/{name}") == [ALL_NODES] * 2
+    with cluster.mounted() as point:
+        assert (point / name).read_bytes() == CONTENT
+
+
+def way(cluster: RoutedCluster, host: str, addresses: list[str]) -> str:
+    """What is at the other end of a new connection: a relay, a router, or a machine of the same home."""
+    names = {address: name for name, address in cluster.net.addresses.items()}
+    found = names.get(cluster.reach(host, addresses)[0], "inside")
+    return "relay" if found in SERVERS else found
+
+
+def test_chunks_go_from_router_to_router(cluster: RoutedCluster) -> None:
+    assert f"cannot be dialled at {cluster.net.addresses[HOME]}:{PORT}" in cluster.log("box-1")
+    before = relayed_bytes(cluster)
+    write_and_read(cluster, "direct")
+    assert cluster.net.counted_bytes(CAFE)[1] > HOSTED_BYTES * 1.5
+    assert relayed_bytes(cluster) - before < HOSTED_BYTES / 20
+
+
+def test_with_random_ports_relays_carry_the_chunks_and_see_only_tls(cluster: RoutedCluster) -> None:
+    cluster.net.behave(HOME, "random ports")
+    before, capture = relayed_bytes(cluster), cluster.folder / "capture"
+    with cluster.net.recorded(BRIDGE, capture):
+        write_and_read(cluster, "a-name-that-no-relay-may-read")
+    assert relayed_bytes(cluster) - before > HOSTED_BYTES * 1.5
+    assert cluster.net.counted_bytes(CAFE)[1] < HOSTED_BYTES / 100
+    seen = capture.read_bytes()
+    assert len(seen) > HOSTED_BYTES * 3
+    assert cluster.addresses("box-1")[0].partition("@")[0].encode() in seen  # in TLS's greeting
+    for kind in (KIND_REQUEST, KIND_REPLY):
+        assert seen.count(MAGIC + bytes([VERSION, kind])) < 3  # four bytes also come by chance
+    assert b"a-name-that" not in seen
+    chunks = [path for path in (cluster.folder / "box-1/disk/chunks").rglob("*") if path.is_file()]
+    assert chunks
+    for stored in (CONTENT, *(path.read_bytes() for path in chunks)):
+        assert not [at for at in range(100_000, 1_000_000, 200_000) if stored[at : at + 16] in seen]
+
+
+@pytest.mark.parametrize(
+    ("caller", "home", "cafe", "expected"),
+    [
+        ("laptop", "keeps ports", "keeps ports", HOME),
+        ("laptop", "keeps ports", "random ports", "relay"),
+        ("laptop", "random ports", "random ports", "relay"),
+        ("server-2", "keeps ports", "keeps ports", HOME),
+        ("server-2", "random ports", "keeps ports", HOME),
+        ("server-2", "refuses", "keeps ports", HOME),
+        ("neighbour", "random ports", "keeps ports", "inside"),
+    ],
+)
+def test_the_link_is_direct_where_the_routers_allow_it(
+    cluster: RoutedCluster, caller: str, home: Manner, cafe: Manner, expected: str
+) -> None:
+    cluster.net.behave(HOME, home)
+    cluster.net.behave(CAFE, cafe)
+    addresses = cluster.addresses("box-1")
+    ways = [way(cluster, caller, addresses) for _ in range(5)]
+    assert ways.count(expected) >= 4, ways  # on a busy machine a direct link may come too late
+
+
+def test_routers_that_refuse_cost_no_access(cluster: RoutedCluster) -> None:
+    for router in (HOME, CAFE):
+        cluster.net.behave(router, "refuses")
+    assert way(cluster, "laptop", cluster.addresses("box-1")) in ("relay", HOME)
+
+
+def test_the_master_checks_chunks_behind_a_router(cluster: RoutedCluster) -> None:
+    cluster.net.behave(HOME, "random ports")
+    (cluster.folder / "file").write_bytes(CONTENT)
+    cluster.wormfs("put", cluster.folder / "file", "/private/checked")
+    assert cluster.chunk_nodes("/private/checked") == [ALL_NODES] * 2
+    cluster.wormfs("fsck")
+    cluster.wormfs("scrub", "--parity")
+
+
+def test_the_loss_of_a_relay_costs_no_access(cluster: RoutedCluster) -> None:
+    """Without server-2's disk every read needs all three hosted nodes."""
+    cluster.net.behave(HOME, "random ports")
+    addresses = cluster.addresses("box-1")
+    with cluster.mounted() as point:
+        (point / "kept").write_bytes(CONTENT)
+        with (point / "kept").open("rb") as file:
+            os.fsync(file.fileno())
+        for frozen, other in (SERVERS, SERVERS[::-1]):
+            cluster.processes[frozen].send_signal(signal.SIGSTOP)
+            try:
+                found = {cluster.reach("laptop", addresses)[0] for _ in range(3)}
+            finally:
+                cluster.processes[frozen].send_signal(signal.SIGCONT)
+            assert found == {cluster.net.addresses[other]}
+    cluster.kill("server-2")
+    try:
+        with cluster.mounted() as point:
+            assert (point / "kept").read_bytes() == CONTENT
+    finally:
+        cluster.start("server-2")
+        cluster.wait_attached(*SERVERS)
+
+
+def test_idle_links_outlast_the_routers_memory_and_come_back_after_a_restart(cluster: RoutedCluster) -> None:
+    forget_s = 7
+    for router in (HOME, CAFE):
+        cluster.net.forget_after(router, forget_s)
+    with cluster.mounted() as point:
+        with (point / "idle").open("wb") as file:
+            file.write(CONTENT)
+            os.fsync(file.fileno())
+        outside = cluster.net.addresses[HOME]
+        links = {pair for pair in cluster.net.connections("laptop") if pair[1].startswith(f"{outside}:")}
+        assert links
+        time.sleep(forget_s + 1)
+        with (point / "later").open("wb") as file:
+            file.write(CONTENT)
+            os.fsync(file.fileno())
+        assert links <= cluster.net.connections("laptop")
+        assert cluster.chunk_nodes("/private/later") == [ALL_NODES] * 2
+
+        addresses = [cluster.addresses(box) for box in BOXES]
+        cluster.net.restart(HOME, "10.99.0.77")
+        began_s = time.monotonic()
+
+        def are_back() -> bool:
+            try:
+                return all(cluster.reach("laptop", each) for each in addresses)
+            except UnavailableError:
+                return False
+
+        wait_until(are_back, "the hosted nodes are reached again", 30)
+        print(f"back after {time.monotonic() - began_s:.1f} s")
+        with (point / "idle").open("rb") as again:
+            os.posix_fadvise(again.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            assert again.read() == CONTENT
+        assert cluster.net.counted_bytes(CAFE)[1] > HOSTED_BYTES * 2.5
+
+
+def test_a_node_finds_out_that_its_router_forwards_a_port(cluster: RoutedCluster) -> None:
+    cluster.net.forward(HOME, PORT, "box-3")
+    for box in ("box-2", "box-3"):
+        cluster.stop(box)
+        cluster.start(box, "--listen", f"0.0.0.0:{PORT}")
+    for box in ("box-2", "box-3"):
+        cluster.wait_serving(box)
+    assert len(cluster.addresses("box-2")) == 1  # another node answers at its outside address
+    direct, relayed = cluster.addresses("box-3")
+    assert direct.endswith(f"@{cluster.net.addresses[HOME]}:{PORT}")
+    assert way(cluster, "laptop", [direct]) == HOME
+    cluster.net.behave(HOME, "random ports")  # the port is closed again
+    cluster.wait_attached(*SERVERS)
+    assert way(cluster, "laptop", [direct, relayed]) == "relay"

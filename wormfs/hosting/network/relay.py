@@ -1,0 +1,210 @@
+"""A trusted node as a relay: it knows which hosted nodes wait here, gives out tickets, and joins links.
+
+A relay has no task of its own. The task of the connection that comes first to a link carries that link.
+"""
+
+import contextlib
+import errno
+import resource
+import secrets
+import socket
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+import trio
+
+from wormfs.core.access import Permission, Principal, resolve
+from wormfs.core.errors import BusyError, InvalidError, UnavailableError
+from wormfs.core.identities import Kind, parse_identity
+from wormfs.hosting.network import limits
+from wormfs.hosting.network.copying import Copier
+from wormfs.rpc import meeting
+from wormfs.rpc import methods as m
+from wormfs.rpc.admission import Admission
+from wormfs.rpc.registry import Connection, Registry, RequestContext
+from wormfs.rpc.sockets import TcpAddress
+from wormfs.rpc.stream_client import open_connection
+from wormfs.rpc.v1 import relay_pb2 as pb
+from wormfs.rpc.v1.types_pb2 import Empty
+from wormfs.security.authority import hosted_dns_name
+from wormfs.settings.hosting import HostingConfig
+
+DIAL_BACK_S = 1.5
+"""A hosted node that does not answer within this time cannot be dialled."""
+_DESCRIPTORS_FOR_A_LINK = 4  # it takes two; the node's disks and clients need the others
+
+
+@dataclass(frozen=True, slots=True)
+class _Arrival:
+    """One side's connection to a link."""
+
+    sock: socket.socket
+    seen: TcpAddress
+    own: TcpAddress
+
+    def introduction(self, listener: "_Arrival") -> bytes:
+        """What the other side learns. Only a machine behind the same router learns the address inside."""
+        return meeting.pack_answer(self.seen, self.own if self.seen.host == listener.seen.host else None)
+
+
+@dataclass(eq=False, slots=True)
+class _Link:
+    """From its tickets to its end."""
+
+    pair: limits.Pair
+    principals: tuple[Principal, Principal]
+    until_s: float
+    """Both sides must be there by then."""
+    tickets: tuple[bytes, bytes]
+    arrivals: list[_Arrival] = field(default_factory=list)
+    complete: trio.Event = field(default_factory=trio.Event)
+
+
+@dataclass(eq=False, slots=True)
+class _Side:
+    """Lets the node cut a link when the rights of one side change."""
+
+    principal: Principal
+    scope: trio.CancelScope
+
+    def end(self) -> None:
+        self.scope.cancel()
+
+
+class Relay:
+    """The Relays service, and the links that it has allowed."""
+
+    def __init__(self, config: HostingConfig, admission: Admission) -> None:
+        self.copier = Copier(config.relay_rate_bytes)
+        self.refused_count = 0
+        self._admission = admission
+        descriptors_max, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        self._links_max = min(config.relay_links, descriptors_max // _DESCRIPTORS_FOR_A_LINK)
+        self._attached: dict[str, tuple[Connection, Principal]] = {}  # by the name in the certificate
+        self._links: set[_Link] = set()
+        self._tickets: dict[bytes, _Link] = {}
+        self._requests = limits.Allowance(limits.REQUESTS_PER_S, limits.REQUESTS_AT_ONCE)
+        self._dial_backs = limits.Allowance(limits.DIAL_BACKS_PER_S, limits.DIAL_BACKS_AT_ONCE)
+
+    def register(self, registry: Registry) -> None:
+        """Add the handlers. Hosted nodes may not read, so they cannot reach each other through a relay."""
+        registry.add(m.RELAYS_DIAL_BACK, self._dial_back, permission=Permission.HOST)
+        registry.add(m.RELAYS_ATTACH, self._attach, permission=Permission.HOST)
+        registry.add(m.RELAYS_REACH, self._reach, permission=Permission.READ)
+
+    @property
+    def node_count(self) -> int:
+        """Hosted nodes that can be reached through this relay."""
+        return sum(not connection.closed.is_set() for connection, _ in self._attached.values())
+
+    @property
+    def link_count(self) -> int:
+        """Links that this relay carries now."""
+        return sum(link.complete.is_set() for link in self._links)
+
+    async def _dial_back(
+        self, context: RequestContext, request: pb.DialBackRequest, _: object
+    ) -> pb.DialBackReply:
+        """Only the caller's own IP address is dialled, so a host cannot use the relay to look at others."""
+        name = _hosted_name(context)
+        if not 0 < request.port <= 65_535:
+            raise InvalidError(f"{request.port} is no port")
+        self._allow(self._dial_backs, context.principal)
+        address = TcpAddress(context.principal.host, request.port)
+        try:
+            async with open_connection([f"{name}@{address}"], timeout_s=DIAL_BACK_S):
+                return pb.DialBackReply(address=str(address))
+        except UnavailableError:  # the reason would tell what else is behind the same router
+            return pb.DialBackReply(address=str(address), problem="this node does not answer there")
+
+    async def _attach(self, context: RequestContext, _: Empty, __: object) -> Empty:
+        """The newest stream of a node counts: an older one may have died with its router."""
+        name = _hosted_name(context)
+        assert context.connection is not None
+        self._attached[name] = context.connection, context.principal
+        self._admission.meet = self.meet
+        return Empty()
+
+    async def _reach(self, context: RequestContext, request: pb.ReachRequest, _: object) -> pb.RelayTicket:
+        caller = context.principal
+        if not caller.identity:
+            raise InvalidError("only a machine with an identity can reach a hosted node")
+        trusted = Permission.SERVE in caller.permissions
+        if not trusted:
+            self._allow(self._requests, caller)
+        connection, node = self._attached.get(request.name, (None, caller))
+        if connection is None or connection.closed.is_set():
+            raise UnavailableError("the node has no stream to this relay")
+        now_s = trio.current_time()
+        for unused in [link for link in self._links if link.until_s < now_s and not link.arrivals]:
+            self._forget(unused)
+        pair = limits.Pair(caller.short, node.short, trusted)
+        if reason := limits.why_no_link(pair, [link.pair for link in self._links], self._links_max):
+            self.refused_count += 1
+            raise BusyError(reason)
+        tickets = secrets.token_bytes(meeting.TICKET_BYTES), secrets.token_bytes(meeting.TICKET_BYTES)
+        connection.push(pb.RelayTicket(secret=tickets[1]))
+        link = _Link(pair, (caller, node), now_s + meeting.MEET_S, tickets)
+        self._links.add(link)
+        self._tickets.update(dict.fromkeys(tickets, link))
+        return pb.RelayTicket(secret=tickets[0])
+
+    def _allow(self, allowance: limits.Allowance, principal: Principal) -> None:
+        if not allowance.take(principal.short, trio.current_time()):
+            self.refused_count += 1
+            raise BusyError(f"{principal.short} asks this relay too often: try again in a few seconds")
+
+    def _forget(self, link: _Link) -> None:
+        self._links.discard(link)
+        for ticket in link.tickets:
+            self._tickets.pop(ticket, None)
+
+    async def meet(self, sock: socket.socket, welcome: Callable[[], None]) -> None:
+        """Serve a connection that begins with a greeting, and close it. See Admission.meet."""
+        with sock:
+            greeting = await meeting.receive_exactly(sock, meeting.GREETING_BYTES)
+            ticket, own = meeting.parse_greeting(greeting)
+            seen = TcpAddress(*sock.getpeername()[:2])
+            link = self._tickets.pop(ticket, None)
+            if link is None or link.until_s < trio.current_time():
+                self.refused_count += 1
+                raise PermissionError(errno.EACCES, "it has no valid ticket for this relay")
+            welcome()
+            if link.arrivals:  # the other side's task takes the connection over
+                link.arrivals.append(_Arrival(socket.socket(fileno=sock.detach()), seen, own))
+                link.complete.set()
+                return
+            link.arrivals.append(_Arrival(sock, seen, own))
+            try:
+                await self._carry(link)
+            finally:
+                self._forget(link)
+                for arrival in link.arrivals:
+                    arrival.sock.close()
+
+    async def _carry(self, link: _Link) -> None:
+        if any(resolve(each, self._admission.table) != each for each in link.principals):
+            return  # its rights changed after it got the ticket
+        scope = trio.CancelScope(deadline=link.until_s)
+        sides = {_Side(principal, scope) for principal in link.principals}
+        self._admission.admitted.update(sides)
+        try:
+            with scope, contextlib.suppress(OSError):
+                await link.complete.wait()
+                scope.deadline = float("inf")
+                first, second = link.arrivals
+                for one, other in ((first, second), (second, first)):
+                    one.sock.setblocking(False)
+                    one.sock.send(other.introduction(one))
+                await self.copier.join(first.sock, second.sock)
+        finally:
+            self._admission.admitted.difference_update(sides)
+
+
+def _hosted_name(context: RequestContext) -> str:
+    """The name in the caller's certificate. Raises InvalidError unless a hosted node calls over a stream."""
+    principal = context.principal
+    identity = parse_identity(principal.identity) if principal.identity else None
+    if identity is None or identity.kind is not Kind.HOST or context.connection is None:
+        raise InvalidError("only a hosted node asks for this, and over a stream")
+    return hosted_dns_name(identity.short)
