@@ -168,7 +168,7 @@ class RoutedCluster:
 
         async def connect() -> tuple[str, float]:
             began_s = trio.current_time()
-            async with open_connection(addresses, timeout_s=2, tls=tls) as node:
+            async with open_connection(addresses, timeout_s=6, tls=tls) as node:
                 return peer_of(node.sock).host, trio.current_time() - began_s
 
         with self.net.entered(host):

@@ -13,6 +13,8 @@ from tests.hosting.hosted_cluster import HostedCluster, hosted_cluster
 from tests.security.by_hand import connected
 from tests.waiting import until
 from wormfs.client.joining import Joiner, join
+from wormfs.client.master.peers import Peer
+from wormfs.client.options import ClientOptions
 from wormfs.core.errors import BusyError, InvalidError, ProtocolError, RefusedError, UnavailableError
 from wormfs.core.identities import Kind
 from wormfs.core.tokens import parse_token
@@ -25,7 +27,7 @@ from wormfs.rpc.tls import receive_some
 from wormfs.rpc.v1 import relay_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
 from wormfs.security.authority import hosted_dns_name
-from wormfs.security.credentials import Credentials, stranger_context
+from wormfs.security.credentials import Credentials, stranger_context, use
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 HONEST = hosted_dns_name("host/anna/box-1")
@@ -92,6 +94,20 @@ async def own_link(cluster: HostedCluster, host: str, client: str) -> AsyncItera
             with pytest.raises(ConnectionError):  # it is valid once
                 await come(ticket)
         yield ends
+
+
+async def test_a_caller_that_gives_up_early_leaves_a_link_for_the_next(
+    cluster: HostedCluster, nursery: trio.Nursery
+) -> None:
+    """So it is with a hedged read on a slow network."""
+    peer = Peer([f"{HONEST}@via/{cluster.server.streams}"], nursery, ClientOptions(), "user/anna")
+    use(cluster.server.machine(Kind.CLIENT, "laptop"))
+    try:
+        with trio.move_on_after(0):
+            await peer.connection()
+        await until(lambda: peer.ready, "the link is there", timeout_s=10)
+    finally:
+        use(None)
 
 
 async def test_strangers_get_no_link_and_keep_nobody_out(cluster: HostedCluster) -> None:

@@ -24,6 +24,8 @@ __all__ = ["Peer", "PeerTable", "usable_addresses"]
 Req = TypeVar("Req", bound=Message)
 Rep = TypeVar("Rep", bound=Message)
 log = logging.getLogger(__name__)
+_HOSTED_PATIENCE = 3
+"""A link through a relay takes nine round trips instead of two, so it gets so many times `connect_s`."""
 
 
 class Peer:
@@ -73,6 +75,25 @@ class Peer:
         live = self._connection
         if live is not None and not live.closed.is_set():
             return live
+        if not self.owner:
+            return await self._connect(self._options.connect_s)
+        done = trio.Event()
+        self._nursery.start_soon(self._connect_hosted, done)
+        await done.wait()
+        live = self._connection
+        if live is None or live.closed.is_set():
+            raise UnavailableError(self._failed.message if self._failed else "the connection was closed")
+        return live
+
+    async def _connect_hosted(self, done: trio.Event) -> None:
+        """Goes on when the caller gives up: else reads that other nodes serve sooner would never connect."""
+        try:
+            with suppress(UnavailableError):
+                await self._connect(_HOSTED_PATIENCE * self._options.connect_s)
+        finally:
+            done.set()
+
+    async def _connect(self, timeout_s: float) -> StreamConnection:
         tries = self._tries
         async with self._connecting:
             live = self._connection
@@ -81,9 +102,7 @@ class Peer:
             if self._tries != tries and self._failed is not None:  # another task tried meanwhile, in vain
                 raise type(self._failed)(self._failed.message)
             try:
-                self._connection = await connect(
-                    self._nursery, self.addresses, timeout_s=self._options.connect_s
-                )
+                self._connection = await connect(self._nursery, self.addresses, timeout_s=timeout_s)
             except UnavailableError as error:
                 self._tries += 1
                 self._failed = error
