@@ -188,6 +188,9 @@ hosting:
   payment_provider: none
   # So often the master asks for a proof of each stripe on hosted disks.
   prove_every: 4h
+  # In each such round the master reads about so many bytes of hosted chunks, drawn at random, and checks hashes of
+  # all their bytes. Of the other chunks it checks samples.
+  read_per_round: 4GiB
   # The length of a proof's chain of hashes. Each link reads 4 KiB at a place that the link before names.
   proof_links: 64
   # Read on each trusted node, which is a relay for hosted nodes behind routers (docs/hosting-network.md).

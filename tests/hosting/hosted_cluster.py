@@ -82,14 +82,14 @@ class HostedCluster:
         """What a command prints with `--json`."""
         return json.loads(self.wormfs(*arguments, "--json"))
 
-    def add_host(self, owner: str) -> HostedNode:
+    def add_host(self, owner: str, program: Sequence[str] = (_NODE,)) -> HostedNode:
         """Start one more hosted node of an account that exists."""
         name = f"box-{len(self.hosts) + 1}"
         token = self.wormfs("token", "create", "--role", "host", "--owner", owner).strip()
         folder, address = self.server.folder / name, f"127.0.0.1:{free_ports(1)[0]}"
         folder.mkdir()
         command = [
-            _NODE,
+            *program,
             "--name",
             name,
             "--listen",

@@ -87,6 +87,7 @@ async def test_a_hosted_node_may_call_nothing_else(cluster: HostedCluster) -> No
         "GetTrusted",
         "Heartbeat",
         "Join",
+        "ListHosts",  # its handler refuses hosted nodes
         "RegisterNode",
         "Renew",
     }

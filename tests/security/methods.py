@@ -41,6 +41,8 @@ FOR_OTHERS = {
     "Enrollment": "AddEnrolled CreateToken GetAuthority GetIdentities ListTokens RevokeToken Rotate",
     # Users, who have no certificate, may call most of these for their own account.
     "StorageCredits": "GetBalance Give ListBalances ListPayments ListStatements Purchase SetPayer Transfer",
+    "Hosts": "ListHosts Pardon",
+    "Proofs": "Prove",
     "Monitoring": "Deliver GetActivity GetMetrics GetReport ListAlerts NoteBackup ShareLedger TestAlert",
     "People": "Admit CallFor LogOut",
     "Snapshots": "Clone CreateSnapshot DeleteSnapshot Diff DiffFile ListSnapshots Restore SetSchedule",

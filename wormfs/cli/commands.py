@@ -71,6 +71,7 @@ GROUPS = (
             "disk": ("disk", "show the health of disks; drain, replace and forget disks"),
             "node": ("jobs", "drain a node before it is removed; wait until a node is ready"),
             "members": ("members", "list, add, remove and recover etcd's members"),
+            "hosts": ("hosts", "show whether hosted nodes keep their chunks, and their reputation"),
             "token": ("token", "let new machines join the cluster"),
             "security": ("security", "decide who may do what in the cluster"),
             "user": ("user", "let people log in with a password"),

@@ -9,7 +9,7 @@ from wormfs.cli.parsing import Subparsers, command, command_with_actions, positi
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import cluster_pb2, job_pb2
 
-_number = positive_int(1 << 32)
+disk_number = positive_int(1 << 32)
 _HELP = "as `wormfs status` shows it"
 
 
@@ -24,7 +24,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         "move everything off disks, so that they can be removed",
         examples=["wormfs disk drain 3 4 --watch", "wormfs disk drain 3 --cancel"],
     )
-    drain.add_argument("disks", type=_number, nargs="+", metavar="NUMBER", help=_HELP)
+    drain.add_argument("disks", type=disk_number, nargs="+", metavar="NUMBER", help=_HELP)
     add_job_options(drain)
     replace = command(
         actions,
@@ -33,8 +33,8 @@ def add_parsers(subparsers: Subparsers) -> None:
         "move everything from one disk to another one, where it can",
         examples=["wormfs disk replace 3 9 --watch"],
     )
-    replace.add_argument("old", type=_number, metavar="OLD", help=_HELP)
-    replace.add_argument("new", type=_number, metavar="NEW", help="the disk that takes its place")
+    replace.add_argument("old", type=disk_number, metavar="OLD", help=_HELP)
+    replace.add_argument("new", type=disk_number, metavar="NEW", help="the disk that takes its place")
     add_job_options(replace)
     forget = command(
         actions,
@@ -44,7 +44,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         examples=["wormfs status", "wormfs disk forget 3"],
     )
     add_cluster_options(forget)
-    forget.add_argument("disk", type=_number, metavar="NUMBER", help=_HELP)
+    forget.add_argument("disk", type=disk_number, metavar="NUMBER", help=_HELP)
 
 
 def _drain(arguments: argparse.Namespace) -> int:

@@ -35,6 +35,7 @@ from wormfs.core.records import (
     GarbageChunk,
     Inode,
     NodeRecord,
+    ProofProgress,
     Share,
     Snapshot,
     SpaceSettings,
@@ -413,8 +414,19 @@ def _chunks_moved(state: State, event: ev.ChunksMoved, _at: At) -> None:
 def _disk_forgotten(state: State, event: ev.DiskForgotten, _at: At) -> None:
     state.cluster.delete_disk(event.disk)
     state.garbage.delete_disk(event.disk)
+    state.hosted_days.forget(event.disk)
     if event.node:
         state.cluster.delete_node(event.node)
+
+
+@_applies(ev.ProofsCounted)
+def _proofs_counted(state: State, event: ev.ProofsCounted, _at: At) -> None:
+    state.hosted_days.put(event.hosted_days, ProofProgress(event.hours, event.inode, event.stripe_index))
+
+
+@_applies(ev.HostPardoned)
+def _host_pardoned(state: State, event: ev.HostPardoned, _at: At) -> None:
+    state.hosted_days.forget(event.disk)
 
 
 @_applies(ev.MasterElected)

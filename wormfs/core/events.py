@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from wormfs.core.accounts import Account, Login
 from wormfs.core.bookings import HourItem
 from wormfs.core.jobs import Job
-from wormfs.core.records import Extent, RangePatches, Stripe
+from wormfs.core.records import Extent, HostedDay, RangePatches, Stripe
 from wormfs.core.rights import ApiKey, Rights
 from wormfs.core.tokens import Certificate, Token
 from wormfs.core.types import Policy
@@ -627,6 +627,23 @@ class NumbersSkipped(Event):
     """Inode numbers up to `last_inode` are never used again: clients may have seen them in early answers."""
 
     last_inode: int
+
+
+@dataclass(frozen=True, slots=True)
+class ProofsCounted(Independent):
+    """These days of hosted disks replace the earlier ones. The other fields are those of ProofProgress."""
+
+    hosted_days: tuple[HostedDay, ...]
+    hours: int
+    inode: int
+    stripe_index: int
+
+
+@dataclass(frozen=True, slots=True)
+class HostPardoned(Independent):
+    """The history of a hosted disk is forgotten."""
+
+    disk: int
 
 
 EVENTS: tuple[type[Event], ...] = tuple(

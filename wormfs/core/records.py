@@ -235,3 +235,35 @@ class Counts(NamedTuple):
     sessions: int
     orphans: int
     allocations: int
+
+
+HOSTED_DAYS_KEPT = 30
+
+
+class HostedDay(NamedTuple):
+    """What the master saw of a hosted disk; the fields mean what proto/wormfs/v1/hosts.proto says."""
+
+    disk: int
+    day: int
+    passed: int = 0
+    late: int = 0
+    missed: int = 0
+    lost: int = 0
+    wrong: int = 0
+    looks: int = 0
+    online_looks: int = 0
+    replies: int = 0
+    reply_ms: int = 0
+
+
+class ProofProgress(NamedTuple):
+    """Where the next master goes on with proofs."""
+
+    hours: int = 0  # that masters have watched hosted disks
+    inode: int = 0  # of the last stripe that was proved in this round; 0: the round begins
+    stripe_index: int = 0
+
+    @property
+    def day(self) -> int:
+        """Today, as in HostedDay."""
+        return self.hours // 24

@@ -14,8 +14,10 @@ from wormfs.core.records import (
     Extent,
     FileStripe,
     GarbageChunk,
+    HostedDay,
     Inode,
     NodeRecord,
+    ProofProgress,
     RangePatches,
     Share,
     Snapshot,
@@ -534,6 +536,16 @@ class JobTable(Protocol):
         """Forget one."""
 
 
+class HostedDays(Protocol):
+    """The history of hosted disks, as `apply` may change it."""
+
+    def put(self, days: Iterable[HostedDay], progress: ProofProgress) -> None:
+        """Make or replace these days, and forget old ones."""
+
+    def forget(self, disk: int) -> None:
+        """Remove all days of a disk."""
+
+
 class ClusterView(Protocol):
     """The cluster, as rules may see it."""
 
@@ -701,6 +713,10 @@ class State(StateView, Protocol):
     @property
     def kept(self) -> KeptRows:
         """Rows that only snapshots need."""
+
+    @property
+    def hosted_days(self) -> HostedDays:
+        """The history of hosted disks."""
 
     @property
     def quotas(self) -> Quotas:

@@ -1,11 +1,11 @@
 """Proofs of storage: what the master asks the nodes of a stripe, and what follows from their replies. Pure.
 
 All nodes of a stripe get the same challenge at once. Each answers with a *sample*, a few bytes of its chunk,
-and with a *digest* of the whole chunk. The master has no chunks, so it judges in two steps:
+and with a *digest*: a keyed hash of the sample, or of the whole chunk. The master judges in two steps:
 
 1. `judge_samples`: the samples must be a code word. This costs no more traffic.
 2. `judge_opened`: the master reads the stripe, and computes the answers itself. It *opens* a proof in this
-   way if the samples do not settle it, and a random share of all other proofs.
+   way if the samples do not settle it, or if it has asked for digests of whole chunks.
 
 Invariant: only the second step fails a node. The parity could name one wrong sample, but two liars of a 4+2
 stripe can make it name an honest node: they add their part of a code word that has three nonzero symbols.
@@ -37,7 +37,7 @@ class Challenge(NamedTuple):
 
     nonce: bytes
     offset_bytes: int  # of the sample in each chunk
-    link_count: int  # the length of the chain
+    link_count: int | None  # the length of the chain over the whole chunk; None: only the sample is hashed
 
 
 class Answer(NamedTuple):
@@ -71,7 +71,7 @@ class Verdict(Enum):
     WRONG = auto()
 
 
-def draw_challenge(chunk_length_bytes: int, link_count: int, random: Random) -> Challenge:
+def draw_challenge(chunk_length_bytes: int, link_count: int | None, random: Random) -> Challenge:
     """A new challenge. Hosts must not be able to predict `random`: use a SystemRandom outside of tests."""
     offset_bytes = random.randint(0, max(0, chunk_length_bytes - SAMPLE_BYTES))
     return Challenge(random.randbytes(_HASH_BYTES), offset_bytes, link_count)
@@ -84,12 +84,20 @@ def answer(challenge: Challenge, node: str, chunk: Buffer) -> Answer:
     the place that the digest so far names, so the links cannot be fetched or computed side by side.
     """
     data = memoryview(chunk)
+    sample = bytes(data[challenge.offset_bytes :][:SAMPLE_BYTES])
+    if challenge.link_count is None:
+        return answer_with_sample(challenge, node, sample)
     key = _keyed(challenge.nonce, node.encode())
     digest = _keyed(key, data)
     for _ in range(challenge.link_count):
         at = int.from_bytes(digest[:8]) % len(data)
         digest = _keyed(digest, data[at : at + LINK_BYTES])
-    return Answer(bytes(data[challenge.offset_bytes :][:SAMPLE_BYTES]), digest)
+    return Answer(sample, digest)
+
+
+def answer_with_sample(challenge: Challenge, node: str, sample: bytes) -> Answer:
+    """As `answer`, for a challenge without a chain: the node reads only the sample."""
+    return Answer(sample, _keyed(_keyed(challenge.nonce, node.encode()), sample))
 
 
 def _keyed(key: bytes, data: Buffer) -> bytes:
@@ -97,22 +105,32 @@ def _keyed(key: bytes, data: Buffer) -> bytes:
 
 
 def judge_samples(
-    codec: StripeCodec, chunk_length_bytes: int, replies: Mapping[int, Reply]
+    codec: StripeCodec, challenge: Challenge, chunk_length_bytes: int, replies: Mapping[int, Reply]
 ) -> dict[int, Verdict] | None:
     """The verdicts by index of the chunk; None if the proof must be opened.
 
-    Any k samples are a part of some code word, so k timely answers show nothing.
+    Any k samples are a part of some code word, so k timely answers show nothing, and get no verdict.
     """
-    samples = {
-        index: reply.answer.sample
-        for index, reply in replies.items()
-        if reply.answer is not None and not reply.is_late
-    }
-    if any(len(sample) != min(SAMPLE_BYTES, chunk_length_bytes) for sample in samples.values()):
+    if challenge.link_count is not None:
         return None
-    if samples and (len(samples) <= codec.k or find_misfits(codec, samples) != ()):
+    samples = {}
+    for index, reply in replies.items():
+        if reply.answer is not None and not reply.is_late:
+            sample = samples[index] = reply.answer.sample
+            is_whole = len(sample) == min(SAMPLE_BYTES, chunk_length_bytes)
+            if not is_whole or reply.answer != answer_with_sample(challenge, reply.node, sample):
+                return None
+    if len(samples) <= codec.k:
+        return judge_unchecked(replies)
+    if find_misfits(codec, samples) != ():
         return None
     return {index: _verdict(reply, is_right=True) for index, reply in replies.items()}
+
+
+def judge_unchecked(replies: Mapping[int, Reply]) -> dict[int, Verdict]:
+    """The verdicts that need no check of an answer: who is late, and who admits a loss."""
+    verdicts = {index: _verdict(reply, is_right=True) for index, reply in replies.items()}
+    return {index: verdict for index, verdict in verdicts.items() if verdict is not Verdict.PASSED}
 
 
 def judge_opened(

@@ -16,6 +16,7 @@ from wormfs.hosting.network.choice import relays_in
 from wormfs.node.access import AccessCopy
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.chunks.drain import Drain
+from wormfs.node.chunks.proving import register_proofs
 from wormfs.node.chunks.service import ChunkService
 from wormfs.node.parts import node_info
 from wormfs.node.registration import Registration
@@ -70,6 +71,7 @@ class HostedRole:
             lambda: self._access.table.keys,
         )
         chunks.register(self._registry, rebuilds=False)
+        register_proofs(self._registry, lambda: self._store)
 
     async def run(self) -> None:
         """Serve until cancelled, then let running work end. Raises as `run_node`."""

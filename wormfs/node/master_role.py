@@ -20,6 +20,7 @@ from wormfs.node.admin.authorities import mind_authorities
 from wormfs.node.admin.enrollment import take_over
 from wormfs.node.admin.logins import LoginService
 from wormfs.node.admin.operations import Cluster, register_operations
+from wormfs.node.hosts.watch import HostWatch
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.node_service import NodeService
 from wormfs.node.master.nodes import Nodes
@@ -172,6 +173,11 @@ class MasterRole:
         catalog = Catalog(machine, nodes, links, every_s=parts.config.catalog_every_s)
         share_marker = ShareMarker(machine, master)
         hosting = parts.config.hosting
+        hosts = (
+            HostWatch(machine, nodes, links, repair, hosting, random.SystemRandom())
+            if hosting.enabled
+            else None
+        )
         return Cluster(
             machine=machine,
             nodes=nodes,
@@ -180,9 +186,10 @@ class MasterRole:
             links=links,
             repair=repair,
             jobs=jobs,
+            hosts=hosts,
             catalog=catalog,
             disk_watch=disk_watch,
-            bookkeeper=Bookkeeper(machine, master, hosting, list) if hosting.enabled else None,
+            bookkeeper=Bookkeeper(machine, master, hosting, hosts.kept) if hosts else None,
             share_marker=share_marker,
             snapshots=SnapshotKeeper(machine, master),
             savings=ClusterSavings(machine),
@@ -208,6 +215,8 @@ class MasterRole:
         for part in (cluster.catalog, cluster.disk_watch):
             assert part is not None  # only tests make a Cluster without them
             part.start(nursery)
+        if cluster.hosts is not None:
+            nursery.start_soon(cluster.hosts.run)
         nursery.start_soon(cluster.share_marker.run)
         nursery.start_soon(cluster.snapshots.run)
         nursery.start_soon(cluster.savings.run)

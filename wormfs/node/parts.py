@@ -21,6 +21,7 @@ from wormfs.node.chunks.catalog_service import CatalogService
 from wormfs.node.chunks.disk_records import DiskRecords
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.chunks.drain import Drain
+from wormfs.node.chunks.proving import register_proofs
 from wormfs.node.chunks.service import ChunkService
 from wormfs.node.gateways import Gateways
 from wormfs.node.monitoring.service import Monitoring
@@ -76,6 +77,7 @@ class NodeParts:
             lambda: self.store, self.pool, self.drain, self._note_damaged, lambda: self.access.table.keys
         )
         chunks.register(self.registry)
+        register_proofs(self.registry, lambda: self.store)
         CatalogService(self.disks, self.pool).register(self.registry)
         self.disk_records = DiskRecords(self.disks, config.disk_health, config.home)
         self.disk_records.register(self.registry)

@@ -96,6 +96,7 @@ def deterministic(seed: int) -> Iterator[None]:
             (uuid, "uuid4", counted_uuid),
             (random, "random", numbers.random),
             (random, "Random", lambda: seeded(numbers.getrandbits(64))),
+            (random, "SystemRandom", lambda: seeded(numbers.getrandbits(64))),
             (secrets, "randbits", numbers.getrandbits),
             (os, "getloadavg", lambda: (0.0, 0.0, 0.0)),
             (clocks, "time", machine_time),

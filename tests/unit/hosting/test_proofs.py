@@ -40,7 +40,7 @@ class Proof:
         self.change(index, answer=answer(self.challenge, self.replies[index].node, chunk))
 
     def by_samples(self) -> dict[int, Verdict] | None:
-        verdicts = judge_samples(self.codec, len(self.chunks[0]), self.replies)
+        verdicts = judge_samples(self.codec, self.challenge, len(self.chunks[0]), self.replies)
         return None if verdicts is None else not_passed(verdicts)
 
     def opened(self) -> dict[int, Verdict]:
@@ -57,11 +57,13 @@ def code_word(codec: StripeCodec, data: list[bytes]) -> dict[int, bytes]:
     return dict(enumerate([*data, *map(bytes, parity)]))
 
 
-def honest(k: int = 4, m: int = 2, *, length_bytes: int = LENGTH_BYTES, seed: int = 1) -> Proof:
+def honest(
+    k: int = 4, m: int = 2, *, length_bytes: int = LENGTH_BYTES, seed: int = 1, links: int | None = None
+) -> Proof:
     random = Random(seed)
     codec = get_codec(codec_for(random.choice(available_codecs()), k), k, m)
     chunks = code_word(codec, [random.randbytes(length_bytes) for _ in range(k)])
-    challenge = draw_challenge(length_bytes, 8, random)
+    challenge = draw_challenge(length_bytes, links, random)
     replies = {
         index: Reply(f"node/{index}", answer(challenge, f"node/{index}", chunk), 0.1, 0.05)
         for index, chunk in chunks.items()
@@ -88,11 +90,11 @@ def test_up_to_m_nodes_that_deleted_their_chunks_are_named(
 
 
 def test_one_rotted_bit_outside_the_sample_shows_when_the_proof_is_opened() -> None:
-    proof = honest()
+    proof = honest(links=8)
     rotted = bytearray(proof.chunks[3])
     rotted[proof.challenge.offset_bytes - 1] ^= 1
     proof.answer_from(3, bytes(rotted))
-    assert (proof.by_samples(), proof.opened()) == ({}, {3: Verdict.WRONG})
+    assert (proof.by_samples(), proof.opened()) == (None, {3: Verdict.WRONG})
 
 
 def test_a_node_that_admits_a_loss_is_not_called_a_liar() -> None:
@@ -115,12 +117,12 @@ def test_the_answer_of_another_node_is_wrong(k: int) -> None:
     """With k = 1 all chunks are equal: only the digest tells."""
     proof = honest(k, 2)
     proof.change(1, answer=proof.replies[0].answer)
-    assert proof.by_samples() == ({} if k == 1 else None)
+    assert proof.by_samples() is None
     assert proof.opened() == {1: Verdict.WRONG}
 
 
 def test_a_digest_is_good_for_one_nonce_and_one_chain() -> None:
-    proof = honest()
+    proof = honest(links=8)
     challenges = [proof.challenge, proof.challenge._replace(nonce=bytes(32))]
     challenges.append(proof.challenge._replace(link_count=7))
     assert len({answer(each, "node/0", proof.chunks[0]).digest for each in challenges}) == 3
@@ -143,7 +145,7 @@ def test_k_timely_answers_settle_nothing() -> None:
     del proof.replies[0]
     assert proof.by_samples() == {}
     proof.change(1, took_s=9.0)
-    assert proof.by_samples() is None
+    assert judge_samples(proof.codec, proof.challenge, LENGTH_BYTES, proof.replies) == {1: Verdict.LATE}
 
 
 @pytest.mark.parametrize("length_bytes", [0, SAMPLE_BYTES - 1, SAMPLE_BYTES + 1])

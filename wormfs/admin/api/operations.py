@@ -38,6 +38,10 @@ ROUTES = {
         Route("GET /settings", m.SPACE_LIST_SETTINGS, "List settings for compression and dedup"),
         Route("PATCH /settings", m.SPACE_SET_SETTINGS, "Change settings", _DIRECTORY),
     ),
+    "hosts": (
+        Route("GET /hosts", m.HOSTS_LIST_HOSTS, "List hosted disks, with reputation and history"),
+        Route("DELETE /hosts/{disk}/history", m.HOSTS_PARDON, "Forget the history of a hosted disk"),
+    ),
     "quotas": (
         Route("GET /quotas", m.QUOTAS_LIST_QUOTAS, "List quotas"),
         Route("PUT /quotas", m.QUOTAS_SET_QUOTA, "Set or remove a quota"),

@@ -25,6 +25,7 @@ class TrueStripe(NamedTuple):
 
     chunks: list[bytearray]  # all k+m
     forged: list[int]  # indexes of the chunks that came with other bytes
+    unread: list[int]  # indexes of the chunks that did not come
 
 
 def is_true(stripe: types_pb2.Stripe, key: ShareKey, coded: memoryview) -> bool:
@@ -61,7 +62,8 @@ def find_true(
         chunks.update(zip(others, made, strict=True))
         ordered = [chunks[index] for index in sorted(chunks)]
         if is_true(stripe, key, memoryview(b"".join(ordered[: stripe.k]))):
-            return TrueStripe(ordered, [index for index in sorted(have) if have[index] != chunks[index]])
+            forged = [index for index in sorted(have) if have[index] != chunks[index]]
+            return TrueStripe(ordered, forged, sorted(chunks.keys() - have.keys()))
     return None
 
 

@@ -8,7 +8,7 @@ from wormfs.core import events as ev
 from wormfs.core.bookings import HourItem
 from wormfs.core.errors import NewerProgramError
 from wormfs.core.jobs import Job
-from wormfs.core.records import Extent, Inode, RangePatches, Span, Stripe
+from wormfs.core.records import Extent, HostedDay, Inode, RangePatches, Span, Stripe
 from wormfs.core.sealing import ExtentBytes, SealedBytes
 from wormfs.core.types import Codec, Policy
 from wormfs.rpc.access_messages import api_key_message, api_key_record, rights_message, rights_record
@@ -170,6 +170,7 @@ _FILL: dict[str, Callable[[Any, Any], object]] = {
     "numbers": lambda messages, numbers: messages.extend(numbers),
     "token": lambda message, token: message.CopyFrom(token_message(token)),
     "certificate": lambda message, certificate: message.CopyFrom(certificate_message(certificate)),
+    "hosted_days": lambda messages, days: [messages.add(**day._asdict()) for day in days],
     "job": lambda message, job: message.CopyFrom(job_message(job)),
     "hour_items": lambda messages, items: [messages.add(**item._asdict()) for item in items],
     "disks": lambda messages, disks: messages.extend(disks),
@@ -192,6 +193,9 @@ _TO_RECORD: dict[str, Callable[[Any], Any]] = {
     "numbers": tuple,
     "token": token_record,
     "certificate": certificate_record,
+    "hosted_days": lambda messages: tuple(
+        map(HostedDay._make, map(attrgetter(*HostedDay._fields), messages))
+    ),
     "job": job_record,
     "hour_items": lambda messages: tuple([HourItem._make(_item_values(each)) for each in messages]),
     "disks": tuple,

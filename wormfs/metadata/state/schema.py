@@ -443,6 +443,31 @@ CREATE INDEX IF NOT EXISTS payments_by_day ON ledger_payments (day, owner, kind)
 CREATE INDEX IF NOT EXISTS purchases_by_receipt ON ledger_payments (note) WHERE kind = 4;
 """
 
+SCHEMA_HOSTED_DAYS = """
+-- HostedDay of proto/wormfs/v1/hosts.proto explains the columns.
+CREATE TABLE IF NOT EXISTS hosted_days (
+    disk         INTEGER NOT NULL,
+    day          INTEGER NOT NULL,
+    passed       INTEGER NOT NULL,
+    late         INTEGER NOT NULL,
+    missed       INTEGER NOT NULL,
+    lost         INTEGER NOT NULL,
+    wrong        INTEGER NOT NULL,
+    looks        INTEGER NOT NULL,
+    online_looks INTEGER NOT NULL,
+    replies      INTEGER NOT NULL,
+    reply_ms     INTEGER NOT NULL,
+    PRIMARY KEY (disk, day)
+) WITHOUT ROWID;
+-- ProofProgress of core/records.py; one row, or none.
+CREATE TABLE IF NOT EXISTS proof_progress (
+    one          INTEGER PRIMARY KEY,
+    hours        INTEGER NOT NULL,
+    inode        INTEGER NOT NULL,
+    stripe_index INTEGER NOT NULL
+);
+"""
+
 MIGRATIONS: tuple[str, ...] = (
     SCHEMA_V1,
     SCHEMA_V2,
@@ -463,6 +488,7 @@ NEW_FORMAT: tuple[str, ...] = (
     SCHEMA_TOTALS,
     SCHEMA_STRIPE_NOTES,
     SCHEMA_QUOTAS,
+    SCHEMA_HOSTED_DAYS,
     SCHEMA_SPACE_SETTINGS,
     SCHEMA_COMPRESSION,
     SCHEMA_LEDGER,
@@ -530,6 +556,8 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ("", "SELECT * FROM ledger_days ORDER BY day"),
     ("", "SELECT * FROM ledger_lines ORDER BY day, account, kind, subject"),
     ("", "SELECT * FROM ledger_payments ORDER BY number"),
+    ("", "SELECT * FROM hosted_days ORDER BY disk, day"),
+    ("", "SELECT * FROM proof_progress"),
     ("", "SELECT * FROM accounts ORDER BY name"),
     ("", "SELECT * FROM api_keys ORDER BY name"),
     ("", "SELECT * FROM logins ORDER BY number"),

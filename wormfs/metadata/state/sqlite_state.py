@@ -19,6 +19,7 @@ from wormfs.metadata.state.content import Content
 from wormfs.metadata.state.enrollment import Enrollment
 from wormfs.metadata.state.garbage import Garbage
 from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.hosted_days import HostedDays
 from wormfs.metadata.state.inodes import Inodes
 from wormfs.metadata.state.jobs import JobRows
 from wormfs.metadata.state.kept_rows import KeptRows
@@ -115,6 +116,7 @@ class SqliteState:
         self.cluster = Cluster(connection, self.head)
         self.access = Access(connection, self.head)
         self.accounts = Accounts(connection)
+        self.hosted_days = HostedDays(connection)
         self.quotas = QuotaRows(connection)
         self.ledger = LedgerRows(connection, self.head)
         self.totals = TotalsTables(connection, self.head, self.inodes, self.names)

@@ -20,6 +20,7 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.enrollment_messages import certificate_record, token_record
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
+from wormfs.settings.hosting import HOSTING_IS_OFF
 
 
 class MetadataRecords:
@@ -86,7 +87,7 @@ async def create_token(cluster: Cluster, _: Principal, request: pb.CreateTokenRe
     """Make a join token."""
     if request.kind == pb.MACHINE_KIND_HOST:
         if not cluster.nodes.is_hosting:
-            raise NotSupportedError("hosting is off: set `hosting.enabled` on all servers that may be master")
+            raise NotSupportedError(HOSTING_IS_OFF)
         cluster.master.formats.require("hosted nodes")
     return await enroller_of(cluster).create_token(request)
 

@@ -35,6 +35,7 @@ from wormfs.node.access import AccessCopy
 from wormfs.node.admin.forwarding import register_forwarding
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.audit.past_keeper import PastKeeper
+from wormfs.node.hosts.watch import HostWatch
 from wormfs.node.master.early_answers import confirming
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
@@ -82,6 +83,8 @@ class Cluster:
     replication: ReplicationStatus | None = None
     """None with the embedded engine, as log_members."""
     log_members: LogMembers | None = None
+    hosts: HostWatch | None = None
+    """None: hosting is off."""
     catalog: Catalog | None = None
     disk_watch: DiskWatch | None = None
     bookkeeper: Bookkeeper | None = None

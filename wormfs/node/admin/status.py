@@ -15,6 +15,7 @@ from wormfs.core.types import Policy
 from wormfs.core.wording import counted
 from wormfs.metadata.state.convert import policy_message
 from wormfs.node.admin.disk_care import add_disk_care
+from wormfs.node.admin.hosts import host_problems
 from wormfs.node.admin.jobs import job_reports
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.admin.operations import Cluster, operation
@@ -73,6 +74,7 @@ async def get_status(cluster: Cluster, _: Principal, __: pb.GetStatusRequest) ->
     problems = find_problems(
         reply, disk_count=cluster.own_disk_count, metadata_full=full, replication=cluster.replication
     )
+    problems += host_problems(cluster)
     problems += _crowded(cluster, reply)
     problems += _without_keys(cluster, reply)
     problems += credit_problems(cluster)

@@ -107,6 +107,9 @@ class Repair:
         """Ids of stripes that may have a wrong chunk with right checksums: a rebuild could spread it."""
         self.bad_chunks = Counter[int]()
         """By disk, how many chunks this master has found missing or damaged."""
+        self.on_damaged: Callable[[int, bool], None] = lambda _disk, _is_forged: None
+        """Called once for each such chunk."""
+        self.mover.copier.on_forged = partial(self.note_damaged, is_forged=True)
         self.empty_disks: tuple[int, ...] = ()
         self.surveyed_ns = 0
         """When the last survey began."""
@@ -121,10 +124,10 @@ class Repair:
         self._changed_s = trio.current_time()
         self._changed.set()
 
-    def note_damaged(self, disk: int, key: ChunkKey, index: int = -1) -> None:
+    def note_damaged(self, disk: int, key: ChunkKey, index: int = -1, *, is_forged: bool = False) -> None:
         """A chunk was found missing or damaged; ignored unless a file needs it.
 
-        `index`: the place of its stripe in the file, if that is known.
+        `index`: the place of its stripe in the file, if that is known. `is_forged`: by a hosted node.
         """
         if key.stripe_id in self.doubted:
             return
@@ -136,6 +139,7 @@ class Repair:
             return
         self.damaged.setdefault(key.stripe_id, known).add(key.index)
         self.bad_chunks[disk] += 1
+        self.on_damaged(disk, is_forged)
         log.warning("chunk %d of stripe %d on disk %d is to be rebuilt", key.index, key.stripe_id, disk)
         self._changed.set()
 

@@ -16,10 +16,12 @@ from wormfs.codec.checksums import block_checksums
 from wormfs.codec.erasure import get_codec
 from wormfs.core.errors import NoKeyError, TooFewChunksError, UnavailableError, WormError
 from wormfs.core.moving import Move
+from wormfs.core.owners import chunk_key
 from wormfs.core.records import Stripe
 from wormfs.core.repair import readable_chunks
 from wormfs.core.sealing import Seal
 from wormfs.core.stripes import chunk_length_bytes
+from wormfs.core.types import ChunkKey
 from wormfs.metadata.state.convert import stripe_message
 from wormfs.node.master.links import NodeLinks
 from wormfs.rpc.v1 import types_pb2
@@ -51,6 +53,8 @@ class StripeCopier:
         self._key_of = key_of
         self._links = links
         self._cluster_id = cluster_id
+        self.on_forged: Callable[[int, ChunkKey, int], None] = lambda _disk, _key, _stripe_index: None
+        """Called when `read` meets a forged chunk."""
         self.users_bytes_s = 0
         """Bytes a second that users moved on the node that answered last."""
 
@@ -67,7 +71,10 @@ class StripeCopier:
         key = self._key_of(Seal.unpack(stripe.seal).key)
         if await trio.to_thread.run_sync(is_true, stripe_message(stripe), key, memoryview(data)):
             return data
-        return bytearray().join((await self.read_true(inode, stripe, offline)).chunks[: stripe.k])
+        found = await self.read_true(inode, stripe, offline)
+        for index in found.forged:
+            self.on_forged(stripe.disks[index], chunk_key(inode, stripe, index), stripe.index)
+        return bytearray().join(found.chunks[: stripe.k])
 
     async def read_true(self, inode: int, stripe: Stripe, offline: Collection[int]) -> TrueStripe:
         """All chunks of an encrypted stripe as they were written. Raises SealBrokenError, NoKeyError."""

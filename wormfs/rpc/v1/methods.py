@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, shares_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, shares_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -20,6 +20,14 @@ ACCOUNTS_LIST_LOGINS = Method("wormfs.v1.Accounts/ListLogins", accounts_pb2.List
 ACCOUNTS_END_LOGINS = Method("wormfs.v1.Accounts/EndLogins", accounts_pb2.EndLoginsRequest, accounts_pb2.ListLoginsReply)
 ACCOUNTS_LOG_IN = Method("wormfs.v1.Accounts/LogIn", accounts_pb2.LogInRequest, accounts_pb2.LogInReply)
 ACCOUNTS_FIND_LOGIN = Method("wormfs.v1.Accounts/FindLogin", accounts_pb2.FindLoginRequest, accounts_pb2.Login)
+CHUNKS_PUT_CHUNK = Method("wormfs.v1.Chunks/PutChunk", chunk_pb2.PutChunkRequest, chunk_pb2.PutChunkReply)
+CHUNKS_GET_CHUNK = Method("wormfs.v1.Chunks/GetChunk", chunk_pb2.GetChunkRequest, chunk_pb2.GetChunkReply)
+CHUNKS_DELETE_CHUNKS = Method("wormfs.v1.Chunks/DeleteChunks", chunk_pb2.DeleteChunksRequest, chunk_pb2.DeleteChunksReply)
+CHUNKS_LIST_CHUNKS = Method("wormfs.v1.Chunks/ListChunks", chunk_pb2.ListChunksRequest, chunk_pb2.ListChunksReply)
+CHUNKS_CHECK_CHUNKS = Method("wormfs.v1.Chunks/CheckChunks", chunk_pb2.CheckChunksRequest, chunk_pb2.CheckChunksReply)
+PROOFS_PROVE = Method("wormfs.v1.Proofs/Prove", hosts_pb2.ProveRequest, hosts_pb2.ProveReply)
+HOSTS_LIST_HOSTS = Method("wormfs.v1.Hosts/ListHosts", hosts_pb2.ListHostsRequest, hosts_pb2.ListHostsReply)
+HOSTS_PARDON = Method("wormfs.v1.Hosts/Pardon", hosts_pb2.PardonRequest, types_pb2.Empty)
 ENROLLMENT_GET_TRUSTED = Method("wormfs.v1.Enrollment/GetTrusted", enrollment_pb2.GetTrustedRequest, enrollment_pb2.TrustedReply)
 ENROLLMENT_JOIN = Method("wormfs.v1.Enrollment/Join", enrollment_pb2.JoinRequest, enrollment_pb2.IdentityReply)
 ENROLLMENT_RENEW = Method("wormfs.v1.Enrollment/Renew", enrollment_pb2.RenewRequest, enrollment_pb2.IdentityReply)
@@ -35,11 +43,6 @@ AUDIT_CHECK = Method("wormfs.v1.Audit/Check", audit_pb2.CheckAuditRequest, audit
 AUDIT_READ_TRAIL = Method("wormfs.v1.Audit/ReadTrail", audit_pb2.ReadTrailRequest, audit_pb2.ReadTrailReply)
 AUDIT_CHECK_TRAIL = Method("wormfs.v1.Audit/CheckTrail", audit_pb2.CheckTrailRequest, audit_pb2.TrailState)
 AUDIT_READ_PAST = Method("wormfs.v1.Audit/ReadPast", audit_pb2.ReadPastRequest, audit_pb2.PastEntries)
-CHUNKS_PUT_CHUNK = Method("wormfs.v1.Chunks/PutChunk", chunk_pb2.PutChunkRequest, chunk_pb2.PutChunkReply)
-CHUNKS_GET_CHUNK = Method("wormfs.v1.Chunks/GetChunk", chunk_pb2.GetChunkRequest, chunk_pb2.GetChunkReply)
-CHUNKS_DELETE_CHUNKS = Method("wormfs.v1.Chunks/DeleteChunks", chunk_pb2.DeleteChunksRequest, chunk_pb2.DeleteChunksReply)
-CHUNKS_LIST_CHUNKS = Method("wormfs.v1.Chunks/ListChunks", chunk_pb2.ListChunksRequest, chunk_pb2.ListChunksReply)
-CHUNKS_CHECK_CHUNKS = Method("wormfs.v1.Chunks/CheckChunks", chunk_pb2.CheckChunksRequest, chunk_pb2.CheckChunksReply)
 CATALOG_PUT_CATALOG_CHUNK = Method("wormfs.v1.Catalog/PutCatalogChunk", chunk_pb2.PutChunkRequest, chunk_pb2.PutChunkReply)
 CATALOG_TRIM_CATALOG = Method("wormfs.v1.Catalog/TrimCatalog", disk_care_pb2.TrimCatalogRequest, disk_care_pb2.TrimCatalogReply)
 DISKHEALTH_EXCHANGE_DISK_RECORDS = Method("wormfs.v1.DiskHealth/ExchangeDiskRecords", disk_care_pb2.DiskRecordsRequest, disk_care_pb2.DiskRecordsReply)

@@ -1,0 +1,62 @@
+"""The reputation of a hosted disk: the product of three factors, for proofs, uptime and speed. Pure.
+
+All are thousandths, and come from the disk's days in the metadata, so each master computes the same.
+"""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from wormfs.core.records import HostedDay
+from wormfs.core.wording import counted
+from wormfs.hosting.ledger import UPTIME_WANTED, WHOLE
+
+SHUNNED_BELOW = 600
+"""A disk with a lower reputation gets no chunks, and its chunks move to other disks."""
+_FAILURES = (
+    ("wrong", 1000, "chunk", "answered wrongly or forged"),
+    ("lost", 200, "chunk", "missing or damaged"),
+    ("missed", 10, "proof", "not answered"),
+    ("late", 10, "proof", "answered late"),
+)
+"""One failure outweighs so many passed proofs. A chunk passes 180 proofs in 30 days, and is lost once."""
+_PASSED_AT_FIRST = 400
+_LOOKS_AT_FIRST = 48
+"""A new disk begins with so many good results: one mishap must not end its first day."""
+_FAST_MS, _SLOW_MS, _SLOW_FACTOR = 500, 2500, 800
+
+
+class Reputation(NamedTuple):
+    """What follows from the history of a disk."""
+
+    score: int
+    uptime: int
+    reasons: tuple[str, ...]  # why the score is not full
+
+    @property
+    def is_shunned(self) -> bool:
+        """Whether the disk may keep no chunks."""
+        return self.score < SHUNNED_BELOW
+
+    @property
+    def weight(self) -> float:
+        """For placement: DiskView.weight."""
+        return 0.0 if self.is_shunned else (self.score / WHOLE) ** 3
+
+
+def reputation_of(days: Sequence[HostedDay]) -> Reputation:
+    """`days`: those of one disk that the metadata keeps."""
+    total = HostedDay(*map(sum, zip(HostedDay(0, 0), *days, strict=True)))
+    failures = [(getattr(total, name), *rest) for name, *rest in _FAILURES if getattr(total, name)]
+    reasons = [f"{counted(count, str(noun))} {what}" for count, _, noun, what in failures]
+    passed = total.passed + _PASSED_AT_FIRST
+    score = WHOLE * passed // (passed + sum(count * weight for count, weight, _, _ in failures))
+    uptime = WHOLE * (total.online_looks + _LOOKS_AT_FIRST) // (total.looks + _LOOKS_AT_FIRST)
+    if uptime < UPTIME_WANTED:
+        score = score * uptime // UPTIME_WANTED
+        reasons.append(f"online {uptime / 10:g} % of the time")
+    reply_ms = total.reply_ms // max(1, total.replies)
+    if reply_ms > _FAST_MS:
+        loss = (WHOLE - _SLOW_FACTOR) * (min(reply_ms, _SLOW_MS) - _FAST_MS) // (_SLOW_MS - _FAST_MS)
+        score = score * (WHOLE - loss) // WHOLE
+        reasons.append(f"answers take {reply_ms / 1000:.1f} s")
+    return Reputation(score, uptime, tuple(reasons))
