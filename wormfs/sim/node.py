@@ -175,12 +175,15 @@ class SimNode:
             dedup_after_s=self.dedup_after_s,
         )
 
+    async def _run(self) -> None:
+        await run_node(self._config())
+
     async def _live(self, process: NodeProcess) -> None:
         self.note("starts")
         try:
             self.disk.begin_life()
             with self._scope:
-                await run_node(self._config())
+                await self._run()
         except* Exception as group:
             error: BaseException = group
             while isinstance(error, BaseExceptionGroup):

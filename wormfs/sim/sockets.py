@@ -11,12 +11,14 @@ import socket
 from collections import deque
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
+from functools import partial
 from itertools import count
 from typing import Any
 
 import trio
 
-from wormfs.core.access import EVERYTHING, Principal
+from wormfs.core.access import EVERYTHING, Principal, resolve
 from wormfs.core.identities import Identity, Kind
 from wormfs.hosting.network import uplinks
 from wormfs.rpc import stream_client, stream_server
@@ -197,6 +199,7 @@ class SimSockets:
         self.open: dict[int, SimSocket] = {}
         self.listeners: dict[str, SimListener] = {}
         self.without_power: set[str] = set()  # machines, which answer nothing
+        self.hosted: dict[str, str] = {}  # by machine, the identity of its hosted node
         network.lost = self._break
 
     async def dial(self, address: UnixAddress | TcpAddress, *_: object, **__: object) -> SimSocket:
@@ -209,7 +212,7 @@ class SimSockets:
         def arrive() -> None:
             if address.host in self.without_power:
                 return
-            listener = self.listeners.get(str(address))
+            listener = self.listeners.get(str(replace(address, name="")))
             if listener is not None:
                 sock = SimSocket(self, process, address.host)
                 sock.other = SimSocket(self, listener.process, process.name)
@@ -269,12 +272,15 @@ class SimSockets:
         """SimSocket.close does it."""
 
 
-async def _admit(sock: SimSocket, _: Admission) -> tuple[SimSocket, Principal]:
+async def _admit(sockets: SimSockets, sock: SimSocket, admission: Admission) -> tuple[SimSocket, Principal]:
     """As wormfs.rpc.admission.admit: everybody may do everything, and has an identity after a while.
 
     So sessions get their identities when they resume, as in a cluster that is closed while mounts work.
+    Hosted nodes have their real permissions.
     """
     await trio.lowlevel.checkpoint()
+    if hosted := sockets.hosted.get(sock.peer_name):
+        return sock, resolve(Principal(sock.peer_name, f"wormfs://sim/{hosted}"), admission.table)
     kind = Kind.NODE if sock.peer_name.startswith("node-") else Kind.CLIENT
     identity = str(Identity("sim", kind, sock.peer_name)) if trio.current_time() > IDENTIFIED_S else ""
     return sock, Principal(sock.peer_name, identity, permissions=EVERYTHING)
@@ -297,7 +303,7 @@ def faked_sockets(sockets: SimSockets) -> Iterator[None]:
     fakes: tuple[tuple[Any, str, Any], ...] = (
         (stream_client, "dial", sockets.dial),
         (stream_server, "listen", sockets.listen),
-        (stream_server, "admit", _admit),
+        (stream_server, "admit", partial(_admit, sockets)),
         (stream_server, "address_of", _address_of),
         (uplinks, "find_addresses", _find_addresses),
         (trio.lowlevel, "wait_readable", sockets._wait_readable),

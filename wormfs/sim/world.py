@@ -423,19 +423,25 @@ def _scratch() -> Iterator[None]:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def simulate(seed: int, size: Size | None = None, *, keep_trace: bool = False) -> Report:
-    """Run one seed. The same seed and size give the same trace, given PYTHONHASHSEED=0."""
+@contextmanager
+def simulation(seed: int) -> Iterator[tuple[list[SimDisk], Timeline]]:
+    """The surroundings of one run: a list for its disks, and its time. Nothing is logged."""
     disks: list[SimDisk] = []
     logging_was = logging.root.manager.disable
     logging.disable(logging.CRITICAL)
     try:
         with _scratch(), stoppable(), deterministic(seed), faked_disks(disks):
-            time = Timeline()
-            trace = Trace(trio.current_time, keep=keep_trace)
-            world = World(seed, size or Size.of(seed), trace, disks, time)
-            trio.run(world.run, clock=time.clock)
-            world.report.trace_digest = trace.digest
-            world.report.trace = trace.lines
-            return world.report
+            yield disks, Timeline()
     finally:
         logging.disable(logging_was)
+
+
+def simulate(seed: int, size: Size | None = None, *, keep_trace: bool = False) -> Report:
+    """Run one seed. The same seed and size give the same trace, given PYTHONHASHSEED=0."""
+    with simulation(seed) as (disks, time):
+        trace = Trace(trio.current_time, keep=keep_trace)
+        world = World(seed, size or Size.of(seed), trace, disks, time)
+        trio.run(world.run, clock=time.clock)
+        world.report.trace_digest = trace.digest
+        world.report.trace = trace.lines
+        return world.report
