@@ -1,0 +1,48 @@
+"""What a share's payer is charged reaches the owners of the hosted disks, by the bytes on each disk."""
+
+import os
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.harness import wait_until
+from tests.hosting.hosted_cluster import hosted_cluster
+from wormfs.core.identities import owner_of
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
+CHUNK_BYTES = 64 << 10
+
+
+def test_hosts_earn_for_the_chunks_that_a_user_pays_for(short_folder: Callable[[], Path]) -> None:
+    folder = short_folder()
+    (folder / "file").write_bytes(os.urandom(16 * CHUNK_BYTES))
+    with hosted_cluster(folder / "c", ["anna", "anna", "bert"], settings={"hosting.hour": "0.5s"}) as cluster:
+        cluster.wormfs("user", "add", "dora", "--no-password")
+        cluster.wormfs("credits", "payer", "private", "dora")
+        cluster.wormfs("put", folder / "file", "/private/file")
+        places = [place for stripe in cluster.places("/private/file") for place in stripe]
+        chunks = Counter(place.node for place in places if owner_of(place.node))
+        accounts: dict[str, Any] = {}
+
+        def is_booked() -> bool:
+            accounts.update({each["account"]: each for each in cluster.json("credits")})
+            assert sum(each["units"] for each in accounts.values()) == 0
+            paid = {disk["node"]: disk["chunk_bytes"] for each in accounts.values() for disk in each["disks"]}
+            (share,) = accounts["user/dora"]["shares"]
+            chunk_bytes = share["chunk_bytes"] // len(places)  # encryption adds a little
+            return chunk_bytes >= CHUNK_BYTES and all(
+                paid.get(n) == c * chunk_bytes for n, c in chunks.items()
+            )
+
+        wait_until(is_booked, "an hour with the whole file is booked")
+        earned = [accounts[owner]["hourly_units"] for owner in ("user/anna", "user/bert")]
+        assert min(earned) > 0
+        assert sum(earned) < -accounts["user/dora"]["hourly_units"]
+        assert "host/bert/box-3" in cluster.wormfs("credits", "--account", "bert")
+        with pytest.raises(AssertionError, match="bert has a hosted node"):
+            cluster.wormfs("user", "remove", "bert")
+        cluster.wormfs("security", "revoke", "host/bert/box-3")
+        cluster.wormfs("user", "remove", "bert")
