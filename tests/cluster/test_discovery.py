@@ -114,6 +114,19 @@ def test_a_node_and_a_mount_find_the_tokens_cluster_and_find_it_again(network: N
     assert "got the secret" not in (network.folder / "stranger.log").read_text()
 
 
+def test_a_hosted_node_needs_only_its_token_and_announces_nothing(network: Network) -> None:
+    box = Server(network.folder, "box", "10.98.0.5:7400", HOSTING)
+    box.within = network.hosts.within("laptop")
+    try:
+        box.start("--join", network.admin("theirs", "token", "create", "--role", "host").split()[0])
+        box.stop()
+        box.start()
+        assert sorted(network.online("theirs")) == ["host/box", "theirs"]
+        assert "announces" not in box.text()
+    finally:
+        box.stop(kill=True)
+
+
 def test_a_token_of_an_absent_cluster_gets_one_line_and_forms_nothing(network: Network) -> None:
     token = f"worm1.{'0' * 64}.1.secret"
     lonely = Server(network.folder, "lonely", "10.98.0.5:7400", {})
