@@ -24,6 +24,8 @@ from wormfs.rpc.v1.shares_pb2 import ListSharesRequest
 from wormfs.rpc.v1.types_pb2 import Attributes
 
 _RELEASE_S = 30.0
+_NAMES_S = 10.0
+"""Names of shares are kept for this long. Only a restore of the metadata gives a number another name."""
 _ABOUT_INODES = (
     errors.NotFoundError,
     errors.ExistsError,
@@ -130,6 +132,8 @@ class Places:
     def __init__(self, node: OwnNode, sessions: Sessions) -> None:
         self._node = node
         self._sessions = sessions
+        self._names: dict[int, bytes] = {}  # of all shares, by number
+        self._names_until_s = 0.0
 
     @asynccontextmanager
     async def at(self, person: Person, path: str, *, about: str = "") -> AsyncIterator[Place]:
@@ -172,8 +176,11 @@ class Places:
 
     async def _shares(self, person: Person) -> list[bytes]:
         granted = {grant.share for grant in person.rights.shares}
-        shares = (await self._node.call(m.CLUSTER_LIST_SHARES, ListSharesRequest())).shares
-        return sorted(share.name.encode() for share in shares if share.number in granted)
+        if granted - self._names.keys() or trio.current_time() > self._names_until_s:
+            shares = (await self._node.call(m.CLUSTER_LIST_SHARES, ListSharesRequest())).shares
+            self._names = {share.number: share.name.encode() for share in shares}
+            self._names_until_s = trio.current_time() + _NAMES_S
+        return sorted(self._names[number] for number in granted if number in self._names)
 
 
 def _is_above_shares(person: Person, path: str) -> bool:

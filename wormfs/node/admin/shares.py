@@ -1,10 +1,13 @@
 """Shares: directories to which identities are given access."""
 
+from collections.abc import Iterable
+
 from wormfs.core.access import Permission, Principal
 from wormfs.core.account_changes import check_known
 from wormfs.core.errors import NotDirectoryError, UnavailableError
 from wormfs.core.identities import client_name
 from wormfs.core.namespace import existing_inode
+from wormfs.core.records import Share
 from wormfs.core.rights import ShareGrant
 from wormfs.core.share_access import decide_grant, decide_revoke, revoked_with
 from wormfs.core.share_keys import newest_key
@@ -61,8 +64,9 @@ async def create_share(cluster: Cluster, _: Principal, request: pb.CreateShareRe
 async def list_shares(cluster: Cluster, _: Principal, __: pb.ListSharesRequest) -> pb.ListSharesReply:
     """All shares, by number."""
     await cluster.master.admit()
-    names = cluster.machine.read(lambda state: [share.name for share in state.shares.all.values()])
-    return pb.ListSharesReply(shares=[_share(cluster, name) for name in names])
+    problem = cluster.share_marker.problem
+    shares = cluster.machine.read(lambda state: _messages(state, state.shares.all.values(), problem))
+    return pb.ListSharesReply(shares=shares)
 
 
 @operation(m.CLUSTER_GRANT_SHARE, Permission.ADMINISTER)
@@ -134,25 +138,30 @@ async def _changed(cluster: Cluster, name: str) -> pb.Share:
 
 
 def _share(cluster: Cluster, name: str) -> pb.Share:
-    return cluster.machine.read(lambda state: _message(state, name, cluster.share_marker.problem))
+    problem = cluster.share_marker.problem
+    return cluster.machine.read(lambda state: _messages(state, [share_named(state, name)], problem))[0]
 
 
-def _message(state: SqliteState, name: str, problem: str) -> pb.Share:
-    share = share_named(state, name)
+def _messages(state: SqliteState, shares: Iterable[Share], problem: str) -> list[pb.Share]:
+    """Reads the rights once for all shares: with registered users there are a thousand of each."""
+    messages = {share.number: _without_users(state, share, problem) for share in shares}
+    for rights in state.access.table.rights.values():
+        for grant in rights.shares:
+            if grant.share in messages and not rights.all_files:
+                messages[grant.share].users.add(
+                    identity=rights.identity, read_only=grant.read_only, uid=grant.uid, gid=grant.gid
+                )
+    return list(messages.values())
+
+
+def _without_users(state: SqliteState, share: Share, problem: str) -> pb.Share:
     left = state.shares.unmarked.get(share.number, 0)
-    message = pb.Share(
+    return pb.Share(
         number=share.number,
-        name=name,
+        name=share.name,
         path=path_of(state, share.inode),
         unmarked_directories=left,
         problem=problem if left else "",
         encrypted=newest_key(state, share.number) > 0,
         payer=state.ledger.payers.get(share.number, ""),
     )
-    for rights in state.access.table.rights.values():
-        for grant in rights.shares:
-            if grant.share == share.number and not rights.all_files:
-                message.users.add(
-                    identity=rights.identity, read_only=grant.read_only, uid=grant.uid, gid=grant.gid
-                )
-    return message
