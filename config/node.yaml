@@ -198,6 +198,21 @@ hosting:
   relay_links: 2048
   # Bytes that it copies each second for all links together, at most; 0: as many as it can.
   relay_rate: 0
+  # Strangers make their own accounts, on the page or with a program (docs/rest.md). Set `enabled` and this section
+  # on the servers with `admin.listen`, too.
+  registration:
+    # nobody, invited (who knows the code in `invitation_file`), or everybody who reaches the page.
+    allow: nobody
+    # One line of 16 characters or more, as from `openssl rand -hex 16`. Another code counts at once.
+    # invitation_file: /etc/wormfs/invitation
+    # Each new user gets an encrypted share in this directory of the cluster, with this quota; 0: no limit.
+    folder: /users
+    quota: 10GiB
+    quota_files: 100000
+    # So many users may register from one address within a day.
+    per_address: 5
+    # Nobody can register while the cluster has so many users.
+    users_max: 1000
 
 # What follows but for `drain` counts on the master: the same on every node that may become it.
 # How long a mount may trust its caches without word from the master; also how long operations can

@@ -31,10 +31,12 @@ class Site(ExitStack):
         super().__init__()
         folder = DevFolder(cluster.folder)
         self.cluster, self.node = cluster, node
-        self.address = folder.node(node).addresses().admin
-        self.url = f"https://{self.address}"
-        self.password = folder.password_file.read_text(encoding="ascii").strip()
-        self.authority = folder.node(node).security_folder / "trusted.pem"
+        password = folder.password_file.read_text(encoding="ascii").strip()
+        self.connect(folder.node(node).addresses().admin, folder.node(node).security_folder, password)
+
+    def connect(self, address: str, security_folder: Path, password: str) -> None:
+        self.address, self.url, self.password = address, f"https://{address}", password
+        self.authority = security_folder / "trusted.pem"
         self.context = ssl.create_default_context(cafile=self.authority)
         self.stranger = self.client()
         self.wait_ready()

@@ -16,6 +16,7 @@ from wormfs.admin.http.server import CONNECTIONS_MAX
 pytestmark = pytest.mark.cluster
 UPGRADE = ("Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13")
 KEY = "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ=="
+OPEN = ("/session", "/links/x", "/hosting", "/register")
 VALUES = {"kind": "scrub", "disk": "1", "number": "0", "upload_id": f"{'0' * 24}.Lw"}
 BODIES = {
     "/users": {"name": "x"},
@@ -34,7 +35,7 @@ def test_every_route_refuses_strangers_and_users_without_rights(site: Site) -> N
     asked = 0
     for template, verbs in document["paths"].items():
         path = re.sub(r"{(\w+)}", lambda found: VALUES.get(found[1], "x"), template).removeprefix("/api/v1")
-        for verb, route in verbs.items() if path not in ("/session", "/links/x") else ():
+        for verb, route in verbs.items() if path not in OPEN else ():
             content = route.get("requestBody", {}).get("content", {}).get("application/json")
             body = content and BODIES.get(path, content["schema"].get("examples", [{}])[0])
             is_own = path.startswith("/credits") and path != "/credits/gifts"  # allowed, but hosting is off

@@ -30,7 +30,7 @@ FOR_BOUND_MACHINES = {
 FOR_OTHERS = {
     "Access": "Enforce FetchTable Forward ListRights Revoke SetRights",
     "Accounts": "AddAccount CreateKey EndLogins FindLogin ListAccounts ListKeys ListLogins LogIn "
-    "RemoveAccount RevokeKey SetPassword",
+    "RemoveAccount RevokeKey SetPassword SignUp",
     "Audit": "Check CheckTrail ReadPast ReadTrail Search",
     "Catalog": "PutCatalogChunk TrimCatalog",
     "DiskHealth": "ExchangeDiskRecords",

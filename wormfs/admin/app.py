@@ -12,7 +12,7 @@ from starlette.requests import ClientDisconnect
 from starlette.types import ASGIApp
 
 from wormfs.admin import page
-from wormfs.admin.api import cluster, downloads, events, files, operations, people, uploads
+from wormfs.admin.api import cluster, downloads, events, files, operations, people, registration, uploads
 from wormfs.admin.api.callers import COOKIE
 from wormfs.admin.http.guard import Guard
 from wormfs.admin.http.problems import MEDIA_TYPE, ProblemDetails, problem_response
@@ -39,7 +39,7 @@ def make_app(services: Services) -> ASGIApp:
     )
     app.state.services = services
     app.include_router(page.router)
-    for module in (events, people, cluster, files, downloads, uploads, operations):
+    for module in (events, people, registration, cluster, files, downloads, uploads, operations):
         app.include_router(module.router, prefix=_PREFIX, responses={"default": _FAILURE, 431: _TOO_LONG})
     app.add_route(f"{_PREFIX}/openapi.json", _openapi, include_in_schema=False)
     for kind in (WormError, RequestValidationError, HTTPException, ClientDisconnect, Exception):

@@ -53,11 +53,11 @@ class Attempts:
 
 def _keys(name: str, host: str) -> dict[_Key, int]:
     """What an attempt counts for, with the limits."""
-    network = _network(host)
+    network = network_of(host)
     return {(name, network): LIMIT_OF_BOTH, ("", network): LIMIT_OF_ADDRESS, (name, ""): LIMIT_OF_NAME}
 
 
-def _network(host: str) -> str:
+def network_of(host: str) -> str:
     """An address; of IPv6 the network, because one machine has all addresses of it."""
     try:
         address = ipaddress.ip_address(host)

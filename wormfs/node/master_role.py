@@ -20,6 +20,7 @@ from wormfs.node.admin.authorities import mind_authorities
 from wormfs.node.admin.enrollment import take_over
 from wormfs.node.admin.logins import LoginService
 from wormfs.node.admin.operations import Cluster, register_operations
+from wormfs.node.admin.sign_up import SignUpService
 from wormfs.node.hosts.watch import HostWatch
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.node_service import NodeService
@@ -141,6 +142,7 @@ class MasterRole:
             )
             register_operations(registry, cluster)
             LoginService(cluster).register(registry)
+            SignUpService(cluster, parts.config.hosting).register(registry)
             nursery.start_soon(witness.run, cluster)
             await nursery.start(master.run)
             task_status.started()

@@ -58,6 +58,7 @@ _OF_NODES = (
     m.ACCESS_FETCH_TABLE,
     m.ACCOUNTS_LOG_IN,
     m.ACCOUNTS_FIND_LOGIN,
+    m.ACCOUNTS_SIGN_UP,
 )
 """Requests of other nodes, which may know only this one. It sends them to the master."""
 _PAUSE_MIN_S = 0.1

@@ -153,8 +153,12 @@ async def end_logins(cluster: Cluster, _: Principal, request: pb.EndLoginsReques
 
 
 async def _change(cluster: Cluster, decide: Callable[[SqliteState], Decision]) -> None:
-    """Make a change durable. Returns when it counts on all nodes that are online: after a second or two."""
     cluster.machine.change(decide)
+    await wait_known(cluster)
+
+
+async def wait_known(cluster: Cluster) -> None:
+    """Return when all changes are durable, and count on all nodes that are online: after a second or two."""
     await cluster.machine.log.wait_durable(cluster.machine.sequence)
     cluster.access.take(cluster.machine.cluster.access)
     version = cluster.machine.cluster.access.version

@@ -11,8 +11,9 @@ from wormfs.core.events import ShareKeySet
 from wormfs.core.lasting import Lasting
 from wormfs.core.records import WrappedKey
 from wormfs.core.share_keys import decide_encrypt, decide_new_key, decide_set_key
-from wormfs.core.state import Decision, StateView
+from wormfs.core.state import Decision
 from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.exclusive import Exclusive
 from wormfs.node.master.nodes import Nodes
@@ -72,7 +73,7 @@ class ShareKeyService:
     def _set(self, key: WrappedKey) -> None:
         self._machine.change(lambda _: decide_set_key(key))
 
-    async def make_share(self, decide: Callable[[StateView], Decision]) -> None:
+    async def make_share(self, decide: Callable[[SqliteState], Decision]) -> Decision:
         """Log a decision that makes a share, with the share's first key: it is encrypted from its start.
 
         Makes the first cluster key if need be. Raises InvalidError when the directory has entries;
@@ -86,7 +87,7 @@ class ShareKeyService:
             self._make_cluster_key()
         await self._spread()
         await self._exclusive.recall_all()  # a holder would go on with plain bytes
-        self._machine.change(lambda view: decide_encrypt(view, decide(view), self._new_key))
+        return self._machine.change(lambda view: decide_encrypt(view, decide(view), self._new_key))
 
     def _new_key(self, number: int) -> bytes:
         """A random share key with this number, wrapped."""

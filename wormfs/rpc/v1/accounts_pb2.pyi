@@ -150,6 +150,28 @@ class LogInReply(_message.Message):
     login: Login
     def __init__(self, secret: _Optional[str] = ..., login: _Optional[_Union[Login, _Mapping]] = ...) -> None: ...
 
+class SignUpRequest(_message.Message):
+    __slots__ = ("name", "password", "invitation", "address")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PASSWORD_FIELD_NUMBER: _ClassVar[int]
+    INVITATION_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    password: str
+    invitation: str
+    address: str
+    def __init__(self, name: _Optional[str] = ..., password: _Optional[str] = ..., invitation: _Optional[str] = ..., address: _Optional[str] = ...) -> None: ...
+
+class SignUpReply(_message.Message):
+    __slots__ = ("name", "share", "quota_bytes")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    share: str
+    quota_bytes: int
+    def __init__(self, name: _Optional[str] = ..., share: _Optional[str] = ..., quota_bytes: _Optional[int] = ...) -> None: ...
+
 class FindLoginRequest(_message.Message):
     __slots__ = ("secret_hash",)
     SECRET_HASH_FIELD_NUMBER: _ClassVar[int]

@@ -91,6 +91,11 @@ class AccountsStub:
                 request_serializer=wormfs_dot_v1_dot_accounts__pb2.FindLoginRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_accounts__pb2.Login.FromString,
                 _registered_method=True)
+        self.SignUp = channel.unary_unary(
+                '/wormfs.v1.Accounts/SignUp',
+                request_serializer=wormfs_dot_v1_dot_accounts__pb2.SignUpRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_accounts__pb2.SignUpReply.FromString,
+                _registered_method=True)
 
 
 class AccountsServicer:
@@ -174,6 +179,13 @@ class AccountsServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def SignUp(self, request, context):
+        """only for nodes, which ask for strangers
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_AccountsServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -231,6 +243,11 @@ def add_AccountsServicer_to_server(servicer, server):
                     servicer.FindLogin,
                     request_deserializer=wormfs_dot_v1_dot_accounts__pb2.FindLoginRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_accounts__pb2.Login.SerializeToString,
+            ),
+            'SignUp': grpc.unary_unary_rpc_method_handler(
+                    servicer.SignUp,
+                    request_deserializer=wormfs_dot_v1_dot_accounts__pb2.SignUpRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_accounts__pb2.SignUpReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -531,6 +548,33 @@ class Accounts:
             '/wormfs.v1.Accounts/FindLogin',
             wormfs_dot_v1_dot_accounts__pb2.FindLoginRequest.SerializeToString,
             wormfs_dot_v1_dot_accounts__pb2.Login.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SignUp(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Accounts/SignUp',
+            wormfs_dot_v1_dot_accounts__pb2.SignUpRequest.SerializeToString,
+            wormfs_dot_v1_dot_accounts__pb2.SignUpReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -20,6 +20,7 @@ ACCOUNTS_LIST_LOGINS = Method("wormfs.v1.Accounts/ListLogins", accounts_pb2.List
 ACCOUNTS_END_LOGINS = Method("wormfs.v1.Accounts/EndLogins", accounts_pb2.EndLoginsRequest, accounts_pb2.ListLoginsReply)
 ACCOUNTS_LOG_IN = Method("wormfs.v1.Accounts/LogIn", accounts_pb2.LogInRequest, accounts_pb2.LogInReply)
 ACCOUNTS_FIND_LOGIN = Method("wormfs.v1.Accounts/FindLogin", accounts_pb2.FindLoginRequest, accounts_pb2.Login)
+ACCOUNTS_SIGN_UP = Method("wormfs.v1.Accounts/SignUp", accounts_pb2.SignUpRequest, accounts_pb2.SignUpReply)
 CHUNKS_PUT_CHUNK = Method("wormfs.v1.Chunks/PutChunk", chunk_pb2.PutChunkRequest, chunk_pb2.PutChunkReply)
 CHUNKS_GET_CHUNK = Method("wormfs.v1.Chunks/GetChunk", chunk_pb2.GetChunkRequest, chunk_pb2.GetChunkReply)
 CHUNKS_DELETE_CHUNKS = Method("wormfs.v1.Chunks/DeleteChunks", chunk_pb2.DeleteChunksRequest, chunk_pb2.DeleteChunksReply)
