@@ -10,9 +10,11 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, expect
 
-from tests.admin_site import Site, cut_power, ok, reconfigure
+from tests.admin_site import PASSWORD, Site, cut_power, ok, put, reconfigure
 from tests.harness import Cluster
+from tests.hosting.hosted_site import hosted_site
 from tests.web.tab import Tab, open_tab
+from wormfs.hosting.ledger import CREDIT_UNITS
 
 ROOT = Path(__file__).parents[2]
 FOLDER = ROOT / "docs" / "screenshots"
@@ -113,3 +115,34 @@ def test_make_screenshots(browser: Browser, short_folder: Callable[[], Path]) ->
                 while_degraded(tab)
     finally:
         cluster.tear_down()
+
+
+@pytest.mark.timeout(900)
+def test_make_screenshots_of_credits(browser: Browser, short_folder: Callable[[], Path]) -> None:
+    """A month passes in a minute and a half, so all statements have today's date."""
+    settings = {"hosting.hour": "0.12s", "hosting.prove_every": "5s", "policy.chunk_size": "1MiB"}
+    owners = ["anna", "anna", "ben", "carla", "dora"]
+    with hosted_site(short_folder(), owners, settings) as site, open_tab(browser, site) as tab:
+        ok(site.admin.put("/shares/private/payer", json={"payer": "anna"}))
+        ok(site.register("emil"))
+        anna, emil = site.owner("anna"), site.logged_in("emil")
+        ok(anna.post("/credits/purchases", json={"units": 5 * CREDIT_UNITS, "request_id": "1"}))
+        ok(emil.post("/credits/purchases", json={"units": CREDIT_UNITS // 2, "request_id": "2"}))
+        for number in range(10):
+            ok(put(emil, f"/emil/film-{number}", os.urandom(32 << 20)))
+            if number % 3 == 0:
+                ok(put(site.admin, f"/private/backup-{number}", os.urandom(16 << 20)))
+            tab.page.wait_for_timeout(5000)
+        wanted = {"to": "ben", "units": CREDIT_UNITS * 3 // 2, "request_id": "3", "note": "for the new disk"}
+        ok(anna.post("/credits/transfers", json=wanted))
+        for chunk in site.hosted.hosts["host/anna/box-2"].chunks()[:2]:
+            chunk.write_bytes(b"")
+        site.hosted.hosts["host/dora/box-5"].kill()
+        tab.page.wait_for_timeout(20_000)
+        tab.go("credits/hosts")
+        shoot(tab, "hosts")
+        tab.button("Log out").click()
+        tab.page.set_viewport_size({"width": 1280, "height": 1180})
+        tab.log_in("anna", PASSWORD)
+        expect(tab.card("Payments")).to_contain_text("ben")
+        shoot(tab, "credits")

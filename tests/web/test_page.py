@@ -75,6 +75,7 @@ def test_every_page_fits_a_phone_and_names_its_controls(tab: Tab) -> None:
         assert not re.findall(r"- (?:button|link|\w+box|progressbar|img)(?! \").*|undefined|NaN", heard), (
             address
         )
+    expect(tab.page.get_by_role("link", name="Credits")).to_have_count(0)  # hosting is off
     tab.button("Switch between dark and light").press("Enter")
     tab.page.reload()
     expect(tab.page.locator("body")).to_have_css("background-color", "rgb(14, 18, 26)")

@@ -1,34 +1,33 @@
 // The frame of the page: login, navigation, and the page that the address names.
-import { api, may, NOBODY, noAnswer, reloadAll, session } from "./core/api.js";
+import { api, hosting, loadHosting, may, NOBODY, noAnswer, reloadAll, session } from "./core/api.js";
 import { connect, live } from "./core/live.js";
 import { html, render, Store, useEffect, useLayoutEffect } from "./core/view.js";
 import { Access } from "./pages/access.js";
 import { Alerts } from "./pages/alerts.js";
+import { Credits } from "./pages/credits.js";
 import { Files } from "./pages/files.js";
 import { Integrity } from "./pages/integrity.js";
+import { Login } from "./pages/login.js";
 import { Nodes } from "./pages/nodes.js";
 import { Overview, verdictOf } from "./pages/overview.js";
 import { Performance } from "./pages/performance.js";
 import { Snapshots } from "./pages/snapshots.js";
 import { UploadList } from "./pages/upload-list.js";
-import { act, closeDialogs, Form, Overlays } from "./ui/dialogs.js";
+import { act, closeDialogs, Overlays } from "./ui/dialogs.js";
 import { Icon } from "./ui/icon.js";
-import { Badge, Button, Empty, Failure, Notice } from "./ui/parts.js";
+import { Badge, Brand, Button, Empty, Failure, Notice } from "./ui/parts.js";
 
 const PAGES = [
   { key: "overview", title: "Overview", needs: "view", view: Overview },
   { key: "nodes", title: "Nodes and disks", needs: "view", view: Nodes },
   { key: "files", title: "Files", needs: "read", view: Files },
+  { key: "credits", title: "Credits", view: Credits },
   { key: "snapshots", title: "Snapshots", needs: "view", view: Snapshots },
   { key: "integrity", title: "Integrity", needs: "view", view: Integrity },
   { key: "performance", title: "Performance", needs: "view", view: Performance },
   { key: "access", title: "Access", needs: "view", view: Access },
   { key: "alerts", title: "Alerts", needs: "view", view: Alerts },
 ];
-const LOGIN_FIELDS = {
-  name: { label: "User", autocomplete: "username", autocapitalize: "none" },
-  password: { label: "Password", type: "password", autocomplete: "current-password" },
-};
 
 function readAddress() {
   try {
@@ -52,27 +51,6 @@ function switchTheme() {
   const usual = matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light";
   localStorage.theme = (localStorage.theme ?? usual) === "dark" ? "light" : "dark";
   document.documentElement.dataset.theme = localStorage.theme;
-}
-
-const Brand = () => html`<span class="brand"><img src="/web/logo.svg" alt="" />WormFS</span>`;
-
-function Login({ ended, problem }) {
-  useLayoutEffect(() => {
-    closeDialogs();
-    document.title = "Log in · WormFS";
-    document.querySelector("input").focus();
-  }, []);
-  const logIn = async (values) => session.set(await api.post("/session", values));
-  return html`
-    <main class="login" tabindex="-1">
-      <div class="card">
-        <h1><${Brand} /></h1>
-        ${ended && html`<${Notice} tone="info" text="Your login has ended. Log in again to go on." />`}
-        <${Failure} problem=${problem} />
-        <${Form} fields=${LOGIN_FIELDS} verb="Log in" run=${logIn} />
-      </div>
-      <p class="muted">No user yet? On a server, run<br /><code>wormfs user add NAME --role admin --user root</code></p>
-    </main>`;
 }
 
 function Sidebar({ pages, current, state }) {
@@ -113,7 +91,8 @@ function Frame() {
   useLayoutEffect(connect, [session.use()]);
   const state = live.use();
   const [key, ...rest] = address.use();
-  const pages = PAGES.filter((page) => may(page.needs));
+  const { enabled } = hosting.use();
+  const pages = PAGES.filter((page) => (page.view === Credits ? enabled : may(page.needs)));
   const page = pages.find((each) => each.key === key) ?? pages[0];
   useEffect(() => void (document.title = `${page?.title ?? "No access"} · WormFS`), [page]);
   return html`
@@ -132,5 +111,6 @@ function App() {
 }
 
 document.documentElement.dataset.theme = localStorage.theme ?? "";
-session.set(await api.get("/session").catch((problem) => ({ ...NOBODY, problem })));
+const [visitor] = await Promise.all([api.get("/session").catch((problem) => ({ ...NOBODY, problem })), loadHosting()]);
+session.set(visitor);
 render(html`<${App} />`, document.getElementById("app"));

@@ -5,6 +5,9 @@ export const NOBODY = { name: "", permissions: [] };
 /** Who is logged in; null until the server has answered. */
 export const session = new Store(null);
 export const may = (permission) => session.value.permissions.includes(permission);
+/** Whether the cluster has credits, and who may register. */
+export const hosting = new Store({ enabled: false, registration: "nobody" });
+export const loadHosting = () => api.get("/hosting").then((found) => hosting.set(found), () => {});
 const changes = new Store(0);
 
 export class Problem extends Error {

@@ -3,6 +3,7 @@
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 const SPANS = [["year", 31556952], ["month", 2629746], ["day", 86400], ["hour", 3600], ["minute", 60]];
 const DATES = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
+const DAYS = new Intl.DateTimeFormat(undefined, { dateStyle: "medium" });
 
 export const number = (value) => Number(value).toLocaleString("en", { maximumFractionDigits: 1 });
 export const counted = (count, one, many = `${one}s`) => `${number(count)} ${+count === 1 ? one : many}`;
@@ -34,4 +35,5 @@ export function date(timeNs) {
   return +timeNs && !isNaN(time) ? DATES.format(time) : "–";
 }
 
+export const day = (timeNs) => DAYS.format(new Date(timeNs / 1e6));
 export const ago = (timeNs) => `${duration(Math.max(0, Date.now() / 1e3 - timeNs / 1e9))} ago`;

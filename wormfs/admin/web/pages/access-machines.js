@@ -7,21 +7,24 @@ import { ask, showToCopy } from "../ui/dialogs.js";
 import { Badge } from "../ui/parts.js";
 import { changeRights, filesText, ListCard, ONE_SHARE, READ_ONLY, Remove, RowButton, VALID } from "./access-parts.js";
 
+const KINDS = { node: "a server", client: "a client", host: "a hosted node" };
 const USUAL_RIGHTS = { role: "viewer", all_files: true, shares: [], revoked_s: 0 }; // as access.proto says
 
 function joinCommand(kind, token) {
   const addresses = live.value.nodes.filter((node) => node.online && !node.owner).slice(0, 3).map((node) => node.addresses.at(-1));
+  if (kind === "host") return `wormfs-node --disk /srv/wormfs --join ${addresses},${token}`;
   if (kind === "node") return `wormfs-node --config /etc/wormfs/node.yaml --join ${addresses},${token}`;
   return `wormfs mount /mnt/wormfs --cluster ${addresses} --join ${token}`;
 }
 
-/** `kind`: node or client. */
+/** `kind`: node, client or host. */
 export function createToken(kind) {
   const { 31536000: _year, ...options } = VALID.options;
   const limits = kind === "client" ? { share: ONE_SHARE, read_only: READ_ONLY } : {};
-  ask(kind === "node" ? "Add a server" : "Add a client", {
+  const owner = kind === "host" ? { owner: { label: "Owner", hint: "The user who earns the credits." } } : {};
+  ask(`Add ${KINDS[kind]}`, {
     text: "A join token lets one machine into the cluster.",
-    fields: { valid_s: { ...VALID, options, value: 86400 }, ...limits },
+    fields: { ...owner, valid_s: { ...VALID, options, value: 86400 }, ...limits },
     verb: "Create the token",
     async run(values) {
       const { text } = await api.post("/tokens", { kind, ...values });
@@ -41,19 +44,20 @@ async function loadMachines() {
     ...USUAL_RIGHTS,
     ...rights.find(({ identity }) => identity === each.identity),
     ...each,
+    isHosted: each.identity.startsWith("host/"),
     isServer: each.identity.startsWith("node/"),
   }));
 }
 
 const MACHINES = {
   Identity: (each) => html`<b>${each.identity}</b> ${each.revoked_s > 0 && html`<${Badge} tone="bad">revoked<//>`}`,
-  Role: (each) => (each.isServer ? "server" : each.role),
-  Files: filesText,
+  Role: (each) => (each.isServer ? "server" : each.isHosted ? "hosted node" : each.role),
+  Files: (each) => (each.isHosted ? "none" : filesText(each)),
   "Certificate ends": (each) => date(each.until_ns),
 };
 const TOKENS = {
   Number: (token) => html`<code>${token.number}</code>`,
-  For: (token) => (token.kind === "node" ? "a server" : "a client"),
+  For: (token) => KINDS[token.kind],
   State: (token) => html`<${Badge} tone=${tokenState(token) === "unused" ? "good" : ""}>${tokenState(token)}<//>`,
   "Good until": (token) => date(token.until_ns),
 };
@@ -62,7 +66,7 @@ function machineActions(machine) {
   const { identity, isServer } = machine;
   const rotate = isServer ? " A server has the key of the authority: run `wormfs security rotate`, too." : "";
   return !+machine.revoked_s && html`
-    ${!isServer && html`<${RowButton} verb="Rights" of="of ${identity}" onClick=${() => changeRights(machine)} />`}
+    ${!isServer && !machine.isHosted && html`<${RowButton} verb="Rights" of="of ${identity}" onClick=${() => changeRights(machine)} />`}
     <${Remove} verb="Revoke" of=${identity} path="/identities/${identity}"
       text="Its connections end at once, and its unsaved bytes are lost.${rotate}" />`;
 }

@@ -2,7 +2,7 @@
 import { ago, bytes, counted, duration, number, policyText } from "../core/format.js";
 import { html } from "../core/view.js";
 import { Icon } from "../ui/icon.js";
-import { Button, Card, Facts, Notice, Page, Sentence, SpaceMeter } from "../ui/parts.js";
+import { Button, Card, Facts, Figure, Notice, Page, Sentence, SpaceMeter } from "../ui/parts.js";
 import { Job, RepairNow } from "./integrity.js";
 import { serversOf } from "./nodes.js";
 
@@ -30,9 +30,6 @@ function Verdict({ state }) {
       <div><h2>${title}</h2><p><${Sentence} text=${text} /></p></div>
     </section>`;
 }
-
-const Figure = ({ name, value, children }) => html`
-  <div class="card figure"><h2>${name}</h2><p class="value">${value}</p><p class="muted">${children}</p></div>`;
 
 function Figures({ status, nodes, disks }) {
   const online = nodes.filter((node) => node.online).length;

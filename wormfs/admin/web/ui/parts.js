@@ -56,6 +56,10 @@ export const Card = ({ title, hint, actions, children }) => html`
     ${children}
   </section>`;
 
+export const Figure = ({ name, value, children }) => html`
+  <div class="card figure"><h2>${name}</h2><p class="value">${value}</p><p class="muted">${children}</p></div>`;
+
+export const Brand = () => html`<span class="brand"><img src="/web/logo.svg" alt="" />WormFS</span>`;
 export const Badge = ({ tone = "", children }) => html`<span class="badge ${tone}">${children}</span>`;
 export const Empty = ({ children }) => html`<p class="empty">${children}</p>`;
 
@@ -76,20 +80,24 @@ export const Facts = ({ of }) => html`
       .map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}
   </dl>`;
 
-/** `columns`: each heading with the function that makes its cell. `actions`: makes a row's buttons. */
-export function Table({ label, rows, columns, actions, empty }) {
+/**
+ * `columns`: each heading with the function that makes its cell. `actions`: makes a row's buttons.
+ * `figures`: the headings of columns with numbers.
+ */
+export function Table({ label, rows, columns, actions, empty, figures = [] }) {
+  const kindOf = (name) => (figures.includes(name) ? "number" : undefined);
   if (!rows.length) return html`<${Empty}>${empty}<//>`;
   return html`
     <div class="scrolls" tabindex="0" role="group" aria-label=${label}>
       <table aria-label=${label}>
         <thead><tr>
-          ${Object.keys(columns).map((name) => html`<th scope="col">${name}</th>`)}
+          ${Object.keys(columns).map((name) => html`<th scope="col" class=${kindOf(name)}>${name}</th>`)}
           ${actions && html`<th scope="col"><span class="unseen">Actions</span></th>`}
         </tr></thead>
         <tbody>
           ${rows.map((row) => html`
             <tr>
-              ${Object.values(columns).map((cell) => html`<td>${cell(row)}</td>`)}
+              ${Object.entries(columns).map(([name, cell]) => html`<td class=${kindOf(name)}>${cell(row)}</td>`)}
               ${actions && html`<td class="actions">${actions(row)}</td>`}
             </tr>`)}
         </tbody>
