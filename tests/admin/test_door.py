@@ -38,7 +38,8 @@ def test_every_route_refuses_strangers_and_users_without_rights(site: Site) -> N
         for verb, route in verbs.items() if path not in OPEN else ():
             content = route.get("requestBody", {}).get("content", {}).get("application/json")
             body = content and BODIES.get(path, content["schema"].get("examples", [{}])[0])
-            is_own = path.startswith("/credits") and path != "/credits/gifts"  # allowed, but hosting is off
+            # Users may call these, but hosting is off.
+            is_own = path == "/hosts" or (path.startswith("/credits") and path != "/credits/gifts")
             for client, status in ((site.stranger, 401), (nobody, 400 if is_own else 403)):
                 refused(
                     client.request(verb, path, json=body, params={"path": "/x", "sha256": "0" * 64}), status
