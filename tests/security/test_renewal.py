@@ -93,6 +93,8 @@ def test_who_was_shut_out_needs_a_new_token(node: ClosedNode, tmp_path: Path) ->
 def test_the_authority_is_replaced_without_a_pause(node: ClosedNode) -> None:
     awake, asleep = (node.machine(Kind.CLIENT, name) for name in ("awake", "asleep"))
     run_well("security", "rotate", "--cluster", node.local)
+    # Else a restart at this moment would replace the only copy of the new key by the old one.
+    assert len(Credentials(node.folder / "security").trusted()) == 2
     for machine in (awake, asleep):
         run_well("status", "--config", config_of(node, machine))
     server = Credentials(node.folder / "security")

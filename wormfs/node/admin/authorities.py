@@ -49,6 +49,8 @@ async def rotate(cluster: Cluster, _: Principal, request: pb.RotateRequest) -> p
         new = Authority.form(credentials.identity.cluster_id, datetime.datetime.now(datetime.UTC), authority)
         # If this node fails before it has saved the key, the old authority still serves.
         await _trust(cluster.machine, [new.certificate_pem, *trusted])
+        # First this: a node that starts replaces the key of an authority that it does not trust yet.
+        credentials.trust(b"".join([new.certificate_pem, *trusted]))
         credentials.keep_authority(new)
         log.warning("the cluster has a new authority; machines get new certificates within minutes")
     cluster.access.take(cluster.machine.cluster.access)
