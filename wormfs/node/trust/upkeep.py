@@ -38,8 +38,9 @@ log = logging.getLogger(__name__)
 class IdentityUpkeep:
     """Looks after the identity of this process, if it has one."""
 
-    def __init__(self, config: NodeConfig, seeds: Sequence[str] = ()) -> None:
-        """`seeds`: addresses where a cluster map can be had, while the node runs."""
+    def __init__(self, config: NodeConfig, seeds: Sequence[str] = (), known: Callable[[], cluster_pb2.ClusterMap] = cluster_pb2.ClusterMap) -> None:
+        """`seeds`: addresses where a cluster map can be had, while the node runs. `known`: a map without them."""
+        self._known = known
         self._config = config
         self._seeds = seeds
 
@@ -88,7 +89,7 @@ class IdentityUpkeep:
 
     async def _others(self) -> list[str]:
         """Addresses of other nodes: as configured, and as the cluster map has them."""
-        configured, found = enrollment_addresses(self._config), cluster_pb2.ClusterMap()
+        configured, found = enrollment_addresses(self._config), self._known()
         with suppress(WormError):
             async with open_connection(self._seeds, timeout_s=TIMEOUT_S) as connection:
                 request = cluster_pb2.GetClusterMapRequest()
