@@ -38,8 +38,13 @@ log = logging.getLogger(__name__)
 class IdentityUpkeep:
     """Looks after the identity of this process, if it has one."""
 
-    def __init__(self, config: NodeConfig, seeds: Sequence[str] = (), known: Callable[[], cluster_pb2.ClusterMap] = cluster_pb2.ClusterMap) -> None:
-        """`seeds`: addresses where a cluster map can be had, while the node runs. `known`: a map without them."""
+    def __init__(
+        self,
+        config: NodeConfig,
+        seeds: Sequence[str] = (),
+        known: Callable[[], cluster_pb2.ClusterMap] = cluster_pb2.ClusterMap,
+    ) -> None:
+        """`seeds`: addresses where a cluster map can be had, while the node runs. `known`: else this map."""
         self._known = known
         self._config = config
         self._seeds = seeds

@@ -18,6 +18,7 @@ from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.hosts import is_allowed
 from wormfs.core.identities import owner_of
 from wormfs.core.limits import ROOT_INODE
+from wormfs.core.wording import counted
 from wormfs.hosting.ledger import CREDIT_UNITS
 from wormfs.node.master_contact import MasterContact
 from wormfs.rpc import methods as m
@@ -150,7 +151,7 @@ class Story:
     def _cheated(self, day: int, what: str, count: int) -> None:
         self.outcome.cheated_chunks += count
         if count:
-            self._note(day, f"{what} {count} chunks")
+            self._note(day, f"{what} {counted(count, 'chunk')}")
 
     def _note(self, day: int, what: str) -> None:
         self.outcome.diary.append(f"day {day:3}: {what}")
