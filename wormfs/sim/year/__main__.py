@@ -15,6 +15,7 @@ def _print(outcome: Outcome) -> None:
         print(f"{account:14}{units:>14,} units  {about.get(account, '')}".rstrip())
     print(f"{'sum':14}{sum(outcome.balances.values()):>14,} units, after {outcome.hours:,} hours\n")
     print("proofs of chunks:", ", ".join(f"{count:,} {name}" for name, count in outcome.proofs.items()))
+    print(f"a chunk was proved every {outcome.proved_every_hours:.1f} hours on average")
     print(
         f"{outcome.cheated_chunks} chunks were deleted or forged; {outcome.read_bytes:,} bytes were read back"
     )

@@ -18,6 +18,7 @@ from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.hosts import is_allowed
 from wormfs.core.identities import owner_of
 from wormfs.core.limits import ROOT_INODE
+from wormfs.core.sealing import sealed_length_bytes
 from wormfs.core.wording import counted
 from wormfs.hosting.ledger import CREDIT_UNITS
 from wormfs.node.master_contact import MasterContact
@@ -54,6 +55,8 @@ class Outcome:
     proofs: Counter[str] = field(default_factory=Counter)
     """By verdict."""
     hours: int = 0
+    proved_every_hours: float = 0.0
+    """On average, for a chunk of an honest owner."""
     read_bytes: int = 0
     cheated_chunks: int = 0
 
@@ -212,6 +215,13 @@ class Story:
         earned = {owner: outcome.balances.get(f"user/{owner}", 0) for owner in OWNERS}
         if max(earned[each] for each in CHEATS) >= min(earned[each] for each in HONEST):
             outcome.problems.append(f"a cheat has earned as much as an honest owner: {earned}")
+        passed = sum(
+            day.passed for owner, day in self._days_seen.values() if owner.removeprefix("user/") in HONEST
+        )
+        chunk_hours = sum(earned[each] for each in HONEST) * 1024 / sealed_length_bytes(CHUNK_BYTES)
+        outcome.proved_every_hours = chunk_hours / max(1, passed)
+        if outcome.proved_every_hours > 4:
+            outcome.problems.append(f"a chunk was proved every {outcome.proved_every_hours:.1f} hours only")
         for account, units in outcome.balances.items():
             days = (await self._ask(m.STORAGECREDITS_LIST_STATEMENTS, account=account, days=400)).statements
             if days and (days[-1].opening_units, sum(line.units for day in days for line in day.lines)) != (
