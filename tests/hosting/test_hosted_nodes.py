@@ -3,6 +3,7 @@
 import random
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from tests.hosting.hosted_cluster import HostedCluster, HostedNode, hosted_clust
 from tests.security.by_hand import connected
 from tests.security.closed_node import closed_node
 from tests.unit.node.chunk_damage import flip
+from wormfs.codec.chunk_format import HEADER_BYTES
 from wormfs.core.capabilities import issue
 from wormfs.core.errors import CapabilityError, InvalidError, RefusedError, UnavailableError, WormError
 from wormfs.core.identities import Kind, owner_of
@@ -47,6 +49,17 @@ def carl(cluster: HostedCluster) -> HostedNode:
 def owners_of(cluster: HostedCluster, path: str) -> list[Counter[str]]:
     """How many chunks each owner has of each stripe; the server's count for ""."""
     return [Counter(owner_of(place.node) for place in stripe) for stripe in cluster.places(path)]
+
+
+def chunks_of(cluster: HostedCluster, path: str) -> dict[tuple[tuple[int, int], str], bytes]:
+    """The bytes of each chunk, by its stripe, index and owner. Empty if repair has just removed the chunk."""
+    found = {}
+    for number, stripe in enumerate(cluster.places(path)):
+        for index, place in enumerate(stripe):
+            found[(number, index), owner_of(place.node)] = b""
+            with suppress(FileNotFoundError):
+                found[(number, index), owner_of(place.node)] = place.file.read_bytes()[HEADER_BYTES:]
+    return found
 
 
 def test_hosts_get_encrypted_chunks_only_and_no_owner_more_than_m(cluster: HostedCluster) -> None:
@@ -156,6 +169,7 @@ async def test_a_host_gets_no_chunk_from_other_nodes(cluster: HostedCluster) -> 
 
 def test_readers_and_repair_see_through_forged_chunks(cluster: HostedCluster) -> None:
     """Bert forges his chunks together with their checksums, and Carl's node is lost."""
+    written = chunks_of(cluster, "/private/file")
     for stripe in cluster.places("/private/file"):
         for place in [place for place in stripe if owner_of(place.node) == "user/bert"][:1]:
             flip(place.file, 20_000, fix_checksums=True)
@@ -171,6 +185,11 @@ def test_readers_and_repair_see_through_forged_chunks(cluster: HostedCluster) ->
         lambda: all("user/carl" not in each for each in owners_of(cluster, "/private/file")), "repair", 60
     )
     assert all(each.total() == 6 and each["user/anna"] <= 2 for each in owners_of(cluster, "/private/file"))
+    for (index, owner), data in chunks_of(cluster, "/private/file").items():
+        assert owner == "user/bert" or data in (
+            b"",
+            *(old for (at, _), old in written.items() if at == index),
+        )
     cluster.wormfs("scrub", "--parity")
     wait_until(lambda: "job 1 is done" in cluster.server.log.read_text("utf-8"), "the scrub is done")
     for name in ("host/anna/box-1", "host/anna/box-2", "host/anna/box-3"):

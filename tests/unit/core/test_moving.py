@@ -4,8 +4,8 @@ import pytest
 
 from tests.unit.core.memory_state import STRIPE_BYTES, World
 from wormfs.core.errors import InvalidError, UnavailableError
-from wormfs.core.moving import Move, decide_begin_copies, decide_move_chunks
-from wormfs.core.records import GarbageChunk, Stripe
+from wormfs.core.moving import Move, decide_adopt_chunks, decide_begin_copies, decide_move_chunks
+from wormfs.core.records import DiskRecord, GarbageChunk, NodeRecord, Stripe
 from wormfs.core.state import Decision
 from wormfs.core.writing import (
     Placement,
@@ -111,3 +111,13 @@ def test_nothing_happens_when_the_chunk_is_elsewhere_or_the_stripe_is_gone() -> 
     )
     world.stripe_id += 1
     assert world.move(Move(0, 1, 7)).events == ()
+
+
+def test_no_chunk_of_a_plain_stripe_moves_to_a_hosted_disk() -> None:
+    world = Moving()
+    world.state.cluster.put_node(NodeRecord(2, "host/anna/box", (), "", ""))
+    world.state.cluster.put_disk(DiskRecord(7, "uuid", 2, "/disk"))
+    with pytest.raises(InvalidError, match="one host may not"):
+        decide_adopt_chunks(
+            world.state, inode=world.inode, index=0, stripe_id=world.stripe_id, moves=[Move(0, 1, 7)]
+        )

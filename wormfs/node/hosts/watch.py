@@ -59,6 +59,7 @@ class HostWatch:
         self.history = History(machine, nodes)
         self._prover = Prover(machine, nodes, links, repair, self.history, random)
         self._stripe_count = 0
+        self._turn_s = trio.current_time()  # when the next proofs are due
         self._saved = trio.Event()
         self.chunk_bytes: Mapping[int, int] = {}
         """By hosted disk, as counted in the last hour."""
@@ -145,7 +146,7 @@ class HostWatch:
         """One round, from the place where the last master has left it."""
         history, slots = self.history, trio.Semaphore(REQUESTS_AT_ONCE)
         after = history.progress[1:] if history.progress.inode else None
-        turn_s, seen = trio.current_time(), 0
+        seen = 0
         failure: WormError | None = None
         async with trio.open_nursery() as nursery:
             try:
@@ -159,19 +160,24 @@ class HostWatch:
                         history.progress = history.progress._replace(
                             inode=last.inode, stripe_index=last.stripe.index
                         )
-                        turn_s += self._pause_s(len(batch) / max(self._stripe_count, seen))
-                        await trio.sleep_until(turn_s)
+                        await self._pause(len(batch) / max(self._stripe_count, seen))
             except WormError as error:  # raised behind the nursery, which would wrap it in a group
                 failure = error
         if failure is not None:
             raise failure
         history.progress = history.progress._replace(inode=0, stripe_index=0)
         if not seen and after is None:
-            await trio.sleep(self._pause_s(1))
+            await self._pause(1)
 
-    def _pause_s(self, share: float) -> float:
-        """The time for this share of a round. It is random, or a cheat would be offline for each proof."""
-        return self._config.prove_every_s * PACE * share * 2 * self._random.random()
+    async def _pause(self, share: float) -> None:
+        """Let this share of a round pass. Delays are made up for, but by one round at most.
+
+        The time is random, or a cheat would be offline for each proof.
+        """
+        round_s = self._config.prove_every_s * PACE
+        self._turn_s = max(self._turn_s, trio.current_time() - round_s)
+        self._turn_s += round_s * share * 2 * self._random.random()
+        await trio.sleep_until(self._turn_s)
 
     async def _prove(self, batch: list[FileStripe], slots: trio.Semaphore) -> None:
         opened_share = self._config.read_per_round_bytes / max(1, sum(self.chunk_bytes.values()))
