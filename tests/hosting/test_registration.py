@@ -1,6 +1,7 @@
 """Strangers register over HTTP, and the example program does so against a cluster with hosted nodes."""
 
 import hashlib
+import json
 import os
 import random
 import subprocess
@@ -15,7 +16,7 @@ import pytest
 from tests.admin_site import PASSWORD, Site, cut_power, get, mkdir, names, ok, put, reconfigure, refused
 from tests.conftest import ClusterFactory
 from tests.etcd_members import free_ports
-from tests.harness import run_well, wait_until
+from tests.harness import Cluster, run, run_well, wait_until
 from tests.hosting.hosted_site import INVITATION, HostedSite, hosted_site
 from wormfs.core.errors import TooManyAttemptsError
 from wormfs.hosting.sign_up import Limit
@@ -46,17 +47,25 @@ def everything(site: Site) -> list[Any]:
     ]
 
 
+def wait_all_online(cluster: Cluster) -> None:
+    def are_online() -> bool:
+        shown = json.loads(run("status", "--json", "--config", cluster.config).stdout or "{}")
+        return bool(shown) and all(node["online"] for node in shown["nodes"])
+
+    wait_until(are_online, "all nodes have registered with the master", 60)
+
+
 def test_the_example_registers_stores_and_pays_and_hosts_earn(site: HostedSite, tmp_path: Path) -> None:
     data = random.Random(1).randbytes(5 * STRIPE_BYTES)
     (tmp_path / "film").write_bytes(data)
 
-    def run(password: str) -> subprocess.CompletedProcess[str]:
+    def example(password: str) -> subprocess.CompletedProcess[str]:
         command = [sys.executable, "-I", "-S", str(EXAMPLE), site.url, "anna", str(tmp_path / "film")]
         command += ["--ca", str(site.authority), "--part-size", str(2 * STRIPE_BYTES)]
         secrets = {"PASSWORD": password, "INVITATION": INVITATION}
         return subprocess.run(command, env=secrets, capture_output=True, text=True, check=False, timeout=90)
 
-    done = run(PASSWORD)
+    done = example(PASSWORD)
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout.splitlines()[:3] == [
         "registered anna, with the encrypted share anna",
@@ -81,8 +90,8 @@ def test_the_example_registers_stores_and_pays_and_hosts_earn(site: HostedSite, 
         return [each["account"] for each in balances if each["disks"] and int(each["units"]) > 0]
 
     wait_until(lambda: bool(earners()), "a host earns")
-    assert run(PASSWORD).stdout.startswith("the name anna exists already\nuploaded")
-    thief = run("another password")
+    assert example(PASSWORD).stdout.startswith("the name anna exists already\nuploaded")
+    thief = example("another password")
     assert (thief.returncode, thief.stderr.count("\n")) == (1, 1)
     assert "the name or the password is wrong" in thief.stderr
     site.hosted.wormfs("fsck")
@@ -180,6 +189,7 @@ def test_the_masters_setting_decides_and_mounts_see_a_new_share_at_once(cluster:
         for site in (first, second):
             assert "nobody can register here" in refused(site.stranger.post("/register", json=wanted), 403)
         reconfigure(made, 1, hosting=hosting)
+        wait_all_online(made)
         mount = made.mount()
         (mount / "users").mkdir()
         (mount / "users" / "ben").touch()
@@ -197,6 +207,7 @@ def test_the_masters_setting_decides_and_mounts_see_a_new_share_at_once(cluster:
         made.unmount(mount)
         made.stop(1, kill=True)
         made.start(1)
+        wait_all_online(made)
         wait_until(lambda: second.stranger.post("/session", json=wanted).is_success, "anna logs in")
         assert ok(get(second.stranger, "/anna/hello")) == b"hello" * 50_000
     run_well("fsck", "--config", made.config)
@@ -211,6 +222,7 @@ def test_accounts_are_whole_or_absent_when_the_master_dies_during_registrations(
     hosting = {"enabled": True, "registration": {"allow": "everybody", "per_address": 100}}
     for node in (1, 2, 3):
         reconfigure(made, node, hosting=hosting, admin={"listen": f"127.0.0.1:{free_ports(1)[0]}"})
+    wait_all_online(made)
     master = made.master()
     with Site(made, master % 3 + 1) as site, ThreadPoolExecutor(4) as pool:
         wanted = [{"name": f"user{number}", "password": PASSWORD} for number in range(12)]
