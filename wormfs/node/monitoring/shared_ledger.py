@@ -9,6 +9,7 @@ from typing import NoReturn
 import trio
 from google.protobuf.message import DecodeError
 
+from wormfs.client.master.search import trusted_nodes
 from wormfs.core.errors import WormError, WrongClusterError
 from wormfs.core.lasting import Lasting
 from wormfs.node.monitoring.ledger import STALE_NS, merged, with_result
@@ -114,7 +115,7 @@ class SharedLedger:
             found = await neighbours.call(neighbours.own, m.CLUSTER_GET_CLUSTER_MAP, request, _MAP_S)
             self.ledger.cluster_name = found.name
             del self.ledger.nodes[:]
-            for node in found.nodes:
+            for node in trusted_nodes(found):
                 self.ledger.nodes.add(name=node.name, addresses=node.addresses, machine_id=node.machine_id)
         neighbours.learn(self.ledger.nodes)
         return found
