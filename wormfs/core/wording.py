@@ -37,6 +37,12 @@ def human_latency(time_s: float) -> str:
     return f"{value:.{1 if value < 9.95 else 0}f} {unit}"
 
 
+def printable(text: str, length_max: int) -> str:
+    """A stranger's text: short, and safe for logs and terminals."""
+    text = text[:length_max]
+    return text if text.isprintable() else "".join(each if each.isprintable() else "?" for each in text)
+
+
 def one_of(names: Sequence[str], word: str = "or") -> str:
     """`a`, `a or b`, `a, b or c`."""
     return f" {word} ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))

@@ -13,6 +13,7 @@ from wormfs.core.capabilities import key_of_host
 from wormfs.core.errors import ConfigError, InvalidError
 from wormfs.core.identities import Kind
 from wormfs.core.rights import AccessTable
+from wormfs.core.wording import printable
 from wormfs.rpc.relayed import VIA, RelayedAddress
 from wormfs.rpc.sockets import TcpAddress, parse_address
 from wormfs.rpc.v1 import cluster_pb2 as pb
@@ -21,7 +22,8 @@ from wormfs.security.authority import hosted_dns_name
 DISKS_MAX = 64
 """Of one hosted node, with those that it had before and that are not forgotten yet."""
 ADDRESSES_MAX = 8
-DAMAGED_MAX = 100
+DAMAGED_MAX = 2
+"""Of one heartbeat. For each the master may read the whole map of a long file. Proofs find the others."""
 SPACE_MAX_BYTES = 1 << 45
 """A disk that claims more counts as this large."""
 _TEXT_MAX = 200
@@ -108,5 +110,4 @@ def _disk(name: str, disk: pb.DiskInfo) -> pb.DiskInfo:
 
 
 def _text(text: str) -> str:
-    """Short, and safe for logs and terminals."""
-    return "".join(each if each.isprintable() else "?" for each in text[:_TEXT_MAX])
+    return printable(text, _TEXT_MAX)

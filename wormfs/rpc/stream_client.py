@@ -22,7 +22,7 @@ import trio
 from google.protobuf.message import DecodeError, Message
 
 from wormfs.core.errors import DeadlineError, ProtocolError, UnavailableError, WormError
-from wormfs.rpc import hops
+from wormfs.rpc import hops, hosted_rules
 from wormfs.rpc.errors_wire import from_reply
 from wormfs.rpc.frames import (
     HELD_BACK,
@@ -407,6 +407,42 @@ class StreamConnection:
             self._wake_at = min((call.deadline for call in self._pending.values()), default=math.inf)
 
 
+class _HostedConnection(StreamConnection):
+    """A connection to a hosted node, which may be hostile: it keeps hosted_rules.py.
+
+    The node gets one frame for each request. A flood of frames would keep the event loop busy.
+    """
+
+    def __init__(self, sock: LinkSocket, address: str, on_push: Callable[[Message], None] | None) -> None:
+        super().__init__(sock, address, on_push)
+        self._link = FrameLink(sock, message_max_bytes=hosted_rules.MESSAGE_MAX_BYTES)
+        self._frame_count = 0
+
+    async def call(
+        self, method: Method[Request, Reply], request: Request, **arguments: Any
+    ) -> CallReply[Reply]:
+        hosted_rules.check_method(method, self.address)
+        try:
+            reply = await super().call(method, request, **arguments)
+        except WormError as error:
+            raise hosted_rules.believed_error(error) from None
+        hosted_rules.trim_reply(request, reply.message)
+        return reply
+
+    def _handle(self, frame: Frame) -> None:
+        self._count(frame)
+        super()._handle(frame)
+
+    async def _receive_with_data(self, frame: Frame) -> None:
+        self._count(frame)
+        await super()._receive_with_data(frame)
+
+    def _count(self, frame: Frame) -> None:
+        self._frame_count += 1
+        if frame.header.kind == KIND_PUSH or self._frame_count >= self._next_id:
+            raise ProtocolError("a hosted node sent a frame that nobody asked for")
+
+
 def _absent(address: UnixAddress | TcpAddress | RelayedAddress) -> bool:
     return isinstance(address, UnixAddress) and not os.path.exists(address.path)
 
@@ -462,7 +498,8 @@ async def connect(
         except OSError as error:
             reasons.append(f"{text}: {reason_of(error)}")
         else:
-            connection = StreamConnection(sock, text, on_push)
+            is_hosted = not isinstance(address, UnixAddress) and address.name
+            connection = (_HostedConnection if is_hosted else StreamConnection)(sock, text, on_push)
             if isinstance(address, TcpAddress) and isinstance(sock, socket.socket):
                 _plain[connection] = 0
             await nursery.start(connection.run)
