@@ -22,7 +22,9 @@ from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
 from wormfs.codec.checksums import block_checksums
 from wormfs.codec.erasure import get_codec
+from wormfs.core.doubts import Doubts
 from wormfs.core.errors import (
+    CapabilityError,
     NoSpaceError,
     RefusedError,
     SessionExpiredError,
@@ -62,6 +64,7 @@ class _Failures:
     messages: list[str] = field(default_factory=list)
     no_space: bool = False
     refused: bool = False
+    hosted: list[int] = field(default_factory=list)  # those of `disks` that are to be doubted
 
 
 class StripeWriter:
@@ -75,6 +78,7 @@ class StripeWriter:
         self._ahead: defaultdict[int, _Ahead] = defaultdict(_Ahead)
         self.window = Window(options.stores_in_flight, options.dirty_bytes, options.straggler_s / 4)
         self._convoy = Convoy(self.window)
+        self._doubts = Doubts()
         self._abandoned: list[int] = []
         self._allocating: defaultdict[int, trio.Lock] = defaultdict(trio.Lock)
 
@@ -132,10 +136,7 @@ class StripeWriter:
             if not failures.disks:
                 return stripe
             self._abandoned.append(stripe.stripe_id)
-            if failures.refused:  # the disks are sound; placements from long ago cannot be used any more
-                self._give_back(inode)
-            else:
-                suspects.update(failures.disks)
+            self._avoid(inode, failures, suspects)
             log.warning(
                 "stripe %d of inode %d is written again%s: %s",
                 stripe.stripe_id,
@@ -148,6 +149,17 @@ class StripeWriter:
                 raise kind(f"a stripe of inode {inode} cannot be written: {failures.messages[0]}")
             await trio.sleep(pause_s)  # the second attempt, on other disks, follows at once
             pause_s = min(2 * pause_s or 0.05, 1.0)
+
+    def _avoid(self, inode: int, failures: _Failures, suspects: set[int]) -> None:
+        """Learn from a failure. Disks that refuse are sound: placements from long ago cannot be used."""
+        for disk in failures.hosted:
+            self._doubts.note(disk, self._owner_of(disk), trio.current_time())
+        suspects.update(failures.hosted if failures.refused else failures.disks)
+        if failures.refused or failures.hosted:
+            self._give_back(inode)
+
+    def _owner_of(self, disk: int) -> str:
+        return self._peers.peer_of_disk(disk).owner if self._peers.knows_disk(disk) else ""
 
     async def _put_compressed(
         self,
@@ -220,7 +232,7 @@ class StripeWriter:
         request = metadata_pb2.AllocateStripesRequest(
             inode=inode,
             count=1 if suspects else ahead.batch,
-            suspect_disks=sorted(suspects),
+            suspect_disks=sorted(suspects | self._doubts.disks(trio.current_time())),
             abandoned=abandoned,
         )
         request.caller.SetInParent()
@@ -273,6 +285,8 @@ class StripeWriter:
             disk = stripe.disks[index]
             self._peers.peer_of_disk(disk).mark_suspect()
             failures.disks.append(disk)
+            if self._owner_of(disk):
+                failures.hosted.append(disk)
             failures.messages.append(f"disk {disk}: {self._options.straggler_s:g} s behind the other disks")
         chunks.clear()
         parity.release()
@@ -308,9 +322,21 @@ class StripeWriter:
             failures.disks.append(disk)
             failures.messages.append(f"disk {disk}: {error.message}")
             failures.no_space = failures.no_space or isinstance(error, NoSpaceError)
-            failures.refused = failures.refused or isinstance(error, RefusedError)
+            is_excused = isinstance(error, CapabilityError) and self._doubts.excuses(trio.current_time())
+            if stripe.seal and self._owner_of(disk) and not is_excused:
+                failures.hosted.append(disk)
+            elif isinstance(error, RefusedError):
+                failures.refused = True
         else:
             failures.waiting.discard(index)
             durable = stripe.k + stripe.m - len(failures.waiting) - len(failures.disks)
-            if durable == stripe.k + 1 and failures.scope is not None:
+            is_enough = durable == stripe.k + 1 or (
+                durable == stripe.k and bool(stripe.seal) and self._waits_for_one_host(stripe, failures)
+            )
+            if is_enough and failures.scope is not None:
                 failures.scope.deadline = trio.current_time() + self._options.straggler_s
+
+    def _waits_for_one_host(self, stripe: types_pb2.Stripe, failures: _Failures) -> bool:
+        """Whether all missing chunks are those of one owner, who then counts as one slow disk."""
+        owners = {self._owner_of(stripe.disks[index]) for index in failures.waiting}
+        return len(owners) == 1 and "" not in owners

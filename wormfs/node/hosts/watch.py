@@ -195,12 +195,13 @@ class HostWatch:
         return {disk for disk in self._nodes.hosted if self.history.reputation(disk).is_shunned}
 
     async def _leave_shunned(self) -> None:
-        """Move their chunks while they can still be read. Without another disk for it, a chunk stays."""
+        """Move their chunks to other disks. Without another disk for it, a chunk stays.
+
+        Also while the disk is offline: repair never gives up a disk that shows itself every few minutes.
+        """
         await self._saved.wait()
         self._saved = trio.Event()
-        shunned = {
-            disk for disk in self._shunned() if self.chunk_bytes.get(disk) and self._nodes.is_online(disk)
-        }
+        shunned = {disk for disk in self._shunned() if self.chunk_bytes.get(disk)}
 
         def tasks_of(page: Page) -> Iterator[Task]:
             leaving = shunned | self._nodes.drained

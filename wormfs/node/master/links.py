@@ -1,6 +1,7 @@
 """Connections from the master to the nodes, by node number, made on demand."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 
 import trio
 
@@ -8,6 +9,9 @@ from wormfs.client.master.peers import Peer, usable_addresses
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NotFoundError
 from wormfs.node.master.nodes import Nodes
+
+SLOW_S = 4.0
+"""A hosted disk that takes longer for one chunk is doubted: it would hold up the repair of all stripes."""
 
 
 class NodeLinks:
@@ -33,6 +37,20 @@ class NodeLinks:
     def has_hosted(self, disks: Iterable[int]) -> bool:
         """Whether one of these disks is a hosted one."""
         return not self._nodes.hosted.keys().isdisjoint(disks)
+
+    @contextmanager
+    def timed(self, disk: int) -> Iterator[None]:
+        """The block reads or writes one chunk on this disk."""
+        began_s = trio.current_time()
+        try:
+            yield
+        finally:
+            if trio.current_time() - began_s > SLOW_S:
+                self._nodes.doubt(disk)
+
+    def doubted(self) -> set[int]:
+        """Hosted disks that were slow a short time ago."""
+        return self._nodes.doubted()
 
     def of_disk(self, disk: int) -> Peer:
         """The peer of the disk's node."""

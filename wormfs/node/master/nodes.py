@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 import trio
 
 from wormfs.client.master.search import trusted_nodes
+from wormfs.core.doubts import Doubts, with_their_owners
 from wormfs.core.errors import InvalidError, NotFoundError, UnavailableError, WrongClusterError
 from wormfs.core.identities import owner_of
 from wormfs.core.placement import FREE_RESERVE_BYTES, DiskView
@@ -92,7 +93,8 @@ class Nodes:
         self._nodes: dict[int, _NodeLife] = {}
         self._disks: dict[int, _DiskLife] = {}
         self._missing: dict[int, dict[str, str]] = {}  # node -> path -> why no disk can be used there
-        self._listeners: list[Callable[[], None]] = []
+        self._listeners: list[tuple[Callable[[], None], Callable[[], None]]] = []
+        self._doubts = Doubts()
         # Grows over restarts too: a client must never take a newer map for an older one.
         self.version = wall_time_ns() // 1_000_000
         self.own_node = 0
@@ -126,11 +128,14 @@ class Nodes:
                 self._disks[disk.number] = _disk_life(disk)
         self.touch()
 
-    def listen(self, changed: Callable[[], None]) -> None:
-        """Call `changed` after every change of the nodes and disks that are online."""
-        self._listeners.append(changed)
+    def listen(self, changed: Callable[[], None], *, by_host: Callable[[], None] | None = None) -> None:
+        """Call `changed` after every change of the nodes and disks that are online.
 
-    def touch(self) -> None:
+        `by_host`: is called instead if only hosted nodes have changed. A host can cause that at any time.
+        """
+        self._listeners.append((changed, by_host or changed))
+
+    def touch(self, *, by_host: bool = False) -> None:
         """Renew the map, and call the listeners."""
         self._renew_map()
         self._learn_nodes()
@@ -138,8 +143,11 @@ class Nodes:
         self._offline_since_s = {
             disk: self._offline_since_s.get(disk, now_s) for disk in self._node_of if not self.is_online(disk)
         }
-        for changed in self._listeners:
-            changed()
+        for listeners in self._listeners:
+            listeners[by_host]()
+
+    def _is_hosted(self, node: int) -> bool:
+        return bool(self.hosted) and bool(owner_of(self._called(node)))
 
     def _learn_nodes(self) -> None:
         self._node_of = {info.number: info.node for info in self._machine.cluster.disks()}
@@ -200,7 +208,7 @@ class Nodes:
         self._learn_nodes()
         self._hear(number, answer.disks, node.version, node.load)
         self._miss(number, {disk.number for disk in answer.disks})
-        self.touch()
+        self.touch(by_host=bool(owner_of(node.name)))
         log.info("%s has joined with %s", node.name, counted(len(answer.disks), "disk"))
         return answer
 
@@ -317,7 +325,7 @@ class Nodes:
             return False  # forgotten while it was cut off; an older master may have reused its number
         version = request.version or life.version  # older programs do not send it
         if self._hear(request.node, request.disks, version, request.load):
-            self.touch()
+            self.touch(by_host=self._is_hosted(request.node))
         return True
 
     def _hear(self, node: int, disks: Iterable[cluster_pb2.DiskInfo], version: str, load: float) -> bool:
@@ -347,21 +355,21 @@ class Nodes:
     def sweep(self) -> None:
         """Suspect silent nodes, and mark them offline when the silence lasts; called a few times a second."""
         now_s = self._clock_s()
-        lost = False
+        lost = []
         for number, life in self._nodes.items():
             silent_s = now_s - life.heard_s
             if not life.online or number == self.own_node:
                 continue
             if silent_s > self._silent_after_s:
                 life.online = life.suspected = False
-                lost = True
+                lost.append(number)
                 log.warning("%s is offline: silent for %g s", self._called(number), self._silent_after_s)
             elif silent_s > self._suspect_after_s and not life.suspected:
                 life.suspected = True
                 self._renew_map()
                 log.info("%s is suspected: silent for %g s", self._called(number), self._suspect_after_s)
         if lost:
-            self.touch()
+            self.touch(by_host=all(map(self._is_hosted, lost)))
 
     def check_lost(self, disk: int) -> None:
         """Raise NotFoundError for an unknown disk, and InvalidError for one that is online."""
@@ -480,13 +488,25 @@ class Nodes:
                 disk.free_bytes = life.free_bytes
         return made
 
+    def doubt(self, disk: int) -> None:
+        """A disk has kept the master waiting. If it is a hosted one, it is suspect for a while."""
+        if disk in self.hosted:
+            self._doubts.note(disk, owner_of(self.hosted[disk]), self._clock_s())
+
+    def doubted(self, suspects: Iterable[int] = ()) -> set[int]:
+        """These suspects, and the hosted disks that are suspect with them or by the master's own doubts."""
+        found = self._doubts.disks(self._clock_s()).union(suspects)
+        if not found:
+            return found
+        return with_their_owners(found, {disk: owner_of(name) for disk, name in self.hosted.items()})
+
     def views(self, suspects: Iterable[int] = (), *, hosted: bool = False) -> list[DiskView]:
         """Every trusted disk, for placement. `hosted`: the hosted ones, too, for encrypted stripes.
 
         Disks of suspected nodes are suspect only while the other disks are enough for whole stripes that are
         as safe: a short delay of one node must not make stripes narrower, or put them on fewer nodes.
         """
-        doubtful = self.drained.union(suspects)
+        doubtful = self.drained.union(self.doubted(suspects))
         made = [
             DiskView(
                 number,

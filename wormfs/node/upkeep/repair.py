@@ -118,10 +118,16 @@ class Repair:
         self.used_policies: Collection[int] = ()
         """Numbers of the policies that stripes were written for."""
         self.round_ended = round_ended
-        nodes.listen(self._note_change)
+        nodes.listen(self._note_change, by_host=self._note_hosted_change)
 
     def _note_change(self) -> None:
         self._changed_s = trio.current_time()
+        self._changed.set()
+
+    def _note_hosted_change(self) -> None:
+        """A host that flaps delays the widening of stripes half of the time at most."""
+        if trio.current_time() >= self._changed_s + 2 * self._settle_s():
+            self._changed_s = trio.current_time()
         self._changed.set()
 
     def note_damaged(self, disk: int, key: ChunkKey, index: int = -1, *, is_forged: bool = False) -> None:
@@ -129,7 +135,7 @@ class Repair:
 
         `index`: the place of its stripe in the file, if that is known. `is_forged`: by a hosted node.
         """
-        if key.stripe_id in self.doubted:
+        if key.stripe_id in self.doubted and disk not in self._nodes.hosted:  # the seal checks such a rebuild
             return
         known = self.damaged.get(key.stripe_id, set())
         if key.index in known or (not known and len(self.damaged) >= DAMAGED_MAX):

@@ -27,11 +27,16 @@ class Routine:
         self._jobs = jobs
         self._changed_s = trio.current_time()
         self._is_judged = False  # whether the current disks were looked at
-        nodes.listen(self._note_change)
+        nodes.listen(self._note_change, by_host=self._note_hosted_change)
 
     def _note_change(self) -> None:
         self._changed_s = trio.current_time()
         self._is_judged = False
+
+    def _note_hosted_change(self) -> None:
+        """A host cannot put off a look that is planned."""
+        if self._is_judged:
+            self._note_change()
 
     async def run(self) -> None:
         """Look once a minute, until cancelled or until this node is no longer master."""
@@ -49,7 +54,8 @@ class Routine:
 
     async def _rebalance(self) -> None:
         """Start a rebalance if disks are uneven; looks once after each change of disks that lasts."""
-        if self._is_judged or trio.current_time() < self._changed_s + SETTLED_S or self._nodes.offline():
+        offline = self._nodes.offline().keys() - self._nodes.hosted.keys()
+        if self._is_judged or trio.current_time() < self._changed_s + SETTLED_S or offline:
             return
         self._is_judged = True
         if await self._jobs.is_unbalanced():

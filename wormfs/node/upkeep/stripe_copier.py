@@ -92,7 +92,9 @@ class StripeCopier:
         have: dict[int, memoryview] = {}
         problems: dict[int, str] = {}
         message = stripe_message(stripe)
-        waiting = readable_chunks(stripe, offline, damaged)
+        doubted = self._links.doubted()
+        last = [index for index, disk in enumerate(stripe.disks) if index in damaged or disk in doubted]
+        waiting = readable_chunks(stripe, offline, last)
         while len(have) < stripe.k:
             batch = waiting[: stripe.k - len(have)]
             del waiting[: len(batch)]
@@ -126,9 +128,11 @@ class StripeCopier:
     ) -> None:
         disk = stripe.disks[index]
         try:
-            answer = await get_chunk(
-                self._links.of_disk(disk), inode, stripe, index, 0, out, timeout_s=READ_TIMEOUT_S, upkeep=True
-            )
+            with self._links.timed(disk):
+                peer = self._links.of_disk(disk)
+                answer = await get_chunk(
+                    peer, inode, stripe, index, 0, out, timeout_s=READ_TIMEOUT_S, upkeep=True
+                )
         except WormError as error:
             problems[index] = error.message
         else:
@@ -172,7 +176,7 @@ class StripeCopier:
         whole = types_pb2.Stripe()
         whole.CopyFrom(new)
         whole.index, whole.length_bytes = old.index, old.length_bytes
-        whole.compressed_bytes = old.compressed_bytes
+        whole.compressed_bytes, whole.seal = old.compressed_bytes, old.seal
         await self._put_all(inode, whole, dict(enumerate(chunks)), stripe_size_bytes)
 
     async def copy(
@@ -187,6 +191,8 @@ class StripeCopier:
 
         Raises TooFewChunksError, PutFailedError.
         """
+        if slow := sorted(self._links.doubted().intersection(move.new_disk for move in moves)):
+            raise PutFailedError(f"stripe {stripe.stripe_id}: disk {slow[0]} was too slow just now", slow)
         message = stripe_message(stripe)
         have: dict[int, memoryview] = {}
         problems: dict[int, str] = {}
@@ -224,18 +230,19 @@ class StripeCopier:
         async def put(index: int, chunk: memoryview) -> None:
             checksums = await trio.to_thread.run_sync(block_checksums, chunk)
             try:
-                reply = await put_chunk(
-                    self._links.of_disk(stripe.disks[index]),
-                    inode,
-                    stripe,
-                    index,
-                    chunk,
-                    checksums,
-                    cluster_id=self._cluster_id,
-                    stripe_size_bytes=stripe_size_bytes,
-                    timeout_s=PUT_TIMEOUT_S,
-                    upkeep=True,
-                )
+                with self._links.timed(stripe.disks[index]):
+                    reply = await put_chunk(
+                        self._links.of_disk(stripe.disks[index]),
+                        inode,
+                        stripe,
+                        index,
+                        chunk,
+                        checksums,
+                        cluster_id=self._cluster_id,
+                        stripe_size_bytes=stripe_size_bytes,
+                        timeout_s=PUT_TIMEOUT_S,
+                        upkeep=True,
+                    )
             except WormError as error:
                 failed[stripe.disks[index]] = error.message
             else:
