@@ -2,7 +2,7 @@
 
 from wormfs.client.master.peers import Peer
 from wormfs.codec.checksums import block_checksums, verify_blocks
-from wormfs.core.errors import ChunkSizeError
+from wormfs.core.errors import ChunkSizeError, RefusedError
 from wormfs.rpc.methods import CHUNKS_GET_CHUNK, CHUNKS_PUT_CHUNK
 from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.v1 import chunk_pb2, types_pb2
@@ -89,8 +89,11 @@ async def put_chunk(
 ) -> chunk_pb2.PutChunkReply:
     """Write a chunk on the disk that the stripe names for it; durable on return.
 
-    Raises what the node raises.
+    Raises what the node raises, and RefusedError for plain bytes and a hosted node: a file may stop being
+    encrypted after its stripe was placed.
     """
+    if peer.owner and not stripe.seal:
+        raise RefusedError(f"stripe {stripe.stripe_id} is not encrypted, so no hosted node may have it")
     request = put_request(inode, stripe, index, cluster_id, stripe_size_bytes)
     request.checksums, request.upkeep = checksums, upkeep
     return (await peer.call(CHUNKS_PUT_CHUNK, request, timeout_s=timeout_s, data=[chunk])).message
