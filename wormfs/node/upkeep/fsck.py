@@ -12,12 +12,13 @@ have them deleted (`collect_unknown`). Chunks that only moved since the backup a
 
 import logging
 import sqlite3
+from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from dataclasses import dataclass, field
 
 import trio
 
-from wormfs.core.errors import ChunkError, NotFoundError, WormError
+from wormfs.core.errors import ChunkError, NotFoundError, ProtocolError, WormError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES, NUMBER_MAX
 from wormfs.core.owners import chunk_key
 from wormfs.core.records import Stripe
@@ -43,6 +44,10 @@ DELETE_TIMEOUT_S = 60.0
 LEFTOVER_PAGE = 500
 NAMES_SHOWN = 3
 PROGRESS_EVERY = 5000
+HOSTED_SPARE_CHUNKS = 20_000
+"""A hosted disk may list two chunks for each stripe of the cluster, and so many more: garbage."""
+HOSTED_LOOKS_S = 60.0
+"""The second looks at the chunks of one hosted node may take so long together."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +91,7 @@ class Fsck:
         self._collect = collect_unknown
         self._checked = 0
         self._total = 0
+        self._looked_s: defaultdict[str, float] = defaultdict(float)  # by hosted node
         self._scratch = sqlite3.connect("", isolation_level=None)  # "": a temporary file
         self._scratch.executescript(
             "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF;"
@@ -123,6 +129,8 @@ class Fsck:
                 yield reply
             async for reply in self._leftovers():
                 yield reply
+            for node in (node for node, took_s in self._looked_s.items() if took_s > HOSTED_LOOKS_S):
+                yield self._problem("unreadable-disk", f"{node} answers too slowly, and is not checked whole")
             await self._find_names()
             for reply in self._unreadable():
                 yield reply
@@ -138,7 +146,11 @@ class Fsck:
     async def _list(self, disk: int) -> AsyncIterator[cluster_pb2.FsckReply]:
         after = b""
         limit = VERIFY_PAGE if self._verify else LIST_PAGE
+        pages_left = (2 * self._machine.counts().stripes + HOSTED_SPARE_CHUNKS) // limit
         while True:
+            pages_left -= 1
+            if pages_left < 0 and disk in self._nodes.hosted:
+                raise ProtocolError("its list is too long: run fsck again when its garbage is collected")
             request = chunk_pb2.ListChunksRequest(disk=disk, after=after, limit=limit, verify=self._verify)
             reply = await self._links.of_disk(disk).call(
                 CHUNKS_LIST_CHUNKS, request, timeout_s=LIST_TIMEOUT_S
@@ -153,6 +165,7 @@ class Fsck:
                 rows.append((key.stripe_id, disk, key.index, key.file, bool(info.problem)))
                 if info.problem:
                     self._found_damaged(disk, key)
+                    await trio.lowlevel.checkpoint()  # that may have read the whole map of a long file
                     yield self._problem("damaged-chunk", f"disk {disk}: {info.problem}")
             self._scratch.executemany(
                 "INSERT OR IGNORE INTO found (stripe_id, disk, chunk, file, damaged) VALUES (?, ?, ?, ?, ?)",
@@ -176,8 +189,8 @@ class Fsck:
             for each in (each for each in page if each.stripe.stripe_id <= newest):
                 found = self._scratch.execute(query, (each.stripe.stripe_id,)).fetchall()
                 missing = {index for index, _ in set(enumerate(each.stripe.disks)).difference(found)}
-                for index, disk in found:
-                    count += index in missing and await moved.adopt(each, index, disk)
+                places = [(index, disk) for index, disk in found if index in missing]
+                count += await moved.adopt_all(each, places)
         return count
 
     async def _compare(self, listed: set[int]) -> AsyncIterator[cluster_pb2.FsckReply]:
@@ -412,6 +425,10 @@ class Fsck:
         request = chunk_pb2.GetChunkRequest(
             disk=place.disk, chunk=id_from(place.key), length_bytes=length_bytes
         )
+        host, began_s = self._nodes.hosted.get(place.disk), trio.current_time()
+        if host is not None and self._looked_s[host] > HOSTED_LOOKS_S:
+            await trio.lowlevel.checkpoint()
+            return None
         buffer = memoryview(bytearray(max(length_bytes, CHECKSUM_BLOCK_BYTES)))
         try:
             await self._links.of_disk(place.disk).call(
@@ -421,4 +438,7 @@ class Fsck:
             return error
         except WormError as error:
             log.info("fsck could not look again at %s: %s", place, error.message)
+        finally:
+            if host is not None:
+                self._looked_s[host] += trio.current_time() - began_s
         return None

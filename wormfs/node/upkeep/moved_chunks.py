@@ -1,10 +1,12 @@
 """After a restore: lets files use chunks that a rebalance, a drain or repair moved after the backup.
 
 A moved chunk keeps its name, and no name ever has two contents. So a sound chunk with the right name is the
-right chunk, on whichever disk fsck finds it.
+right chunk, on whichever disk fsck finds it. But a host can claim any chunk, and the true one would then be
+collected. So a chunk on a hosted disk must pass the stripe's seal.
 """
 
 import logging
+from collections.abc import Sequence
 
 from wormfs.core.errors import WormError
 from wormfs.core.owners import chunk_key
@@ -13,6 +15,7 @@ from wormfs.metadata.master.machine import Machine
 from wormfs.node.chunks.service import id_from
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.service import MasterService
+from wormfs.node.upkeep.stripe_copier import StripeCopier
 from wormfs.rpc.methods import CHUNKS_CHECK_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2, metadata_pb2
 
@@ -28,7 +31,39 @@ class MovedChunks:
         self._master = master
         self._links = links
 
-    async def adopt(self, each: FileStripe, index: int, disk: int) -> bool:
+    async def adopt_all(self, each: FileStripe, places: Sequence[tuple[int, int]]) -> int:
+        """`places`: index and disk of chunks that are listed elsewhere than the stripe says.
+
+        Returns how many were adopted.
+        """
+        count = 0
+        taken: dict[int, int] = {}
+        for index, disk in sorted(places, key=lambda place: self._links.has_hosted(place[1:])):
+            if index in taken:
+                continue
+            if self._links.has_hosted([disk]) and not await self._is_true(
+                each, index, dict(places) | taken | {index: disk}
+            ):
+                continue
+            if await self._adopt(each, index, disk):
+                count, taken[index] = count + 1, disk
+        return count
+
+    async def _is_true(self, each: FileStripe, index: int, moved: dict[int, int]) -> bool:
+        """`moved`: by index, the disks where chunks may be now."""
+        inode, stripe = each
+        if not stripe.seal:
+            return False
+        disks = tuple(moved.get(at, disk) for at, disk in enumerate(stripe.disks))
+        copier = StripeCopier(self._links, self._machine.cluster.id, self._master.share_keys.key)
+        try:
+            found = await copier.read_true(inode, stripe._replace(disks=disks), ())
+        except WormError as error:
+            log.info("a chunk on disk %d is not adopted: %s", moved[index], error.message)
+            return False
+        return index not in (*found.forged, *found.unread)
+
+    async def _adopt(self, each: FileStripe, index: int, disk: int) -> bool:
         """Have a stripe use its chunk `index` on `disk`, if every byte there is sound. True: done."""
         inode, stripe = each
         if self._machine.read(lambda state: state.garbage.has(disk, stripe.stripe_id)):

@@ -87,7 +87,12 @@ class ParityCheck:
             (buffer.release if len(have) == width else buffer.disown)()
         if misfits != () and self._links.has_hosted(stripe.disks):  # two hosts can make a third look wrong
             misfits = await self._forged(each)
-        deleted = [index for index in misfits or () if await self._delete(each, index)]
+        deleted = [
+            index
+            for index in misfits or ()
+            # A host may keep its chunk: the seal shows everybody that it is forged.
+            if await self._delete(each, index) or self._links.has_hosted([stripe.disks[index]])
+        ]
         found.bad.update(dict.fromkeys(deleted, MISFIT))
         contradicts = misfits is None or len(deleted) < len(misfits)
         return found._replace(
