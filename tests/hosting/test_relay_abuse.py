@@ -15,7 +15,13 @@ from tests.waiting import until
 from wormfs.client.joining import Joiner, join
 from wormfs.client.master.peers import Peer
 from wormfs.client.options import ClientOptions
-from wormfs.core.errors import BusyError, InvalidError, ProtocolError, RefusedError, UnavailableError
+from wormfs.core.errors import (
+    BusyError,
+    InvalidError,
+    NotFoundError,
+    RefusedError,
+    UnavailableError,
+)
 from wormfs.core.identities import Kind
 from wormfs.core.tokens import parse_token
 from wormfs.hosting.network import limits
@@ -48,10 +54,10 @@ def relay_of(cluster: HostedCluster) -> TcpAddress:
 
 
 async def reach_honest(cluster: HostedCluster, caller: Credentials) -> None:
-    """The honest node answers through the relay: it knows no such method."""
+    """The honest node answers through the relay: it gives no such chunk."""
     async with connected(f"{HONEST}@via/{cluster.server.streams}", caller.client_context()) as node:
-        with pytest.raises(ProtocolError, match="serves no method"):
-            await node.call(m.RELAYS_ATTACH, Empty())
+        with pytest.raises((NotFoundError, RefusedError)):
+            await node.call(m.CHUNKS_GET_CHUNK, m.CHUNKS_GET_CHUNK.request(disk=99))
 
 
 async def joined(cluster: HostedCluster, identity: str) -> None:
