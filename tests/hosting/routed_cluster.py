@@ -38,7 +38,13 @@ class RoutedCluster:
 
     def up(self) -> None:
         """Start all. The hosted nodes get a token, a disk and the address of a server, and nothing else."""
-        settings = ("security.enforce=true", "hosting.enabled=true", "policy.k=4", "policy.m=1")
+        settings: tuple[str, ...] = (
+            "security.enforce=true",
+            "hosting.enabled=true",
+            "policy.k=4",
+            "policy.m=1",
+        )
+        settings += ("hosting.hour=3s", "hosting.prove_every=3s", "hosting.read_per_round=0")
         listen = ("--listen", self.master, "--grpc-listen", f"{self.net.addresses['server-1']}:{PORT + 1}")
         self._add("server-1", *listen, *(f"--set={each}" for each in settings))
         self.wait_serving("server-1")

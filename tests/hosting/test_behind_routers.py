@@ -1,5 +1,6 @@
 """Hosted nodes and a mount behind two routers that translate addresses. All are real."""
 
+import json
 import os
 import random
 import signal
@@ -71,6 +72,12 @@ def test_chunks_go_from_router_to_router(cluster: RoutedCluster) -> None:
     write_and_read(cluster, "direct")
     assert cluster.net.counted_bytes(CAFE)[1] > HOSTED_BYTES * 1.5
     assert relayed_bytes(cluster) - before < HOSTED_BYTES / 20
+
+    def passed() -> list[int]:
+        disks = json.loads(cluster.wormfs("hosts", "list", "--json"))
+        return [sum(day["passed"] for day in disk["days"]) for disk in disks]
+
+    wait_until(lambda: min(passed()) > 0, "each node has passed a proof through its router")
 
 
 def test_with_random_ports_relays_carry_the_chunks_and_see_only_tls(cluster: RoutedCluster) -> None:
