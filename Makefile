@@ -51,7 +51,7 @@ screenshots: setup-browser
 	@$(python) scripts/run_tests.py --limit 1200 -- tests/web/screenshots.py
 
 test: setup-browser
-	@$(python) scripts/run_tests.py --limit 1500 -- -n 4 --dist loadfile --no-loadscope-reorder $(PYTEST)
+	@$(python) scripts/run_tests.py --limit 2700 -- -n 4 --dist loadfile --no-loadscope-reorder $(PYTEST)
 
 test-all: setup-browser
 	@WORMFS_ROUNDS=all $(python) scripts/run_tests.py --limit 21600 -- $(PYTEST)

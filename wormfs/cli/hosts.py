@@ -61,6 +61,7 @@ def _list(arguments: argparse.Namespace) -> int:
         print(table(header, [_row(each) for each in disks]))
         if reasons := [f"disk {each.disk}: {'; '.join(each.reasons)}" for each in disks if each.reasons]:
             print("", *reasons, sep="\n")
+        print("\nthe master counts chunks and proofs once an hour")
     return 0
 
 
