@@ -118,6 +118,12 @@ class Principal:
         """The identity as in Rights.identity: `client/laptop`. Empty: the connection has none."""
         return parse_identity(self.identity).short if self.identity else ""
 
+    @property
+    def account(self) -> str:
+        """Of a user, also behind an API key: `user/anna`. Empty for a machine."""
+        kind, _, name = self.short.partition("/")
+        return f"{kind}/{name.partition('/')[0]}" if kind == Kind.USER else ""
+
 
 def resolve(principal: Principal, table: AccessTable) -> Principal:
     """The principal with its permissions and grants."""

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from wormfs.core.access import Permission, Principal
 from wormfs.core.errors import NotFoundError, NotSupportedError, RefusedError
-from wormfs.core.identities import Kind, owner_of
+from wormfs.core.identities import owner_of
 from wormfs.core.wording import human_bytes
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.problems import Grade, Problem
@@ -45,11 +45,10 @@ def _disks(cluster: Cluster, watch: HostWatch) -> Iterator[pb.HostedDisk]:
 async def list_hosts(cluster: Cluster, principal: Principal, _: pb.ListHostsRequest) -> pb.ListHostsReply:
     """All hosted disks, or for a user without a role the own ones. Raises RefusedError, NotSupportedError."""
     sees_all = Permission.VIEW in principal.permissions
-    if not sees_all and not principal.short.startswith(f"{Kind.USER}/"):
+    if not sees_all and not principal.account:
         raise RefusedError(f"{principal.short} may not do this: only users and viewers see hosted disks")
-    account = "/".join(principal.short.split("/")[:2])  # without the name of an API key
     watch = _watch_of(cluster)
-    disks = [each for each in _disks(cluster, watch) if sees_all or each.owner == account]
+    disks = [each for each in _disks(cluster, watch) if sees_all or each.owner == principal.account]
     return pb.ListHostsReply(disks=disks, day=watch.history.progress.day)
 
 

@@ -35,18 +35,12 @@ def bookkeeper_of(cluster: Cluster) -> Bookkeeper:
     return cluster.bookkeeper
 
 
-def _own_account(principal: Principal) -> str:
-    """Of a user, also behind an API key; empty for a machine."""
-    kind, _, name = principal.short.partition("/")
-    return f"{kind}/{name.partition('/')[0]}" if kind == Kind.USER else ""
-
-
 def _account(cluster: Cluster, principal: Principal, text: str, *, pays: bool = False) -> str:
     """The account that a request names, if the caller may use it. `pays`: it wants to transfer or buy.
 
     Raises RefusedError, also for an account that does not exist; for administrators NotFoundError.
     """
-    own, is_admin = _own_account(principal), Permission.ADMINISTER in principal.permissions
+    own, is_admin = principal.account, Permission.ADMINISTER in principal.permissions
     account = account_named(text) if text else own or CLUSTER
     if account != own:
         authorize(principal, Permission.ADMINISTER)

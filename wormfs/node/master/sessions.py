@@ -9,6 +9,7 @@ import trio
 from wormfs.core.access import Permission, Principal
 from wormfs.core.errors import InvalidError, NotSupportedError, UnavailableError, WormError
 from wormfs.core.leases import LeaseTable
+from wormfs.core.wording import printable
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.admission import Notes, SessionAdmission
 from wormfs.node.master.early_answers import EarlyAnswers
@@ -40,7 +41,7 @@ For each, somebody who changes a file waits 20 s. The connection is not broken: 
 
 def _one_line(label: str) -> str:
     """A label as logs and people may see it, whatever the client sent."""
-    return "".join([each if each.isprintable() else "?" for each in label[:LABEL_MAX]])
+    return printable(label, LABEL_MAX)
 
 
 class SessionService:
