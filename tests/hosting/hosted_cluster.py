@@ -42,7 +42,7 @@ class HostedNode:
 
     @property
     def log(self) -> str:
-        """What it printed since its last start."""
+        """The node's output since its last start."""
         return (self.folder / "log").read_text("utf-8")
 
     def start(self) -> None:

@@ -67,7 +67,7 @@ def believed_registration(
 def believed_heartbeat(
     name: str, request: pb.HeartbeatRequest, disks: Collection[int]
 ) -> pb.HeartbeatRequest:
-    """`disks`: the numbers of the node's disks. The caller has checked the node's number."""
+    """`disks`: the numbers of the node's disks. The caller must check the node's number."""
     believed = pb.HeartbeatRequest(
         cluster_id=_text(request.cluster_id),
         node=request.node,

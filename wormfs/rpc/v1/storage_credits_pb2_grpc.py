@@ -86,7 +86,7 @@ class StorageCreditsServicer:
     """
 
     def GetBalance(self, request, context):
-        """one account, with what it pays and earns in an hour
+        """one account, with its hourly costs and earnings
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
