@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import httpx
 import pytest
 
 from tests.admin_site import PART_BYTES, Site, begin, get, next_event, ok, put, put_part, reconfigure, refused
@@ -33,6 +34,13 @@ def site(first: Site) -> Iterator[Site]:
         assert "Traceback" not in made.log()
 
 
+def replies_of(response: httpx.Response) -> list[Any]:
+    """The replies of a stream, which must be complete. The master's speed decides how many there are."""
+    replies = [json.loads(line) for line in ok(response).splitlines()]
+    assert replies[-1]["end"]
+    return replies
+
+
 def test_long_operations_reach_the_master(site: Site, tmp_path: Path) -> None:
     (tmp_path / "backup").write_bytes(ok(site.admin.get("/metadata/backup")))
     assert json.loads(run_well("metadata", "check", "--json", tmp_path / "backup"))["stripes"] == 1
@@ -43,26 +51,20 @@ def test_long_operations_reach_the_master(site: Site, tmp_path: Path) -> None:
         ok(site.admin.get("/files/chunks", params={"path": "/file"}))["stripes"][0]["chunks"][0]["path"]
     )
     chunk.unlink()
-    lines = [json.loads(line) for line in ok(site.admin.post("/fsck")).splitlines()]
-    assert ([line["kind"] for line in lines if line["problem"]], lines[-1]["end"]) == (
-        ["missing-chunk"],
-        True,
-    )
+    findings = replies_of(site.admin.post("/fsck"))
+    assert [each["kind"] for each in findings if each["problem"]] == ["missing-chunk"]
     wait_until(lambda: ok(site.admin.get("/status"))["repair"]["rebuilt_stripes"] == "1", "it is repaired")
 
 
 def test_snapshots_bring_a_file_back(site: Site) -> None:
-    def last_line(answer: bytes) -> Any:
-        return json.loads(answer.splitlines()[-1])
-
     ok(put(site.admin, "/kept", DATA))
     assert ok(site.admin.post("/snapshots", json={"name": "v1"}))["name"] == "v1"
     ok(put(site.admin, "/kept", b"spoiled", overwrite=True))
     assert ok(get(site.admin, "/.snapshots/v1/kept")) == DATA
-    changes = last_line(ok(site.admin.get("/snapshots/v1/diff")))["changes"]
-    assert "kept" in [each["path"] for each in changes]
-    assert last_line(ok(site.admin.post("/snapshots/v1/restore", json={"path": "/kept"})))["end"]
-    assert last_line(ok(site.admin.post("/clones", json={"source": "/kept", "target": "/twin"})))["end"]
+    replies = replies_of(site.admin.get("/snapshots/v1/diff"))
+    assert "kept" in [change["path"] for reply in replies for change in reply["changes"]]
+    replies_of(site.admin.post("/snapshots/v1/restore", json={"path": "/kept"}))
+    replies_of(site.admin.post("/clones", json={"source": "/kept", "target": "/twin"}))
     assert ok(get(site.admin, "/twin")) == DATA
     refused(site.admin.post("/clones", json={"source": "/kept", "target": "/twin"}), 409)
     viewer = site.client(site.new_key("admin/v", "viewer"))
