@@ -7,11 +7,10 @@ from wormfs.core.namespace import existing_inode
 from wormfs.core.policies import check_disks
 from wormfs.core.survival import new_stripes
 from wormfs.core.types import Policy
-from wormfs.metadata.state.convert import policy_message
+from wormfs.metadata.state.convert import policy_message, policy_record
 from wormfs.metadata.state.policy_places import PolicyPlace, policy_at, policy_places
 from wormfs.node.admin.files import check_all_files, resolve
 from wormfs.node.admin.operations import Cluster, operation
-from wormfs.node.master.nodes import policy_from
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import types_pb2
@@ -62,7 +61,7 @@ def _checked(message: types_pb2.Policy, chunk_size_bytes: int) -> Policy:
     wanted.CopyFrom(message)
     wanted.chunk_size_bytes = message.chunk_size_bytes or chunk_size_bytes
     try:
-        policy = policy_from(wanted)
+        policy = policy_record(wanted)
     except ValueError:
         raise InvalidError(f"policy: codec {message.codec} is unknown") from None
     if problem := policy_problem(policy):

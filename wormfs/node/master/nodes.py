@@ -14,16 +14,17 @@ import trio
 
 from wormfs.client.master.search import trusted_nodes
 from wormfs.core.doubts import Doubts, with_their_owners
-from wormfs.core.errors import InvalidError, NotFoundError, UnavailableError, WrongClusterError
+from wormfs.core.errors import InvalidError, NotFoundError, WrongClusterError
 from wormfs.core.identities import owner_of
 from wormfs.core.placement import FREE_RESERVE_BYTES, DiskView
 from wormfs.core.room import room_bytes, space_of
-from wormfs.core.types import Codec, Policy
+from wormfs.core.types import Policy
 from wormfs.core.wording import counted
 from wormfs.hosting.network.choice import name_relays
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state.convert import policy_message
-from wormfs.rpc.v1 import cluster_pb2, types_pb2
+from wormfs.node.master.registration_rules import check_registration
+from wormfs.rpc.v1 import cluster_pb2
 from wormfs.settings.clocks import wall_time_ns
 
 log = logging.getLogger(__name__)
@@ -55,11 +56,6 @@ class _DiskLife:
 def _disk_life(disk: cluster_pb2.DiskInfo) -> _DiskLife:
     online = disk.state == cluster_pb2.DISK_STATE_ONLINE
     return _DiskLife(online, disk.total_bytes, disk.free_bytes, disk.problem, disk.file_system)
-
-
-def policy_from(message: types_pb2.Policy) -> Policy:
-    """The core's type of a policy message."""
-    return Policy(message.k, message.m, message.chunk_size_bytes, Codec(message.codec))
 
 
 def _hold_safely(disks: Iterable[DiskView], policy: Policy) -> bool:
@@ -178,30 +174,20 @@ class Nodes:
         another node with its name or disks is online.
         """
         node = request.node
-        who = f"node {node.name}"
         if request.cluster_id:
-            self.check_cluster(request.cluster_id, who)
-        if not node.name or not node.addresses or not request.disks:
-            raise InvalidError("a node registers with a name, an address and at least one disk")
-        uuids = [disk.uuid for disk in request.disks]
-        if "" in uuids or len(set(uuids)) < len(uuids):
-            raise InvalidError(f"{who}: every disk has a uuid of its own; one folder was copied from another")
-        known = {disk.uuid for disk in self._machine.cluster.disks()}
-        forgotten = [disk for disk in request.disks if disk.number and disk.uuid not in known]
-        if len(forgotten) == len(request.disks):  # the node may join with its other disks
-            raise InvalidError(f"{who}: {self._why_unknown(forgotten[0])}")
-        self._refuse_other_owners(request)
-        self._refuse_namesake(node)
-        if not own:  # the master's records of its own node may be old
-            self._refuse_copies(request)
+            self.check_cluster(request.cluster_id, f"node {node.name}")
+        restored_sequence = self._machine.cluster.restored.sequence
+        forgotten = check_registration(
+            request, self._make_map(), restored_sequence=restored_sequence, is_master=own
+        )
         number = self._machine.cluster.register_node(node)
         answer = cluster_pb2.RegisterNodeReply(cluster_id=self._machine.cluster.id, node=number)
         for disk in request.disks:
             named = cluster_pb2.DiskInfo()
             named.CopyFrom(disk)
             named.node = number
-            if disk in forgotten:
-                named.number, named.problem = 0, self._why_unknown(disk)
+            if disk.uuid in forgotten:
+                named.number, named.problem = 0, forgotten[disk.uuid]
             else:
                 named.number = self._machine.cluster.register_disk(named)
             answer.disks.append(named)
@@ -212,20 +198,6 @@ class Nodes:
         log.info("%s has joined with %s", node.name, counted(len(answer.disks), "disk"))
         return answer
 
-    def _why_unknown(self, disk: cluster_pb2.DiskInfo) -> str:
-        """Why a disk is refused that has a number unknown to the master, and what to do."""
-        restored = self._machine.cluster.restored.sequence
-        if restored:
-            return (
-                f"{disk.path} was disk {disk.number}, which is not in the backup that the metadata was "
-                f"restored from (event {restored}): it was added later, or forgotten; take it out of the "
-                "configuration, and keep it as long as its chunks may be wanted"
-            )
-        return (
-            f"{disk.path} was disk {disk.number} and has been forgotten; nothing on it is needed: empty the "
-            "folder to add it as a new disk, or take it out of the configuration"
-        )
-
     def _miss(self, node: int, served: set[int]) -> None:
         """Mark disks offline that the node no longer serves: a folder was emptied, or a setting removed."""
         for number, life in self._disks.items():
@@ -233,60 +205,6 @@ class Nodes:
                 life.online = False
                 life.problem = "its node no longer serves it"
                 log.warning("disk %d of %s is offline: %s", number, self._called(node), life.problem)
-
-    def _refuse_other_owners(self, request: cluster_pb2.RegisterNodeRequest) -> None:
-        """A disk keeps its owner, or stays a trusted one: placement relies on it. Raises InvalidError."""
-        name, known = request.node.name, {info.number: info for info in self._machine.cluster.nodes()}
-        before = known.get(request.node.number)
-        if before is not None and before.name != name and (before.owner or owner_of(name)):
-            raise InvalidError(f"the disks of {name} are those of {before.name}: give {name} empty disks")
-        uuids = {disk.uuid: disk.path for disk in request.disks}
-        for disk in self._machine.cluster.disks():
-            if disk.uuid in uuids and known[disk.node].owner != owner_of(name):
-                raise InvalidError(
-                    f"{uuids[disk.uuid]} is a disk of {known[disk.node].name}, which has another owner than "
-                    f"{name}: empty the folder to add it as a new disk"
-                )
-
-    def _refuse_namesake(self, node: cluster_pb2.NodeInfo) -> None:
-        for known in self._machine.cluster.nodes():
-            if known.name == node.name and known.number != node.number:
-                life = self._nodes.get(known.number)
-                if node.number:
-                    raise InvalidError(
-                        f"a node named {node.name} is in the cluster already (number {known.number}): "
-                        "give this one another name"
-                    )
-                if life is not None and life.online:
-                    raise UnavailableError(  # it may have just died, and this one be its successor
-                        f"another node named {node.name} is online: stop it, or give this one another name"
-                    )
-
-    def _refuse_copies(self, request: cluster_pb2.RegisterNodeRequest) -> None:
-        """Refuse a copied disk folder while the original is served: both have the same disk and node number.
-
-        A node with a new address, or a disk that was moved, may join when its old place is silent. Raises
-        UnavailableError.
-        """
-        node = request.node
-        for known in self._machine.cluster.nodes():
-            if known.number != node.number or list(known.addresses) == list(node.addresses):
-                continue
-            if self.is_up(known.number):
-                raise UnavailableError(
-                    f"{request.disks[0].path} is a disk of node {known.name}, which is online at "
-                    f"{', '.join(known.addresses)}: if it was copied from there, take it away here; if "
-                    f"{node.name} is that node under a new address, stop the other one"
-                )
-        served = {disk.uuid: disk for disk in self.map().disks if self.is_online(disk.number)}
-        for disk in request.disks:
-            elsewhere = served.get(disk.uuid)
-            if elsewhere is not None and elsewhere.node != node.number and self.is_up(elsewhere.node):
-                raise UnavailableError(
-                    f"{disk.path} is disk {elsewhere.number}, which {self._called(elsewhere.node)} serves at "
-                    f"{elsewhere.path}: if it was copied from there, take it away here; if it was moved, "
-                    "take it out of that node's configuration"
-                )
 
     def _called(self, node: int) -> str:
         """The node's name, for people."""
@@ -429,6 +347,7 @@ class Nodes:
         """The cluster map; not to be changed by the caller."""
         if self._map is None:
             self._map = self._make_map()
+            name_relays(self._map)
             self._uuids = {disk.number: disk.uuid for disk in self._map.disks}
         return self._map
 
@@ -437,6 +356,7 @@ class Nodes:
         return trusted_nodes(self.map())
 
     def _make_map(self) -> cluster_pb2.ClusterMap:
+        """A new map, with the addresses as the nodes have registered them."""
         made = cluster_pb2.ClusterMap(
             cluster_id=self._machine.cluster.id,
             name=self._machine.cluster.name,
@@ -455,7 +375,6 @@ class Nodes:
                 node.suspected = life.suspected
                 node.load = life.load
             node.master = info.number == self.own_node
-        name_relays(made)
         for disk_info in self._machine.cluster.disks():
             disk = made.disks.add()
             disk.CopyFrom(disk_info)
