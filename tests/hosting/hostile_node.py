@@ -51,6 +51,11 @@ class Hostile(ChunkService):
             await trio.sleep_forever()
         return await super()._put(context, request, data)
 
+    async def _get(self, context: RequestContext, request: pb.GetChunkRequest, data: Any) -> Any:
+        if does("hides its chunks slowly"):
+            await trio.sleep(8)  # just within the time limit of fsck
+        return await super()._get(context, request, data)
+
     async def _delete(self, context: RequestContext, request: pb.DeleteChunksRequest, data: Any) -> Any:
         if does("deletes nothing"):
             return pb.DeleteChunksReply(failed=request.chunks)
@@ -65,6 +70,8 @@ class Hostile(ChunkService):
 
     async def _list(self, context: RequestContext, request: pb.ListChunksRequest, data: Any) -> Any:
         assert context.connection is not None
+        if does("hides its chunks slowly"):
+            return pb.ListChunksReply()
         if does("lists for ever"):
             return pb.ListChunksReply(next=b"%d" % next(numbers))
         if does("sends long messages"):

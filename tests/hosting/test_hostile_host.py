@@ -116,6 +116,17 @@ def test_fsck_ends(cluster: HostedCluster, attack: Attack, name: str, problem: s
     assert all(map(is_harmless, lines))
 
 
+@pytest.mark.unsampled
+def test_fsck_gives_a_slow_host_one_minute(cluster: HostedCluster, attack: Attack, tmp_path: Path) -> None:
+    """A second look at all chunks of the host would take over five minutes."""
+    (tmp_path / "long").write_bytes(CONTENT * 4)
+    cluster.wormfs("put", tmp_path / "long", "/private/long")
+    attack("hides its chunks slowly")
+    lines = [each["problem"] for each in json.loads(output_of(cluster, "fsck", "--json"))["problems"]]
+    assert lines == [f"{ENEMY} answers too slowly, and is not checked whole"]
+    cluster.wormfs("rm", "/private/long")
+
+
 @pytest.mark.parametrize("name", ["doubts the capabilities of mounts", "keeps mounts waiting"])
 def test_writes_go_past_an_owner_who_takes_no_chunks(
     cluster: HostedCluster, attack: Attack, name: str

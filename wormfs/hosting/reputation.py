@@ -3,9 +3,11 @@
 All are thousandths, and come from the disk's days in the metadata, so each master computes the same.
 """
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from wormfs.core.doubts import DISKS_OF_OWNER
 from wormfs.core.records import HostedDay
 from wormfs.core.wording import counted
 from wormfs.hosting.ledger import UPTIME_WANTED, WHOLE
@@ -60,3 +62,25 @@ def reputation_of(days: Sequence[HostedDay]) -> Reputation:
         score = score * (WHOLE - loss) // WHOLE
         reasons.append(f"answers take {reply_ms / 1000:.1f} s")
     return Reputation(score, uptime, tuple(reasons))
+
+
+def reputations_of(
+    days: Mapping[int, Sequence[HostedDay]], owners: Mapping[int, str]
+) -> dict[int, Reputation]:
+    """The reputation of each disk in `owners`. `days`: by disk.
+
+    A cheat must not begin anew with each new disk. So if several disks of an owner are shunned, the owner's
+    disks that have passed no proof yet are shunned, too. One shunned disk may be a broken one.
+    """
+    found = {disk: reputation_of(days.get(disk, ())) for disk in owners}
+    shunned_scores = defaultdict(list)
+    for disk, reputation in found.items():
+        if reputation.is_shunned:
+            shunned_scores[owners[disk]].append(reputation.score)
+    for disk, reputation in found.items():
+        scores = shunned_scores[owners[disk]]
+        is_new = not reputation.is_shunned and not any(day.passed for day in days.get(disk, ()))
+        if is_new and len(scores) >= DISKS_OF_OWNER:
+            reason = f"it is new, and {len(scores)} other disks of {owners[disk]} are shunned"
+            found[disk] = reputation._replace(score=max(scores), reasons=(*reputation.reasons, reason))
+    return found

@@ -3,7 +3,7 @@
 import pytest
 
 from wormfs.core.records import HostedDay
-from wormfs.hosting.reputation import reputation_of
+from wormfs.hosting.reputation import reputation_of, reputations_of
 
 GOOD = HostedDay(1, 0, passed=6000, looks=288, online_looks=288, replies=200, reply_ms=20_000)
 """A day of a disk with 1,000 chunks."""
@@ -36,3 +36,14 @@ def test_uptime_costs_only_below_95_percent() -> None:
 def test_a_slow_disk_is_less_preferred_but_not_shunned() -> None:
     found = reputation_of([GOOD._replace(reply_ms=200 * 9000)])
     assert (found.score, found.reasons, round(found.weight, 3)) == (800, ("answers take 9.0 s",), 0.512)
+
+
+def test_two_shunned_disks_cost_their_owner_the_new_start() -> None:
+    bad, worse = GOOD._replace(wrong=10), GOOD._replace(wrong=30)
+    looked_at = HostedDay(1, 0, looks=12, online_looks=12)
+    days = {1: [bad], 2: [worse], 3: [GOOD], 4: [looked_at], 6: [worse]}
+    owners = dict.fromkeys(range(1, 6), "eve") | {6: "anna", 7: "anna"}
+    found = reputations_of(days, owners)
+    scores = {disk: each.score for disk, each in found.items()}
+    assert scores == {1: 390, 2: 175, 3: 1000, 4: 390, 5: 390, 6: 175, 7: 1000}
+    assert found[5].reasons == ("it is new, and 2 other disks of eve are shunned",)

@@ -7,9 +7,10 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping
 
 from wormfs.core.events import HostPardoned, ProofsCounted
+from wormfs.core.identities import owner_of
 from wormfs.core.records import HostedDay, ProofProgress
 from wormfs.core.state import Decision
-from wormfs.hosting.reputation import Reputation, reputation_of
+from wormfs.hosting.reputation import Reputation, reputation_of, reputations_of
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.nodes import Nodes
 
@@ -30,13 +31,22 @@ class History:
         self.progress = machine.read(lambda state: state.hosted_days.progress())
         """Saved with the days."""
         self._load()
+        nodes.listen(self._note_new_disks)
 
     def _load(self) -> None:
         days = defaultdict(list)
         for day in self._machine.read(lambda state: state.hosted_days.all()):
             days[day.disk].append(day)
         self.days = dict(days)
-        self._reputations = {disk: reputation_of(each) for disk, each in days.items()}
+        self._rate()
+
+    def _note_new_disks(self) -> None:
+        if self._reputations.keys() != self._nodes.hosted.keys():
+            self._rate()
+
+    def _rate(self) -> None:
+        owners = {disk: owner_of(node) for disk, node in self._nodes.hosted.items()}
+        self._reputations = reputations_of(self.days, owners)
         self._nodes.weights = {disk: each.weight for disk, each in self._reputations.items()}
 
     def reputation(self, disk: int) -> Reputation:

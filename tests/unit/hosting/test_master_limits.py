@@ -1,0 +1,92 @@
+"""What a host cannot do to the master's work: begin anew with each disk, hold it up, or keep it busy."""
+
+from pathlib import Path
+from random import Random
+
+import pytest
+import trio
+
+from tests.unit.node.one_node import CHUNK_BYTES, one_node
+from tests.unit.node.serving import join
+from tests.unit.node.test_jobs import working
+from tests.waiting import until
+from wormfs.core.jobs import JobKind
+from wormfs.core.moving import Move
+from wormfs.hosting.reports import believed_heartbeat
+from wormfs.node.hosts.history import History
+from wormfs.node.master import links
+from wormfs.node.upkeep import routine
+from wormfs.node.upkeep.stripe_copier import PutFailedError
+from wormfs.rpc.v1 import cluster_pb2
+
+pytestmark = pytest.mark.timeout(90)
+CONTENT = Random(5).randbytes(24 * 2 * CHUNK_BYTES)  # 24 stripes of 2+1
+HOST = "host/eve/box"
+HOSTED_DISK = 5
+"""The first disk after the four of `one_node`."""
+
+
+async def test_a_new_disk_of_a_cheat_gets_no_chunks_until_a_pardon(tmp_path: Path) -> None:
+    async with one_node(tmp_path) as world:
+        nodes = world.nodes
+        nodes.is_hosting = True
+        history = History(world.machine, nodes)
+        join(nodes, HOST, ["a", "b"])
+        for disk in nodes.hosted:
+            history.count(disk, wrong=1)
+        history.save(ends_hour=False)
+        join(nodes, "host/eve/new", ["c"])
+        join(nodes, "host/anna/new", ["d"])
+
+        def usable() -> list[int]:
+            return [disk.number for disk in nodes.views(hosted=True) if disk.owner and disk.free_bytes]
+
+        assert usable() == [8]
+        history.pardon(HOSTED_DISK)
+        assert usable() == [5, 7, 8]
+
+
+def test_a_heartbeat_names_few_damaged_chunks_and_only_own_ones() -> None:
+    request = cluster_pb2.HeartbeatRequest()
+    for disk in (1, *[HOSTED_DISK] * 1000):
+        request.damaged.add(disk=disk)
+    assert [each.disk for each in believed_heartbeat(HOST, request, {HOSTED_DISK}).damaged] == [HOSTED_DISK]
+
+
+async def test_a_host_that_flaps_or_is_away_puts_off_no_rebalance(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(routine, "LOOK_S", 0.02)
+    monkeypatch.setattr(routine, "SETTLED_S", 0.5)
+    async with one_node(tmp_path) as world, working(world) as jobs:
+        await world.write_file(CONTENT, [1, 2, 3])
+        beat = cluster_pb2.HeartbeatRequest(
+            cluster_id=world.machine.cluster.id, node=join(world.nodes, HOST, ["a"])
+        )
+        beat.disks.add(number=HOSTED_DISK, state=cluster_pb2.DISK_STATE_OFFLINE)
+
+        def has_started() -> bool:
+            beat.disks[0].problem += "!"
+            assert world.nodes.heartbeat(beat)
+            return bool(world.machine.jobs())
+
+        world.nursery.start_soon(routine.Routine(world.machine, world.nodes, jobs).run)
+        await until(has_started, "a job has started", timeout_s=60)
+        assert [job.kind for job in world.machine.jobs()] == [JobKind.REBALANCE]
+
+
+async def test_no_chunk_is_copied_to_a_host_that_was_slow_just_now(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(links, "SLOW_S", 0.0)
+    async with one_node(tmp_path) as world:
+        inode = await world.write_file(CONTENT, [1, 2, 3])
+        join(world.nodes, HOST, ["a"])
+        for disk in (4, HOSTED_DISK):
+            with world.links.timed(disk):
+                await trio.lowlevel.checkpoint()
+        assert world.links.doubted() == {HOSTED_DISK}
+        with pytest.raises(PutFailedError, match="disk 5 was too slow just now"):
+            await world.copier.copy(
+                inode, world.stripes(inode)[0], [Move(0, 1, HOSTED_DISK)], 2 * CHUNK_BYTES
+            )
