@@ -50,6 +50,7 @@ class Ledger(RuleBasedStateMachine):
         self.books.replica = Books()
         self.expected = Counter[str]()  # by a model that shares no code with the ledger
         self.payers = dict(enumerate(USERS, 1))
+        self.removed: set[str] = set()
         self.paid: set[tuple[str, str, str]] = set()
 
     def move(self, giver: str, taker: str, units: int) -> None:
@@ -79,7 +80,8 @@ class Ledger(RuleBasedStateMachine):
             self.move(payer, CLUSTER, hours * ((sizes.get(share, 0) + 1023) >> 10))
         for host, size_bytes, reputation, uptime, *_ in disks:
             factor = reputation * max(0, min(1000, 2 * uptime - 900))
-            self.move(CLUSTER, host, hours * (size_bytes * factor // 10**6 >> 10))
+            if host not in self.removed:
+                self.move(CLUSTER, host, hours * (size_bytes * factor // 10**6 >> 10))
 
     @rule(share=SHARES, payer=ACCOUNTS | st.just(""))
     def set_payer(self, share: int, payer: str) -> None:
@@ -99,7 +101,9 @@ class Ledger(RuleBasedStateMachine):
         self.move(user, CLUSTER, self.expected[user])
         self.payers = {share: payer for share, payer in self.payers.items() if payer != user}
         self.paid = {key for key in self.paid if key[0] != user}
+        self.removed.add(user)
         if comes_back:
+            self.removed.remove(user)
             self.books.add_user(user)
 
     @invariant()

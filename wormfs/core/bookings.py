@@ -17,7 +17,7 @@ PROVIDER = "(provider)"
 """Its debt is the sum of all purchases."""
 DAY_HOURS = 24
 HISTORY_DAYS = 400
-"""Older statements and payments are forgotten."""
+"""The ledger forgets older statements and payments, except purchases."""
 
 
 class BookingKind(IntEnum):
@@ -66,7 +66,7 @@ class Payment(NamedTuple):
 
     @property
     def owner(self) -> str:
-        """The account in whose name it was asked for. Its request ids differ for each kind."""
+        """The account that the request id belongs to. Each kind of payment has its own request ids."""
         return self.giver if self.kind == BookingKind.TRANSFER else self.taker
 
 

@@ -31,6 +31,9 @@ RETRY_S = 1.0
 CHARGE_S = 30.0
 log = logging.getLogger(__name__)
 
+Audit = Callable[[Payment], None]
+"""Gets each new payment as soon as it is in the log, also if the request fails afterwards."""
+
 
 class Master(Protocol):
     """What the bookkeeper needs of the master's service."""
@@ -95,20 +98,26 @@ class Bookkeeper:
         self._machine.change(decide)
         self.name_unpaid()
 
-    async def pay(self, payment: Payment) -> Payment:
+    async def pay(self, payment: Payment, audit: Audit = lambda _: None) -> Payment:
         """Book a payment, unless it is booked already; returns it as booked. Raises as decide_payment."""
         await self._master.admit_ledger()
-        self._log(partial(ledger.decide_payment, payment=payment))
-        return await self._booked(payment)
+        return await self._when_durable(self._book(payment, audit))
 
-    async def _booked(self, payment: Payment) -> Payment:
-        """The payment with its number, once it is durable."""
+    def _book(self, payment: Payment, audit: Audit) -> Payment:
+        """Returns the payment with its number."""
+        is_repeated = self._machine.read(lambda state: state.ledger.asked_for(payment)) is not None
+        self._log(partial(ledger.decide_payment, payment=payment))
         booked = self._machine.read(lambda state: state.ledger.asked_for(payment))
         assert booked is not None  # no other task has run since the decision
+        if not is_repeated:
+            audit(booked)
+        return booked
+
+    async def _when_durable(self, booked: Payment) -> Payment:
         await self._machine.log.wait_durable(self._machine.sequence)
         return booked
 
-    async def buy(self, account: str, units: int, request_id: str, card_token: str) -> Payment:
+    async def buy(self, account: str, units: int, request_id: str, card_token: str, audit: Audit) -> Payment:
         """Have the provider take the price, and book the purchase.
 
         Raises as decide_payment and PaymentProvider.charge; NotSupportedError without a provider.
@@ -124,8 +133,8 @@ class Bookkeeper:
                     payment = payment._replace(note=await self.provider.charge(key, units, card_token))
                 if charging.cancelled_caught:
                     raise UnavailableError("the provider does not answer: send the same request again")
-                self._log(partial(ledger.decide_payment, payment=payment))
-        return await self._booked(payment)
+            booked = self._book(payment, audit)
+        return await self._when_durable(booked)
 
     # --- hours --------------------------------------------------------------------------------
 
@@ -134,16 +143,16 @@ class Bookkeeper:
         await self._insist(lambda state: ledger.decide_begin_hour(state, self._machine.now_ns()))
         passed_ns = self._machine.now_ns() - self._machine.keeper.identity.ledger.hour_began_ns
         due_s = trio.current_time() + max(0, self._hour_s - max(0, passed_ns) / 1e9)
+        count_s = min(COUNT_WAIT_S, self._hour_s / 2)
         while True:
             await trio.sleep_until(due_s)
             self._begin_count()
-            await self._count_until(trio.current_time() + min(COUNT_WAIT_S, self._hour_s / 2))
+            await self._count_until(trio.current_time() + count_s)
             await self._insist(self._decide_hour)
-            if (
-                self._counted_at == self._machine.keeper.identity.head.applied - 1
-            ):  # the hour's own entry changes no share
-                self._counted_at += 1
-            due_s = max(due_s + self._hour_s, trio.current_time() + self._hour_s / 2)
+            if self._counted_at == self._machine.keeper.identity.head.applied - 1:
+                self._counted_at += 1  # the hour's own entry changes no share
+            # A late hour puts the next ones off: the dates in warnings count from the last booking.
+            due_s = max(due_s, trio.current_time() - count_s) + self._hour_s
             await self._count_until(due_s)
 
     async def _insist(self, decide: Callable[[SqliteState], Decision]) -> None:

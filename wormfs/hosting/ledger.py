@@ -81,9 +81,13 @@ def check_account(view: StateView, account: str) -> None:
     """Check that an account is a user's, or a host's that has earned. Raises InvalidError, NotFoundError."""
     if account in (CLUSTER, PROVIDER):
         raise InvalidError(f"{account} belongs to the ledger itself: name a user")
-    kind, _, name = account.partition("/")
-    if account not in view.ledger.balances and (kind != Kind.USER or view.accounts.get(name) is None):
+    if account not in view.ledger.balances and not _is_user(view, account):
         raise NotFoundError(f"there is no account {account[:80]!r}: check the name of the user")
+
+
+def _is_user(view: StateView, account: str) -> bool:
+    kind, _, name = account.partition("/")
+    return kind == Kind.USER and view.accounts.get(name) is not None
 
 
 def decide_begin_hour(view: StateView, now_ns: int) -> Decision:
@@ -96,7 +100,8 @@ def decide_settlement(
 ) -> Decision:
     """Book one hour. `share_bytes`: the bytes of each share's chunks, by its number.
 
-    Nobody is charged for a share without a payer. Items that would pass the limits of the sums are left out.
+    Nobody is charged for a share without a payer. The disks of a removed user earn nothing.
+    Items that would pass the limits of the sums are left out.
     """
     items = []
     for share, payer in sorted(view.ledger.payers.items()):
@@ -104,8 +109,9 @@ def decide_settlement(
             name, units = view.shares.all[share].name, -charge_units(size_bytes)
             items.append(HourItem(payer, BookingKind.STORING, share, name, size_bytes, units))
     for kept in disks:
-        figures = kept.chunk_bytes, earned_units(kept), kept.reputation, kept.uptime
-        items.append(HourItem(kept.host, BookingKind.KEEPING, kept.disk, kept.node, *figures))
+        if kept.host.startswith(f"{Kind.HOST}/") or _is_user(view, kept.host):
+            figures = kept.chunk_bytes, earned_units(kept), kept.reputation, kept.uptime
+            items.append(HourItem(kept.host, BookingKind.KEEPING, kept.disk, kept.node, *figures))
     room_units = min(HOUR_MAX_UNITS, CIRCULATION_MAX_UNITS - _circulation_units(view))
     fitting = []
     for item in items:
@@ -116,12 +122,18 @@ def decide_settlement(
 
 
 def decide_set_payer(view: StateView, share: int, payer: str) -> Decision:
-    """`payer`: an account; empty: nobody. Raises InvalidError, NotFoundError."""
+    """`payer`: an account; empty: nobody.
+
+    Raises InvalidError, NotFoundError; PaymentError if the payer is in debt: the share would lose days of
+    grace, and could be read-only or deletable at once.
+    """
+    if view.ledger.payers.get(share, "") == payer:
+        return Decision(())
     if payer:
         check_account(view, payer)
-    return (
-        Decision(()) if view.ledger.payers.get(share, "") == payer else _logged(view, PayerSet(share, payer))
-    )
+        if view.ledger.balances.get(payer, Balance()).units < 0:
+            raise PaymentError(f"{payer} is in debt, and cannot pay for another share: add credits first")
+    return _logged(view, PayerSet(share, payer))
 
 
 def is_repeated(view: StateView, payment: Payment) -> bool:

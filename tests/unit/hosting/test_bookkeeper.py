@@ -3,23 +3,33 @@
 import stat
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
+from types import SimpleNamespace
+from typing import cast
+from unittest.mock import Mock
 
 import pytest
 import trio
 from trio.testing import MockClock
 
 from wormfs.core import events as ev
+from wormfs.core.access import Principal
 from wormfs.core.accounts import Account
 from wormfs.core.bookings import Balance
+from wormfs.core.errors import UnavailableError
+from wormfs.core.identities import user_uri
 from wormfs.core.namespace import existing_inode
 from wormfs.core.shares import decide_make_share
 from wormfs.core.state import Decision
 from wormfs.core.types import Policy
 from wormfs.hosting import bookkeeper, meter
 from wormfs.hosting.bookkeeper import Bookkeeper
-from wormfs.hosting.ledger import Kept, decide_set_payer
+from wormfs.hosting.ledger import CREDIT_UNITS, Kept, decide_set_payer
 from wormfs.metadata.master.machine import Machine
+from wormfs.node.access import AccessCopy
+from wormfs.node.admin.operations import Cluster
+from wormfs.node.admin.storage_credits import purchase, transfer
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
+from wormfs.rpc.v1.storage_credits_pb2 import PurchaseRequest, TransferRequest
 from wormfs.settings.hosting import HostingConfig
 
 HOUR_S = 3600
@@ -33,12 +43,14 @@ class Server:
         self.folder = folder
         self.offset_s = 1e9
         self.kept_bytes = 1024
+        self.refuses_until_s = 0.0
         self.unpaid: Mapping[int, str] = {}
         self.machine = machine = self._open()
         machine.cluster.form("11111111-2222-3333-4444-555555555555", "test", Policy(2, 1, 65536))
         self.top = top = self._make(1, b"share", stat.S_IFDIR)
         machine.change(lambda state: decide_make_share(state, "share", existing_inode(state, top)))
-        machine.change(lambda _: Decision((ev.AccountSet(Account("anna", "", 0)),)))
+        users = tuple(ev.AccountSet(Account(name, "", 0)) for name in ("anna", "ben"))
+        machine.change(lambda _: Decision(users))
         machine.change(lambda state: decide_set_payer(state, 1, "user/anna"))
         for number in range(10):
             self.add_file(b"%d" % number)
@@ -63,7 +75,7 @@ class Server:
         self.machine.execute(request)
 
     async def admit_ledger(self) -> None:
-        await trio.lowlevel.checkpoint()
+        await trio.sleep_until(self.refuses_until_s)
 
     def set_unpaid(self, reasons: Mapping[int, str]) -> None:
         self.unpaid = reasons
@@ -157,3 +169,46 @@ async def test_a_new_master_knows_the_read_only_shares_before_it_serves(
     before, server.unpaid = server.unpaid, {}
     Bookkeeper(server.machine, server, HostingConfig(), list)
     assert server.unpaid == before != {}
+
+
+async def test_a_late_hour_does_not_make_shares_read_only_before_the_stated_time(
+    server: Server, autojump_clock: MockClock
+) -> None:
+    keeper = Bookkeeper(server.machine, server, HostingConfig(), list)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(keeper.run)
+        await trio.sleep(HOUR_S / 2)
+        server.refuses_until_s = trio.current_time() + 0.9 * HOUR_S
+        await trio.sleep(HOUR_S)
+        stated_s = keeper.outlooks("user/anna")[0].read_only_ns / 1e9 - server.offset_s
+        await trio.sleep_until(stated_s - bookkeeper.COUNT_WAIT_S - 1)
+        was_early = bool(server.unpaid)
+        await trio.sleep_until(stated_s + 1)
+        nursery.cancel_scope.cancel()
+    assert (was_early, bool(server.unpaid)) == (False, True)
+
+
+async def test_the_audit_trail_has_each_payment_once_also_after_a_failed_try(
+    server: Server, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lines: list[str] = []
+    keeper = Bookkeeper(server.machine, server, HostingConfig(payment_provider="mock"), list)
+    trail = SimpleNamespace(add=lambda _kind, _principal, what: lines.append(what))
+    parts = SimpleNamespace(machine=server.machine, bookkeeper=keeper, trail=trail, access=AccessCopy())
+    cluster, anna = cast("Cluster", parts), Principal("here", user_uri("anna"))
+    order = PurchaseRequest(units=2 * CREDIT_UNITS, request_id="one")
+    async with trio.open_nursery() as nursery:
+        for _ in range(2):
+            nursery.start_soon(purchase, cluster, anna, order)
+    payment = TransferRequest(to="ben", units=CREDIT_UNITS, request_id="two")
+    with monkeypatch.context() as fault:
+        fault.setattr(server.machine.log, "wait_durable", Mock(side_effect=UnavailableError("no answer")))
+        with pytest.raises(UnavailableError):
+            await transfer(cluster, anna, payment)
+    await trio.sleep(1)
+    await transfer(cluster, anna, payment)
+    assert server.units("ben") == CREDIT_UNITS
+    assert lines == [
+        "Purchase 1: 2 credits from (provider) to user/anna, request id one",
+        "Transfer 2: 1 credits from user/anna to user/ben, request id two",
+    ]

@@ -73,6 +73,16 @@ def test_deletion_needs_both_the_hours_and_the_stated_time(books: Books) -> None
     assert [standing_at(stated_ns - 1), standing_at(stated_ns)] == [Standing.READ_ONLY, Standing.DELETABLE]
 
 
+def test_a_share_does_not_inherit_the_days_in_debt_of_a_new_payer(books: Books) -> None:
+    books.settle({1: 1024})
+    with pytest.raises(PaymentError, match="user/anna is in debt"):
+        ledger.decide_set_payer(books.state, 2, ANNA)
+    assert not ledger.decide_set_payer(books.state, 1, ANNA).events
+    books.pay(CLUSTER, ANNA, 1)
+    books.log(ledger.decide_set_payer(books.state, 2, ANNA))
+    assert books.state.ledger.payers[2] == ANNA
+
+
 @pytest.mark.parametrize(
     ("payment", "error"),
     [
@@ -118,14 +128,17 @@ def test_nobody_fills_the_metadata_with_payments(books: Books) -> None:
     books.pay(ANNA, BEN, 1)
 
 
-def test_history_ends_after_400_days(books: Books) -> None:
+def test_history_ends_after_400_days_but_no_receipt_pays_twice(books: Books) -> None:
     books.pay(CLUSTER, ANNA, 1)
+    books.pay(PROVIDER, BEN, 5, "order")
     books.settle({1: 1024}, hours=(HISTORY_DAYS + 2) * 24)
     days = books.state.ledger.days(ANNA, 1000)
     assert [(day.day, *[line.units for line in day.lines]) for day in days] == [
         (day, -24) for day in range(HISTORY_DAYS + 1, 1, -1)
     ]
     assert books.state.ledger.payments(ANNA, NUMBER_MAX, 10) == []
+    books.pay(PROVIDER, BEN, 5, "order")  # the provider takes nothing, and returns the old receipt
+    assert books.units(BEN) == 5
 
 
 def test_a_new_user_inherits_nothing_from_a_removed_one_of_the_same_name(books: Books) -> None:
@@ -140,6 +153,15 @@ def test_a_new_user_inherits_nothing_from_a_removed_one_of_the_same_name(books: 
     assert rows.payments(BEN, NUMBER_MAX, 10)[0].giver == "user/anna (removed 1)"
     books.pay(CLUSTER, ANNA, 5, "welcome")
     assert books.units(ANNA) == 5
+
+
+def test_the_disks_of_a_removed_user_earn_nothing(books: Books) -> None:
+    disks = [Kept(ANNA, GIB, 1000, 1000, 1), Kept("host/nas", GIB, 1000, 1000, 2)]
+    books.apply(ev.AccountRemoved("anna"))
+    books.settle({}, disks)
+    assert [item.account for item in books.state.ledger.last_items] == ["host/nas"]
+    books.add_user(ANNA)
+    assert books.units(ANNA) == 0
 
 
 def test_no_sum_passes_63_bits(books: Books) -> None:

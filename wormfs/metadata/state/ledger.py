@@ -129,8 +129,13 @@ class LedgerRows:
         self._head.count("settled_hours", 1)
         self.begin_hour(now_ns)
         if self.settled_hours % DAY_HOURS == 0:
-            for table in ("ledger_days", "ledger_lines", "ledger_payments"):
-                self._execute(f"DELETE FROM {table} WHERE day < ?", (self._today - HISTORY_DAYS,))
+            self._forget_days_before(self._today - HISTORY_DAYS)
+
+    def _forget_days_before(self, day: int) -> None:
+        """Purchases stay. Else an old request would get its old receipt, and the credits a second time."""
+        for table in ("ledger_days", "ledger_lines"):
+            self._execute(f"DELETE FROM {table} WHERE day < ?", (day,))
+        self._execute("DELETE FROM ledger_payments WHERE day < ? AND kind != ?", (day, BookingKind.PURCHASE))
 
     def pay(self, payment: Payment, now_ns: int) -> None:
         """As Ledger."""

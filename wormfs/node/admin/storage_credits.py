@@ -4,6 +4,7 @@ Every identity may call most of these operations. `_account` is the one check of
 """
 
 from collections.abc import Iterator
+from functools import partial
 
 from wormfs.audit.records import RecordKind
 from wormfs.core.access import Permission, Principal, authorize
@@ -146,16 +147,15 @@ async def transfer(cluster: Cluster, principal: Principal, request: pb.TransferR
     """Raises RefusedError, and as decide_payment."""
     giver, taker = _account(cluster, principal, request.account, pays=True), account_named(request.to)
     payment = Payment(BookingKind.TRANSFER, giver, taker, request.units, request.request_id, request.note)
-    asked_ns = cluster.machine.now_ns()
-    return _noted(cluster, principal, await bookkeeper_of(cluster).pay(payment), asked_ns)
+    return _message(await bookkeeper_of(cluster).pay(payment, partial(_audit, cluster, principal)))
 
 
 @operation(m.STORAGECREDITS_PURCHASE, Permission.CONNECT)
 async def purchase(cluster: Cluster, principal: Principal, request: pb.PurchaseRequest) -> pb.Payment:
     """Raises RefusedError, and as Bookkeeper.buy."""
-    buyer, asked_ns = _account(cluster, principal, request.account, pays=True), cluster.machine.now_ns()
-    booked = await bookkeeper_of(cluster).buy(buyer, request.units, request.request_id, request.card_token)
-    return _noted(cluster, principal, booked, asked_ns)
+    buyer = _account(cluster, principal, request.account, pays=True)
+    bookkeeper, audit = bookkeeper_of(cluster), partial(_audit, cluster, principal)
+    return _message(await bookkeeper.buy(buyer, request.units, request.request_id, request.card_token, audit))
 
 
 @operation(m.STORAGECREDITS_GIVE, Permission.ADMINISTER)
@@ -168,7 +168,7 @@ async def give(cluster: Cluster, _: Principal, request: pb.GiveRequest) -> pb.Pa
 
 @operation(m.STORAGECREDITS_SET_PAYER, Permission.ADMINISTER)
 async def set_payer(cluster: Cluster, _: Principal, request: pb.SetPayerRequest) -> pb.SetPayerReply:
-    """Name the account that pays for a share. Raises NotFoundError, InvalidError."""
+    """Name the account that pays for a share. Raises NotFoundError, and as decide_set_payer."""
     payer = request.payer and account_named(request.payer)
     await bookkeeper_of(cluster).change(
         lambda state: decide_set_payer(state, share_named(state, request.share).number, payer)
@@ -176,13 +176,11 @@ async def set_payer(cluster: Cluster, _: Principal, request: pb.SetPayerRequest)
     return pb.SetPayerReply(share=request.share, payer=payer)
 
 
-def _noted(cluster: Cluster, principal: Principal, payment: Payment, asked_ns: int) -> pb.Payment:
+def _audit(cluster: Cluster, principal: Principal, payment: Payment) -> None:
     """The audit trail gets new payments only: else any user could fill it with repeated requests."""
-    if payment.booked_ns >= asked_ns:
-        what = f"{BookingKind(payment.kind).name.title()} {payment.number}"
-        amount = f"{credits_text(payment.units)} credits from {payment.giver} to {payment.taker}"
-        cluster.trail.add(RecordKind.ADMIN, principal, f"{what}: {amount}")
-    return _message(payment)
+    what = f"{BookingKind(payment.kind).name.title()} {payment.number}"
+    amount = f"{credits_text(payment.units)} credits from {payment.giver} to {payment.taker}"
+    cluster.trail.add(RecordKind.ADMIN, principal, f"{what}: {amount}, request id {payment.request_id}")
 
 
 def _message(payment: Payment) -> pb.Payment:
