@@ -13,11 +13,13 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.admin_site import Site, begin, get, ok, put, put_part, refused
+from tests.admin_site import PASSWORD, Site, begin, get, ok, put, put_part, refused
 from tests.cluster.test_metadata_backup import restore
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, run, wait_until
+from wormfs.admin.api.operations import ROUTES as API_ROUTES
 from wormfs.cli.dev_layout import DevFolder
+from wormfs.cli.storage_credits import ROUTES
 from wormfs.hosting.ledger import CREDIT_UNITS
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(240)]
@@ -197,6 +199,35 @@ def test_a_user_reaches_the_own_account_only(site: Site) -> None:
     assert ok(reader.get("/credits"))["units"] == "3"
     refused(reader.post("/credits/transfers", json=transfer | {"units": 1, "request_id": "4"}), 403)
     assert site.cluster.wormfs("audit").count("from user/cem to user/dora") == 1
+
+
+def test_a_user_runs_the_command_with_a_login_or_a_key(site: Site, tmp_path: Path) -> None:
+    cluster, server = site.cluster, ("--url", site.url, "--ca", site.authority)
+    for name in ("fay", "gus"):
+        ok(site.admin.post("/users", json={"name": name, "password": PASSWORD, "role": "none"}))
+    ok(site.admin.post("/credits/gifts", json={"to": "fay", "units": 3 * CREDIT_UNITS, "request_id": "a"}))
+    (tmp_path / "password").write_text(f"{PASSWORD}\n")
+    (tmp_path / "key").write_text(site.new_key("fay/script", "none"))
+    login = ("--login", "fay", "--password-file", tmp_path / "password")
+    key = ("--key-file", tmp_path / "key")
+
+    assert run("credits", *server, *login).stdout == "user/fay has 3 credits.\n"
+    assert not [each for each in ok(site.admin.get("/logins"))["logins"] if each["account"] == "fay"]
+    paid = run("credits", "transfer", "gus", "2", *server, *key).stdout
+    assert paid.endswith(": 2 credits from user/fay to user/gus\n")
+    history = run("credits", "--history", "--json", *server, *key).stdout
+    assert history == cluster.wormfs("credits", "--history", "--json", "--account", "fay")
+    for options, code, words in (
+        ((*server, *key, "--account", "gus"), 1, "user/fay/script may not do this"),
+        (("--url", site.url, *key), 2, "cannot be trusted"),
+        (key, 2, "give --url"),
+    ):
+        done = run("credits", *options)
+        assert (done.returncode, done.stdout, words in done.stderr) == (code, "", True), done.stderr
+
+
+def test_the_command_has_the_routes_of_the_api() -> None:
+    assert {route.method.name: route.place for route in API_ROUTES["credits"]} == ROUTES
 
 
 def test_a_backup_brings_the_ledger_back(site: Site, tmp_path: Path) -> None:

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from tests.harness import wait_until
-from tests.hosting.hosted_cluster import hosted_cluster
-from wormfs.core.identities import owner_of
+from tests.harness import run, wait_until
+from tests.hosting.hosted_cluster import HostedCluster, hosted_cluster
+from wormfs.core.identities import Kind, owner_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 CHUNK_BYTES = 64 << 10
@@ -42,7 +42,22 @@ def test_hosts_earn_for_the_chunks_that_a_user_pays_for(short_folder: Callable[[
         assert min(earned) > 0
         assert sum(earned) < -accounts["user/dora"]["hourly_units"]
         assert "host/bert/box-3" in cluster.wormfs("credits", "--account", "bert")
+        _check_what_hosted_nodes_see(cluster)
         with pytest.raises(AssertionError, match="bert has a hosted node"):
             cluster.wormfs("user", "remove", "bert")
         cluster.wormfs("security", "revoke", "host/bert/box-3")
         cluster.wormfs("user", "remove", "bert")
+
+
+def _check_what_hosted_nodes_see(cluster: HostedCluster) -> None:
+    """A node without an owner sees its own account, and cannot pay. The node of a user sees no account."""
+    server = cluster.server
+    alone = server.config_of(server.machine(Kind.HOST, "nas").folder)
+    owned = server.config_of(cluster.hosts["host/bert/box-3"].credentials.folder)
+    assert run("credits", "--config", alone).stdout == "host/nas has 0 credits.\n"
+    for config, arguments, words in (
+        (alone, ("--account", "bert"), "may only keep chunks"),
+        (alone, ("transfer", "bert", "1"), "may only keep chunks"),
+        (owned, ("--account", "bert"), "add --url and --login"),
+    ):
+        assert words in run("credits", *arguments, "--config", config).stderr

@@ -3,11 +3,15 @@
 import argparse
 import re
 import uuid
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from fractions import Fraction
+from typing import Protocol
 
 from wormfs.cli.connection import add_cluster_options, call_master, target_of
 from wormfs.cli.output import print_json, to_plain
 from wormfs.cli.parsing import Subparsers, command, positive_int
+from wormfs.cli.rest import add_user_options, as_user, is_for_user
 from wormfs.cli.storage_credits_text import (
     account_text,
     accounts_text,
@@ -16,13 +20,39 @@ from wormfs.cli.storage_credits_text import (
     statements_text,
 )
 from wormfs.core.bookings import HISTORY_DAYS
-from wormfs.core.errors import UnavailableError
+from wormfs.core.errors import ConfigError, UnavailableError
 from wormfs.hosting.ledger import CREDIT_UNITS, PAYMENT_MAX_UNITS
 from wormfs.rpc import methods as m
-from wormfs.rpc.methods import Method, Request
+from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.rpc.v1 import storage_credits_pb2 as pb
 
-_ACCOUNT = "whose account: a user such as anna, or host/NAME"
+_ACCOUNT = "whose account: a user such as anna, or host/NAME (your own)"
+ROUTES: Mapping[str, str] = {
+    m.STORAGECREDITS_GET_BALANCE.name: "GET /credits",
+    m.STORAGECREDITS_LIST_BALANCES.name: "GET /credits/accounts",
+    m.STORAGECREDITS_LIST_STATEMENTS.name: "GET /credits/statements",
+    m.STORAGECREDITS_LIST_PAYMENTS.name: "GET /credits/payments",
+    m.STORAGECREDITS_TRANSFER.name: "POST /credits/transfers",
+    m.STORAGECREDITS_PURCHASE.name: "POST /credits/purchases",
+    m.STORAGECREDITS_GIVE.name: "POST /credits/gifts",
+    m.STORAGECREDITS_SET_PAYER.name: "PUT /shares/{share}/payer",
+}
+"""Of the REST API, by the name of the method."""
+
+
+class _Ask(Protocol):
+    def __call__(self, method: Method[Request, Reply], request: Request, /) -> Reply: ...
+
+
+@contextmanager
+def _asking(arguments: argparse.Namespace) -> Iterator[_Ask]:
+    """Asks as the user whom the options name, or else as this machine."""
+    if is_for_user(arguments):
+        with as_user(arguments) as client:
+            yield lambda method, request: client.call(ROUTES[method.name], method, request)
+    else:
+        target = target_of(arguments)
+        yield lambda method, request: call_master(target, method, request)
 
 
 def add_parsers(subparsers: Subparsers) -> None:
@@ -31,6 +61,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         "wormfs credits                    # all accounts",
         "wormfs credits --account anna     # what anna pays for each share, and earns with each disk",
         "wormfs credits --account anna --history",
+        "wormfs credits --url https://10.0.0.1:7443 --ca trusted.pem --login anna   # as anna herself",
     ]
     top = command(subparsers, "credits", _show, examples=examples)
     top.add_argument("--history", action="store_true", help="the last 31 days, and the last 100 payments")
@@ -42,6 +73,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         if parser not in (give, payer):
             parser.add_argument("--account", metavar="USER", help=_ACCOUNT)
         add_cluster_options(parser)
+        add_user_options(parser)
         parser.add_argument("--json", action="store_true", help="for programs; see docs/credits.md")
 
 
@@ -51,7 +83,7 @@ def _add_actions(actions: Subparsers) -> tuple[argparse.ArgumentParser, ...]:
     statement.add_argument(
         "--days", type=positive_int(HISTORY_DAYS), default=2, help="so many of the newest, with today (2)"
     )
-    text, examples = "give credits to another account", ["wormfs credits transfer ben 2.5 --note thanks"]
+    text, examples = "give credits to another account", ["wormfs credits transfer ben 2.5 --account anna"]
     transfer = command(actions, "transfer", _transfer, text, examples=examples)
     text, examples = "buy credits from the payment provider", ["wormfs credits buy 100 --account anna"]
     buy = command(actions, "buy", _buy, text, examples=examples)
@@ -88,14 +120,11 @@ def _units(text: str) -> int:
 def _show(arguments: argparse.Namespace) -> int:
     if arguments.history:
         return _history(arguments)
-    target = target_of(arguments)
-    if arguments.account:
-        request = pb.GetBalanceRequest(account=arguments.account)
-        balances = [call_master(target, m.STORAGECREDITS_GET_BALANCE, request)]
-    else:
-        balances = list(
-            call_master(target, m.STORAGECREDITS_LIST_BALANCES, pb.ListBalancesRequest()).balances
-        )
+    with _asking(arguments) as ask:
+        if arguments.account:
+            balances = [ask(m.STORAGECREDITS_GET_BALANCE, pb.GetBalanceRequest(account=arguments.account))]
+        else:
+            balances = list(ask(m.STORAGECREDITS_LIST_BALANCES, pb.ListBalancesRequest()).balances)
     if arguments.json:
         print_json([to_plain(balance) for balance in balances])
     else:
@@ -104,9 +133,9 @@ def _show(arguments: argparse.Namespace) -> int:
 
 
 def _history(arguments: argparse.Namespace) -> int:
-    target, account = target_of(arguments), arguments.account
-    days = call_master(target, m.STORAGECREDITS_LIST_STATEMENTS, pb.ListStatementsRequest(account=account))
-    paid = call_master(target, m.STORAGECREDITS_LIST_PAYMENTS, pb.ListPaymentsRequest(account=account))
+    with _asking(arguments) as ask:
+        days = ask(m.STORAGECREDITS_LIST_STATEMENTS, pb.ListStatementsRequest(account=arguments.account))
+        paid = ask(m.STORAGECREDITS_LIST_PAYMENTS, pb.ListPaymentsRequest(account=arguments.account))
     if arguments.json:
         print_json(to_plain(days) | to_plain(paid))
     else:
@@ -116,7 +145,8 @@ def _history(arguments: argparse.Namespace) -> int:
 
 def _statement(arguments: argparse.Namespace) -> int:
     request = pb.ListStatementsRequest(account=arguments.account, days=arguments.days)
-    reply = call_master(target_of(arguments), m.STORAGECREDITS_LIST_STATEMENTS, request)
+    with _asking(arguments) as ask:
+        reply = ask(m.STORAGECREDITS_LIST_STATEMENTS, request)
     if arguments.json:
         print_json(to_plain(reply))
     else:
@@ -135,17 +165,20 @@ def _buy(arguments: argparse.Namespace) -> int:
 
 
 def _give(arguments: argparse.Namespace) -> int:
+    if arguments.account:
+        raise ConfigError("a gift comes from the cluster's own account: use `transfer` with --account")
     return _pay(arguments, m.STORAGECREDITS_GIVE, {"to": arguments.to, "note": arguments.note})
 
 
 def _pay(arguments: argparse.Namespace, method: Method[Request, pb.Payment], fields: dict[str, str]) -> int:
     request_id = arguments.request_id or str(uuid.uuid4())
     request = method.request(units=arguments.units, request_id=request_id, **fields)
-    try:
-        payment = call_master(target_of(arguments), method, request)
-    except UnavailableError as error:
-        again = f"the payment may be booked or not: run the command again with --request-id {request_id}"
-        raise UnavailableError(f"{error.message}; {again}") from error
+    with _asking(arguments) as ask:
+        try:
+            payment = ask(method, request)
+        except UnavailableError as error:
+            again = f"the payment may be booked or not: run the command again with --request-id {request_id}"
+            raise UnavailableError(f"{error.message}; {again}") from error
     if arguments.json:
         print_json(to_plain(payment))
     else:
@@ -155,7 +188,8 @@ def _pay(arguments: argparse.Namespace, method: Method[Request, pb.Payment], fie
 
 def _payer(arguments: argparse.Namespace) -> int:
     request = pb.SetPayerRequest(share=arguments.share, payer=arguments.payer)
-    reply = call_master(target_of(arguments), m.STORAGECREDITS_SET_PAYER, request)
+    with _asking(arguments) as ask:
+        reply = ask(m.STORAGECREDITS_SET_PAYER, request)
     if arguments.json:
         print_json(to_plain(reply))
     else:

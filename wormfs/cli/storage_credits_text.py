@@ -1,4 +1,4 @@
-"""What `wormfs credits` shows to people. All amounts are credits."""
+"""What `wormfs credits` shows to people. All amounts are credits. Days count from 1, as on the page."""
 
 from collections.abc import Sequence
 
@@ -83,7 +83,7 @@ def statements_text(reply: pb.ListStatementsReply) -> str:
             *[[_kind(line.kind), line.subject, credits_text(line.units)] for line in each.lines],
             ["closing balance", "", credits_text(each.closing_units)],
         ]
-        title = f"{reply.account}, day {each.day}, from {time_text(each.began_ns)}"
+        title = f"{reply.account}, day {each.day + 1}, from {time_text(each.began_ns)}"
         parts.append(f"{title}\n{table(['BOOKING', 'FOR', 'CREDITS'], rows, right=frozenset({2}))}")
     return "\n\n".join(parts) or f"Nothing is booked for {reply.account}."
 
@@ -100,7 +100,7 @@ def history_text(days: pb.ListStatementsReply, paid: pb.ListPaymentsReply) -> st
         )
         payments = each.closing_units - each.opening_units - storing - keeping
         figures = map(credits_text, (storing, keeping, payments, each.closing_units))
-        rows.append([str(each.day), time_text(each.began_ns), *figures])
+        rows.append([str(each.day + 1), time_text(each.began_ns), *figures])
     header = ["DAY", "FROM", "STORING", "KEEPING", "PAYMENTS", "BALANCE"]
     parts = [days.account, table(header, rows, right=frozenset({0, 2, 3, 4, 5}))]
     if paid.payments:

@@ -1,23 +1,19 @@
 """`wormfs user`: people who log in with a password, and whom API keys belong to."""
 
 import argparse
-import getpass
-import sys
-from pathlib import Path
 
 from wormfs.cli.acting_as import ROLES, files_text, rights_plain, user_message, user_text
 from wormfs.cli.connection import add_cluster_options, call_master, target_of
 from wormfs.cli.output import print_json, table, time_text, to_plain
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
-from wormfs.core.errors import ConfigError, InvalidError
+from wormfs.cli.passwords import read_password
+from wormfs.core.errors import InvalidError
 from wormfs.core.rights import Rights, Role
 from wormfs.core.wording import counted
 from wormfs.rpc import methods
 from wormfs.rpc.access_messages import rights_record
 from wormfs.rpc.v1 import accounts_pb2 as pb
 from wormfs.security.passwords import hash_password
-
-_PASSWORD_BYTES = 10_000
 
 
 def add_parsers(subparsers: Subparsers) -> None:
@@ -96,19 +92,9 @@ def add_parsers(subparsers: Subparsers) -> None:
 
 
 def _new_password(file: str | None, name: str) -> str:
-    """What the user will type to log in. It never is an argument: `ps` would show it."""
-    if file is not None:
-        try:
-            with open(
-                sys.stdin.fileno() if file == "-" else Path(file), encoding="utf-8", closefd=file != "-"
-            ) as text:
-                return text.read(_PASSWORD_BYTES).rstrip("\r\n")
-        except UnicodeDecodeError:
-            raise InvalidError("the password is no text in UTF-8") from None
-    if not sys.stdin.isatty():
-        raise ConfigError("there is no terminal to ask for the password: use --password-file FILE, or -")
-    password = getpass.getpass(f"new password of {name}: ")
-    if getpass.getpass("again: ") != password:
+    """What the user will type to log in. On a terminal it must be typed twice."""
+    password = read_password(file, f"new password of {name}: ")
+    if file is None and read_password(None, "again: ") != password:
         raise InvalidError("the two passwords differ")
     return password
 

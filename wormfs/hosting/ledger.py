@@ -80,7 +80,7 @@ def account_named(text: str) -> str:
 def check_account(view: StateView, account: str) -> None:
     """Check that an account is a user's, or a host's that has earned. Raises InvalidError, NotFoundError."""
     if account in (CLUSTER, PROVIDER):
-        raise InvalidError(f"{account} belongs to the ledger itself: name a user")
+        raise InvalidError(f"{account} belongs to the ledger itself: name the account of a user")
     if account not in view.ledger.balances and not _is_user(view, account):
         raise NotFoundError(f"there is no account {account[:80]!r}: check the name of the user")
 

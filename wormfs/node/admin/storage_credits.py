@@ -10,7 +10,7 @@ from wormfs.audit.records import RecordKind
 from wormfs.core.access import Permission, Principal, authorize
 from wormfs.core.bookings import CLUSTER, HISTORY_DAYS, PROVIDER, Balance, BookingKind, Payment
 from wormfs.core.errors import NotSupportedError, RefusedError
-from wormfs.core.identities import Kind
+from wormfs.core.identities import Kind, owner_of
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.shares import share_named
 from wormfs.core.wording import counted
@@ -41,17 +41,30 @@ def _account(cluster: Cluster, principal: Principal, text: str, *, pays: bool = 
 
     Raises RefusedError, also for an account that does not exist; for administrators NotFoundError.
     """
-    own, is_admin = principal.account, Permission.ADMINISTER in principal.permissions
+    own, is_admin = _own_account(principal), Permission.ADMINISTER in principal.permissions
+    if not own:
+        try:
+            authorize(principal, Permission.ADMINISTER)
+        except RefusedError as error:
+            raise RefusedError(f"{error.message}; for a user's account, add --url and --login") from None
     account = account_named(text) if text else own or CLUSTER
-    if account != own:
+    if account != own or (pays and not principal.account):
         authorize(principal, Permission.ADMINISTER)
     key = cluster.access.table.api_keys.get(principal.short.removeprefix(f"{Kind.USER}/"))
     if pays and not is_admin and key is not None and (key.read_only or key.share):
         raise RefusedError(f"{principal.short} may not do this: use an API key without limits to pay")
     bookkeeper_of(cluster)
-    if account not in (CLUSTER, PROVIDER):
+    if account not in (CLUSTER, PROVIDER, own):
         cluster.machine.read(lambda state: check_account(state, account))
     return account
+
+
+def _own_account(principal: Principal) -> str:
+    """Of a user, or of a hosted node that is its own owner; else empty.
+
+    The node of a user does not get this user's account: a stolen node would show shares and payments.
+    """
+    return principal.account or (principal.short if owner_of(principal.short) == principal.short else "")
 
 
 @operation(m.STORAGECREDITS_GET_BALANCE, Permission.CONNECT)
