@@ -30,7 +30,7 @@ class ChainEnd(NamedTuple):
 START = ChainEnd(0, FIRST_PREVIOUS)
 
 
-def time_text(time_ns: int) -> str:
+def record_time_text(time_ns: int) -> str:
     """A time in UTC with microseconds, such as 2026-01-31T12:00:00.000000Z."""
     seconds, rest_ns = divmod(time_ns, 10**9)
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{rest_ns // 1000:06d}Z"
@@ -40,7 +40,7 @@ def next_line(last: ChainEnd, node: str, record: Record) -> tuple[bytes, ChainEn
     """The line of a record, with its newline, and the end of the chain behind it."""
     fields: dict[str, Any] = {
         "number": last.number + 1,
-        "time": time_text(record.time_ns),
+        "time": record_time_text(record.time_ns),
         "node": node,
         "kind": record.kind.value,
         "who": shortened(record.who),

@@ -7,7 +7,7 @@ from itertools import islice
 from pathlib import Path
 
 from wormfs.audit import files
-from wormfs.audit.chain import read_line, time_text
+from wormfs.audit.chain import read_line, record_time_text
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class Wanted:
 
 def newest_first(folder: Path, wanted: Wanted, before: int = 0) -> Iterator[str]:
     """The wanted records of a trail, as JSON, from new to old. `before`: only older ones than this number."""
-    since = time_text(wanted.since_ns)
+    since = record_time_text(wanted.since_ns)
     return islice(_wanted(folder, wanted, since, before), wanted.limit or None)
 
 

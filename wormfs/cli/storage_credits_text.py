@@ -6,7 +6,7 @@ from wormfs.cli.output import enum_name, table
 from wormfs.core.bookings import DAY_HOURS
 from wormfs.core.wording import human_bytes
 from wormfs.hosting.ledger import credits_text
-from wormfs.hosting.standing import time_text
+from wormfs.hosting.standing import utc_minute_text
 from wormfs.rpc.v1 import storage_credits_pb2 as pb
 
 _MONTH_HOURS = 30 * DAY_HOURS
@@ -83,7 +83,7 @@ def statements_text(reply: pb.ListStatementsReply) -> str:
             *[[_kind(line.kind), line.subject, credits_text(line.units)] for line in each.lines],
             ["closing balance", "", credits_text(each.closing_units)],
         ]
-        title = f"{reply.account}, day {each.day + 1}, from {time_text(each.began_ns)}"
+        title = f"{reply.account}, day {each.day + 1}, from {utc_minute_text(each.began_ns)}"
         parts.append(f"{title}\n{table(['BOOKING', 'FOR', 'CREDITS'], rows, right=frozenset({2}))}")
     return "\n\n".join(parts) or f"Nothing is booked for {reply.account}."
 
@@ -100,11 +100,13 @@ def history_text(days: pb.ListStatementsReply, paid: pb.ListPaymentsReply) -> st
         )
         payments = each.closing_units - each.opening_units - storing - keeping
         figures = map(credits_text, (storing, keeping, payments, each.closing_units))
-        rows.append([str(each.day + 1), time_text(each.began_ns), *figures])
+        rows.append([str(each.day + 1), utc_minute_text(each.began_ns), *figures])
     header = ["DAY", "FROM", "STORING", "KEEPING", "PAYMENTS", "BALANCE"]
     parts = [days.account, table(header, rows, right=frozenset({0, 2, 3, 4, 5}))]
     if paid.payments:
-        lines = [f"{time_text(each.booked_ns)}  {payment_text(each)}" for each in reversed(paid.payments)]
+        lines = [
+            f"{utc_minute_text(each.booked_ns)}  {payment_text(each)}" for each in reversed(paid.payments)
+        ]
         parts.append("\n".join(lines))
     return "\n\n".join(parts)
 

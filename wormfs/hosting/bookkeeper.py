@@ -19,7 +19,7 @@ from wormfs.core.state import Decision
 from wormfs.hosting import ledger
 from wormfs.hosting.meter import count_shares
 from wormfs.hosting.provider import PROVIDERS
-from wormfs.hosting.standing import REMEDY, Outlook, is_read_only, outlooks, time_text
+from wormfs.hosting.standing import REMEDY, Outlook, is_read_only, outlooks, utc_minute_text
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.settings.hosting import HostingConfig
@@ -82,7 +82,7 @@ class Bookkeeper:
             if is_read_only(balance):
                 reasons[share] = (
                     f"the share {state.shares.all[share].name} is read-only, because {payer} is in debt; no "
-                    f"file is deleted before {time_text(balance.kept_until_ns)}: {REMEDY}"
+                    f"file is deleted before {utc_minute_text(balance.kept_until_ns)}: {REMEDY}"
                 )
         self._master.set_unpaid(reasons)
 

@@ -42,8 +42,8 @@ class Outlook(NamedTuple):
     @property
     def warning(self) -> str:
         """What happens when, without amounts; empty if the standing is good."""
-        kept = f"no file is deleted before {time_text(self.kept_until_ns)}"
-        soon = f"its shares become read-only on {time_text(self.read_only_ns)} at the earliest"
+        kept = f"no file is deleted before {utc_minute_text(self.kept_until_ns)}"
+        soon = f"its shares become read-only on {utc_minute_text(self.read_only_ns)} at the earliest"
         match self.standing:
             case Standing.GOOD:
                 return ""
@@ -53,11 +53,11 @@ class Outlook(NamedTuple):
                 return f"{self.account} is in debt: {soon}, and {kept}"
             case Standing.READ_ONLY:
                 return f"{self.account} is in debt: its shares are read-only, and {kept}"
-        since = time_text(self.kept_until_ns)
+        since = utc_minute_text(self.kept_until_ns)
         return f"{self.account} is in debt: its shares are read-only, and may be deleted since {since}"
 
 
-def time_text(time_ns: int) -> str:
+def utc_minute_text(time_ns: int) -> str:
     """Such as `2027-03-26 04:53 UTC`. Seconds are cut off, so the text never names a later time."""
     return datetime.fromtimestamp(time_ns // 10**9, UTC).strftime("%Y-%m-%d %H:%M UTC")
 

@@ -6,7 +6,7 @@ import stat
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from wormfs.audit.chain import time_text
+from wormfs.audit.chain import record_time_text
 from wormfs.audit.search import Wanted
 from wormfs.metadata.history.places import Places
 from wormfs.rpc.v1 import audit_pb2, event_pb2
@@ -60,7 +60,7 @@ def records(
                 paths = [text for name, text in told.items() if name in ("path", "to")]
                 if told and (any(map(wanted.names, paths)) if paths else not wanted.path):
                     yield {
-                        "time": time_text(entry.time_ns),
+                        "time": record_time_text(entry.time_ns),
                         "entry": entry.sequence,
                         "kind": "change",
                         "who": who or "no identity",
