@@ -148,6 +148,22 @@ groups:
           summary: "The last metadata backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old"
           description: "Run `wormfs metadata backup FILE`."
 
+      - alert: WormFSCreditsLow
+        expr: max by (job) (wormfs_cluster_problems{problem="CreditsLow"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "An account of {{ $labels.job }} runs out of storage credits, or is in debt"
+          description: "`wormfs credits` says which, and when its shares become read-only."
+
+      - alert: WormFSCreditsOut
+        expr: max by (job) (wormfs_cluster_problems{problem="CreditsOut"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Shares of {{ $labels.job }} are read-only, because their payer is in debt"
+          description: "`wormfs credits` says which. A purchase, a transfer or a gift must pay the whole debt."
+
       - alert: WormFSCertificateExpires
         expr: wormfs_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 1m

@@ -169,13 +169,14 @@ NEGLECT = (
     "DiskSuspect DiskFailing",
     "MetadataProblem CannotWrite JobStuck",
 )
+DEBTS = ("CreditsLow", "CreditsOut")
 TOO_SLOW = ("CatalogOld",)
 """Its fault takes ten minutes. alerts_test.yml has the rule, and unit/rescue/test_catalog.py the fault."""
 
 
 def test_each_rule_has_a_fault_here() -> None:
     rules = yaml.safe_load((DOCS / "alerts.yml").read_text())["groups"][0]["rules"]
-    tested = " ".join(LOSSES + NEGLECT + TOO_SLOW).split()
+    tested = " ".join(LOSSES + NEGLECT + DEBTS + TOO_SLOW).split()
     assert {rule["alert"].removeprefix("WormFS") for rule in rules} == set(tested)
 
 
@@ -259,3 +260,20 @@ def test_a_neglected_server(programs: Path, short_folder: Callable[[], Path]) ->
             run_well("policy", "set", "/", "2+1", "--convert", "--cluster", cluster.addresses)
             for disk in (2, 3):
                 _hide(cluster.disk(1, disk))
+
+
+@pytest.mark.timeout(1200)
+def test_an_account_in_debt(programs: Path, short_folder: Callable[[], Path]) -> None:
+    folder, size = short_folder(), DevSize(1, 3, 1, 1, "embedded")
+    with _watched(programs, folder, size, hosting={"enabled": True, "hour": 1}) as (cluster, prometheus):
+        cluster.wormfs("user add", "anna", "--no-password")
+        cluster.wormfs("mkdir", "/anna")
+        cluster.wormfs("share create", "/anna", "--payer", "anna")
+        with prometheus.expecting(DEBTS[0], cluster, 1):
+            cluster.wormfs("put", folder / "file", "/anna/file")
+        with prometheus.expecting(DEBTS[1], cluster, 1):
+            wait_until(
+                lambda: bool(prometheus.alerts('alertname="WormFSCreditsOut"')), "7 days are over", 240
+            )
+        cluster.wormfs("credits give", "anna", "1")
+        wait_until(lambda: not prometheus.alerts(""), "the alerts have ended", NOTICED_S)
