@@ -26,7 +26,7 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.rpc.v1 import storage_credits_pb2 as pb
 
-_ACCOUNT = "whose account: a user such as anna, or host/NAME (your own)"
+_ACCOUNT = "a user such as anna, or host/NAME; for administrators"
 ROUTES: Mapping[str, str] = {
     m.STORAGECREDITS_GET_BALANCE.name: "GET /credits",
     m.STORAGECREDITS_LIST_BALANCES.name: "GET /credits/accounts",

@@ -12,9 +12,9 @@ from enum import IntEnum
 from typing import NamedTuple, Protocol
 
 CLUSTER = "(cluster)"
-"""The account that gets all charges, and pays all earnings. No identity can have this name, or the next."""
+"""The account that gets all charges, and pays all earnings. No identity has brackets in its name."""
 PROVIDER = "(provider)"
-"""Its debt is the sum of all purchases."""
+"""The account that all purchases come from. Its debt is their sum."""
 DAY_HOURS = 24
 HISTORY_DAYS = 400
 """The ledger forgets older statements and payments, except purchases."""
@@ -48,8 +48,8 @@ class HourItem(NamedTuple):
     name: str  # of the share, or of the disk's node
     chunk_bytes: int
     units: int  # what the account gains; negative for a share
-    reputation: int = 0  # of a disk, in thousandths; as the next
-    uptime: int = 0
+    reputation: int = 0  # of a disk, in thousandths
+    uptime: int = 0  # of a disk, in thousandths
 
 
 class Payment(NamedTuple):
@@ -61,8 +61,8 @@ class Payment(NamedTuple):
     units: int  # more than zero
     request_id: str = ""  # the caller's name for the payment
     note: str = ""  # of a purchase: the provider's receipt
-    number: int = 0  # from 1 on; 0 before it is booked, as the next
-    booked_ns: int = 0
+    number: int = 0  # from 1 on; 0: not booked yet
+    booked_ns: int = 0  # since 1970 UTC; 0: not booked yet
 
     @property
     def owner(self) -> str:
@@ -91,7 +91,7 @@ def postings_of_hour(items: Sequence[HourItem]) -> list[Posting]:
 
 
 def postings_of_payment(payment: Payment) -> list[Posting]:
-    """Each side names the other."""
+    """The subject of each posting is the other account."""
     kind, giver, taker, units = payment[:4]
     return [Posting(giver, kind, taker, -units), Posting(taker, kind, giver, units)]
 
@@ -101,7 +101,7 @@ class LedgerView(Protocol):
 
     @property
     def balances(self) -> Mapping[str, Balance]:
-        """By account. One that is not named has nothing."""
+        """By account. An account without an entry has no credits."""
 
     @property
     def payers(self) -> Mapping[int, str]:
@@ -136,7 +136,7 @@ class Ledger(LedgerView, Protocol):
         """Empty: nobody pays for the share."""
 
     def begin_hour(self, now_ns: int) -> None:
-        """The hour that is not settled yet begins anew."""
+        """Let the running hour begin at `now_ns`."""
 
     def settle(self, items: Sequence[HourItem], kept_until_ns: int, now_ns: int) -> None:
         """Book an hour, and begin the next. `kept_until_ns`: for accounts whose debt begins."""

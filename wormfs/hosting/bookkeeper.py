@@ -196,7 +196,7 @@ class Bookkeeper:
             self._counted, self._counted_at = share_bytes, sequence
 
     async def _count_until(self, until_s: float) -> None:
-        """Go on with the count, if one has begun."""
+        """Go on with a count that has begun, until trio's clock shows `until_s`."""
         with suppress(UnavailableError):  # the next hour begins a new count
             for _ in self._counting or ():
                 if trio.current_time() >= until_s:

@@ -91,7 +91,7 @@ def _is_user(view: StateView, account: str) -> bool:
 
 
 def decide_begin_hour(view: StateView, now_ns: int) -> Decision:
-    """Begin the ledger's first hour. Begin an hour anew if the clock was set back behind its start."""
+    """Begin the ledger's first hour. Begin an hour anew if the clock now shows a time before its start."""
     return Decision(()) if 0 < view.ledger.hour_began_ns <= now_ns else _logged(view, HourBegun())
 
 
@@ -147,7 +147,7 @@ def is_repeated(view: StateView, payment: Payment) -> bool:
 def decide_payment(view: StateView, payment: Payment) -> Decision:
     """Book a transfer, a purchase or a gift. No events: the request is a repeated one.
 
-    Raises InvalidError, NotFoundError, ExistsError; PaymentError if the giver has less, or at a limit.
+    Raises InvalidError, NotFoundError, ExistsError; PaymentError at a limit, or for too few credits.
     """
     _check_form(payment)
     if is_repeated(view, payment):

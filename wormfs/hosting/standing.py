@@ -29,15 +29,15 @@ class Standing(IntEnum):
 
 
 class Outlook(NamedTuple):
-    """An account, and what becomes of it if all goes on as in the last hour."""
+    """An account, and its future if each hour costs and earns as much as the last one."""
 
     account: str
     units: int
     hourly_units: int
     items: list[HourItem]  # of the last hour, without shares that it pays for no more
     standing: Standing = Standing.GOOD
-    read_only_ns: int = 0  # as in the message Balance, as the next
-    kept_until_ns: int = 0
+    read_only_ns: int = 0  # its shares become read-only at this time or later; 0: not in sight, or they are
+    kept_until_ns: int = 0  # no file is deleted before this time; 0: the account is not in debt
 
     @property
     def warning(self) -> str:
@@ -53,8 +53,8 @@ class Outlook(NamedTuple):
                 return f"{self.account} is in debt: {soon}, and {kept}"
             case Standing.READ_ONLY:
                 return f"{self.account} is in debt: its shares are read-only, and {kept}"
-        since = utc_minute_text(self.kept_until_ns)
-        return f"{self.account} is in debt: its shares are read-only, and may be deleted since {since}"
+        deletable = "an administrator may delete its files"
+        return f"{self.account} is in debt: its shares are read-only, and {deletable}"
 
 
 def utc_minute_text(time_ns: int) -> str:

@@ -6,7 +6,7 @@ A share becomes read-only in two steps, so that no byte is lost that a mount has
 2. When the mounts have saved their bytes, it refuses commits, too.
 
 Deleting stays allowed, and so do the changes of modes and flags that must come before it. So do upkeep,
-and an administrator's restore from a snapshot.
+and an administrator's restores and clones.
 """
 
 from collections.abc import Awaitable, Callable, Mapping

@@ -14,7 +14,7 @@ const STANDINGS = {
   good: { tone: "good", word: "good" },
   warned: { tone: "warn", word: "runs out" },
   read_only: { tone: "bad", word: "read-only" },
-  deletable: { tone: "bad", word: "may be deleted" },
+  deletable: { tone: "bad", word: "files may be deleted" },
 };
 const OF_THE_LEDGER = { "(cluster)": "gets all charges, pays hosts and gifts", "(provider)": "its debt is the sum of all purchases" };
 
