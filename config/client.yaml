@@ -36,8 +36,8 @@ options:
   # Seldom changed:
   # request_reader: true   # false: pyfuse3 handles all requests that it supports; slower
   # local_reads: true      # false: all reads ask the node, also for disks of this machine
-  # chunk_read: 4s         # a chunk that was not read by then counts as missing for this read
-  # chunk_write: 8s        # a chunk that was not written by then: its stripe goes to other disks
+  # chunk_read: 4s         # a chunk counts as missing for this read when no bytes have come for so long
+  # chunk_write: 8s        # a stripe goes to other disks when a chunk has not moved for so long
   # connect: 2s            # how long a node may take to answer a new connection
   # suspect: 5s            # a node that failed is asked last for so long
   # block_cache: 16MiB     # blocks of 16 KiB kept for small random reads

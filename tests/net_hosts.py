@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from tests import slow_wire
 from tests.packet_filter import Drop, Way, bytecode
 
 _TOOL_S = 30
@@ -83,14 +84,35 @@ class NetHosts:
     @contextmanager
     def recorded(self, host: str, file: Path) -> Iterator[None]:
         """Write all packets that cross a host into a file."""
-        command = [*self.within(host), sys.executable, "-c", _RECORD, str(file)]
-        with subprocess.Popen(command, stdout=subprocess.PIPE) as recorder:
-            assert recorder.stdout is not None
-            assert recorder.stdout.readline() == b"ready\n"
+        with self._running(host, "-c", _RECORD, str(file)):
+            yield
+
+    @contextmanager
+    def delayed(self, host: str, round_trip_s: float, lost_share: float = 0.0) -> Iterator[None]:
+        """Inside the block, the host is so far from the bridge. Each way loses this share of its frames."""
+        near, far, side = f"{host}-near", f"{host}-far", f"{host}-side"
+        wire = (slow_wire.__file__, near, far, str(round_trip_s / 2), str(lost_share))
+        with self._running(BRIDGE, *wire):
+            self._ip(BRIDGE, "link", "add", "name", side, "up", "type", "bridge", "forward_delay", "0")
+            for device, bridge in ((near, "br0"), (far, side), (host, side)):
+                self._ip(BRIDGE, "link", "set", "dev", device, "master", bridge, "txqueuelen", "20000", "up")
             try:
                 yield
             finally:
-                recorder.terminate()
+                self._ip(BRIDGE, "link", "set", "dev", host, "master", "br0")
+                self._ip(BRIDGE, "link", "delete", "dev", side)
+
+    @contextmanager
+    def _running(self, host: str, *arguments: str) -> Iterator[None]:
+        """Python runs with these arguments on a host. The block begins when it has printed "ready"."""
+        command = [*self.within(host), sys.executable, "-I", *arguments]
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as program:
+            assert program.stdout is not None
+            assert program.stdout.readline() == b"ready\n"
+            try:
+                yield
+            finally:
+                program.terminate()
 
     def _add(self, host: str) -> None:
         run_tool("ip", "netns", "add", self.name(host))

@@ -94,6 +94,11 @@ class RoutedCluster:
         """What a node printed since its last start."""
         return (self.folder / host / "log").read_text("utf-8")
 
+    def mount_log(self) -> str:
+        """What all mounts so far have printed."""
+        file = self.folder / "mount.log"
+        return file.read_text("utf-8") if file.exists() else ""
+
     def wait_serving(self, host: str) -> None:
         """Return when a node serves its disk."""
         process = self.processes[host]

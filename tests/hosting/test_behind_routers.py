@@ -136,6 +136,17 @@ def test_the_master_checks_chunks_behind_a_router(cluster: RoutedCluster) -> Non
     cluster.wormfs("scrub", "--parity")
 
 
+@pytest.mark.unsampled
+@pytest.mark.parametrize("home", ["keeps ports", "random ports"])
+def test_a_file_crosses_routers_that_are_far_away(cluster: RoutedCluster, home: Manner) -> None:
+    """A direct link has a round trip of 0.8 s. TCP then needs longer than `chunk_read` for its first chunk."""
+    cluster.net.behave(HOME, home)
+    logged = len(cluster.mount_log())
+    with cluster.net.delayed(HOME, 0.4), cluster.net.delayed(CAFE, 0.4):
+        write_and_read(cluster, f"far, {home}")
+    assert "EIO" not in cluster.mount_log()[logged:]  # the kernel hides one that its readahead gets
+
+
 def test_the_loss_of_a_relay_costs_no_access(cluster: RoutedCluster) -> None:
     """Without server-2's disk every read needs all three hosted nodes."""
     cluster.net.behave(HOME, "random ports")

@@ -257,6 +257,7 @@ class Registration:
         assert self._peer is not None
         unheard = Lasting()
         while True:
+            next_s = trio.current_time() + HEARTBEAT_S  # the round trips of a far node must not add to it
             try:
                 known = await self._heartbeat()
                 await hand_over(self._tell_enrolled)
@@ -270,7 +271,7 @@ class Registration:
             except WormError as error:
                 if unheard.is_news(error.message):
                     log.warning("the master does not answer: %s", error.message)
-            await trio.sleep(HEARTBEAT_S)
+            await trio.sleep_until(next_s)
 
     async def _tell_enrolled(self, enrolled: AddEnrolledRequest) -> None:
         assert self._peer is not None

@@ -12,6 +12,7 @@ import random
 import socket
 import ssl
 import stat
+import struct
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,6 +23,7 @@ from wormfs.core.access import Link, Principal
 from wormfs.core.errors import ConfigError
 from wormfs.rpc import local_users
 from wormfs.rpc.link import LinkSocket
+from wormfs.rpc.patience import Traffic
 from wormfs.rpc.tls import TlsSocket, shake_hands
 from wormfs.security.authority import issued_s
 from wormfs.security.credentials import own, why_not_plain
@@ -34,6 +36,7 @@ _KEEPALIVE_INTERVAL_S = 2
 _KEEPALIVE_PROBES = 3
 _UNACKNOWLEDGED_MAX_MS = 10_000
 _ROOTS_PORTS = range(512, 1024)
+_TCP_INFO = struct.Struct("=120xQQ")  # tcpi_bytes_acked and tcpi_bytes_received of linux/tcp.h
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,6 +195,16 @@ def peer_of(sock: LinkSocket) -> TcpAddress:
     """IP address and port of the other end of a TCP connection. Raises OSError if it has left."""
     with socket.socket(fileno=os.dup(sock.fileno())) as same:
         return TcpAddress(*same.getpeername()[:2])
+
+
+def traffic_of(sock: LinkSocket) -> Traffic:
+    """As the kernel counts it; zeros unless this is a TCP connection."""
+    try:
+        with socket.socket(fileno=os.dup(sock.fileno())) as same:
+            info = same.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+        return Traffic(*_TCP_INFO.unpack(info))
+    except (OSError, struct.error):
+        return Traffic()
 
 
 def reason_of(error: OSError) -> str:

@@ -38,8 +38,9 @@ from wormfs.rpc.frames import (
 )
 from wormfs.rpc.link import DataSink, Frame, FrameLink, LinkSocket, Outgoing
 from wormfs.rpc.methods import PUSHED, PUSHED_WITH_REPLY, Method, Reply, Request
+from wormfs.rpc.patience import Patience
 from wormfs.rpc.relayed import RelayedAddress, dial_relayed, parse_relayed
-from wormfs.rpc.sockets import TcpAddress, UnixAddress, dial, parse_address, reason_of
+from wormfs.rpc.sockets import TcpAddress, UnixAddress, dial, parse_address, reason_of, traffic_of
 from wormfs.rpc.v1 import types_pb2
 
 log = logging.getLogger(__name__)
@@ -69,6 +70,7 @@ class _Call:
         "deadline",
         "method",
         "outgoing",
+        "patience",
         "pushes_seen",
         "reply_class",
         "result",
@@ -96,6 +98,7 @@ class _Call:
         self.result: outcome.Outcome[Any] | None = None
         self.served_us = 0
         self.outgoing: Outgoing | None = None
+        self.patience: Patience | None = None  # then `deadline` is the time of its next look
 
     def finish(self, result: outcome.Outcome[Any]) -> None:
         self.result = result
@@ -140,6 +143,7 @@ class StreamConnection:
         data: Sequence[Buffer] = (),
         into: Sequence[memoryview] = (),
         idle_until: int | None = None,
+        longest_s: float = 0.0,
     ) -> CallReply[Reply]:
         """Call a method and wait for its reply.
 
@@ -151,6 +155,8 @@ class StreamConnection:
 
         `idle_until`: the process has no urgent work until this descriptor is readable. The call then waits
         for a moment without a task switch. Only for connections whose replies have no raw data.
+
+        `longest_s`: while bytes cross the connection, the call may outlast `timeout_s`, up to this time.
         """
         await trio.lowlevel.checkpoint_if_cancelled()
         if self.closed.is_set():
@@ -168,6 +174,9 @@ class StreamConnection:
             sum(memoryview(buffer).nbytes for buffer in data) if data else 0,
         )
         call = _Call(method, into, timeout_s, trio.current_time() + timeout_s, self.pushes_seen)
+        if longest_s > timeout_s:
+            call.patience = Patience(trio.current_time(), timeout_s, longest_s)
+            call.deadline = call.patience.look_s
         try:
             if data:
                 call.outgoing = self._link.send_data(frame, data, now=False)
@@ -269,7 +278,7 @@ class StreamConnection:
                 self._link.detach(call.outgoing)
         return call
 
-    def _abandon(self, request_id: int) -> _Call | None:
+    def _abandon(self, request_id: int) -> None:
         """End a call that has no reply, and cancel it at the server."""
         call = self._pending.get(request_id)
         never_sent = False
@@ -279,7 +288,6 @@ class StreamConnection:
         if not never_sent:
             with contextlib.suppress(UnavailableError):
                 self._link.send(pack_frame(KIND_CANCEL, 0, request_id, 0, b"", 0), now=True)
-        return call
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """The connection's tasks; returns when it is lost or closed. Started by `connect`."""
@@ -397,13 +405,17 @@ class StreamConnection:
             with trio.CancelScope(deadline=self._wake_at) as self._timer:
                 await trio.sleep_forever()
             now = trio.current_time()
-            late = [number for number, call in self._pending.items() if call.deadline <= now]
-            for request_id in late:
-                call = self._abandon(request_id)
-                if call is not None:
-                    asked = call.method.rpartition("/")[2]
-                    text = f"{self.address}: no answer to {asked} within {call.timeout_s:.2g} s"
-                    call.finish(outcome.Error(DeadlineError(text)))
+            due = [(number, call) for number, call in self._pending.items() if call.deadline <= now]
+            for request_id, call in due:
+                patience = call.patience
+                if patience is not None and patience.goes_on(now, traffic_of(self.sock)):
+                    call.deadline = patience.look_s
+                    continue
+                self._abandon(request_id)
+                asked = call.method.rpartition("/")[2]
+                waited_s = call.timeout_s if patience is None else patience.look_s - patience.began_s
+                text = f"{self.address}: no answer to {asked} within {waited_s:.2g} s"
+                call.finish(outcome.Error(DeadlineError(text)))
             self._wake_at = min((call.deadline for call in self._pending.values()), default=math.inf)
 
 

@@ -30,11 +30,12 @@ class ClientOptions:
     """When too few servers have been up for this long, operations fail at once. Data written before is still
     saved if there is a master again within `deadline_s`."""
     chunk_read_s: float = setting(duration(0.1, 600), default=4.0)
-    """The limit for reading one chunk. After this time the chunk counts as missing for this read."""
+    """A chunk counts as missing for this read when its connection has stood still for this long."""
     chunk_write_s: float = setting(duration(0.1, 600), default=8.0)
-    """The limit for writing one chunk. After this time the stripe is written to other disks."""
+    """A stripe is written to other disks when the connection of a chunk has stood still for this long."""
     straggler_s: float = setting(duration(0.1, 600), default=2.0)
-    """Once k+1 chunks of a stripe are durable, the others have this long. Then other disks are used."""
+    """Once k+1 chunks of a stripe are durable, the others have this long, or as long as those took. Then other
+    disks are used."""
     hedge_s: float = setting(duration(0.001, 600), default=0.3)
     """A read that has waited for a chunk for this long fetches parity, too."""
     early_answers: bool = setting(BOOLEAN, default=True)

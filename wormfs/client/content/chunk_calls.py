@@ -55,6 +55,7 @@ async def get_chunk(
     out: memoryview,
     *,
     timeout_s: float,
+    longest_s: float = 0.0,
     upkeep: bool = False,
 ) -> chunk_pb2.GetChunkReply:
     """Read [start, start + len(out)) of a chunk into `out` and check it; `start` at a block border.
@@ -64,7 +65,9 @@ async def get_chunk(
     """
     request = _get_request(inode, stripe, index, start, len(out))
     request.upkeep = upkeep
-    answer = await peer.call(CHUNKS_GET_CHUNK, request, timeout_s=timeout_s, into=[out], repeatable=True)
+    answer = await peer.call(
+        CHUNKS_GET_CHUNK, request, timeout_s=timeout_s, longest_s=longest_s, into=[out], repeatable=True
+    )
     if answer.data_bytes != len(out) or answer.message.offset_bytes != start:
         raise ChunkSizeError(
             f"stripe {stripe.stripe_id} chunk {index}: asked for {len(out)} bytes at {start}, "
@@ -85,6 +88,7 @@ async def put_chunk(
     cluster_id: str,
     stripe_size_bytes: int,
     timeout_s: float,
+    longest_s: float = 0.0,
     upkeep: bool = False,
 ) -> chunk_pb2.PutChunkReply:
     """Write a chunk on the disk that the stripe names for it; durable on return.
@@ -96,7 +100,8 @@ async def put_chunk(
         raise RefusedError(f"stripe {stripe.stripe_id} is not encrypted, so no hosted node may have it")
     request = put_request(inode, stripe, index, cluster_id, stripe_size_bytes)
     request.checksums, request.upkeep = checksums, upkeep
-    return (await peer.call(CHUNKS_PUT_CHUNK, request, timeout_s=timeout_s, data=[chunk])).message
+    reply = await peer.call(CHUNKS_PUT_CHUNK, request, timeout_s=timeout_s, longest_s=longest_s, data=[chunk])
+    return reply.message
 
 
 def put_request(

@@ -241,9 +241,18 @@ class _Fetcher:
     async def _fetch(self, chunk: int, out: memoryview) -> None:
         try:
             peer = self._reader._peers.peer_of_disk(self._stripe.disks[chunk])
-            timeout_s = self._reader._options.chunk_read_s
+            options = self._reader._options
             if not await self._reader._read_local(self._inode, self._stripe, chunk, out):
-                await get_chunk(peer, self._inode, self._stripe, chunk, self._start, out, timeout_s=timeout_s)
+                await get_chunk(
+                    peer,
+                    self._inode,
+                    self._stripe,
+                    chunk,
+                    self._start,
+                    out,
+                    timeout_s=options.chunk_read_s,
+                    longest_s=options.deadline_s,
+                )
             self.gather.have[chunk] = out
         except WormError as error:
             self.gather.problems[chunk] = error

@@ -44,6 +44,8 @@ log = logging.getLogger(__name__)
 STRIPE_SLACK_BYTES = CHUNK_ALIGNMENT_BYTES * STRIPE_WIDTH_MAX
 """Room after a stripe's bytes in a buffer: k chunks, each rounded up, are a little longer."""
 ALLOCATE_AHEAD_MAX = 16
+_FIRST_TRY_SHARE = 2 / 3
+"""A chunk on a slow link may use so much of the deadline. The rest is for a try on other disks."""
 
 
 @dataclass(slots=True)
@@ -60,6 +62,8 @@ class _Ahead:
 class _Failures:
     waiting: set[int]  # chunks whose put has not ended
     scope: trio.CancelScope | None = None
+    began_s: float = 0.0
+    grace_s: float = 0.0  # for the last chunks
     disks: list[int] = field(default_factory=list)
     messages: list[str] = field(default_factory=list)
     no_space: bool = False
@@ -276,7 +280,7 @@ class StripeWriter:
             self._convoy.joined(stripe_size_bytes) if is_full else nullcontext(),
             trio.open_nursery() as nursery,
         ):
-            failures.scope = nursery.cancel_scope
+            failures.scope, failures.began_s = nursery.cancel_scope, trio.current_time()
             for index, chunk in enumerate(chunks):
                 nursery.start_soon(
                     self._put, inode, stripe, stripe_size_bytes, index, chunk, checksums[index], failures
@@ -287,7 +291,7 @@ class StripeWriter:
             failures.disks.append(disk)
             if self._owner_of(disk):
                 failures.hosted.append(disk)
-            failures.messages.append(f"disk {disk}: {self._options.straggler_s:g} s behind the other disks")
+            failures.messages.append(f"disk {disk}: {failures.grace_s:.2g} s behind the other disks")
         chunks.clear()
         parity.release()
         view.release()
@@ -316,6 +320,7 @@ class StripeWriter:
                 cluster_id=self._session.cluster_id,
                 stripe_size_bytes=stripe_size_bytes,
                 timeout_s=self._options.chunk_write_s,
+                longest_s=_FIRST_TRY_SHARE * self._options.deadline_s,
             )
         except WormError as error:
             failures.waiting.discard(index)
@@ -334,7 +339,9 @@ class StripeWriter:
                 durable == stripe.k and bool(stripe.seal) and self._waits_for_one_host(stripe, failures)
             )
             if is_enough and failures.scope is not None:
-                failures.scope.deadline = trio.current_time() + self._options.straggler_s
+                now_s = trio.current_time()  # on a slow network, all disks are slow and uneven
+                failures.grace_s = max(self._options.straggler_s, now_s - failures.began_s)
+                failures.scope.deadline = now_s + failures.grace_s
 
     def _waits_for_one_host(self, stripe: types_pb2.Stripe, failures: _Failures) -> bool:
         """Whether all missing chunks are those of one owner, who then counts as one slow disk."""

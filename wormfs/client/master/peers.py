@@ -24,7 +24,7 @@ __all__ = ["Peer", "PeerTable", "usable_addresses"]
 Req = TypeVar("Req", bound=Message)
 Rep = TypeVar("Rep", bound=Message)
 log = logging.getLogger(__name__)
-_HOSTED_PATIENCE = 3
+_HOSTED_PATIENCE = 5
 """A link through a relay takes nine round trips instead of two, so it gets so many times `connect_s`."""
 
 
@@ -118,8 +118,9 @@ class Peer:
         data: Sequence[Buffer] = (),
         into: Sequence[memoryview] = (),
         repeatable: bool = False,
+        longest_s: float = 0.0,
     ) -> CallReply[Rep]:
-        """Call a method; the node becomes suspect when it does not answer.
+        """Call a method; the node becomes suspect when it does not answer. `longest_s`: see Patience.
 
         A router that restarts loses connections without a word. So the connection to a hosted node is given
         up when it has brought no reply for `chunk_read_s`. A `repeatable` call is then made once more.
@@ -129,7 +130,9 @@ class Peer:
             old = None
         try:
             connection = old or await self.connection()
-            reply = await connection.call(method, request, timeout_s=timeout_s, data=data, into=into)
+            reply = await connection.call(
+                method, request, timeout_s=timeout_s, data=data, into=into, longest_s=longest_s
+            )
         except UnavailableError as error:
             # A node that misses the short timeout of a hedged read is slow, not failed.
             if not isinstance(error, DeadlineError) or timeout_s > self._options.hedge_s:
@@ -140,7 +143,9 @@ class Peer:
             await old.aclose()
             if not repeatable:
                 raise
-            return await self.call(method, request, timeout_s=timeout_s, data=data, into=into)
+            return await self.call(
+                method, request, timeout_s=timeout_s, data=data, into=into, longest_s=longest_s
+            )
         self._reply_count += 1
         return reply
 

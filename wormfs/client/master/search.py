@@ -20,6 +20,8 @@ STAGGER_S = 0.25
 """If a node does not answer within this time, the next one is asked, too."""
 AGAIN_S = 0.2
 """A node that names a master which does not answer is asked again: an election may be under way."""
+_FAR_FACTOR = 2
+"""A node has so many times longer to answer as its connection took: a far one may need a packet again."""
 log = logging.getLogger(__name__)
 
 
@@ -45,13 +47,14 @@ class MasterSearch:
     """One search. `map` is the newest map it has met, `connection` leads to the master once it is found."""
 
     def __init__(self, nursery: trio.Nursery, *, limit_s: float, cluster_id: str = "") -> None:
-        """Connections live in `nursery`; a search ends after `limit_s`, successful or not.
+        """Connections live in `nursery`; a search ends after `limit_s`, or later if a far node is connected.
 
         Only nodes of the cluster `cluster_id` are used; "" accepts any cluster.
         """
         self._nursery = nursery
         self._limit_s = limit_s
         self._asking: trio.Nursery
+        self._until_s = 0.0
         self._under_way: set[str] = set()  # addresses of nodes that are being asked
         self._go_on = trio.Event()  # a node was of no help: ask the next one now
         self._tried: dict[str, str] = {}
@@ -64,15 +67,15 @@ class MasterSearch:
 
     async def run(self, candidates: Sequence[Sequence[str]]) -> None:
         """Ask nodes by their addresses, in this order. Afterwards `map` and `connection` have the result."""
-        with trio.move_on_after(self._limit_s):
-            async with trio.open_nursery() as self._asking:
-                pause_s = min(STAGGER_S, self._limit_s / 2 / max(1, len(candidates)))
-                for addresses in candidates:
-                    if not self._ask_soon(addresses):
-                        continue
-                    with trio.move_on_after(pause_s):
-                        await self._go_on.wait()
-                    self._go_on = trio.Event()
+        async with trio.open_nursery() as self._asking:
+            self._asking.cancel_scope.deadline = self._until_s = trio.current_time() + self._limit_s
+            pause_s = min(STAGGER_S, self._limit_s / 2 / max(1, len(candidates)))
+            for addresses in candidates:
+                if not self._ask_soon(addresses):
+                    continue
+                with trio.move_on_after(pause_s):
+                    await self._go_on.wait()
+                self._go_on = trio.Event()
 
     def explain(self) -> WormError:
         """Return an error that explains why no master was found."""
@@ -100,14 +103,17 @@ class MasterSearch:
         """Ask one node until it is master, or fails."""
         connection: StreamConnection | None = None
         try:
+            began_s, scope = trio.current_time(), self._asking.cancel_scope
             connection = await connect(self._nursery, addresses, timeout_s=self._limit_s)
-            if await self._heard(connection, addresses):
+            more_s = _FAR_FACTOR * min(trio.current_time() - began_s, self._limit_s)
+            scope.deadline = max(scope.deadline, self._until_s + more_s)
+            if await self._heard(connection, addresses, self._limit_s + more_s):
                 return
             self._asking.start_soon(self._ask_log_members, connection)
             while True:
                 self._go_on.set()
                 await trio.sleep(AGAIN_S)
-                if await self._heard(connection, addresses):
+                if await self._heard(connection, addresses, self._limit_s + more_s):
                     return
         except WormError as error:
             why = error.message.removeprefix("no connection: ")
@@ -127,11 +133,11 @@ class MasterSearch:
         except WormError as error:  # such as that of a node without etcd
             log.debug("%s does not know etcd's members: %s", connection.address, error.message)
 
-    async def _heard(self, connection: StreamConnection, addresses: list[str]) -> bool:
+    async def _heard(self, connection: StreamConnection, addresses: list[str], timeout_s: float) -> bool:
         """Ask once. True if the node is master. Raises WormError if it is useless to ask again."""
         try:
             reply = await connection.call(
-                CLUSTER_GET_CLUSTER_MAP, cluster_pb2.GetClusterMapRequest(), timeout_s=self._limit_s
+                CLUSTER_GET_CLUSTER_MAP, cluster_pb2.GetClusterMapRequest(), timeout_s=timeout_s
             )
         except WormError as error:
             if isinstance(error, NotPermittedError):

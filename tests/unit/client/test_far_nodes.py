@@ -1,0 +1,142 @@
+"""Clients and nodes on a slow network. The clock is fake, and so are the connections."""
+
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import Any
+
+import pytest
+import trio
+from trio.abc import Clock
+
+from wormfs.client.content.buffers import BytesPool
+from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES, StripeWriter
+from wormfs.client.master import peers, search
+from wormfs.client.options import ClientOptions
+from wormfs.core.errors import UnavailableError
+from wormfs.node.registration import HEARTBEAT_S, Registration
+from wormfs.rpc import methods as m
+from wormfs.rpc.stream_client import CallReply
+from wormfs.rpc.v1 import cluster_pb2, metadata_pb2, types_pb2
+
+pytestmark = pytest.mark.timeout(20)
+MAP = cluster_pb2.ClusterMap(version=1)
+for _number in (1, 2, 3):
+    MAP.nodes.add(number=_number, addresses=[f"node:{_number}"], master=_number == 1, online=True)
+    MAP.disks.add(number=_number, node=_number)
+
+
+class Network:
+    """Makes all connections."""
+
+    def __init__(self) -> None:
+        self.connect_s = 0.0
+        self.call_s = {node.addresses[0]: 0.0 for node in MAP.nodes}
+        self.is_relayed = False
+        self.made: list[Connection] = []
+        self.heartbeats_s: list[float] = []
+
+    async def connect(self, _: trio.Nursery, addresses: Sequence[str], *, timeout_s: float) -> "Connection":
+        await trio.sleep(min(self.connect_s, timeout_s))
+        if self.connect_s > timeout_s:
+            raise UnavailableError("no connection")
+        self.made.append(Connection(self, addresses[0]))
+        return self.made[-1]
+
+
+class Connection:
+    def __init__(self, network: Network, address: str) -> None:
+        self._network = network
+        self.address = address
+        self.is_relayed = network.is_relayed
+        self.made_s = trio.current_time()
+        self.closed = trio.Event()
+        self.close = self.closed.set
+        self.busy = 0
+
+    async def call(self, method: m.Method[Any, Any], _: object, **__: object) -> CallReply[Any]:
+        if method is m.CLUSTER_HEARTBEAT:
+            self._network.heartbeats_s.append(trio.current_time())
+        self.busy += 1
+        await trio.sleep(self._network.call_s[self.address])
+        self.busy -= 1
+        assert not self.closed.is_set()
+        reply = method.reply(known=True) if method is m.CLUSTER_HEARTBEAT else method.reply()
+        return CallReply(MAP if method is m.CLUSTER_GET_CLUSTER_MAP else reply, 0, 0)
+
+
+@pytest.fixture
+def network(monkeypatch: pytest.MonkeyPatch) -> Network:
+    made = Network()
+    for module in (peers, search):
+        monkeypatch.setattr(module, "connect", made.connect)
+    return made
+
+
+@pytest.mark.parametrize(("connect_s", "call_s", "is_found"), [(1.2, 2.4, True), (0.0, 2.1, False)])
+async def test_a_far_master_has_more_time_to_answer(
+    network: Network,
+    nursery: trio.Nursery,
+    autojump_clock: Clock,
+    connect_s: float,
+    call_s: float,
+    is_found: bool,
+) -> None:
+    network.connect_s, network.call_s["node:1"] = connect_s, call_s
+    found = search.MasterSearch(nursery, limit_s=2)
+    await found.run([["node:1"]])
+    assert (found.connection is not None, trio.current_time()) == (
+        is_found,
+        connect_s + call_s if is_found else 2,
+    )
+
+
+async def test_round_trips_do_not_delay_heartbeats(
+    network: Network, nursery: trio.Nursery, autojump_clock: Clock
+) -> None:
+    network.call_s["node:1"] = 0.4
+    registration = Registration(["node:1"], cluster_pb2.NodeInfo(), [])
+    await registration.join(nursery)
+    with trio.move_on_after(3.5 * HEARTBEAT_S):
+        await registration.beat()
+    assert [b - a for a, b in pairwise(network.heartbeats_s)] == pytest.approx([HEARTBEAT_S] * 3)
+
+
+class Master:
+    """Places each stripe on all three disks, except those that the writer suspects."""
+
+    session_id, cluster_id = 1, ""
+
+    async def command(self, _: object, request: metadata_pb2.AllocateStripesRequest) -> CallReply[Any]:
+        disks = [disk for disk in (1, 2, 3) if disk not in request.suspect_disks]
+        stripe = types_pb2.Stripe(k=1, m=len(disks) - 1, disks=disks, codec=types_pb2.CODEC_ZFEC)
+        return CallReply(metadata_pb2.AllocateStripesReply(stripes=[stripe]), 0, 0)
+
+
+@pytest.mark.parametrize(("others_s", "last_s", "disks"), [(7, 11, [1, 2, 3]), (0.1, 4.1, [1, 2])])
+async def test_a_disk_is_a_straggler_only_if_it_is_much_slower_than_the_others(
+    network: Network,
+    nursery: trio.Nursery,
+    autojump_clock: Clock,
+    others_s: float,
+    last_s: float,
+    disks: list[int],
+) -> None:
+    network.call_s = {"node:1": others_s, "node:2": others_s, "node:3": last_s}
+    table = peers.PeerTable([], nursery, ClientOptions())
+    table.learn(MAP)
+    master: Any = Master()
+    writer = StripeWriter(table, master, BytesPool(0), ClientOptions())
+    stripe = await writer.store(7, 0, 4096, bytearray(4096 + STRIPE_SLACK_BYTES), 4096)
+    assert list(stripe.disks) == disks
+
+
+async def ask(peer: peers.Peer) -> None:
+    await peer.call(m.CHUNKS_GET_CHUNK, m.CHUNKS_GET_CHUNK.request(), timeout_s=100)
+
+
+async def test_a_link_to_a_hosted_node_may_lose_packets_while_it_is_made(
+    network: Network, nursery: trio.Nursery, autojump_clock: Clock
+) -> None:
+    network.connect_s = 9 * 0.6 + 2 * 1.8  # nine round trips, and two packets that are sent again
+    await ask(peers.Peer(["node:1"], nursery, ClientOptions(), "user/anna"))
+    assert len(network.made) == 1
