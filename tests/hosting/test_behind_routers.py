@@ -9,14 +9,20 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+import trio
 
 from tests.harness import wait_until
 from tests.hosting.routed_cluster import BOXES, CAFE, HOME, PORT, SERVERS, RoutedCluster, routed_cluster
 from tests.leftovers import TOKEN_VARIABLE, run_folder
 from tests.net_hosts import BRIDGE
 from tests.net_routers import Manner
+from wormfs.client.master import peers
+from wormfs.client.options import ClientOptions
 from wormfs.core.errors import UnavailableError
 from wormfs.rpc.frames import KIND_REPLY, KIND_REQUEST, MAGIC, VERSION
+from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS
+from wormfs.rpc.sockets import peer_of
+from wormfs.security.credentials import Credentials, use
 
 pytestmark = [
     pytest.mark.cluster,
@@ -119,6 +125,42 @@ def test_the_link_is_direct_where_the_routers_allow_it(
     addresses = cluster.addresses("box-1")
     ways = [way(cluster, caller, addresses) for _ in range(5)]
     assert ways.count(expected) >= 4, ways  # on a busy machine a direct link may come too late
+
+
+def test_a_relayed_link_becomes_direct_when_the_router_allows_it(
+    cluster: RoutedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(peers, "DIRECT_AGAIN_S", 0.001)
+    addresses = cluster.addresses("box-1")
+
+    async def use_link() -> str:
+        async with trio.open_nursery() as nursery:
+            peer = peers.Peer(addresses, nursery, ClientOptions(), "host/box-1")
+            first = await peer.connection()
+            assert peer_of(first.sock).host in map(cluster.net.addresses.get, SERVERS)
+            cluster.net.behave(HOME, "keeps ports")
+            with trio.fail_after(60):
+                while not first.closed.is_set():
+                    await peer.call(
+                        CHUNKS_DELETE_CHUNKS, CHUNKS_DELETE_CHUNKS.request(disk=disk), timeout_s=30
+                    )
+                    await trio.sleep(0.05)
+            other_end = peer_of((await peer.connection()).sock).host
+            nursery.cancel_scope.cancel()
+        return other_end
+
+    disk = next(
+        each["disk"]
+        for each in json.loads(cluster.wormfs("hosts", "list", "--json"))
+        if each["node"] == "host/box-1"
+    )
+    cluster.net.behave(HOME, "random ports")
+    use(Credentials(cluster.identity("server-1")))
+    try:
+        with cluster.net.entered("laptop"):
+            assert trio.run(use_link) == cluster.net.addresses[HOME]
+    finally:
+        use(None)
 
 
 def test_routers_that_refuse_cost_no_access(cluster: RoutedCluster) -> None:

@@ -47,6 +47,10 @@ class RelayedAddress:
         return f"{self.name}{_SEPARATOR}{'/'.join(map(str, self.relays))}"
 
 
+class RelayedSocket(TlsSocket):
+    """A link whose bytes go through a relay."""
+
+
 def parse_relayed(text: str) -> RelayedAddress | None:
     """None: the text is another kind of address. Raises ConfigError."""
     name, is_relayed, rest = text.partition(_SEPARATOR)
@@ -81,7 +85,6 @@ class _Race:
         self._scope = trio.CancelScope()
         self._best: TlsSocket | None = None
         self._way = ""  # of the best link, for the log
-        self._is_direct = False
         self._reasons: list[str] = []
 
     async def run(self) -> TlsSocket:
@@ -113,12 +116,12 @@ class _Race:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(punch, meeting, lambda sock: nursery.start_soon(self._try_direct, sock))
             try:
-                link = await self._secure(meeting.sock)
+                link = RelayedSocket(await self._secure(meeting.sock))
             except OSError as error:
                 self._note(relay, error, failed)
                 nursery.cancel_scope.cancel()
             else:
-                self._offer(link, f"through the relay {relay}", direct=False)
+                self._offer(link, f"through the relay {relay}")
                 now_s = trio.current_time()
                 patience_s = min(max(_PATIENCE_S, now_s - began_s), (self._last_s - now_s) / 2)
                 self._scope.deadline = min(self._scope.deadline, now_s + patience_s)
@@ -151,21 +154,22 @@ class _Race:
     async def _try_direct(self, sock: socket.socket) -> None:
         try:
             way = f"directly, at {address_of(sock)}"
-            link = await self._secure(sock)
+            link = TlsSocket(await self._secure(sock))
         except OSError as error:
             log.debug("a direct link to %s failed: %s", self._address.name, reason_of(error))
         else:
-            self._offer(link, way, direct=True)
+            self._offer(link, way)
             self._scope.cancel()
 
-    async def _secure(self, sock: socket.socket) -> TlsSocket:
-        return TlsSocket(await shake_hands(sock, self._tls, server=False, name=self._address.name))
+    async def _secure(self, sock: socket.socket) -> ssl.SSLSocket:
+        return await shake_hands(sock, self._tls, server=False, name=self._address.name)
 
-    def _offer(self, link: TlsSocket, way: str, *, direct: bool) -> None:
+    def _offer(self, link: TlsSocket, way: str) -> None:
         """Keep the link if it is the first, or the first direct one. Close the other."""
-        if self._best is not None and (self._is_direct or not direct):
+        is_better = isinstance(self._best, RelayedSocket) and not isinstance(link, RelayedSocket)
+        if self._best is not None and not is_better:
             link.close()
             return
         if self._best is not None:
             self._best.close()
-        self._best, self._way, self._is_direct = link, way, direct
+        self._best, self._way = link, way

@@ -39,7 +39,7 @@ from wormfs.rpc.frames import (
 from wormfs.rpc.link import DataSink, Frame, FrameLink, LinkSocket, Outgoing
 from wormfs.rpc.methods import PUSHED, PUSHED_WITH_REPLY, Method, Reply, Request
 from wormfs.rpc.patience import Patience
-from wormfs.rpc.relayed import RelayedAddress, dial_relayed, parse_relayed
+from wormfs.rpc.relayed import RelayedAddress, RelayedSocket, dial_relayed, parse_relayed
 from wormfs.rpc.sockets import TcpAddress, UnixAddress, dial, parse_address, reason_of, traffic_of
 from wormfs.rpc.v1 import types_pb2
 
@@ -116,6 +116,7 @@ class StreamConnection:
     def __init__(self, sock: LinkSocket, address: str, on_push: Callable[[Message], None] | None) -> None:
         self.address = address
         self.is_local = address.startswith("unix:")
+        self.is_relayed = isinstance(sock, RelayedSocket)
         self.closed = trio.Event()
         self.on_push = on_push
         self.pushes_seen = 0

@@ -140,3 +140,33 @@ async def test_a_link_to_a_hosted_node_may_lose_packets_while_it_is_made(
     network.connect_s = 9 * 0.6 + 2 * 1.8  # nine round trips, and two packets that are sent again
     await ask(peers.Peer(["node:1"], nursery, ClientOptions(), "user/anna"))
     assert len(network.made) == 1
+
+
+async def test_a_relayed_link_in_use_tries_ever_more_rarely_to_become_direct(
+    network: Network, nursery: trio.Nursery, autojump_clock: Clock
+) -> None:
+    network.is_relayed, network.call_s["node:1"] = True, 10
+    peer = peers.Peer(["node:1"], nursery, ClientOptions(), "user/anna")
+    while trio.current_time() < 12_000:
+        await ask(peer)
+    await trio.sleep(100_000)
+    pauses_s = [b.made_s - a.made_s for a, b in pairwise(network.made)]
+    assert pauses_s == [30, 60, 120, 240, 480, 960, 1920, 3600, 3600]
+    assert [each for each in network.made if not each.closed.is_set()] == network.made[:1]
+
+
+async def test_calls_on_a_relayed_link_end_well_when_a_direct_one_replaces_it(
+    network: Network, nursery: trio.Nursery, autojump_clock: Clock
+) -> None:
+    network.is_relayed, network.call_s["node:1"] = True, 50
+    peer = peers.Peer(["node:1"], nursery, ClientOptions(), "user/anna")
+    await peer.connection()
+    network.is_relayed, network.connect_s = False, 3
+    async with trio.open_nursery() as calls:
+        for _ in range(200):
+            calls.start_soon(ask, peer)
+            await trio.sleep(1)
+    assert [(each.is_relayed, each.closed.is_set()) for each in network.made] == [
+        (True, True),
+        (False, False),
+    ]

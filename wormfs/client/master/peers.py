@@ -26,6 +26,10 @@ Rep = TypeVar("Rep", bound=Message)
 log = logging.getLogger(__name__)
 _HOSTED_PATIENCE = 5
 """A link through a relay takes nine round trips instead of two, so it gets so many times `connect_s`."""
+DIRECT_AGAIN_S = 30.0
+"""After this time a relayed link that is in use tries to become direct. Each later pause is twice as long."""
+_DIRECT_AGAIN_MAX_S = 3600.0
+_DRAIN_LOOK_S = 0.5
 
 
 class Peer:
@@ -45,6 +49,7 @@ class Peer:
         self._reply_count = 0
         self._tries = 0  # to connect, in vain
         self._failed: UnavailableError | None = None
+        self._direct_pause_s = self._direct_at_s = 0.0
 
     @property
     def suspect(self) -> bool:
@@ -107,7 +112,28 @@ class Peer:
                 self._tries += 1
                 self._failed = error
                 raise
+            self._put_off_direct(DIRECT_AGAIN_S)
             return self._connection
+
+    def _put_off_direct(self, pause_s: float) -> None:
+        self._direct_pause_s = min(pause_s, _DIRECT_AGAIN_MAX_S)
+        self._direct_at_s = trio.current_time() + self._direct_pause_s
+
+    async def _try_direct(self, relayed: StreamConnection) -> None:
+        """Connect again, and keep the new link if it is direct. Calls under way end on the old link."""
+        timeout_s = _HOSTED_PATIENCE * self._options.connect_s
+        try:
+            new = await connect(self._nursery, self.addresses, timeout_s=timeout_s)
+        except UnavailableError:
+            return
+        if new.is_relayed or self._connection is not relayed or relayed.closed.is_set():
+            new.close()
+            return
+        self._connection = new
+        await trio.sleep(_DRAIN_LOOK_S)
+        while relayed.busy:  # noqa: ASYNC110 - rare, and each call has a deadline
+            await trio.sleep(_DRAIN_LOOK_S)
+        relayed.close()
 
     async def call(
         self,
@@ -147,6 +173,13 @@ class Peer:
                 method, request, timeout_s=timeout_s, data=data, into=into, longest_s=longest_s
             )
         self._reply_count += 1
+        if (
+            connection.is_relayed
+            and connection is self._connection
+            and trio.current_time() >= self._direct_at_s
+        ):
+            self._put_off_direct(2 * self._direct_pause_s)
+            self._nursery.start_soon(self._try_direct, connection)
         return reply
 
 
