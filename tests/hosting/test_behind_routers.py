@@ -181,7 +181,7 @@ def test_the_master_checks_chunks_behind_a_router(cluster: RoutedCluster) -> Non
 @pytest.mark.unsampled
 @pytest.mark.parametrize("home", ["keeps ports", "random ports"])
 def test_a_file_crosses_routers_that_are_far_away(cluster: RoutedCluster, home: Manner) -> None:
-    """A direct link has a round trip of 0.8 s. TCP then needs longer than `chunk_read` for its first chunk."""
+    """A direct link has a round trip of 0.8 s. TCP then needs longer than `chunk_read` for one chunk."""
     cluster.net.behave(HOME, home)
     logged = len(cluster.mount_log())
     with cluster.net.delayed(HOME, 0.4), cluster.net.delayed(CAFE, 0.4):

@@ -13,7 +13,7 @@ from pathlib import Path
 import trio
 
 from wormfs.core.errors import UnavailableError, WormError
-from wormfs.core.wording import counted
+from wormfs.core.wording import counted, printable
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import enrollment_pb2 as pb
@@ -111,7 +111,7 @@ async def _is_server(wanted: Wanted, address: str) -> bool:
             trusted = wanted.trusted_pem or pinned(await _trusted_by(address, None), wanted.authority_sha256)
             return trusted is not None and bool(await _trusted_by(address, trusted))
         except (WormError, OSError, ValueError) as error:
-            log.debug("%s is no server of the cluster: %s", address, error)
+            log.debug("%s is no server of the cluster: %s", address, printable(str(error), 200))
     return False
 
 

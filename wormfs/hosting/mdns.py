@@ -22,6 +22,8 @@ GROUP = ("224.0.0.251", 5353)
 ASK_EVERY_S = 1.0
 ADDRESSES_PER_SENDER = 8
 """A false announcer cannot use up the connections of the machine that asks."""
+ADDRESSES_MAX = 1024
+"""Of all senders, whose addresses may be forged. One search could not check more."""
 _TYPE_PTR = 12
 _CLASS_IN_UNICAST = 0x8001
 _PACKET_MAX_BYTES = 9000
@@ -78,7 +80,8 @@ async def ask(heard: Callable[[str], None]) -> NoReturn:
                 while True:
                     packet, (sender, _) = await sock.recvfrom(_PACKET_MAX_BYTES)
                     address = announced_address(packet, interfaces)
-                    if address and address not in known and counts[sender] < ADDRESSES_PER_SENDER:
+                    has_room = counts[sender] < ADDRESSES_PER_SENDER and len(known) < ADDRESSES_MAX
+                    if address and address not in known and has_room:
                         known.add(address)
                         counts[sender] += 1
                         heard(address)

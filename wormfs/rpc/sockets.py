@@ -76,7 +76,7 @@ def parse_address(text: str) -> UnixAddress | TcpAddress:
         host = host[1:-1]
     elif ":" in host:
         raise ConfigError(f"address {text!r}: write an IPv6 host in brackets")
-    if not host or not port.isdecimal() or int(port) > 65_535:
+    if not host or not port.isdecimal() or len(port) > 5 or int(port) > 65_535:
         raise ConfigError(f"address {text!r} is neither unix:/path nor host:port")
     return TcpAddress(host, int(port), name)
 

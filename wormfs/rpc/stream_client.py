@@ -22,7 +22,7 @@ import trio
 from google.protobuf.message import DecodeError, Message
 
 from wormfs.core.errors import DeadlineError, ProtocolError, UnavailableError, WormError
-from wormfs.rpc import hops, hosted_rules
+from wormfs.rpc import hops, hosted_rules, strangers
 from wormfs.rpc.errors_wire import from_reply
 from wormfs.rpc.frames import (
     HELD_BACK,
@@ -32,6 +32,7 @@ from wormfs.rpc.frames import (
     KIND_PUSH,
     KIND_REPLY,
     KIND_REQUEST,
+    MESSAGE_MAX_BYTES,
     TIMEOUT_MAX_MS,
     Buffer,
     pack_frame,
@@ -113,6 +114,8 @@ class StreamConnection:
     with UnavailableError.
     """
 
+    _message_max_bytes = MESSAGE_MAX_BYTES
+
     def __init__(self, sock: LinkSocket, address: str, on_push: Callable[[Message], None] | None) -> None:
         self.address = address
         self.is_local = address.startswith("unix:")
@@ -122,7 +125,7 @@ class StreamConnection:
         self.pushes_seen = 0
         self.sock = sock
         """Only to look at: the connection owns it."""
-        self._link = FrameLink(sock)
+        self._link = FrameLink(sock, message_max_bytes=self._message_max_bytes)
         self._pending: dict[int, _Call] = {}
         self._next_id = 1
         self._is_prompt = False  # the server is on this machine, and the last wait in place was short
@@ -420,16 +423,20 @@ class StreamConnection:
             self._wake_at = min((call.deadline for call in self._pending.values()), default=math.inf)
 
 
+class _UncheckedConnection(StreamConnection):
+    """A connection to a server whose certificate was not checked. Anybody may answer there."""
+
+    _message_max_bytes = strangers.MESSAGE_MAX_BYTES
+
+
 class _HostedConnection(StreamConnection):
     """A connection to a hosted node, which may be hostile: it keeps hosted_rules.py.
 
     The node gets one frame for each request. A flood of frames would keep the event loop busy.
     """
 
-    def __init__(self, sock: LinkSocket, address: str, on_push: Callable[[Message], None] | None) -> None:
-        super().__init__(sock, address, on_push)
-        self._link = FrameLink(sock, message_max_bytes=hosted_rules.MESSAGE_MAX_BYTES)
-        self._frame_count = 0
+    _message_max_bytes = hosted_rules.MESSAGE_MAX_BYTES
+    _frame_count = 0
 
     async def call(
         self, method: Method[Request, Reply], request: Request, **arguments: Any
@@ -454,6 +461,14 @@ class _HostedConnection(StreamConnection):
         self._frame_count += 1
         if frame.header.kind == KIND_PUSH or self._frame_count >= self._next_id:
             raise ProtocolError("a hosted node sent a frame that nobody asked for")
+
+
+def _kind(
+    address: UnixAddress | TcpAddress | RelayedAddress, tls: ssl.SSLContext | None
+) -> type[StreamConnection]:
+    if not isinstance(address, UnixAddress) and address.name:
+        return _HostedConnection
+    return _UncheckedConnection if tls is not None and tls.verify_mode == ssl.CERT_NONE else StreamConnection
 
 
 def _absent(address: UnixAddress | TcpAddress | RelayedAddress) -> bool:
@@ -511,8 +526,7 @@ async def connect(
         except OSError as error:
             reasons.append(f"{text}: {reason_of(error)}")
         else:
-            is_hosted = not isinstance(address, UnixAddress) and address.name
-            connection = (_HostedConnection if is_hosted else StreamConnection)(sock, text, on_push)
+            connection = _kind(address, tls)(sock, text, on_push)
             if isinstance(address, TcpAddress) and isinstance(sock, socket.socket):
                 _plain[connection] = 0
             await nursery.start(connection.run)

@@ -37,6 +37,8 @@ _KEY_BYTES = 32
 _CLOCKS_DIFFER = datetime.timedelta(hours=1)
 
 PrivateKey = ec.EllipticCurvePrivateKey
+_MALFORMED = (ValueError, x509.InvalidVersion)
+"""What `cryptography` raises for a text that may come from a stranger."""
 
 
 def new_key() -> PrivateKey:
@@ -63,7 +65,7 @@ def fingerprint(certificate_pem: bytes) -> str:
 def _load(certificate_pem: bytes) -> x509.Certificate:
     try:
         return x509.load_pem_x509_certificate(certificate_pem)
-    except ValueError as error:
+    except _MALFORMED as error:
         raise InvalidError("this is no certificate") from error
 
 
@@ -172,7 +174,7 @@ class Authority:
         try:
             request = x509.load_pem_x509_csr(request_pem)
             proven = request.is_signature_valid
-        except (ValueError, InvalidSignature) as error:
+        except (*_MALFORMED, InvalidSignature) as error:
             raise InvalidError("this is no signing request") from error
         key = request.public_key()
         if not proven or not isinstance(key, ec.EllipticCurvePublicKey):
@@ -318,7 +320,7 @@ def public_key_hash(request_pem: bytes) -> str:
     """Names the key of a signing request: only the same key may use a join token again."""
     try:
         return key_hash(x509.load_pem_x509_csr(request_pem))
-    except ValueError as error:
+    except _MALFORMED as error:
         raise InvalidError("this is no signing request") from error
 
 

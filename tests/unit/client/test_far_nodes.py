@@ -149,7 +149,7 @@ async def test_a_relayed_link_in_use_tries_ever_more_rarely_to_become_direct(
     peer = peers.Peer(["node:1"], nursery, ClientOptions(), "user/anna")
     while trio.current_time() < 12_000:
         await ask(peer)
-    await trio.sleep(100_000)
+    await trio.sleep(20_000)  # an idle link tries nothing
     pauses_s = [b.made_s - a.made_s for a, b in pairwise(network.made)]
     assert pauses_s == [30, 60, 120, 240, 480, 960, 1920, 3600, 3600]
     assert [each for each in network.made if not each.closed.is_set()] == network.made[:1]

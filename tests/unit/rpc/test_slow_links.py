@@ -80,13 +80,15 @@ async def test_a_call_waits_while_its_bytes_move(
                 await take(node, len(PIECE))
             elif number < moved:
                 await node.send_all(PIECE)
-                while not chunk[(number + 1) * len(PIECE) - 1]:  # noqa: ASYNC110 - the clock stands still
+                while not chunk[(number + 1) * len(PIECE) - 1]:
                     await trio.lowlevel.checkpoint()
             await pass_second(mock_clock)
         if is_whole:
             await node.send_all(PIECE if way == "read" else pack_frame(KIND_REPLY, 0, 1, 0, b"", 0))
-        elif not errors:  # the kernel may have counted the last bytes one look later
-            await pass_second(mock_clock)
+        else:
+            if way == "write" and moved < pieces:  # kernels delay acknowledgements, on the real clock
+                for _ in range(2 * TIMEOUT_S):
+                    await pass_second(mock_clock)
             assert errors
     assert bool(errors) != is_whole
     assert chunk == PIECE * pieces or way == "write" or not is_whole

@@ -305,7 +305,17 @@ def test_addresses() -> None:
     assert parse_address("unix:/a/b") == UnixAddress(Path("/a/b"))
     assert parse_address("host:80") == TcpAddress("host", 80)
     assert str(parse_address("[::1]:80")) == "[::1]:80"
-    for wrong in ("unix:a", "host", "host:", ":80", "::1:80", "host:http", "host:99999", ""):
+    for wrong in (
+        "unix:a",
+        "host",
+        "host:",
+        ":80",
+        "::1:80",
+        "host:http",
+        "host:99999",
+        "host:" + "1" * 5000,
+        "",
+    ):
         with pytest.raises(ConfigError):
             parse_address(wrong)
 
