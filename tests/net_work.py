@@ -110,3 +110,13 @@ def synced_write_s(path: Path) -> float:
     begun_s = time.monotonic()
     write_synced(path, b"written", os.O_EXCL)
     return time.monotonic() - begun_s
+
+
+def start_synced_write(path: Path) -> "subprocess.Popen[bytes]":
+    """Begin to write a new file with fsync, in a process of its own.
+
+    A thread would not do. Each program that the test starts would inherit the open file and close it, and
+    that close waits for the cluster. So `heal` would wait for the end of the fault that it is to end.
+    """
+    script = 'printf written | exec dd of="$0" conv=excl,fsync status=none'
+    return subprocess.Popen(["sh", "-c", script, path])

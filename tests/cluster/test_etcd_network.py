@@ -7,7 +7,7 @@ every fsynced file reads back, records appended to one file are all there, once.
 import errno
 import os
 import signal
-import threading
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -18,7 +18,7 @@ import pytest
 
 from tests.harness import wait_until
 from tests.net_cluster import ETCD_PORTS, MEMBERS, NetCluster, lent, net_cluster
-from tests.net_work import RecordedWork, synced_write_s
+from tests.net_work import RecordedWork, start_synced_write, synced_write_s
 from tests.packet_filter import Way
 
 pytestmark = [
@@ -163,24 +163,22 @@ def test_clients_that_do_not_reach_the_master_for_longer_than_their_leases(
     net: NetCluster, work: Callable[[], RecordedWork], rounds: Callable[[int, int], int]
 ) -> None:
     """It stays master, for it reaches all others; what was begun meanwhile is done when they come back."""
-    cut_s, waited_s = 9.0, []
+    cut_s = 9.0
     with work() as done:
         for number in range(rounds(1, 3)):
             next_write_s(net)
             master = net.master()
             net.cut(master, others=[f"client-{client}" for client in net.clients])
             waits = net.mounts[0] / f"waits-cut-{number}"
-            waiting = threading.Thread(target=lambda path=waits: waited_s.append(synced_write_s(path)))
-            waiting.start()
-            waiting.join(cut_s)
-            assert waiting.is_alive()
+            begun_s, waiting = time.monotonic(), start_synced_write(waits)
+            with pytest.raises(subprocess.TimeoutExpired):
+                waiting.wait(cut_s)
             net.heal()
-            waiting.join(FAILOVER_MAX_S)
-            assert not waiting.is_alive()
-            print(f"clients cut from the master for {cut_s} s: written {waited_s[-1]:.1f} s after it began")
+            assert waiting.wait(FAILOVER_MAX_S) == 0
+            waited_s = time.monotonic() - begun_s
+            print(f"clients cut from the master for {cut_s} s: written {waited_s:.1f} s after it began")
             assert waits.read_bytes() == b"written"
             assert net.master() == master
-    assert len(waited_s) == rounds(1, 3)
     check(net, done)
     # Two mounts append to one file; when both leases were lost, unsaved records of one may come too late.
     assert [each for each in done.unknown() if each.kind != "append"] == []
@@ -219,7 +217,6 @@ def test_writes_wait_while_two_members_are_lost_and_nothing_is_lost(
     patient = net.mounts[0]
     (hasty / "cached").write_bytes(b"c" * 50_000)
     lost = (1, 2)
-    waited_s = []
     with work() as done, (hasty / "cached").open("rb", buffering=0) as cached:
         next_write_s(net)
         assert os.pread(cached.fileno(), 50_000, 0) == b"c" * 50_000
@@ -229,8 +226,7 @@ def test_writes_wait_while_two_members_are_lost_and_nothing_is_lost(
         else:
             net.signal_members(signal.SIGSTOP, *lost)
         lost_s = time.monotonic()
-        waiting = threading.Thread(target=lambda: waited_s.append(synced_write_s(patient / f"waits-{how}")))
-        waiting.start()
+        waiting = start_synced_write(patient / f"waits-{how}")
         while time.monotonic() - lost_s < CACHED_S:
             assert os.pread(cached.fileno(), 50_000, 0) == b"c" * 50_000
         assert time.monotonic() - lost_s < CACHED_S + 0.5
@@ -239,12 +235,11 @@ def test_writes_wait_while_two_members_are_lost_and_nothing_is_lost(
             synced_write_s(hasty / f"fails-{how}")
         assert refused.value.errno == errno.EIO
         assert 1.5 < time.monotonic() - begun_s < 5
-        assert not waited_s
+        assert waiting.poll() is None
         healed_s = time.monotonic()
         net.heal()
         net.signal_members(signal.SIGCONT, *lost)
-        waiting.join(FAILOVER_MAX_S)
-        assert waited_s
+        assert waiting.wait(FAILOVER_MAX_S) == 0
         print(f"two members back: the write that waited ended after {time.monotonic() - healed_s:.1f} s")
         next_write_s(net)
     assert "did not answer" in (net.folder / f"{hasty.name}.log").read_text(encoding="utf-8")
