@@ -4,9 +4,10 @@ A host may have many disks, and claim any free space for them. So a writer that 
 just failed would get the next disk of the same host, again and again.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict, deque
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
+from statistics import median_low
 
 FIRST_S = 15.0
 LONGEST_S = 3600.0
@@ -15,6 +16,10 @@ EXCUSED_S = 2.5
 EXCUSE_EVERY_S = 60.0
 DISKS_OF_OWNER = 2
 """If so many disks of an owner are suspect, all of them are."""
+SLOW_S = 4.0
+"""A host that takes longer for one chunk may hold up the repair of all stripes."""
+_SLOW_FACTOR = 2
+_TIMES_KEPT = 16
 
 
 def with_their_owners(suspects: Collection[int], owners: Mapping[int, str]) -> set[int]:
@@ -56,3 +61,22 @@ class Doubts:
     def disks(self, now_s: float) -> set[int]:
         """Those that are doubted now."""
         return {disk for doubt in self._by_owner.values() if now_s < doubt.until_s for disk in doubt.disks}
+
+
+class ChunkTimes:
+    """How long each owner took for its last chunks.
+
+    A host is slow only beside the other hosts: behind a thin line of the caller, all of them take long.
+    """
+
+    def __init__(self) -> None:
+        self._by_owner: defaultdict[str, deque[float]] = defaultdict(lambda: deque(maxlen=_TIMES_KEPT))
+
+    def note(self, owner: str, took_s: float) -> None:
+        """One chunk was read or written."""
+        self._by_owner[owner].append(took_s)
+
+    def limit_s(self, owner: str) -> float:
+        """The time that this owner may take for a chunk. A minority of slow owners cannot raise it."""
+        others_s = [max(times) for name, times in self._by_owner.items() if name != owner]
+        return max(SLOW_S, _SLOW_FACTOR * median_low(others_s or [0]))

@@ -1,20 +1,25 @@
 """What a host cannot do to the master's work: begin anew with each disk, hold it up, or keep it busy."""
 
+from collections.abc import AsyncIterator
+from contextlib import suppress
 from pathlib import Path
 from random import Random
 
 import pytest
 import trio
+import trio.testing
 
 from tests.unit.node.one_node import CHUNK_BYTES, one_node
-from tests.unit.node.serving import join
+from tests.unit.node.serving import join, open_machine
 from tests.unit.node.test_jobs import working
 from tests.waiting import until
+from wormfs.core.errors import DeadlineError
 from wormfs.core.jobs import JobKind
 from wormfs.core.moving import Move
 from wormfs.hosting.reports import believed_heartbeat
 from wormfs.node.hosts.history import History
-from wormfs.node.master import links
+from wormfs.node.master.links import NodeLinks
+from wormfs.node.master.nodes import Nodes
 from wormfs.node.upkeep import routine
 from wormfs.node.upkeep.stripe_copier import PutFailedError
 from wormfs.rpc.v1 import cluster_pb2
@@ -75,18 +80,56 @@ async def test_a_host_that_flaps_or_is_away_puts_off_no_rebalance(
         assert [job.kind for job in world.machine.jobs()] == [JobKind.REBALANCE]
 
 
-async def test_no_chunk_is_copied_to_a_host_that_was_slow_just_now(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+async def transfer(links: NodeLinks, disk: int, took_s: float, *, fails: bool = False) -> None:
+    """Let the master spend this time of the fake clock on one chunk."""
+    with suppress(DeadlineError), links.timed(disk):
+        await trio.sleep(took_s)
+        if fails:
+            raise DeadlineError("no answer")
+
+
+@pytest.fixture
+async def nodes(tmp_path: Path) -> AsyncIterator[Nodes]:
+    """Disk 1 is a trusted one. Disks 2 to 6 have five owners."""
+    machine = open_machine(tmp_path)
+    made = Nodes(machine, silent_after_s=1e9)
+    for name in ("server", *(f"host/{owner}/box" for owner in "abcde")):
+        join(made, name, [name])
+    yield made
+    machine.close()
+
+
+async def test_a_host_is_slow_only_beside_other_hosts(
+    nodes: Nodes, nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
-    monkeypatch.setattr(links, "SLOW_S", 0.0)
+    """Behind a thin line of the master all hosts are slow. Repair must not do without all of them."""
+    links = NodeLinks(nodes, nursery)
+    for disk in nodes.hosted:
+        await transfer(links, disk, 5)
+    for disk in nodes.hosted:
+        await transfer(links, disk, 0.1)  # a short chunk
+    for disk in nodes.hosted:
+        await transfer(links, disk, 6)
+        assert links.doubted() == set()
+    await transfer(links, 2, 19)
+    await transfer(links, 3, 6, fails=True)
+    assert links.doubted() == {2, 3}
+
+
+async def test_two_slow_hosts_are_no_excuse_for_each_other(
+    nodes: Nodes, nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
+    links = NodeLinks(nodes, nursery)
+    for disk, took_s in ((1, 30), (4, 0.1), (5, 3), (6, 0.1), (2, 5), (3, 5)):
+        await transfer(links, disk, took_s)
+    assert links.doubted() == {2, 3}
+
+
+async def test_no_chunk_is_copied_to_a_host_that_was_slow_just_now(tmp_path: Path) -> None:
     async with one_node(tmp_path) as world:
         inode = await world.write_file(CONTENT, [1, 2, 3])
         join(world.nodes, HOST, ["a"])
-        for disk in (4, HOSTED_DISK):
-            with world.links.timed(disk):
-                await trio.lowlevel.checkpoint()
-        assert world.links.doubted() == {HOSTED_DISK}
+        world.nodes.doubt(HOSTED_DISK)
+        moves = [Move(0, 1, HOSTED_DISK)]
         with pytest.raises(PutFailedError, match="disk 5 was too slow just now"):
-            await world.copier.copy(
-                inode, world.stripes(inode)[0], [Move(0, 1, HOSTED_DISK)], 2 * CHUNK_BYTES
-            )
+            await world.copier.copy(inode, world.stripes(inode)[0], moves, 2 * CHUNK_BYTES)

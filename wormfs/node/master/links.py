@@ -7,11 +7,10 @@ import trio
 
 from wormfs.client.master.peers import Peer, usable_addresses
 from wormfs.client.options import ClientOptions
+from wormfs.core.doubts import SLOW_S, ChunkTimes
 from wormfs.core.errors import NotFoundError
+from wormfs.core.identities import owner_of
 from wormfs.node.master.nodes import Nodes
-
-SLOW_S = 4.0
-"""A hosted disk that takes longer for one chunk is doubted: it would hold up the repair of all stripes."""
 
 
 class NodeLinks:
@@ -19,6 +18,7 @@ class NodeLinks:
 
     def __init__(self, nodes: Nodes, nursery: trio.Nursery) -> None:
         self._nodes = nodes
+        self._times = ChunkTimes()
         self._nursery = nursery
         self._options = ClientOptions()
         self._peers: dict[int, Peer] = {}
@@ -40,12 +40,15 @@ class NodeLinks:
 
     @contextmanager
     def timed(self, disk: int) -> Iterator[None]:
-        """The block reads or writes one chunk on this disk."""
-        began_s = trio.current_time()
+        """The block reads or writes one chunk on this disk. A hosted disk that takes too long is doubted."""
+        began_s, limit_s = trio.current_time(), SLOW_S
         try:
             yield
+            if node := self._nodes.hosted.get(disk):
+                self._times.note(owner_of(node), trio.current_time() - began_s)
+                limit_s = self._times.limit_s(owner_of(node))
         finally:
-            if trio.current_time() - began_s > SLOW_S:
+            if trio.current_time() - began_s > limit_s:
                 self._nodes.doubt(disk)
 
     def doubted(self) -> set[int]:
