@@ -89,7 +89,7 @@ async def test_what_was_recalled_behind_an_answer_that_was_held_back_is_not_cach
 async def test_an_answer_to_a_recall_of_a_master_before_is_none_to_the_next(tmp_path: Path) -> None:
     async with (
         masters(tmp_path) as made,
-        made.mount("one") as one,
+        made.mount("one", own_answers=False) as one,  # each getattr must reach the master
         made.mount("two") as two,
         trio.open_nursery() as nursery,
     ):
