@@ -46,7 +46,8 @@ async def test_a_stranger_sends_no_long_messages_and_no_raw_data(tmp_path: Path)
     admission = Admission(make_machine(tmp_path, authority, Kind.NODE, "server-1"))
     server = Server([])
     long = filesystem_pb2.UnlinkRequest(name=bytes(strangers.MESSAGE_MAX_BYTES + 1))
-    short = filesystem_pb2.UnlinkRequest(name=bytes(strangers.MESSAGE_MAX_BYTES - 9))
+    # The error repeats the name, and a caller takes no longer reply from a server that it has not checked.
+    short = filesystem_pb2.UnlinkRequest(name=b"x" * (strangers.MESSAGE_MAX_BYTES - 100))
     async with trio.open_nursery() as nursery:
         serve = partial(serve_streams, registry_for_all(server), ["127.0.0.1:0"], admission=admission)
         addresses = await nursery.start(serve)
