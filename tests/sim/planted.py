@@ -239,7 +239,7 @@ PLANTED: dict[str, Bug] = {
     "replicas apply a change twice": Bug(replica, "apply_record", _apply_attributes_twice),
     "a deposed master keeps its state": Bug(Replica, "follow", _keep_what_was_not_committed, NAMES, 10),
     "late attempts are done": Bug(
-        admission, "check_connection", _forget, Size(files=0, operations=40, faults=("cut_client",)), 78
+        admission, "check_connection", _forget, Size(files=0, operations=40, faults=("cut_client",)), 24
     ),
     "a failed commit changes nothing": Bug(StateKeeper, "commit", _commit_or_not, _under(NAMES, "full_disk")),
     "a lost state stays lost": Bug(StateKeeper, "_make_again", _forget, _under(NAMES, "full_disk")),
