@@ -317,7 +317,7 @@ PLANTED: dict[str, Bug] = {
     "a mount forgets its own patches": Bug(InodeState, "committed_overlay", _forget, OVERLAYS, 75),
     "lost changes are not told": Bug(SessionEvents, "on_lost", _forget, MISSES_A_MASTER),
     "bytes that could not be saved are dropped": Bug(
-        FileWriter, "_take_back_failed", _drop_failed, _under(CONTENT, "full_disk"), 16
+        FileWriter, "_take_back_failed", _drop_failed, _under(CONTENT, "full_disk"), 201
     ),
 }
 
