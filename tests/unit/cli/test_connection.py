@@ -9,9 +9,11 @@ import pytest
 import trio
 
 from wormfs.cli.connection import Target, call_master, master_map
+from wormfs.client.master import search
 from wormfs.core.errors import DeadlineError, NotFoundError, NotMasterError, UnavailableError
 from wormfs.rpc.methods import CLUSTER_FORGET_DISK, CLUSTER_GET_CLUSTER_MAP, CLUSTER_GET_STATUS
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
+from wormfs.rpc.stream_client import StreamConnection, connect
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2, types_pb2
 
@@ -193,6 +195,19 @@ async def test_without_a_master_the_command_ends_in_time_and_names_all_it_tried(
             assert f"{address} (no answer within 1 s)" in caught.value.message
             assert f"{nodes.addresses['one']} (nobody is master now)" in caught.value.message
         nursery.cancel_scope.cancel()
+
+
+async def test_a_silent_node_is_named_alike_beside_a_far_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The far node makes the search longer. So the call to the silent node ends before the search does."""
+    with silent() as near, silent() as far:
+
+        async def delayed(nursery: trio.Nursery, addresses: list[str], timeout_s: float) -> StreamConnection:
+            await trio.sleep(0.2 if addresses == [far] else 0)
+            return await connect(nursery, addresses, timeout_s=timeout_s)
+
+        monkeypatch.setattr(search, "connect", delayed)
+        with pytest.raises(UnavailableError, match=f"{near} .no answer within 1 s"):
+            await map_of(Target((near, far), 1.0))
 
 
 async def test_when_no_node_runs_the_command_ends_at_once() -> None:

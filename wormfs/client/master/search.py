@@ -115,6 +115,8 @@ class MasterSearch:
                 await trio.sleep(AGAIN_S)
                 if await self._heard(connection, addresses, self._limit_s + more_s):
                     return
+        except DeadlineError:
+            pass  # the same as the end of the search, which comes a moment earlier or later
         except WormError as error:
             why = error.message.removeprefix("no connection: ")
             self._tried[addresses[0]] = why.replace(f"{addresses[0]}: ", "")
