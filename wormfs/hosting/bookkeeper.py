@@ -94,9 +94,10 @@ class Bookkeeper:
         self._log(decide)
         await self._machine.log.wait_durable(self._machine.sequence)
 
-    def _log(self, decide: Callable[[SqliteState], Decision]) -> None:
-        self._machine.change(decide)
+    def _log(self, decide: Callable[[SqliteState], Decision]) -> Decision:
+        decision = self._machine.change(decide)
         self.name_unpaid()
+        return decision
 
     async def pay(self, payment: Payment, audit: Audit = lambda _: None) -> Payment:
         """Book a payment, unless it is booked already; returns it as booked. Raises as decide_payment."""
@@ -105,11 +106,10 @@ class Bookkeeper:
 
     def _book(self, payment: Payment, audit: Audit) -> Payment:
         """Returns the payment with its number."""
-        is_repeated = self._machine.read(lambda state: state.ledger.asked_for(payment)) is not None
-        self._log(partial(ledger.decide_payment, payment=payment))
+        decision = self._log(partial(ledger.decide_payment, payment=payment))
         booked = self._machine.read(lambda state: state.ledger.asked_for(payment))
         assert booked is not None  # no other task has run since the decision
-        if not is_repeated:
+        if decision.events:  # a repeated request has none
             audit(booked)
         return booked
 
