@@ -7,7 +7,6 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping
 
 from wormfs.core.events import HostPardoned, ProofsCounted
-from wormfs.core.identities import owner_of
 from wormfs.core.records import HostedDay, ProofProgress
 from wormfs.core.state import Decision
 from wormfs.hosting.reputation import Reputation, reputation_of, reputations_of
@@ -45,8 +44,7 @@ class History:
             self._rate()
 
     def _rate(self) -> None:
-        owners = {disk: owner_of(node) for disk, node in self._nodes.hosted.items()}
-        self._reputations = reputations_of(self.days, owners)
+        self._reputations = reputations_of(self.days, self._nodes.owners)
         self._nodes.weights = {disk: each.weight for disk, each in self._reputations.items()}
 
     def reputation(self, disk: int) -> Reputation:

@@ -80,6 +80,8 @@ class Nodes:
         self.is_hosting = is_hosting
         self.hosted: dict[int, str] = {}
         """By hosted disk, the name of its node."""
+        self.owners: dict[int, str] = {}
+        """By hosted disk, its owner."""
         self.weights: Mapping[int, float] = {}
         """By hosted disk, how much placement prefers it: from 0, which gets no chunks, to the default 1."""
         self._machine = machine
@@ -149,6 +151,7 @@ class Nodes:
         self._node_of = {info.number: info.node for info in self._machine.cluster.disks()}
         names = {info.number: info.name for info in self._machine.cluster.nodes() if info.owner}
         self.hosted = {disk: names[node] for disk, node in self._node_of.items() if node in names}
+        self.owners = {disk: owner_of(name) for disk, name in self.hosted.items()}
 
     def _renew_map(self) -> None:
         self.version += 1
@@ -410,14 +413,14 @@ class Nodes:
     def doubt(self, disk: int) -> None:
         """A disk has kept the master waiting. If it is a hosted one, it is suspect for a while."""
         if disk in self.hosted:
-            self._doubts.note(disk, owner_of(self.hosted[disk]), self._clock_s())
+            self._doubts.note(disk, self.owners[disk], self._clock_s())
 
     def doubted(self, suspects: Iterable[int] = ()) -> set[int]:
         """These suspects, and the hosted disks that are suspect with them or by the master's own doubts."""
         found = self._doubts.disks(self._clock_s()).union(suspects)
         if not found:
             return found
-        return with_their_owners(found, {disk: owner_of(name) for disk, name in self.hosted.items()})
+        return with_their_owners(found, self.owners)
 
     def views(self, suspects: Iterable[int] = (), *, hosted: bool = False) -> list[DiskView]:
         """Every trusted disk, for placement. `hosted`: the hosted ones, too, for encrypted stripes.
@@ -455,7 +458,7 @@ class Nodes:
         if disk.number not in self.hosted:
             return disk
         weight = self.weights.get(disk.number, 1.0) if self.is_hosting else 0.0
-        owner = owner_of(self.hosted[disk.number])
+        owner = self.owners[disk.number]
         return replace(disk, owner=owner, weight=weight, free_bytes=disk.free_bytes if weight else 0)
 
     def room_bytes(self, policy: Policy | None = None, *, hosted: bool = False) -> int:
