@@ -1,9 +1,10 @@
 """Real hosted nodes cheat. The master finds each of them, blames no other, and moves their chunks away."""
 
-import os
 import random
+import shutil
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -38,9 +39,18 @@ def counted(disk: Any, *names: str) -> int:
 
 
 def delete(host: HostedNode, chunks: list[Path]) -> None:
+    """The node could still read the files that it has open, but only until it ends."""
+    wait_until(lambda: set(chunks) <= open_files(host), "proofs have read the chunks")
     for chunk in chunks:
-        os.truncate(chunk, 0)  # the node keeps files open, and could still read them
         chunk.unlink()
+
+
+def open_files(host: HostedNode) -> set[Path]:
+    found = set()
+    for descriptor in Path(f"/proc/{host.process.pid}/fd").iterdir():
+        with suppress(FileNotFoundError):
+            found.add(descriptor.readlink())
+    return found
 
 
 def rot(host: HostedNode, chunks: list[Path]) -> None:
@@ -48,10 +58,11 @@ def rot(host: HostedNode, chunks: list[Path]) -> None:
 
 
 def forge(host: HostedNode, chunks: list[Path]) -> None:
-    host.kill()  # it remembers the old checksums
-    flip(chunks[0], 40_000, fix_checksums=True)
-    host.start()
-    host.wait()
+    """No proof may see the new byte with the old checksums."""
+    forged = host.folder / "forged"
+    shutil.copy(chunks[0], forged)
+    flip(forged, 40_000, fix_checksums=True)
+    forged.replace(chunks[0])
 
 
 def program_does(cheat: str) -> Callable[[HostedNode, list[Path]], object]:

@@ -231,7 +231,7 @@ class ChunkStore:
                 elif not waiting.done.is_set():
                     buffer.disown()  # the round's thread may still write from it
             raise
-        self._forget(disk, header.key)
+        self.forget(disk, header.key)
         if waiting.put.error is not None:
             raise waiting.put.error
 
@@ -284,7 +284,7 @@ class ChunkStore:
         """
         lane = self._lane(disk)
         for key in chunks:
-            self._forget(disk, key)
+            self.forget(disk, key)
         lane.deletes += 1
         try:
             return await trio.to_thread.run_sync(
@@ -323,7 +323,7 @@ class ChunkStore:
         """
         lane = self._lane(disk)
         for key in chunks:  # check the disk, not the cache
-            self._forget(disk, key)
+            self.forget(disk, key)
         return await trio.to_thread.run_sync(
             chunk_listing.check_chunks,
             lane.disk,
@@ -333,6 +333,10 @@ class ChunkStore:
             limiter=lane.others,
             abandon_on_cancel=True,
         )
+
+    def forget(self, disk: int, key: ChunkKey) -> None:
+        """Let the next read look for the chunk's file. A cached descriptor also reads a deleted file."""
+        self._opened.pop((disk, key.file, key.stripe_id, key.index), None)
 
     def forget_all(self) -> None:
         """Drop every cached descriptor and header."""
@@ -350,9 +354,6 @@ class ChunkStore:
         self._opened[name] = opened
         while len(self._opened) > self._opened_max:
             self._opened.popitem(last=False)
-
-    def _forget(self, disk: int, key: ChunkKey) -> None:
-        self._opened.pop((disk, key.file, key.stripe_id, key.index), None)
 
     def _forget_disk(self, disk: int) -> None:
         for name in [name for name in self._opened if name[0] == disk]:

@@ -40,7 +40,9 @@ async def _answer(store: ChunkStore, node: str, asked: pb.ChunkChallenge) -> pb.
     challenge = Challenge(asked.nonce, asked.offset_bytes, asked.link_count if is_whole else None)
     wanted = (0, 0) if is_whole else (asked.offset_bytes, SAMPLE_BYTES)
     try:
-        found = await store.get(asked.disk, key_from(asked.chunk), *wanted)
+        key = key_from(asked.chunk)
+        store.forget(asked.disk, key)  # only a chunk that outlives this process counts
+        found = await store.get(asked.disk, key, *wanted)
     except (ChunkError, NotFoundError, InvalidError):  # the last: it is too short
         return pb.ChunkAnswer()
     try:
