@@ -31,16 +31,13 @@ from wormfs.node.trust.joining import join_with_token
 from wormfs.node.trust.lost_authority import refuse_lost_identity
 from wormfs.node.trust.nearby import with_found_cluster
 from wormfs.node.trust.upkeep import IdentityUpkeep
+from wormfs.node.trust.waiting import READY_S, tell_waiting
 from wormfs.rpc.registry import Registry
 from wormfs.security.credentials import Credentials, use
 from wormfs.settings.node import NodeConfig
 from wormfs.settings.service_manager import tell_ready, tell_stopping
 
 log = logging.getLogger(__name__)
-
-
-READY_S = 10.0
-"""How long `systemctl start` waits when this node needs other servers to serve its cluster."""
 
 
 async def run_node(config: NodeConfig) -> None:
@@ -90,7 +87,7 @@ async def tell_when_served(served: Callable[[], str | None], until: float) -> No
     with trio.move_on_at(until):
         await _wait_served(served)
     if not served():
-        tell_ready("waits for the other servers of its cluster: the log says for what")
+        tell_waiting()
     tell_ready(f"serves cluster {await _wait_served(served)}")
 
 

@@ -9,8 +9,8 @@ import trio
 from wormfs.client.joining import Joiner, join
 from wormfs.core.errors import ConfigError, NotPermittedError, UnavailableError
 from wormfs.core.identities import Kind, proper_name
-from wormfs.core.lasting import Lasting
 from wormfs.core.tokens import NO_TOKEN, parse_token
+from wormfs.node.trust.waiting import WaitForServers
 from wormfs.security.credentials import Credentials, has_identity
 from wormfs.settings.durable import write_file
 from wormfs.settings.node import NodeConfig, host_of
@@ -88,11 +88,10 @@ async def join_with_token(config: NodeConfig, cluster_id: str) -> None:
 
 async def _join_patiently(joiner: Joiner, addresses: list[str], folder: Path) -> Credentials:
     """Try until a node answers: the servers of a new cluster may start in any order."""
-    waiting = Lasting()
+    waiting = WaitForServers("to join the cluster")
     while True:
         try:
             return await join(joiner, addresses, folder)
         except UnavailableError as error:
-            if waiting.is_news(error.message):
-                log.warning("waiting to join the cluster: %s", error.message)
+            waiting.note_failure(error.message)
         await trio.sleep(_PAUSE_S * (0.5 + random.random()))

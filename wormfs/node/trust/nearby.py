@@ -10,10 +10,10 @@ import trio
 
 from wormfs.core.errors import UnavailableError
 from wormfs.core.identities import Kind
-from wormfs.core.lasting import Lasting
 from wormfs.core.tokens import parse_token
 from wormfs.hosting.discovery import Wanted, find_servers, last_found
 from wormfs.node.trust.joining import has_used_token
+from wormfs.node.trust.waiting import WaitForServers
 from wormfs.security.credentials import Credentials, own
 from wormfs.settings.node import DEFAULT_LISTEN, NodeConfig, host_of
 
@@ -45,13 +45,12 @@ async def with_found_cluster(config: NodeConfig) -> NodeConfig:
 
 
 async def _wait_found(wanted: Wanted, last: list[str]) -> list[str]:
-    waiting = Lasting()
+    waiting = WaitForServers("to join the cluster")
     while True:
         try:
             return await find_servers(wanted, last=last)
         except UnavailableError as error:
-            if waiting.is_news(error.message):
-                log.warning("waiting to join the cluster: %s, %s", error.message, _ADVICE)
+            waiting.note_failure(f"{error.message}, {_ADVICE}")
 
 
 def _listen_address(config: NodeConfig, server: str) -> str:

@@ -19,6 +19,7 @@ from wormfs.core.lasting import Lasting
 from wormfs.node.trust.file_records import note_certificate
 from wormfs.node.trust.joining import enrollment_addresses
 from wormfs.node.trust.lost_authority import is_newer_than
+from wormfs.node.trust.waiting import WaitForServers
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import cluster_pb2
@@ -51,15 +52,14 @@ class IdentityUpkeep:
 
     async def wait_usable(self) -> None:
         """Return when a node that starts can serve: other nodes may have to help with its identity first."""
-        waiting = Lasting()
+        waiting = WaitForServers("for a node that completes the identity of this one")
         while (credentials := own()) is not None:
             try:
                 return await self._mend(credentials, "")
             except (WormError, OSError) as error:
                 if not self._needs_help(credentials):
                     return None
-                if waiting.is_news(str(error)):
-                    log.warning("waiting for a node that completes the identity of this one: %s", error)
+                waiting.note_failure(str(error))
             await trio.sleep(_PAUSE_S * (0.5 + random.random()))
 
     async def run(self, trusted: Callable[[], str]) -> NoReturn:
