@@ -101,8 +101,8 @@ class Disk:
         path = path.absolute()
         lock = -1
         try:
-            if not path.is_dir():
-                path.mkdir(parents=True)
+            if not os.path.lexists(path):
+                _make_folder(path)
             lock = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
             try:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -349,6 +349,16 @@ def _is_identity(found: Any) -> bool:
         and isinstance(found.get("cluster_id"), str)
         and all(type(found.get(name)) is int and found[name] >= 0 for name in ("node", "number"))
     )
+
+
+def _make_folder(path: Path) -> None:
+    try:
+        path.mkdir(parents=True)
+    except OSError as error:
+        raise DiskError(
+            f"{path}: the folder does not exist, and the node cannot make it ({error.strerror}): make it, "
+            "or correct the path"
+        ) from None
 
 
 def _refuse_orphaned_chunks(path: Path) -> None:

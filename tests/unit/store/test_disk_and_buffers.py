@@ -118,6 +118,11 @@ def test_an_empty_folder_becomes_a_disk_and_stays_it(folder: Path) -> None:
     again.close()
 
 
+def test_a_missing_folder_that_cannot_be_made_is_called_missing() -> None:
+    with pytest.raises(DiskError, match=r"^/proc/spare: the folder does not exist, .*: make it"):
+        Disk.open(Path("/proc/spare"))
+
+
 def test_a_disk_of_another_cluster_is_refused(folder: Path) -> None:
     open_disk(folder).close()
     with pytest.raises(WrongClusterError, match=CLUSTER):
