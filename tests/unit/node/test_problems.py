@@ -34,6 +34,12 @@ def offline_node(reply: pb.StatusReply) -> None:
         disk.state = pb.DISK_STATE_OFFLINE
 
 
+def offline_host(reply: pb.StatusReply) -> None:
+    offline_node(reply)
+    node = reply.map.nodes[2]
+    node.name, node.owner, node.addresses[:] = "host/anna/box", "user/anna", ["box@via/10.0.0.1:7400"]
+
+
 def offline_disk(reply: pb.StatusReply) -> None:
     reply.map.disks[4].state = pb.DISK_STATE_OFFLINE
     reply.map.disks[4].problem = "Input/output error"
@@ -89,6 +95,12 @@ def opened(reply: pb.StatusReply) -> None:
     ("happened", "health", "text", "remedy"),
     [
         (offline_node, "degraded", "node-3 is offline, with 2 disks", "start its wormfs-node, on 10.0.0.3"),
+        (
+            offline_host,
+            "degraded",
+            "host/anna/box is offline, with 2 disks",
+            "ask user/anna to start its wormfs-node",
+        ),
         (offline_disk, "degraded", "disk 5 (/disk-5 of node-3) is offline: Input/output error", ""),
         (
             waiting_disk,

@@ -163,6 +163,9 @@ def _away(reply: pb.StatusReply) -> Iterator[Problem]:
             disks = [disk.number for disk in reply.map.disks if disk.node == node.number]
             text = f"{node.name} is offline, with {counted(len(disks), 'disk')}"
             remedy = f"start its wormfs-node, on {host_of(node)}"
+            if node.owner:
+                owner = "its owner" if node.owner == node.name else node.owner
+                remedy = f"ask {owner} to start its wormfs-node"
             if member:
                 text += f" and an etcd member{_last_reserve(reply)}"
                 remedy += f"; if it is lost, `wormfs members remove {member}`"
