@@ -80,6 +80,10 @@ def test_hosts_get_encrypted_chunks_only_and_no_owner_more_than_m(cluster: Hoste
         assert host.credentials.authority() is None
 
 
+def test_status_names_the_room_of_encrypted_shares(cluster: HostedCluster) -> None:
+    assert cluster.json("status")["encrypted_room_bytes"] > 0
+
+
 async def test_a_hosted_node_may_call_nothing_else(cluster: HostedCluster) -> None:
     answered = set()
     async with connected(cluster.server.streams, carl(cluster).credentials.client_context()) as client:

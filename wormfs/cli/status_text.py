@@ -77,6 +77,8 @@ def _figures(reply: cluster_pb2.StatusReply, say: Callable[[str, str], None]) ->
     total, free = space_of(online)
     policy = found.policy
     room = human_bytes(reply.room_bytes) if reply.room_bytes else "none, but for files up to 64 KiB"
+    if reply.HasField("encrypted_room_bytes"):
+        room += f", in encrypted shares {human_bytes(reply.encrypted_room_bytes)}"
     say(
         "room",
         f"{room}"
@@ -176,8 +178,8 @@ def _state(old: bool) -> str:
 
 def _disk_table(reply: cluster_pb2.StatusReply, *, old: bool) -> str:
     found = reply.map
-    drained = {
-        disk
+    drains = {
+        disk: "drained" if report.job.state == job_pb2.JOB_STATE_DONE else "draining"
         for report in reply.jobs
         if report.job.kind == job_pb2.JOB_KIND_DRAIN and report.job.state != job_pb2.JOB_STATE_CANCELLED
         for disk in report.job.disks
@@ -187,7 +189,7 @@ def _disk_table(reply: cluster_pb2.StatusReply, *, old: bool) -> str:
         [
             str(disk.number),
             names.get(disk.node, "?"),
-            "OFFLINE" if not _online(disk) else "drained" if disk.number in drained else "online",
+            drains.get(disk.number, "online") if _online(disk) else "OFFLINE",
             human_bytes(disk.free_bytes),
             human_bytes(disk.total_bytes),
             disk.path,

@@ -5,7 +5,7 @@ import pytest
 from wormfs.cli.status_text import status_text, survival_text
 from wormfs.cli.terminal import Paint
 from wormfs.rpc.v1 import cluster_pb2 as pb
-from wormfs.rpc.v1 import types_pb2
+from wormfs.rpc.v1 import job_pb2, types_pb2
 
 GIB = 1 << 30
 
@@ -71,6 +71,12 @@ def test_a_degraded_cluster_begins_with_what_matters() -> None:
     ]
 
 
+def test_hosted_disks_are_room_for_encrypted_shares_only() -> None:
+    reply = status()
+    reply.encrypted_room_bytes = 4 * GIB
+    assert "room       3.0 GiB, in encrypted shares 4.0 GiB (policy 4+2;" in status_text(reply)
+
+
 def test_a_master_of_an_older_program_is_shown_by_its_warnings() -> None:
     reply = status()
     reply.ClearField("survival")
@@ -121,3 +127,12 @@ def test_several_policies_are_counted_one_by_one() -> None:
     assert line == (
         "policies   4+2: 1,200 stripes; 1+2: 7 stripes, 2 of them survive no further loss, 1 cannot be read"
     )
+
+
+def test_a_disk_is_called_drained_only_when_it_is_empty() -> None:
+    reply = status(nodes=2)
+    states = (job_pb2.JOB_STATE_RUNNING, job_pb2.JOB_STATE_DONE, job_pb2.JOB_STATE_CANCELLED)
+    for disk, state in enumerate(states, 1):
+        reply.jobs.add(job=job_pb2.Job(kind=job_pb2.JOB_KIND_DRAIN, state=state, disks=[disk]))
+    rows = status_text(reply).splitlines()[-4:]
+    assert [row.split()[2] for row in rows] == ["draining", "drained", "online", "online"]

@@ -66,6 +66,8 @@ async def get_status(cluster: Cluster, _: Principal, __: pb.GetStatusRequest) ->
         cluster.replication.fill(reply)
     full = machine.keeper.short_of_space
     reply.room_bytes = 0 if full else nodes.room_bytes()
+    if nodes.hosted:
+        reply.encrypted_room_bytes = 0 if full else nodes.room_bytes(hosted=True)
     reply.jobs.extend(job_reports(cluster.jobs.shown()))
     _add_policies(cluster, reply)
     _add_survival(cluster, reply, danger, used)

@@ -35,12 +35,13 @@ function Figures({ status, nodes, disks }) {
   const online = nodes.filter((node) => node.online).length;
   const usable = disks.filter((disk) => disk.state === "online").length;
   const spare = (count) => (count ? `any ${count} may fail` : "some must not fail");
+  const encrypted = status.encrypted_room_bytes ? `; ${bytes(status.encrypted_room_bytes)} in encrypted shares` : "";
   return html`
     <div class="figures">
       <${Figure} name="Servers online" value="${online} of ${nodes.length}">${spare(status.survival.servers)}<//>
       <${Figure} name="Disks online" value="${usable} of ${disks.length}">${spare(status.survival.disks)}<//>
       <${Figure} name="Room for files" value=${bytes(status.room_bytes)}>
-        with policy ${policyText(status.map.policy)}
+        with policy ${policyText(status.map.policy)}${encrypted}
       <//>
       <${Figure} name="Files and folders" value=${number(status.inode_count)}>
         ${counted(status.session_count, "client")} connected
