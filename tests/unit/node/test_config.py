@@ -175,6 +175,12 @@ def test_the_example_configurations_are_right(name: str, capsys: pytest.CaptureF
     assert "right" in capsys.readouterr().out
 
 
+def test_the_example_of_a_hosted_node_needs_only_its_token(tmp_path: Path) -> None:
+    file, token = tmp_path / "node.yaml", f"worm1.{'0' * 64}.1.secret"
+    file.write_text((CONFIG / "hosted-node.yaml").read_text("utf-8").replace("TOKEN", token), "utf-8")
+    assert cli.main(["--config", str(file), "--check"]) == 0
+
+
 def test_check_reads_the_files_that_the_etcd_client_needs(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
