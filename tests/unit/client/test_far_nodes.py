@@ -1,5 +1,6 @@
 """Clients and nodes on a slow network. The clock is fake, and so are the connections."""
 
+import math
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any
@@ -10,7 +11,7 @@ from trio.abc import Clock
 
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES, StripeWriter
-from wormfs.client.master import peers, search
+from wormfs.client.master import peers, search, side_by_side
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import UnavailableError
 from wormfs.node.registration import HEARTBEAT_S, Registration
@@ -30,17 +31,20 @@ class Network:
 
     def __init__(self) -> None:
         self.connect_s = 0.0
+        self.other_connect_s: dict[str, float] = {}  # by address; negative: it refuses at once
         self.call_s = {node.addresses[0]: 0.0 for node in MAP.nodes}
         self.is_relayed = False
         self.made: list[Connection] = []
         self.heartbeats_s: list[float] = []
 
     async def connect(self, _: trio.Nursery, addresses: Sequence[str], *, timeout_s: float) -> "Connection":
-        await trio.sleep(min(self.connect_s, timeout_s))
-        if self.connect_s > timeout_s:
-            raise UnavailableError("no connection")
-        self.made.append(Connection(self, addresses[0]))
-        return self.made[-1]
+        for address in addresses:
+            needed_s, share_s = self.other_connect_s.get(address, self.connect_s), timeout_s / len(addresses)
+            await trio.sleep(min(max(0, needed_s), share_s))
+            if 0 <= needed_s <= share_s:
+                self.made.append(Connection(self, address))
+                return self.made[-1]
+        raise UnavailableError(f"no connection: {'; '.join(addresses)}")
 
 
 class Connection:
@@ -67,7 +71,7 @@ class Connection:
 @pytest.fixture
 def network(monkeypatch: pytest.MonkeyPatch) -> Network:
     made = Network()
-    for module in (peers, search):
+    for module in (peers, search, side_by_side):
         monkeypatch.setattr(module, "connect", made.connect)
     return made
 
@@ -170,3 +174,39 @@ async def test_calls_on_a_relayed_link_end_well_when_a_direct_one_replaces_it(
         (True, True),
         (False, False),
     ]
+
+
+@pytest.mark.parametrize(
+    ("own_s", "relayed_s", "used", "took_s"),
+    [
+        (0.4, 0.1, "node:1", 0.4),
+        (math.inf, 0.1, "node:2", 0.6),
+        (-1, 0.1, "node:2", 0.1),
+        (6, math.inf, "node:1", 6),
+        (1, 0.5, "", 1),
+    ],
+    ids=["near", "has another address now", "refuses", "far", "both at once"],
+)
+async def test_a_hosted_node_is_called_at_its_own_address_and_through_relays_side_by_side(
+    network: Network,
+    nursery: trio.Nursery,
+    autojump_clock: Clock,
+    own_s: float,
+    relayed_s: float,
+    used: str,
+    took_s: float,
+) -> None:
+    network.other_connect_s = {"node:1": own_s, "node:2": relayed_s}
+    connection = await peers.Peer(["node:1", "node:2"], nursery, ClientOptions(), "user/anna").connection()
+    assert trio.current_time() == pytest.approx(took_s)
+    await trio.sleep(60)
+    assert [each.address for each in network.made if not each.closed.is_set()] == [used or connection.address]
+
+
+async def test_a_hosted_node_that_is_not_reached_names_both_ways(
+    network: Network, nursery: trio.Nursery, autojump_clock: Clock
+) -> None:
+    network.other_connect_s = {"node:1": -1, "node:2": math.inf}
+    with pytest.raises(UnavailableError, match=r"^no connection: node:1; node:2$"):
+        await peers.Peer(["node:1", "node:2"], nursery, ClientOptions(), "user/anna").connection()
+    assert trio.current_time() == 10

@@ -11,6 +11,7 @@ import trio
 from google.protobuf.message import Message
 
 from wormfs.client.master.search import MasterSearch, addresses_of_master, trusted_nodes, usable_addresses
+from wormfs.client.master.side_by_side import connect_side_by_side
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import DeadlineError, NotFoundError, UnavailableError, WormError
 from wormfs.core.lasting import Lasting
@@ -106,8 +107,9 @@ class Peer:
                 return live
             if self._tries != tries and self._failed is not None:  # another task tried meanwhile, in vain
                 raise type(self._failed)(self._failed.message)
+            dial = connect_side_by_side if self.owner else connect
             try:
-                self._connection = await connect(self._nursery, self.addresses, timeout_s=timeout_s)
+                self._connection = await dial(self._nursery, self.addresses, timeout_s=timeout_s)
             except UnavailableError as error:
                 self._tries += 1
                 self._failed = error
