@@ -26,7 +26,7 @@ from wormfs.core.identities import Kind
 from wormfs.core.tokens import parse_token
 from wormfs.hosting.network import limits
 from wormfs.rpc import methods as m
-from wormfs.rpc.meeting import meet, pack_greeting, receive_exactly
+from wormfs.rpc.meeting import MEET_S, meet, pack_greeting, receive_exactly
 from wormfs.rpc.sockets import TcpAddress, parse_address
 from wormfs.rpc.stream_client import StreamConnection, open_connection
 from wormfs.rpc.tls import receive_some
@@ -173,15 +173,20 @@ async def test_a_caller_refuses_a_link_that_ends_at_another_machine(cluster: Hos
 
 
 async def test_a_flood_of_one_client_keeps_no_other_out(cluster: HostedCluster) -> None:
-    granted, reasons = 0, set()
-    async with stream_of(cluster, Kind.CLIENT, "flooder") as flooder:
-        for _ in range(1000):
-            try:
-                await flooder.call(m.RELAYS_REACH, pb.ReachRequest(name=HONEST), timeout_s=10)
-                granted += 1
-            except BusyError as error:
-                reasons.add(error.message.partition(":")[0])
-    assert granted == limits.LINKS_OF_PAIR_MAX
+    tickets, reasons = [], set[str]()
+
+    async def ask() -> None:
+        try:
+            tickets.append(await flooder.call(m.RELAYS_REACH, pb.ReachRequest(name=HONEST), timeout_s=60))
+        except BusyError as error:
+            reasons.add(error.message.partition(":")[0])
+
+    async with stream_of(cluster, Kind.CLIENT, "flooder") as flooder, trio.open_nursery() as nursery:
+        began_s = trio.current_time()
+        for _ in range(3 * limits.REQUESTS_AT_ONCE):
+            nursery.start_soon(ask)
+    expiries = (trio.current_time() - began_s) // MEET_S  # unused tickets then give way to new ones
+    assert limits.LINKS_OF_PAIR_MAX <= len(tickets) <= limits.LINKS_OF_PAIR_MAX * (1 + expiries)
     assert reasons == {
         "client/flooder has too many links through this relay",
         "client/flooder asks this relay too often",

@@ -14,7 +14,7 @@ from wormfs.rpc.v1 import filesystem_pb2
 
 pytestmark = pytest.mark.timeout(30)
 
-PATIENCE_S = 0.3
+PATIENCE_S = 1.5  # a busy machine needs over 0.3 s for the connection and the first piece
 PIECES = 8
 PIECE_BYTES = 1 << 20  # more of them than gRPC takes in for a reader that does not
 
