@@ -416,7 +416,7 @@ async def test_endless_lists_are_refused_and_long_ones_let_others_work(tmp_path:
                     inodes=[*range(world.outside + 1, freed), world.outside], limit=9
                 )
                 with pytest.raises(RefusedError):
-                    await client.call(m.METADATA_READ_TREE, request)
+                    await client.call(m.METADATA_READ_TREE, request, timeout_s=60)
                 done.append("long")
 
             async with trio.open_nursery() as nursery, world.served.mount() as other:
