@@ -10,6 +10,7 @@ import random
 import socket
 import ssl
 from dataclasses import dataclass
+from itertools import takewhile
 
 import trio
 from google.protobuf.message import DecodeError
@@ -21,6 +22,7 @@ from wormfs.rpc.link import FrameLink, LinkSocket
 from wormfs.rpc.meeting import MEET_S, meet, punch
 from wormfs.rpc.methods import RELAYS_REACH
 from wormfs.rpc.sockets import TcpAddress, address_of, dial, parse_address, peer_of, reason_of
+from wormfs.rpc.staggering import start_staggered
 from wormfs.rpc.tls import TlsSocket, shake_hands
 from wormfs.rpc.v1 import relay_pb2, types_pb2
 from wormfs.security.credentials import own
@@ -91,12 +93,9 @@ class _Race:
         try:
             with self._scope:
                 async with trio.open_nursery() as nursery:
-                    for relay in random.sample(self._address.relays, len(self._address.relays)):
-                        if self._best is None:
-                            failed = trio.Event()
-                            nursery.start_soon(self._try_relay, relay, failed)
-                            with trio.move_on_after(STAGGER_S):
-                                await failed.wait()
+                    relays = random.sample(self._address.relays, len(self._address.relays))
+                    needed = takewhile(lambda _: self._best is None, relays)
+                    await start_staggered(nursery, self._try_relay, needed, STAGGER_S)
         except BaseException:
             if self._best is not None:
                 self._best.close()

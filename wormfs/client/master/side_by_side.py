@@ -8,6 +8,7 @@ from collections.abc import Sequence
 import trio
 
 from wormfs.core.errors import UnavailableError, WormError
+from wormfs.rpc.staggering import start_staggered
 from wormfs.rpc.stream_client import StreamConnection, connect
 
 HEAD_START_S = 0.5
@@ -31,11 +32,7 @@ async def connect_side_by_side(
 
     try:
         async with trio.open_nursery() as attempts:
-            for address in addresses:
-                failed = trio.Event()
-                attempts.start_soon(attempt, address, failed)
-                with trio.move_on_after(HEAD_START_S):
-                    await failed.wait()
+            await start_staggered(attempts, attempt, addresses, HEAD_START_S)
         if not made:
             raise UnavailableError(f"no connection: {'; '.join(reasons) or 'no address given'}")
         return made.pop(0)
