@@ -73,6 +73,13 @@ async def get_status(cluster: Cluster, _: Principal, __: pb.GetStatusRequest) ->
     _add_survival(cluster, reply, danger, used)
     crowded = [policy.m for policy in used for part in _new_stripes(cluster, policy)[:1] if not part.servers]
     reply.weak_points.extend(weak_points(reply, danger, min(crowded, default=ANY)))
+    _add_problems(cluster, reply, full)
+    cluster.complete_status(reply)
+    return reply
+
+
+def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str) -> None:
+    """Judge the figures in the reply. `full`: why no metadata can be added; empty if it can."""
     problems = find_problems(
         reply, disk_count=cluster.own_disk_count, metadata_full=full, replication=cluster.replication
     )
@@ -91,8 +98,6 @@ async def get_status(cluster: Cluster, _: Principal, __: pb.GetStatusRequest) ->
         )
         reply.warnings.append(": ".join(filter(None, (problem.text, problem.remedy))))
     reply.health = judge(problems)
-    cluster.complete_status(reply)
-    return reply
 
 
 def _used_policies(cluster: Cluster) -> list[Policy]:
