@@ -11,7 +11,7 @@ PYTEST ?= --durations=20 --cov=wormfs.core --cov=wormfs.codec --cov-report=term:
 help:
 	@echo 'make demo      a six-node cluster on this machine, shown working (3 minutes)'
 	@echo 'make demo-cluster  the same on etcd: its metadata master is killed in the middle of a copy'
-	@echo 'make test      the tests, the long ones sampled (10 minutes)'
+	@echo 'make test      the tests, the long ones sampled (15 to 30 minutes)'
 	@echo 'make test-all  all rounds of all tests (an hour or more)'
 	@echo 'make check     ruff, mypy --strict, import-linter, stale stubs'
 	@echo 'make format    let ruff format and mend what it can'
