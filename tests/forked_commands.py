@@ -1,115 +1,143 @@
-"""Runs `wormfs` commands as forks of a process that has imported them already.
+"""Runs `wormfs`, `wormfs-node` and mounts as forks of a server that has imported them already.
 
-The tests run some 700 commands, and imports are nine tenths of a command's processor time. Each command still
-is a process of its own, with the test's environment and folder. The nodes and mounts that it starts are the
-installed programs. `make test-all` does not use this module.
+The tests start thousands of them, and imports are most of their processor time. Each still is a process of
+its own, with its command line, environment, folder and network. `make test-all` runs the installed programs.
 """
 
-import gc
 import json
 import os
+import select
 import signal
 import socket
 import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import NoReturn
 
-from wormfs.cli.main import build_parser, main
+MESSAGE_BYTES = 1 << 18
+_SCRIPTS = Path(sys.executable).parent
+_PROGRAMS = (
+    ([str(_SCRIPTS / "wormfs")], "wormfs.cli.main"),
+    ([str(_SCRIPTS / "wormfs-node")], "wormfs.cli.node"),
+    ([sys.executable, str(_SCRIPTS / "wormfs-node")], "wormfs.cli.node"),
+    ([sys.executable, "-P", "-m", "fuse_client"], "fuse_client.__main__"),
+)
+"""How a command begins, and the module whose `main` it runs."""
+_Popen = subprocess.Popen
 
-_MESSAGE_BYTES = 1 << 18
+
+class ForkedProcess:
+    """The part of subprocess.Popen that the tests use. Its parent, a child of the server, reports to us."""
+
+    def __init__(self, command, replies):
+        self.args = command
+        self.returncode = None
+        self._replies = replies
+        self._lock = threading.Lock()
+        self.pid = int(replies.recv(MESSAGE_BYTES))
+
+    def __del__(self):
+        self._replies.close()
+
+    def poll(self):
+        with suppress(subprocess.TimeoutExpired):
+            self.wait(0)
+        return self.returncode
+
+    def wait(self, timeout=None):
+        with self._lock:
+            if self.returncode is None:
+                waiting = select.poll()
+                waiting.register(self._replies, select.POLLIN)
+                if not waiting.poll(None if timeout is None else timeout * 1000):
+                    raise subprocess.TimeoutExpired(self.args, timeout)
+                self.returncode = int(self._replies.recv(MESSAGE_BYTES))
+            return self.returncode
+
+    def send_signal(self, number):
+        if self.poll() is None:
+            with suppress(ProcessLookupError):
+                os.kill(self.pid, number)
+
+    def terminate(self):
+        self.send_signal(signal.SIGTERM)
+
+    def kill(self):
+        self.send_signal(signal.SIGKILL)
 
 
 class ForkedCommands:
-    """The test's side. The first command starts the process; several threads may run commands."""
+    """The tests' side. The first command starts the server; several threads may run commands."""
 
-    def __init__(self) -> None:
+    def __init__(self, requests=None):
         self._lock = threading.Lock()
-        self._server: tuple[subprocess.Popen[bytes], socket.socket] | None = None
+        self._requests = requests
+        self._server = None
 
-    def run(self, command: Sequence[str], timeout_s: float) -> subprocess.CompletedProcess[str]:
-        """As subprocess.run, with captured text and no input. Raises subprocess.TimeoutExpired."""
-        request = json.dumps([command, dict(os.environ), os.getcwd()]).encode()
+    def popen(self, command, **given):
+        """As subprocess.Popen, which starts the programs of others, and those with pipes."""
+        words = [os.fspath(word) for word in command]
+        network = "/proc/thread-self/ns/net"
+        if words[0] == "nsenter" and words[1].startswith("--net="):
+            network, words = words[1].removeprefix("--net="), words[2:]
+        found = [(len(first), module) for first, module in _PROGRAMS if words[: len(first)] == first]
+        streams = [given.get(name, number) for number, name in enumerate(("stdin", "stdout", "stderr"))]
+        known = {"stdin", "stdout", "stderr", "pass_fds", "cwd", "env", "start_new_session"}
+        if not found or subprocess.PIPE in streams or not known.issuperset(given):
+            return _Popen(command, **given)
+        kept = given.get("pass_fds", ())
+        request = {
+            "command": words,
+            "module": found[0][1],
+            "arguments": words[found[0][0] :],
+            "environment": dict(given.get("env", os.environ)),
+            "folder": os.fspath(given.get("cwd", os.getcwd())),
+            "new_session": given.get("start_new_session", False),
+            "numbers": [0, 1, 2, *kept],
+        }
         ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        with ours, tempfile.TemporaryFile("a+") as out, tempfile.TemporaryFile("a+") as errors:
-            with theirs:
-                socket.send_fds(self._requests(), [request], [theirs.fileno(), out.fileno(), errors.fileno()])
-            pid = int(ours.recv(_MESSAGE_BYTES))
-            ours.settimeout(timeout_s)
-            try:
-                code = int(ours.recv(_MESSAGE_BYTES))
-            except BaseException as error:
-                with suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
-                if isinstance(error, TimeoutError):
-                    raise subprocess.TimeoutExpired(command, timeout_s) from None
-                raise
+        with theirs, open(network, "rb") as namespace, open(os.devnull, "r+b") as nothing:
+            files = [
+                theirs,
+                namespace,
+                *(nothing if each == subprocess.DEVNULL else each for each in streams),
+            ]
+            descriptors = [each if isinstance(each, int) else each.fileno() for each in (*files, *kept)]
+            socket.send_fds(self._connection(), [json.dumps(request).encode()], descriptors)
+        return ForkedProcess(command, ours)
+
+    def run(self, command, timeout_s, **given):
+        """As subprocess.run, with captured text and no input. Raises subprocess.TimeoutExpired."""
+        with ExitStack() as stack:
+            out, errors = (stack.enter_context(tempfile.TemporaryFile("a+")) for _ in range(2))
+            process = self.popen(command, stdin=subprocess.DEVNULL, stdout=out, stderr=errors, **given)
+            stack.callback(process.kill)
+            code = process.wait(timeout_s)
             out.seek(0)
             errors.seek(0)
             return subprocess.CompletedProcess(command, code, out.read(), errors.read())
 
-    def close(self) -> None:
-        """End the process, if it runs."""
+    def close(self):
+        """End the server, if it runs."""
         if self._server is not None:
-            (process, requests), self._server = self._server, None
-            requests.close()
-            process.wait()
+            self._server.kill()
+            self._server.wait()
+            self._requests.close()
+            self._server = self._requests = None
 
-    def _requests(self) -> socket.socket:
+    def _connection(self):
         with self._lock:
-            if self._server is None:
+            if self._requests is None:
                 ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
                 with theirs:
-                    process = subprocess.Popen(
-                        [sys.executable, "-m", __name__, str(theirs.fileno())],
+                    self._server = _Popen(
+                        [sys.executable, "-m", "tests.fork_server", str(theirs.fileno())],
                         cwd=Path(__file__).parents[1],
                         stdin=subprocess.DEVNULL,
                         pass_fds=[theirs.fileno()],
                         start_new_session=True,  # teardowns need it after Ctrl-C
                     )
-                self._server = process, ours
-            return self._server[1]
-
-
-def _serve(requests: socket.socket) -> None:
-    """Fork for each request, until the test's side closes the socket."""
-    build_parser()  # imports all commands
-    gc.freeze()
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps the children
-    while True:
-        request, descriptors, _, _ = socket.recv_fds(requests, _MESSAGE_BYTES, 3)
-        if not request:
-            return
-        if os.fork() == 0:
-            requests.close()
-            _watch(request, *descriptors)
-        for descriptor in descriptors:
-            os.close(descriptor)
-
-
-def _watch(request: bytes, replies: int, out: int, errors: int) -> NoReturn:
-    """Fork the command. Reply with its process id, and later with its exit code."""
-    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-    pid = os.fork()
-    if pid == 0:
-        os.dup2(out, 1)
-        os.dup2(errors, 2)
-        for descriptor in (replies, out, errors):
-            os.close(descriptor)
-        sys.argv, environment, folder = json.loads(request)
-        os.environ.clear()
-        os.environ.update(environment)
-        os.chdir(folder)
-        sys.exit(main())
-    with suppress(ConnectionError):  # the test gave up
-        os.write(replies, b"%d" % pid)
-        os.write(replies, b"%d" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
-    os._exit(0)
-
-
-if __name__ == "__main__":
-    _serve(socket.socket(fileno=int(sys.argv[1])))
+                self._requests = ours
+            return self._requests

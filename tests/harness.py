@@ -24,12 +24,20 @@ FORKED = ForkedCommands()
 
 def run(*arguments: str | Path, timeout_s: float = COMMAND_TIMEOUT_S) -> subprocess.CompletedProcess[str]:
     """A `wormfs` command to its end, whatever its exit code, its output captured."""
-    command = [WORMFS, *map(str, arguments)]
+    return run_command([WORMFS, *map(str, arguments)], timeout_s)
+
+
+def run_command(command, timeout_s=COMMAND_TIMEOUT_S, **given):
+    """As `run`, for a whole command line, which may begin with NetHosts.within()."""
     if not sampling.runs_whole():
-        return FORKED.run(command, timeout_s)
-    return subprocess.run(
-        command, capture_output=True, text=True, timeout=timeout_s, check=False, stdin=subprocess.DEVNULL
-    )
+        return FORKED.run(command, timeout_s, **given)
+    given |= {"capture_output": True, "text": True, "stdin": subprocess.DEVNULL}
+    return subprocess.run(command, timeout=timeout_s, check=False, **given)
+
+
+def spawn(command, **given):
+    """Start a node: as subprocess.Popen, but quicker."""
+    return (subprocess.Popen if sampling.runs_whole() else FORKED.popen)(command, **given)
 
 
 def run_well(*arguments: str | Path, timeout_s: float = COMMAND_TIMEOUT_S) -> str:

@@ -21,7 +21,7 @@ from typing import Any
 
 import yaml
 
-from tests.harness import COMMAND_TIMEOUT_S, STATUS_CODES, WORMFS, wait_until
+from tests.harness import STATUS_CODES, WORMFS, run_command, spawn, wait_until
 from tests.leftovers import TOKEN_VARIABLE, run_folder
 from tests.net_hosts import BRIDGE, NetHosts
 from tests.packet_filter import Drop, Way
@@ -97,7 +97,7 @@ class NetCluster:
         """Start nodes; see `wait_online`."""
         for number in nodes:
             with self._log(number).open("ab") as log:
-                self._processes[number] = subprocess.Popen(
+                self._processes[number] = spawn(
                     [
                         *self.hosts.within(f"node-{number}"),
                         _WORMFS_NODE,
@@ -193,13 +193,8 @@ class NetCluster:
         self, *arguments: str | Path, host: str = BRIDGE, identity: str = "node-1"
     ) -> subprocess.CompletedProcess[str]:
         """A `wormfs` command on a host; it shows the identity of a host, by default one with all rights."""
-        return subprocess.run(
+        return run_command(
             [*self.hosts.within(host), WORMFS, *map(str, arguments)],
-            check=False,
-            capture_output=True,
-            text=True,
-            stdin=subprocess.DEVNULL,
-            timeout=COMMAND_TIMEOUT_S,
             env=os.environ | {"WORMFS_IDENTITY": str(self.identity(identity))},
         )
 

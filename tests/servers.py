@@ -9,7 +9,7 @@ from typing import Any
 
 import yaml
 
-from tests.harness import wait_until
+from tests.harness import spawn, wait_until
 
 _START_S = 120.0  # the machine may be busy
 NODE = str(Path(sys.executable).parent / "wormfs-node")
@@ -49,7 +49,7 @@ class Server:
         self._before = self._served()
         with self.log.open("ab") as log:
             command = [*self.within, NODE, "--config", str(self.config), *arguments]
-            self._process = subprocess.Popen(command, stdout=log, stderr=log)
+            self._process = spawn(command, stdout=log, stderr=log)
         if wait:
             self.wait_served()
 

@@ -13,7 +13,7 @@ import pytest
 import yaml
 
 from tests.etcd_members import free_ports
-from tests.harness import WORMFS, run_well, wait_until
+from tests.harness import WORMFS, run_command, run_well, wait_until
 from tests.leftovers import TOKEN_VARIABLE, run_folder
 from tests.net_hosts import NetHosts
 from tests.servers import Server, as_server
@@ -34,12 +34,12 @@ class Network:
         config = self.folder / f"{host}.yaml"
         config.write_text(json.dumps({"identity": str(self.folder / f"identity-{host}")}), encoding="utf-8")
         command = [*self.hosts.within(host), WORMFS, *map(str, arguments), "--config", str(config)]
-        return subprocess.run(command, capture_output=True, text=True, check=False, timeout=90)
+        return run_command(command)
 
     def admin(self, server: str, *arguments: str) -> str:
         config = str(as_server(self.servers[server]))
         command = [*self.hosts.within(server), WORMFS, *arguments, "--config", config]
-        return subprocess.run(command, capture_output=True, text=True, check=False, timeout=90).stdout
+        return run_command(command).stdout
 
     def online(self, server: str) -> list[str]:
         nodes = json.loads(self.admin(server, "status", "--json"))["nodes"]

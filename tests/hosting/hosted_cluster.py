@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from tests.harness import run_well, wait_until
+from tests.harness import run_well, spawn, wait_until
 from tests.security.closed_node import ClosedNode, closed_node, free_ports
 from wormfs.core.identities import Kind
 from wormfs.security.credentials import Credentials
@@ -48,7 +48,7 @@ class HostedNode:
     def start(self) -> None:
         """Start the process; `wait` says when it serves."""
         with (self.folder / "log").open("wb") as log:
-            self.process = subprocess.Popen(self.command, stderr=log, stdin=subprocess.DEVNULL)
+            self.process = spawn(self.command, stderr=log, stdin=subprocess.DEVNULL)
 
     def wait(self) -> None:
         """Return when it serves its disk."""

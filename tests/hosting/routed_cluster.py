@@ -10,7 +10,7 @@ from pathlib import Path
 
 import trio
 
-from tests.harness import COMMAND_TIMEOUT_S, STATUS_CODES, WORMFS, wait_until
+from tests.harness import COMMAND_TIMEOUT_S, STATUS_CODES, WORMFS, run_command, spawn, wait_until
 from tests.net_routers import RoutedHosts
 from wormfs.rpc import methods as m
 from wormfs.rpc.sockets import peer_of
@@ -77,7 +77,7 @@ class RoutedCluster:
         """Start a node; its log begins anew."""
         command = [*self.net.within(host), _NODE, *self._arguments[host], *more]
         with (self.folder / host / "log").open("wb") as log:
-            self.processes[host] = subprocess.Popen(command, stderr=log, stdin=subprocess.DEVNULL)
+            self.processes[host] = spawn(command, stderr=log, stdin=subprocess.DEVNULL)
 
     def stop(self, host: str) -> None:
         """SIGTERM; returns when the node is gone."""
@@ -121,13 +121,8 @@ class RoutedCluster:
 
     def wormfs(self, *arguments: str | Path, host: str = "server-1") -> str:
         """A command on a machine, with its identity, that must succeed; its output."""
-        done = subprocess.run(
+        done = run_command(
             [*self.net.within(host), WORMFS, *map(str, arguments)],
-            check=False,
-            capture_output=True,
-            text=True,
-            stdin=subprocess.DEVNULL,
-            timeout=COMMAND_TIMEOUT_S,
             env=os.environ | {"WORMFS_IDENTITY": str(self.identity(host)), "WORMFS_CLUSTER": self.master},
         )
         assert done.returncode in (STATUS_CODES if arguments[0] == "status" else (0,)), done.stderr

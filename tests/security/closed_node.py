@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.harness import run_well, wait_until
+from tests.harness import run_well, spawn, wait_until
 from wormfs.core.identities import Identity, Kind
 from wormfs.security.authority import Authority, key_pem, new_key, signing_request
 from wormfs.security.credentials import Credentials, save_identity
@@ -132,7 +132,7 @@ def closed_node(
         command += ["--set", f"{name}={value}"]
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / "log").open("wb") as log:
-        process = subprocess.Popen(command, stderr=log, stdin=subprocess.DEVNULL)
+        process = spawn(command, stderr=log, stdin=subprocess.DEVNULL)
     node = ClosedNode(folder, process, streams, grpc)
     try:
         wait_until(
