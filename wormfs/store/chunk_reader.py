@@ -6,6 +6,7 @@ at any time and no descriptor number is ever reused under a read.
 """
 
 import contextlib
+import errno
 import fcntl
 import os
 import threading
@@ -171,7 +172,8 @@ def read_open(disk: Disk, chunk: OpenChunk, offset: int, length: int, pool: Buff
     buffer = pool.acquire(end - start)
     try:
         target = buffer.region(0, round_up(end - start)) if direct else buffer.data
-        got = _read_fully(chunk.descriptor(direct), target, header.header_bytes + start, end - start)
+        position = header.header_bytes + start
+        got = _read_fully(disk, chunk.descriptor(direct), target, position, end - start, direct=direct)
     except OSError as error:
         buffer.release()
         raise _read_failure(disk, error, chunk.path) from error
@@ -285,7 +287,7 @@ def _read_whole(
     buffer = pool.acquire(data_bytes)
     try:
         region = buffer.region(HEADER_BYTES, round_up(data_bytes) if direct else data_bytes)
-        got = _read_fully(descriptor, region, 0, HEADER_BYTES + data_bytes)
+        got = _read_fully(disk, descriptor, region, 0, HEADER_BYTES + data_bytes, direct=direct)
         chunk = _parse(path, region[:HEADER_BYTES], got)
         _check(disk, chunk, key)
     except BaseException:
@@ -296,10 +298,22 @@ def _read_whole(
     return chunk, data
 
 
-def _read_fully(descriptor: int, target: memoryview, position: int, wanted: int) -> int:
+def _read_fully(
+    disk: Disk, descriptor: int, target: memoryview, position: int, wanted: int, *, direct: bool
+) -> int:
     got = 0
     while got < wanted:
-        count = os.preadv(descriptor, [target[got:]], position + got)
+        try:
+            count = os.preadv(descriptor, [target[got:]], position + got)
+        except OSError as error:
+            if error.errno != errno.EINVAL or not direct:
+                raise
+            # O_DIRECT refuses this alignment, which is no fault of the disk: go through the page cache.
+            fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_RDONLY)
+            direct = False
+            if not got:  # the read was aligned to pages, so the disk's sectors are larger
+                disk.direct = False
+            continue
         if not count:
             break
         got += count
