@@ -15,6 +15,8 @@ from wormfs.settings.durable import write_file
 log = logging.getLogger(__name__)
 
 _COUNT_MAX = (1 << 31) - 1
+_SECTORS_DROP_MAX = 100
+"""Pending sectors come and go. A count that drops further was reset, or misread before: start from it."""
 
 
 class History:
@@ -54,7 +56,9 @@ class History:
 
     def note_sectors(self, today: int, count: int) -> None:
         """SMART's count of bad sectors. Only its growth counts: old drives work for years with some."""
-        if count > self._sectors:
+        if count < self._sectors - _SECTORS_DROP_MAX:
+            self._sectors, self.is_changed = count, True
+        elif count > self._sectors:
             self.add(Day(today, bad_sectors=count - self._sectors if self._sectors >= 0 else 0))
             self._sectors, self.is_changed = count, True
 

@@ -30,6 +30,10 @@ UNKNOWN = "/dev/vda: Unable to detect device type"
         (PASSED | {"scsi_grown_defect_list": 3}, Smart(bad_sectors=3)),
         (FAILED | {NVME: {"critical_warning": 2, "media_errors": 1}}, Smart(bad_sectors=1)),  # it is hot
         (FAILED | {NVME: {"critical_warning": 4}}, Smart(failure="the drive is no longer reliable")),
+        (
+            FAILED | {NVME: {"critical_warning": 0x10}},
+            Smart(failure="the drive's power-loss protection has failed"),
+        ),
         ({"smartctl": {"messages": [{"string": UNKNOWN, "severity": "error"}]}}, Smart(UNKNOWN)),
         ([], Smart("the output of smartctl cannot be understood")),
         (
@@ -40,6 +44,27 @@ UNKNOWN = "/dev/vda: Unable to detect device type"
 )
 def test_outputs(output: object, smart: Smart) -> None:
     assert parse_smart(json.dumps(output).encode()) == smart
+
+
+@pytest.mark.parametrize(
+    ("number", "name", "value", "shown", "bad", "pending"),
+    [  # names and formats of smartmontools' drivedb.h
+        (5, "Reallocated_Sector_Ct", 2000 << 32 | 7 << 16 | 3, "3 (2000 7)", 3, 0),
+        (5, "Retired_Block_Count", 70000, "70000", 70000, 0),
+        (197, "Current_Pending_Sector", 8, "8", 8, 8),
+        (197, "Pending_Sector_Count", 8, "8", 8, 8),
+        (197, "Total_Pending_Sectors", 8, "8", 8, 0),
+        (197, "Current_Pending_ECC_Cnt", 1, "1", 0, 0),
+        (197, "Not_In_Use", 9, "9", 0, 0),
+        (197, "ECC_Error_Count", 123456, "123456", 0, 0),
+        (197, "Total_Unc_Read_Failures", 4, "4", 0, 0),
+        (197, "Read_Failure_Blk_Ct", 25700, "25700", 0, 0),
+    ],
+)
+def test_attributes_mean_what_the_drive_database_says(number, name, value, shown, bad, pending):
+    table = [{"id": number, "name": name, "raw": {"value": value, "string": shown}}]
+    output = json.dumps(PASSED | {"ata_smart_attributes": {"table": table}}).encode()
+    assert parse_smart(output) == Smart("", "", bad, pending)
 
 
 async def test_smartctl_is_optional() -> None:

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import subprocess
 from contextlib import suppress
@@ -11,13 +12,20 @@ from typing import Any, NamedTuple
 import trio
 
 TIMEOUT_S = 60.0
-_REALLOCATED, _PENDING = 5, 197  # attributes of ATA drives
+_REALLOCATED = 5
+"""This ATA attribute counts retired sectors or blocks under all the names that drivedb.h gives it."""
+_PENDING = ("Current_Pending_Sector", "Pending_Sector_Count")
+"""Names of attribute 197. Under its other names in drivedb.h it counts ECC or read errors, or nothing."""
+_EVER_PENDING = "Total_Pending_Sectors"
+"""Attribute 197 of drives that do not lower it when they reallocate a sector."""
 _NVME_WARNINGS = {
     0x01: "the spare blocks are used up",
     0x04: "the drive is no longer reliable",
     0x08: "the drive is read-only",
+    0x10: "the drive's power-loss protection has failed",  # a power cut may lose writes that were synced
 }
-"""Bits of NVMe's critical warning. Heat is left out: it passes, and it hits all drives of a server."""
+"""Bits of NVMe's critical warning. Heat (0x02) is left out: it passes, and it hits all drives of a server.
+So is the persistent memory region (0x20), which holds no files."""
 _COUNT_MAX = 1 << 32
 
 
@@ -91,13 +99,21 @@ def _values(found: Any) -> Smart:
         warnings = [text for bit, text in _NVME_WARNINGS.items() if nvme.get("critical_warning", 0) & bit]
         return Smart("", ", ".join(warnings), _count(nvme.get("media_errors", 0)))
     table = found.get("ata_smart_attributes", {}).get("table", [])
-    raw = {each["id"]: _count(each["raw"]["value"]) for each in table}
+    reallocated = sum(_raw_count(each) for each in table if each["id"] == _REALLOCATED)
+    pending = sum(_raw_count(each) for each in table if each.get("name") in _PENDING)
+    ever_pending = sum(_raw_count(each) for each in table if each.get("name") == _EVER_PENDING)
     failure = ""
     if not found["smart_status"]["passed"]:
         failing = ", ".join(each["name"] for each in table if each.get("when_failed") == "now")
         failure = _line("the drive expects to fail" + (f" ({failing})" if failing else ""))
-    bad = raw.get(_REALLOCATED, 0) + raw.get(_PENDING, 0) + _count(found.get("scsi_grown_defect_list", 0))
-    return Smart("", failure, bad, raw.get(_PENDING, 0))
+    bad = max(reallocated + pending, ever_pending) + _count(found.get("scsi_grown_defect_list", 0))
+    return Smart("", failure, bad, pending)
+
+
+def _raw_count(attribute: Any) -> int:
+    """The count as smartctl shows it, such as the 3 of `3 (2000 7)`. `value` has all of these in one."""
+    shown = re.fullmatch(r"([0-9]+)( \(.*\))?", attribute["raw"].get("string", ""))
+    return _count(shown[1] if shown else attribute["raw"]["value"])
 
 
 def _count(value: Any) -> int:
