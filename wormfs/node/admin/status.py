@@ -198,14 +198,15 @@ def _metadata_parts(cluster: Cluster, reply: pb.StatusReply, others: int) -> lis
             Part(max(0, copies - 1), ANY, f"{reply.master} has the only copy of the metadata{rest}"),
             Part(ANY, 0, f"the metadata lies on {reply.master} alone{rest}"),
         ]
-    parts = []
-    if not cluster.replication.settling:
-        holding = max(1, reply.replicas_holding)
-        parts.append(Part(max(copies, holding) - 1, holding - 1, "no other server has the newest metadata"))
+    holding = max(1, min(reply.replicas_holding, sum(replica.online for replica in reply.replicas)))
+    why = "no other server has the newest metadata"
+    if cluster.replication.settling:
+        why = "the other servers have not reported their copies of the metadata yet, ask again"
+    parts = [Part(max(copies, holding) - 1, holding - 1, why)]
     voters = reply.log_members.members
     if voters:
         healthy = sum(not member.problem for member in voters)
         needed = reply.log_members.needed
         why = f"{healthy} of {len(voters)} members of etcd are up, and {needed} must be"
         parts.append(Part(ANY, max(0, healthy - needed), why))
-    return parts or [Part(ANY, ANY, "")]
+    return parts
