@@ -146,3 +146,25 @@ async def test_a_damaged_history_is_ignored(tmp_path: Path) -> None:
     assert not history.days
     history.note_sectors(TODAY, 508)
     assert history.days == {TODAY: Day(TODAY, bad_sectors=8)}
+
+
+def test_a_count_of_sectors_that_was_far_too_high_does_not_hide_new_ones():
+    history = History("uuid")
+    for count in (7 << 16, 3, 11, 9, 11):  # 11, 9, 11: pending sectors come and go
+        history.note_sectors(TODAY, count)
+    assert history.days == {TODAY: Day(TODAY, bad_sectors=8)}
+
+
+async def test_the_disks_of_a_server_that_is_off_are_not_good(tmp_path, monkeypatch):
+    async with watched(tmp_path, {1: [Day(TODAY, io_errors=1)]}, 3) as one:
+        watch, nodes = one.master(), one.world.nodes
+        await watch.look()
+        assert [each.grade for each in watch.verdicts()] == ["suspect", "good", "good"]
+        monkeypatch.setattr(nodes, "_silent_after_s", -1)
+        nodes.sweep()
+        assert [each.grade for each in watch.verdicts()] == ["suspect", "unknown", "unknown"]
+        assert watch.verdicts()[1].history.smart_problem == "the disk is offline"
+        successor = one.master()
+        await successor.look()
+        grades = {each.history.disk: each.grade for each in successor.verdicts()}
+        assert grades == dict.fromkeys((1, 2, 3), "unknown")

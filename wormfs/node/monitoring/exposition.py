@@ -111,7 +111,8 @@ def _add_disk_care(page: Page, status: StatusReply) -> None:
         history = verdict.history
         labels = {"disk": str(history.disk), "name": nodes.get(history.disk, "")}
         grade = 2 if verdict.taken_out else {"suspect": 1, "failing": 2}.get(verdict.grade, 0)
-        page.gauge("cluster_disk_grade", "0: good, 1: suspect, 2: failing or taken out.", grade, **labels)
+        if grade or verdict.grade == "good":  # the grade of an offline disk may be unknown
+            page.gauge("cluster_disk_grade", "0: good, 1: suspect, 2: failing or taken out.", grade, **labels)
         for kind in ("bad_chunks", "io_errors", "bad_sectors"):
             count = sum(getattr(day, kind) for day in history.days)
             page.gauge("cluster_disk_faults", "In the disk's history.", count, kind=kind, **labels)

@@ -26,6 +26,8 @@ log = logging.getLogger(__name__)
 
 TIMEOUT_S = 5.0
 KEPT_DAYS = 30
+UNKNOWN = "unknown"
+"""The grade of an offline disk without known faults."""
 
 
 class DiskWatch:
@@ -69,18 +71,25 @@ class DiskWatch:
                 log.info("disks are not judged now: %s", error.message)
 
     def verdicts(self) -> list[pb.DiskVerdict]:
-        """For GetStatus; by disk."""
+        """For GetStatus; by disk. Known faults of an offline disk still count, but it is never `good`."""
         taken_out = {job.disks[0] for job in self._own_drains() if job.holds}
-        return [
-            pb.DiskVerdict(
-                history=self._histories[disk],
-                grade=verdict.grade.name.lower(),
-                reasons=verdict.reasons,
+        watched = {node.number for node in self._nodes.trusted()} if self._config.every_s else set()
+        disks = (disk.number for disk in self._nodes.map().disks if disk.node in watched)
+        offline = {disk for disk in disks if not self._nodes.is_online(disk)}
+        found = []
+        for disk in sorted({*self._verdicts, *offline}):
+            grade, reasons = self._verdicts.get(disk, (DiskGrade.GOOD, ()))
+            verdict = pb.DiskVerdict(
+                history=self._histories.get(disk, pb.DiskHistory(disk=disk)),
+                grade=UNKNOWN if disk in offline and grade is DiskGrade.GOOD else grade.name.lower(),
+                reasons=reasons,
                 taken_out=disk in taken_out,
                 left_in=self._left_in.get(disk, ""),
             )
-            for disk, verdict in sorted(self._verdicts.items())
-        ]
+            if disk in offline:
+                verdict.history.smart_problem = "the disk is offline"
+            found.append(verdict)
+        return found
 
     async def look(self) -> None:
         """One round. Raises UnavailableError, NotMasterError."""

@@ -371,7 +371,7 @@ COMMENTS = {
     'DiskDay.bad_sectors': "by so many SMART's count of bad sectors grew",
     'DiskVerdict': "The master's judgement of a disk.",
     'DiskVerdict.history': 'as its node last reported it',
-    'DiskVerdict.grade': '"good", "suspect" or "failing"',
+    'DiskVerdict.grade': '"good", "suspect", "failing", or "unknown" for an offline disk without known faults',
     'DiskVerdict.reasons': 'why it is not good; a line each',
     'DiskVerdict.taken_out': 'the master drains it, or has drained it',
     'DiskVerdict.left_in': 'why the master does not drain a failing disk; else empty',
