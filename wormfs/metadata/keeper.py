@@ -55,7 +55,9 @@ class StateKeeper:
         self._checkpointting = False
         self._wal_moved_at = 0  # the last entry then; only the next one begins the write-ahead log anew
         self._no_rebuild_before_s = 0.0  # the last attempt failed just now
-        self.short_of_space = ""  # why commands that need space are refused; empty: they are not
+        self._disk_full = ""
+        self.log_full = ""
+        """Set from outside while the shared log has no room, as "WHAT: REMEDY"; see `short_of_space`."""
         self.has_room = True  # False: no disk has room for the state to grow
         self.on_loss: Callable[[str], None] | None = None
         """Called with the reason when the state is lost, or has no room left."""
@@ -74,6 +76,11 @@ class StateKeeper:
         if self._state is None:
             raise UnavailableError(self._problem)
         return self._state
+
+    @property
+    def short_of_space(self) -> str:
+        """Why commands that make the metadata grow are refused, as "WHAT: REMEDY"; empty: they are not."""
+        return self._disk_full or self.log_full
 
     @property
     def is_lost(self) -> bool:
@@ -284,7 +291,7 @@ class StateKeeper:
         needed = spare_disks.RESERVE_SEGMENTS * self._log.segment_bytes
         free = {disk: spare_disks.free_bytes(disk) for disk in self._log.used_disks()}
         if free.get(self.disk, needed) >= needed:
-            self.short_of_space, self.has_room = "", True
+            self._disk_full, self.has_room = "", True
             return
         roomy = [disk for disk in self._log.copy_disks() if free[disk] >= 2 * needed]
         if not roomy:
@@ -292,9 +299,9 @@ class StateKeeper:
             if had_room and self.on_loss is not None:  # another replica may have room: nothing is refused yet
                 self.on_loss(f"the disk of its metadata, {self.disk}, is nearly full")
                 return
-            if not self.short_of_space:
+            if not self._disk_full:
                 logger.error("the disk of the metadata, %s, is nearly full: no new metadata", self.disk)
-            self.short_of_space = f"the disk of the metadata, {self.disk}, is nearly full: free some space"
+            self._disk_full = f"the disk of the metadata, {self.disk}, is nearly full: free some space"
             return
         left = self.disk
         async with self.source.settled():

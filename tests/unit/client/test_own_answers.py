@@ -217,7 +217,7 @@ async def test_a_full_disk_takes_what_was_answered_and_refuses_the_next(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with holding(tmp_path) as site:
-        monkeypatch.setattr(site.made.machine.keeper, "short_of_space", "the disk is full")
+        monkeypatch.setattr(site.made.machine.keeper, "log_full", "the disk is full")
         await write(site.fs, site.folder, b"answered", b"1")
         await site.fs.session.confirm_own()
         for _ in range(3):

@@ -52,13 +52,13 @@ async def test_stripes_that_cannot_be_committed_leave_no_chunks_behind(
         stripes.serve(one.fs)
         _, handle = await one.fs.create(ROOT_INODE, b"f", 0o100644, 0, 0, os.O_RDWR)
         monkeypatch.setattr(made.machine.keeper, "mind_space", trio.lowlevel.checkpoint)
-        made.machine.keeper.short_of_space = "the disk of the metadata is full"
+        made.machine.keeper.log_full = "the disk of the metadata is full"
         await one.fs.write(handle, 0, bytes(STRIPE_BYTES))
         for _ in range(20):
             with pytest.raises(NoSpaceError):
                 await one.fs.fsync(handle)
         assert stripes.puts == 20
         assert made.machine.counts().allocations <= ALLOCATE_AHEAD_MAX + 1
-        made.machine.keeper.short_of_space = ""
+        made.machine.keeper.log_full = ""
         await one.fs.fsync(handle)
         assert bytes(await one.fs.read(handle, 0, 10)) == bytes(10)
