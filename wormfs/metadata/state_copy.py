@@ -14,6 +14,7 @@ from pathlib import Path
 import trio
 
 from wormfs.core.errors import DataLossError, InvalidError, StaleError, UnavailableError
+from wormfs.metadata.database import connect
 from wormfs.metadata.log.port import LogRecord
 from wormfs.metadata.replica import Replica
 from wormfs.metadata.state import checks
@@ -93,7 +94,7 @@ def _copy(database: Path, folder: Path) -> int:
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir()
     with (
-        closing(sqlite3.connect(f"{database.absolute().as_uri()}?mode=ro", uri=True)) as source,
+        closing(connect(database)) as source,
         closing(sqlite3.connect(folder / "state.db")) as target,
     ):
         target.execute("PRAGMA synchronous=OFF")

@@ -2,7 +2,6 @@
 
 import fcntl
 import os
-import sqlite3
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import pairwise
@@ -12,6 +11,7 @@ from typing import Any, Self
 
 from wormfs.audit.search import Wanted
 from wormfs.core.errors import DataLossError, WormError
+from wormfs.metadata.database import connect
 from wormfs.metadata.history import past
 from wormfs.metadata.history.changes import records
 from wormfs.metadata.history.condense import condense
@@ -56,8 +56,7 @@ class History:
     def __enter__(self) -> Self:
         self._lock = os.open(self._folder / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         fcntl.flock(self._lock, fcntl.LOCK_EX)
-        uri = f"{Path(self._task.database).absolute().as_uri()}?mode=ro"
-        self._state = sqlite3.connect(uri, uri=True, isolation_level=None)
+        self._state = connect(Path(self._task.database))
         self._state.execute("BEGIN")
         head = dict(self._state.execute("SELECT key, value FROM head WHERE key IN ('applied', 'log_id')"))
         self._applied = int(head.get("applied", 0))

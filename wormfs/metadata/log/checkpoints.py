@@ -17,6 +17,7 @@ from zlib import crc32
 import xxhash
 
 from wormfs.core.errors import DataLossError, DiskError
+from wormfs.metadata.database import connect
 from wormfs.settings.durable import fsync_folder
 
 HEADER_BYTES = 128
@@ -95,7 +96,7 @@ def take(database: Path, folders: Sequence[Path], log_end: Callable[[], int] | N
         try:
             copy.unlink(missing_ok=True)
             with (
-                closing(sqlite3.connect(f"file:{_quote(database)}?mode=ro", uri=True)) as source,
+                closing(connect(database)) as source,
                 closing(sqlite3.connect(copy)) as target,
             ):
                 target.execute("PRAGMA synchronous=OFF")
@@ -118,10 +119,6 @@ def take(database: Path, folders: Sequence[Path], log_end: Callable[[], int] | N
         for name in ("checkpoint.db", "checkpoint.db-wal", "checkpoint.db-shm", "checkpoint.db-journal"):
             with suppress(OSError):
                 copy.with_name(name).unlink()
-
-
-def _quote(path: Path) -> str:
-    return str(path).replace("%", "%25").replace("?", "%3f").replace("#", "%23")
 
 
 def _store(copy: Path, head: dict[str, object], folders: Sequence[Path], failed: dict[Path, str]) -> Taken:

@@ -20,6 +20,7 @@ from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.records import Counts, Stripe
 from wormfs.core.state import Decision, Touch
 from wormfs.core.writing import Placement, decide_allocate
+from wormfs.metadata.database import connect
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log.embedded import SEGMENT_BYTES, EmbeddedLog
 from wormfs.metadata.log.port import EventLog
@@ -346,5 +347,5 @@ def _tell_directories(state: SqliteState, request: NameChange, outcome: Outcome)
 
 def _problems_of(database: Path) -> list[str]:
     """Check a state on a separate connection: it sees the changes committed before the check begins."""
-    with closing(sqlite3.connect(f"file:{database}?mode=rw", uri=True, isolation_level=None)) as connection:
+    with closing(connect(database, writable=True)) as connection:
         return list(checks.check_namespace(SqliteState(connection)))

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
+from wormfs.metadata.database import connect
 from wormfs.metadata.state.access import Access
 from wormfs.metadata.state.accounts import Accounts
 from wormfs.metadata.state.allocations import Allocations
@@ -67,8 +68,15 @@ def wal_reaches(path: Path, length_bytes: int) -> bool:
 
 
 def move_wal(path: Path) -> None:
-    """Move the write-ahead log of a state in use into its file. Blocks."""
-    with closing(sqlite3.connect(f"file:{path}?mode=rw", uri=True, isolation_level=None)) as connection:
+    """Move the write-ahead log of a state in use into its file. Blocks.
+
+    Before 3.51.3, SQLite loses pages if a commit resets the log while another connection begins a checkpoint:
+    https://www.sqlite.org/wal.html#walresetbug. An open read transaction rules that out. If it reads from the
+    log, no commit can reset the log; if it does not, the checkpoint cannot write to the database.
+    """
+    with closing(connect(path)) as reader, closing(connect(path, writable=True)) as connection:
+        reader.execute("BEGIN")
+        reader.execute("SELECT count(*) FROM head").fetchone()
         connection.execute("PRAGMA wal_checkpoint(PASSIVE)")
 
 

@@ -20,6 +20,7 @@ from wormfs.codec.catalog_format import Head, Kind
 from wormfs.core.catalog import STRIPE_BYTES
 from wormfs.core.errors import NoSpaceError, NotMasterError, WormError
 from wormfs.core.lasting import Lasting
+from wormfs.metadata.database import connect
 from wormfs.metadata.log.spare_disks import free_bytes
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state.files import state_path
@@ -279,7 +280,7 @@ def _copy_state(disk: Path) -> _StateCopy:
         raise NoSpaceError(f"{disk} has no room for a copy of the metadata state: free some space")
     with (
         NamedTemporaryFile(dir=disk / TEMPORARY_NAME, prefix="catalog-") as copy,
-        closing(sqlite3.connect(f"{database.absolute().as_uri()}?mode=ro", uri=True)) as source,
+        closing(connect(database)) as source,
     ):
         with closing(sqlite3.connect(copy.name)) as target:
             target.execute("PRAGMA synchronous=OFF")
