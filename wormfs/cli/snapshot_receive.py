@@ -34,7 +34,7 @@ from wormfs.core.errors import (
     NoXattrError,
     WormError,
 )
-from wormfs.core.snapshot_inodes import LIST_NAME
+from wormfs.core.snapshot_inodes import LIST_NAME, is_snapshot_list
 from wormfs.core.snapshots import check_snapshot_name
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2, snapshots_pb2
@@ -162,6 +162,8 @@ def _prepare(gateway: Gateway, head: StreamHead, path: bytes, name: str) -> Rece
         raise InvalidError(f"{shown} does not have the snapshot {head.since.name}: {remedy}")
     else:
         new.base_name = last.name
+        if not is_snapshot_list(tree.resolve(b"/" + LIST_NAME).inode):
+            raise InvalidError("a real entry /.snapshots hides the snapshots here: give it another name")
         _check_unchanged(gateway, last.name, path)
     return new
 

@@ -17,7 +17,7 @@ from wormfs.cli.paths import places_of
 from wormfs.cli.progress import Progress
 from wormfs.cli.tree import Tree, clean_path, is_directory
 from wormfs.core.errors import ExistsError, NotDirectoryError, NotFoundError, RefusedError
-from wormfs.core.snapshot_inodes import LIST_NAME
+from wormfs.core.snapshot_inodes import LIST_NAME, is_snapshot_list
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import snapshots_pb2, types_pb2
 
@@ -95,7 +95,7 @@ def _copies(tree: Tree, path: bytes) -> Iterator[Copy]:
     above, directory = b"/", tree.resolve(b"/")
     for depth, name in enumerate(names):
         listing = tree.lookup(directory.inode, LIST_NAME)
-        for top in tree.entries(listing.inode) if listing is not None and is_directory(listing) else ():
+        for top in tree.entries(listing.inode) if listing and is_snapshot_list(listing.inode) else ():
             found = _below(tree, top.attributes, names[depth:])
             if found is not None:
                 whole = posixpath.join(above, LIST_NAME, top.name, *names[depth:])

@@ -15,7 +15,7 @@ from wormfs.core.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.records import Inode
 from wormfs.core.share_keys import newest_key
 from wormfs.core.shares import share_below, share_of
-from wormfs.core.snapshot_inodes import real_inode
+from wormfs.core.snapshot_inodes import check_not_reserved, real_inode
 from wormfs.core.state import At, Decision, StateView, Touch
 
 
@@ -59,6 +59,8 @@ def decide_clone(
         if not replace:
             raise ExistsError(f"{name!r} in directory {parent} exists")
         removal = decide_unlink(view, at, parent=parent, name=name)
+    else:
+        check_not_reserved(name)
     owner = row.mode, row.uid, row.gid
     layout = row.stripe_size_bytes, row.policy, share
     made = ev.InodeMade(view.inodes.next_number, parent, name, *owner, row.rdev, row.target, *layout)

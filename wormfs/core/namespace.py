@@ -49,6 +49,7 @@ from wormfs.core.limits import (
 from wormfs.core.policies import policy_below
 from wormfs.core.records import Inode
 from wormfs.core.shares import check_no_share, share_below, share_of
+from wormfs.core.snapshot_inodes import check_not_reserved
 from wormfs.core.state import At, Decision, StateView, Touch
 
 XATTR_CREATE = 1
@@ -217,6 +218,7 @@ def decide_make_node(
     if found is not None:
         may_open = not exclusive and kind == stat.S_IFREG
         return _existing_node(view, parent, name, found, may_open=may_open)
+    check_not_reserved(name)
     if not holder.nlink:
         raise NotFoundError(f"directory {parent} was removed")
     check_not_immutable(holder)
@@ -260,6 +262,7 @@ def decide_link(view: StateView, at: At, *, inode: int, parent: int, name: bytes
     check_name(name)
     if view.names.get(parent, name) is not None:
         raise ExistsError(f"{name!r} in directory {parent} exists")
+    check_not_reserved(name)
     if not holder.nlink:
         raise NotFoundError(f"directory {parent} was removed")
     if row.is_dir:

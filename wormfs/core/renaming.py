@@ -22,6 +22,7 @@ from wormfs.core.namespace import (
 )
 from wormfs.core.records import Inode
 from wormfs.core.shares import check_no_share, check_same_share, marked_by_move
+from wormfs.core.snapshot_inodes import check_not_reserved
 from wormfs.core.state import At, Decision, StateView, Touch
 
 RENAME_NOREPLACE = 1
@@ -68,8 +69,8 @@ def decide_rename(
     replaced = None if found is None else existing_inode(view, found)
     if replaced is not None and flags & RENAME_NOREPLACE:
         raise ExistsError(f"{new_name!r} in directory {new_parent} exists")
-    if replaced is None and (exchange or not holder.nlink):
-        raise NotFoundError(f"no entry {new_name!r} in directory {new_parent}")
+    if replaced is None:
+        _check_new_entry(holder, new_name, exchange=exchange)
     if parent != new_parent:
         _check_not_within(view, row, new_parent)
         if replaced is not None:
@@ -100,6 +101,12 @@ def decide_rename(
     if share and share != row.share:
         after = after._replace(share=share)
     return Decision(events, after, tuple(touched))
+
+
+def _check_new_entry(holder: Inode, name: bytes, *, exchange: bool) -> None:
+    if exchange or not holder.nlink:
+        raise NotFoundError(f"no entry {name!r} in directory {holder.inode}")
+    check_not_reserved(name)
 
 
 def _check_replaceable(view: StateView, row: Inode, replaced: Inode) -> None:

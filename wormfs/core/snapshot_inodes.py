@@ -13,7 +13,7 @@ Such a number is made up from the real inode's number, so no table lists them:
 
 from typing import NamedTuple
 
-from wormfs.core.errors import ReadOnlyError
+from wormfs.core.errors import InvalidError, ReadOnlyError
 
 LIST_NAME = b".snapshots"
 MADE_UP = 1 << 62
@@ -57,6 +57,20 @@ def real_inode(number: int) -> int:
 def slot_of(snapshot: int) -> int:
     """The slot of a snapshot's number. It is used again 16,383 snapshots later."""
     return (snapshot - 1) % SLOTS + 1
+
+
+def check_not_reserved(name: bytes) -> None:
+    """Check that a directory may get a new entry with this name. Raises InvalidError.
+
+    A real `.snapshots` would hide the snapshots, and could pass for them. Older releases allowed one.
+    """
+    if name == LIST_NAME:
+        raise InvalidError("the name .snapshots is reserved for the snapshots: choose another name")
+
+
+def is_snapshot_list(inode: int) -> bool:
+    """Whether what a lookup of `.snapshots` found is the list of snapshots, and not a real entry."""
+    return inode >= MADE_UP and not parts_of(inode).slot
 
 
 def check_real(inode: int) -> None:

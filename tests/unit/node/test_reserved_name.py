@@ -1,0 +1,90 @@
+"""Nobody makes a real entry named `.snapshots`, and one from an older release stays usable."""
+
+import stat
+from types import SimpleNamespace
+
+import pytest
+
+from tests.unit.node.serving import FILE
+from tests.unit.node.test_share_gate import FOLDER, shared
+from wormfs.cli.tree import Tree
+from wormfs.cli.undelete import _copies
+from wormfs.core.errors import InvalidError
+from wormfs.core.events import EntryRenamed, NumbersSkipped
+from wormfs.core.renaming import RENAME_EXCHANGE
+from wormfs.core.snapshot_inodes import LIST_NAME, Shown, slot_of
+from wormfs.core.state import Decision
+from wormfs.rpc import methods as m
+from wormfs.rpc.v1 import filesystem_pb2 as fs
+from wormfs.rpc.v1 import metadata_pb2 as md
+from wormfs.rpc.v1 import snapshots_pb2
+
+
+def plant(machine, parent, name):
+    """Rename an entry to `.snapshots`, as older releases allowed."""
+    inode = machine.read(lambda state: state.names.get(parent, name))
+    machine.change(lambda _: Decision((EntryRenamed(parent, name, parent, LIST_NAME, inode, 0, False),)))
+
+
+def found(world, parent, name=LIST_NAME):
+    return world.served.machine.execute(fs.LookupRequest(parent=parent, name=name)).reply.attributes.inode
+
+
+async def test_no_request_makes_the_name(tmp_path):
+    async with shared(tmp_path) as world:
+        machine, top = world.served.machine, world.photos
+        freed = world.make(top, b"freed")
+        machine.execute(fs.UnlinkRequest(parent=top, name=b"freed"))
+        new = {"parent": top, "name": LIST_NAME}
+        requests = {
+            "make_node": [
+                *[fs.MakeNodeRequest(**new, mode=mode) for mode in (FILE, FOLDER, stat.S_IFIFO)],
+                fs.MakeNodeRequest(**new, mode=stat.S_IFLNK, target=b"inside"),
+            ],
+            "link": [fs.LinkRequest(**new, inode=world.inside)],
+            "rename": [fs.RenameRequest(parent=top, name=b"inside", new_parent=top, new_name=LIST_NAME)],
+        }
+        machine.change(lambda _: Decision((NumbersSkipped(freed + 10),)))
+        for kind, each in requests.items():
+            for request in each:
+                delegated = md.OwnCommand(**{kind: request}, made=freed + 1 if kind == "make_node" else 0)
+                delegated.policy = machine.read(lambda state: min(state.policies.all))
+                for sent in (request, delegated):
+                    with pytest.raises(InvalidError, match="reserved"):
+                        machine.execute(sent)
+        slot = slot_of((await world.cluster.snapshots.take("first")).number)
+        with pytest.raises(InvalidError, match="reserved"):
+            machine.execute(snapshots_pb2.CloneStepRequest(source=Shown(world.inside, slot).number, **new))
+        assert found(world, top) == Shown(top).number
+
+
+async def test_an_older_entry_can_be_used_replaced_and_moved_away(tmp_path):
+    async with shared(tmp_path) as world:
+        machine, top = world.served.machine, world.photos
+        plant(machine, top, b"inside")
+        opened = machine.execute(fs.MakeNodeRequest(parent=top, name=LIST_NAME, mode=FILE, exclusive=False))
+        assert opened.reply.attributes.inode == found(world, top) == world.inside
+        newer = world.make(top, b"newer")
+        swap = fs.RenameRequest(parent=top, name=b"newer", new_parent=top, new_name=LIST_NAME)
+        swap.flags = RENAME_EXCHANGE
+        machine.execute(swap)
+        machine.execute(fs.RenameRequest(parent=top, name=LIST_NAME, new_parent=top, new_name=b"free"))
+        await world.cluster.snapshots.take("first")
+        assert (found(world, top, b"free"), found(world, top)) == (newer, Shown(top).number)
+
+
+async def test_undelete_does_not_take_an_older_entry_for_the_snapshots(tmp_path):
+    async with shared(tmp_path) as world:
+        machine = world.served.machine
+        await world.cluster.snapshots.take("real")
+        forged = world.make(world.make(world.photos, b"forged", FOLDER), b"newest", FOLDER)
+        world.make(forged, b"inside")
+        plant(machine, world.photos, b"forged")
+        tree = Tree(SimpleNamespace(call=lambda method, request, **_: answer(machine, method, request)))
+        assert [each.path for each in _copies(tree, b"/photos/inside")] == [b"/.snapshots/real/photos/inside"]
+
+
+def answer(machine, method, request):
+    if method is m.FILESYSTEM_RESOLVE:
+        request = fs.GetAttrRequest(inode=1)
+    return machine.execute(request).reply
