@@ -27,7 +27,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         "print an API key for a program, this once; the program may do what the user may, or less",
         examples=[
             "(umask 077; wormfs api-key create anna/backup --read-only > /etc/backup/key)",
-            "wormfs api-key create ci/photos --share photos --role none --valid 30d",
+            "wormfs api-key create ci/photos --share photos --valid 30d",
         ],
     )
     create.add_argument("name", metavar="USER/NAME", help=_NAME)
@@ -37,9 +37,11 @@ def add_parsers(subparsers: Subparsers) -> None:
         default="admin",
         help="no higher role than this one (that of the user)",
     )
-    create.add_argument("--read-only", action="store_true", help="the program can change no file")
     create.add_argument(
-        "--share", default="", metavar="SHARE", help="the only share that the program may use"
+        "--read-only", action="store_true", help="the program can change nothing: it is a viewer at most"
+    )
+    create.add_argument(
+        "--share", default="", metavar="SHARE", help="the only share that the program may use; it has no role"
     )
     create.add_argument(
         "--valid", type=validity, default=_YEAR_S, metavar="TIME", help="how long the key is good (365d)"
@@ -70,7 +72,8 @@ def _create(arguments: argparse.Namespace) -> int:
     )
     reply = call_master(target_of(arguments), methods.ACCOUNTS_CREATE_KEY, request)
     print(reply.text)
-    print(f"\nkeep it secret; good until {time_text(reply.api_key.until_ns)}", file=sys.stderr)
+    until = time_text(reply.api_key.until_ns)
+    print(f"\nkeep it secret; good until {until}; limits: {_limits(reply.api_key)}", file=sys.stderr)
     return 0
 
 

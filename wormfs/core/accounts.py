@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from wormfs.core.errors import InvalidError, RefusedError
 from wormfs.core.identities import Kind
-from wormfs.core.rights import AccessTable, ApiKey, Rights, ShareGrant
+from wormfs.core.rights import AccessTable, ApiKey, Rights, Role, ShareGrant
 from wormfs.core.tokens import hash_secret
 
 _FORMAT = "wormkey"
@@ -67,6 +67,30 @@ def find_key(text: str, table: AccessTable, now_ns: int) -> ApiKey:
     return key
 
 
+def highest_role(key: ApiKey) -> Role:
+    """The highest role that a key can have, whatever role it was made with.
+
+    Roles are about the whole cluster, so a key for one share has none. Operators change the cluster, so a
+    read-only key is a viewer at most.
+    """
+    if key.share:
+        return Role.NONE
+    return min(key.role, Role.VIEWER) if key.read_only else key.role
+
+
+def key_of(identity: str, table: AccessTable) -> ApiKey | None:
+    """The API key behind an identity such as `user/anna/backup`; None for all other identities."""
+    kind, _, name = identity.partition("/")
+    return table.api_keys.get(name) if kind == Kind.USER else None
+
+
+def check_whole_account(identity: str, table: AccessTable) -> None:
+    """Check that a caller may see what belongs to its account, such as credits. Raises RefusedError."""
+    key = key_of(identity, table)
+    if key is not None and key.share:
+        raise RefusedError(f"{identity} may only use its share: use an API key without --share")
+
+
 def rights_with_key(rights: Rights, key: ApiKey) -> Rights:
     """What a program may do that shows a key, from the rights of the key's account.
 
@@ -79,7 +103,7 @@ def rights_with_key(rights: Rights, key: ApiKey) -> Rights:
     if key.read_only:
         shares = tuple([each._replace(read_only=True) for each in shares])
     all_files = rights.all_files and not key.share
-    return rights._replace(role=min(rights.role, key.role), all_files=all_files, shares=shares)
+    return rights._replace(role=min(rights.role, highest_role(key)), all_files=all_files, shares=shares)
 
 
 def ended_logins(logins: Iterable[Login], now_ns: int) -> list[Login]:

@@ -140,3 +140,9 @@ def test_names_of_users_and_keys() -> None:
     for text in ("user/anna/backup", "user/", "person/anna"):
         with pytest.raises(InvalidError):
             parse_short(text)
+
+
+def test_a_limited_key_that_was_stored_with_the_role_of_an_administrator_loses_it():
+    roles = Permission.VIEW | Permission.OPERATE | Permission.ADMINISTER
+    assert _shown(ROOT, _table(key=KEY._replace(read_only=True))).permissions & roles == Permission.VIEW
+    assert not _shown(ROOT, _table(key=KEY._replace(share=3))).permissions & roles

@@ -15,7 +15,7 @@ from wormfs.core.account_changes import (
     decide_set_password,
     existing_account,
 )
-from wormfs.core.accounts import Account, check_validity, key_text
+from wormfs.core.accounts import Account, check_validity, highest_role, key_text
 from wormfs.core.errors import BusyError, InvalidError, UnavailableError
 from wormfs.core.identities import Kind, check_name, owner_of, user_uri
 from wormfs.core.rights import ApiKey, Rights, Role
@@ -115,6 +115,7 @@ async def create_key(cluster: Cluster, _: Principal, request: pb.CreateKeyReques
     if request.share:
         number = cluster.machine.read(lambda state: share_named(state, request.share)).number
         key = key._replace(share=number)
+    key = key._replace(role=highest_role(key))  # nodes of an older release go by the stored role
     await _change(cluster, lambda state: decide_make_key(state, key))
     return pb.CreateKeyReply(text=key_text(key.name, secret), api_key=api_key_message(_without_hash(key)))
 
@@ -172,4 +173,4 @@ def _shown(account: Account) -> pb.Account:
 
 
 def _without_hash(key: ApiKey) -> ApiKey:
-    return key._replace(secret_hash="")
+    return key._replace(secret_hash="", role=highest_role(key))

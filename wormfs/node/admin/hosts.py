@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from wormfs.core.access import Permission, Principal
+from wormfs.core.accounts import check_whole_account
 from wormfs.core.errors import NotFoundError, NotSupportedError, RefusedError
 from wormfs.core.identities import owner_of
 from wormfs.core.wording import human_bytes
@@ -44,6 +45,7 @@ def _disks(cluster: Cluster, watch: HostWatch) -> Iterator[pb.HostedDisk]:
 @operation(m.HOSTS_LIST_HOSTS, Permission.CONNECT)
 async def list_hosts(cluster: Cluster, principal: Principal, _: pb.ListHostsRequest) -> pb.ListHostsReply:
     """All hosted disks, or for a user without a role the own ones. Raises RefusedError, NotSupportedError."""
+    check_whole_account(principal.short, cluster.access.table)
     sees_all = Permission.VIEW in principal.permissions
     if not sees_all and not principal.account:
         raise RefusedError(f"{principal.short} may not do this: only users and viewers see hosted disks")

@@ -8,9 +8,10 @@ from functools import partial
 
 from wormfs.audit.records import RecordKind
 from wormfs.core.access import Permission, Principal, authorize
+from wormfs.core.accounts import check_whole_account, key_of
 from wormfs.core.bookings import CLUSTER, HISTORY_DAYS, PROVIDER, Balance, BookingKind, Payment
 from wormfs.core.errors import NotSupportedError, RefusedError
-from wormfs.core.identities import Kind, owner_of
+from wormfs.core.identities import owner_of
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.shares import share_named
 from wormfs.core.wording import counted
@@ -41,7 +42,8 @@ def _account(cluster: Cluster, principal: Principal, text: str, *, pays: bool = 
 
     Raises RefusedError, also for an account that does not exist; for administrators NotFoundError.
     """
-    own, is_admin = _own_account(principal), Permission.ADMINISTER in principal.permissions
+    check_whole_account(principal.short, cluster.access.table)
+    own = _own_account(principal)
     if not own:
         try:
             authorize(principal, Permission.ADMINISTER)
@@ -50,8 +52,8 @@ def _account(cluster: Cluster, principal: Principal, text: str, *, pays: bool = 
     account = account_named(text) if text else own or CLUSTER
     if account != own or (pays and not principal.account):
         authorize(principal, Permission.ADMINISTER)
-    key = cluster.access.table.api_keys.get(principal.short.removeprefix(f"{Kind.USER}/"))
-    if pays and not is_admin and key is not None and (key.read_only or key.share):
+    key = key_of(principal.short, cluster.access.table)
+    if pays and key is not None and key.read_only:
         raise RefusedError(f"{principal.short} may not do this: use an API key without limits to pay")
     bookkeeper_of(cluster)
     if account not in (CLUSTER, PROVIDER, own):
