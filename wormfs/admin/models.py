@@ -11,8 +11,25 @@ from typing import Annotated, Any, Literal, TypeVar
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
-from pydantic import BaseModel, ConfigDict, Field, PlainSerializer, WithJsonSchema, create_model
+from pydantic import (
+    BaseModel,
+    BeforeValidator,
+    ConfigDict,
+    Field,
+    PlainSerializer,
+    WithJsonSchema,
+    create_model,
+)
 
+from wormfs.admin.typed_values import (
+    AS_CHUNK_SIZE,
+    AS_SECONDS,
+    AS_SIZE,
+    AS_TIME,
+    NUMBER_OR_TEXT,
+    PolicyText,
+    policy_fields,
+)
 from wormfs.cli.output import enum_name
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.rpc.v1.comments import COMMENTS
@@ -26,6 +43,13 @@ Count = Annotated[
     WithJsonSchema({"type": ["integer", "string"], "minimum": 0, "pattern": "^[0-9]{1,19}$"}),
 ]
 """A 64-bit number in requests."""
+_Amount = Annotated[int, Field(ge=0, le=NUMBER_MAX)]
+Size = Annotated[_Amount, AS_SIZE, NUMBER_OR_TEXT]
+"""In requests: bytes, or a text such as `2TiB`."""
+Seconds = Annotated[_Amount, AS_SECONDS, NUMBER_OR_TEXT]
+"""In requests: seconds, or a text such as `30 days`."""
+TimeNs = Annotated[_Amount, AS_TIME, NUMBER_OR_TEXT]
+"""In requests: nanoseconds since 1970 UTC, or a text such as `2h` or `2026-01-31`."""
 Text = Annotated[str, Field(max_length=4096)]
 """In requests. pydantic refuses lone surrogates in a text with a limit; protobuf could not carry them."""
 
@@ -36,6 +60,12 @@ _SIMPLE: dict[int, Any] = {
     FieldDescriptor.CPPTYPE_INT32: int,
     FieldDescriptor.CPPTYPE_UINT32: Annotated[int, Field(ge=0, lt=1 << 32)],
 }
+_TYPED: dict[str, Any] = {
+    "chunk_size_bytes": Annotated[int, Field(ge=0, lt=1 << 32), AS_CHUNK_SIZE, NUMBER_OR_TEXT],
+    "bytes_max": Size,
+    "valid_s": Seconds,
+}
+"""Fields of requests that also take the forms of docs/values.md."""
 _HIDDEN = frozenset({"password_hash", "secret_hash", "marks", "capability", "seal"})
 _MARK = "\ufffd"
 
@@ -110,7 +140,12 @@ def _shown(message: Any) -> Iterable[Any]:
 
 def _type(field: Any, *, asked: bool) -> Any:
     kind: Any
-    if field.message_type is not None:
+    if asked and field.name in _TYPED:
+        kind = _TYPED[field.name]
+    elif asked and field.message_type is not None and field.message_type.name == "Policy":
+        model = request_model(field.message_type)
+        kind = Annotated[model, BeforeValidator(policy_fields, json_schema_input_type=model | PolicyText)]
+    elif field.message_type is not None:
         kind = request_model(field.message_type) if asked else reply_model(field.message_type)
     elif field.enum_type is not None:
         # No request has the value 0, but that of a codec: it means the fastest one.

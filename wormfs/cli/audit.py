@@ -12,10 +12,11 @@ from typing import Any
 from wormfs.cli.connection import add_cluster_options, call_master, target_of
 from wormfs.cli.gateway import open_gateway
 from wormfs.cli.output import print_json, printable, table, to_plain
-from wormfs.cli.parsing import Subparsers, command
+from wormfs.cli.parsing import Subparsers, argument, command
+from wormfs.core.values.dates import parse_time_ns
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import audit_pb2
-from wormfs.settings.kinds import parse_duration_s
+from wormfs.settings.kinds import Kind
 
 LIMIT_DEFAULT = 100
 TIMEOUT_S = 3600.0
@@ -54,15 +55,9 @@ def add_parsers(subparsers: Subparsers) -> None:
 
 
 def since_ns(text: str) -> int:
-    """Nanoseconds since 1970 UTC of `2h` (before now) or of a date, with or without a time of this zone."""
-    try:
-        return int((time.time() - parse_duration_s(text)) * 10**9)
-    except ValueError:
-        pass
-    try:
-        return int(datetime.fromisoformat(text).astimezone().timestamp() * 10**9)
-    except ValueError:
-        raise argparse.ArgumentTypeError(f"{text!r} is no time: say 2h, 3d, or 2026-01-31T12:00") from None
+    """An argument type: nanoseconds since 1970 UTC. A date is one of this machine's time zone."""
+    expected = "a time such as 2h, 3d or 2026-01-31T12:00"
+    return int(argument(Kind(expected, lambda value: parse_time_ns(value, time.time_ns(), None)))(text))
 
 
 def _audit(arguments: argparse.Namespace) -> int:

@@ -15,7 +15,7 @@ import trio
 from wormfs.cli.connection import node_map
 from wormfs.cli.dev_admin import open_admin
 from wormfs.cli.dev_layout import DevFolder, DevNode, DevSize
-from wormfs.cli.parsing import Subparsers, command, command_with_actions, positive_int
+from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions, positive_int
 from wormfs.cli.processes import Process, spawn_detached
 from wormfs.core.errors import DeadlineError, InvalidError, UnavailableError, WormError
 from wormfs.core.limits import CHUNK_SIZE_DEFAULT_BYTES
@@ -24,6 +24,7 @@ from wormfs.etcd.member.command import data_argument
 from wormfs.etcd.member.process import find_running
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.security.credentials import find_identity, use
+from wormfs.settings.kinds import POLICY
 from wormfs.settings.node import policy_problem
 
 START_TIMEOUT_S = 60.0
@@ -100,13 +101,10 @@ def _add_node(parser: argparse.ArgumentParser) -> None:
 
 
 def _policy(text: str) -> tuple[int, int]:
-    k, plus, m = text.partition("+")
-    if not (plus and k.isascii() and k.isdigit() and m.isascii() and m.isdigit() and int(k) > 0):
-        raise argparse.ArgumentTypeError(f"expected K+M such as 4+2, not {text!r}")
-    problem = policy_problem(Policy(int(k), int(m), CHUNK_SIZE_DEFAULT_BYTES))
-    if problem:
+    k, m = argument(POLICY)(text)
+    if problem := policy_problem(Policy(k, m, CHUNK_SIZE_DEFAULT_BYTES)):
         raise argparse.ArgumentTypeError(f"{text}: {problem}")
-    return int(k), int(m)
+    return k, m
 
 
 def _up(arguments: argparse.Namespace) -> int:

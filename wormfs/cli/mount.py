@@ -27,7 +27,7 @@ from wormfs.cli.mounts import (
     remove_record,
     unmount,
 )
-from wormfs.cli.parsing import Subparsers, command
+from wormfs.cli.parsing import Subparsers, command, log_level, seconds
 from wormfs.cli.secrets import take_secret
 from wormfs.core.errors import (
     ERRORS_BY_NAME,
@@ -81,16 +81,22 @@ def add_parsers(subparsers: Subparsers) -> None:
     )
     mounting.add_argument(
         "--wait",
-        type=float,
+        type=seconds,
         default=0.0,
-        metavar="SECONDS",
+        metavar="TIME",
         help="for a cluster that is not there yet (0)",
     )
     mounting.add_argument("--share", default="", metavar="SHARE", help="show this share as the root")
     mounting.add_argument("--metrics", metavar="HOST:PORT", help="serve /metrics for Prometheus there")
     mounting.add_argument("--read-only", action="store_true", help="refuse every change")
     mounting.add_argument("--log-file", type=Path, metavar="FILE", help="else in /var/log/wormfs (root)")
-    mounting.add_argument("--log-level", choices=LOG_LEVELS, default="info", help="what is logged (info)")
+    mounting.add_argument(
+        "--log-level",
+        type=log_level,
+        choices=LOG_LEVELS,
+        default="info",
+        help="what is logged (info)",
+    )
     unmounting = command(
         subparsers,
         "umount",

@@ -8,7 +8,7 @@ import trio
 
 from wormfs.cli.connection import Target, add_cluster_options, target_of
 from wormfs.cli.output import print_json
-from wormfs.cli.parsing import Subparsers, command
+from wormfs.cli.parsing import Subparsers, command, seconds
 from wormfs.cli.status import STATUS_LIMIT_S, ask_status
 from wormfs.core.errors import UnavailableError
 from wormfs.rpc.v1 import cluster_pb2
@@ -30,9 +30,7 @@ def add_ready_parser(actions: Subparsers) -> None:
         ],
     )
     parser.add_argument("nodes", nargs="*", metavar="NAME", help="as `wormfs status` shows it (all nodes)")
-    parser.add_argument(
-        "--wait", type=float, default=0.0, metavar="SECONDS", help="ask again for so long (0)"
-    )
+    parser.add_argument("--wait", type=seconds, default=0.0, metavar="TIME", help="ask again for so long (0)")
     parser.add_argument("--json", action="store_true", help="for programs: `ready` and `reasons`")
     add_cluster_options(parser)
 

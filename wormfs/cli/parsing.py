@@ -2,11 +2,14 @@
 
 import argparse
 import difflib
+import math
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from wormfs.cli.commands import summary_of
-from wormfs.settings.kinds import parse_duration_s, parse_size_bytes
+from wormfs.core.limits import NUMBER_MAX
+from wormfs.core.values.amounts import parse_duration_s, parse_size_bytes
+from wormfs.settings.kinds import LOG_LEVEL, Kind
 
 if TYPE_CHECKING:
     Subparsers = argparse._SubParsersAction[argparse.ArgumentParser]
@@ -92,17 +95,52 @@ def positive_int(most: int) -> Callable[[str], int]:
     return parse
 
 
-def size_bytes(text: str) -> int:
-    """An argument type: bytes, from a size such as 512KiB."""
+def argument(kind: Kind) -> Callable[[str], Any]:
+    """An argument type that reads a value as settings do."""
+
+    def parse(text: str) -> Any:
+        try:
+            return kind.parse(text)
+        except (ValueError, TypeError) as error:
+            raise argparse.ArgumentTypeError(kind.complaint(text, error)) from None
+
+    return parse
+
+
+def whole_seconds(most: int) -> Callable[[str], int]:
+    """An argument type: a duration of 1 to `most` whole seconds."""
+
+    def parse(value: object) -> int:
+        time_s = parse_duration_s(value)
+        if not (time_s.is_integer() and 1 <= time_s <= most):
+            raise ValueError(f"it must be 1 to {most} whole seconds")
+        return int(time_s)
+
+    return argument(Kind("a duration such as 10s or 2m", parse))
+
+
+def log_level(text: str) -> str:
+    """An argument type, beside `choices`, which name what is wrong with any other text."""
     try:
-        return parse_size_bytes(text)
+        return str(LOG_LEVEL.parse(text))
     except ValueError:
-        raise argparse.ArgumentTypeError(f"expected a size such as 1MiB, not {text!r}") from None
+        return text
 
 
-def validity(text: str) -> int:
-    """An argument type: seconds, from a time such as 24h."""
-    try:
-        return int(parse_duration_s(text))
-    except (ValueError, TypeError):
-        raise argparse.ArgumentTypeError(f"expected a time such as 1h or 7d, not {text!r}") from None
+def _seconds(value: object) -> float:
+    return math.inf if str(value).lower() in ("inf", "infinity") else parse_duration_s(value)
+
+
+def _validity(value: object) -> int:
+    time_s = int(parse_duration_s(value))
+    if time_s > NUMBER_MAX:
+        raise ValueError("out of range")
+    return time_s
+
+
+size_bytes = argument(Kind("a size such as 1MiB", parse_size_bytes))
+"""An argument type: bytes."""
+seconds = argument(Kind("a duration such as 30s or 2m", _seconds))
+"""An argument type: how long to wait; `inf`: without end."""
+validity = argument(Kind("a time such as 1h or 7d", _validity))
+"""An argument type: whole seconds."""

@@ -2,18 +2,19 @@
 
 import argparse
 import os
-import re
 
 from wormfs.cli.connection import Target, add_cluster_options, call_master, target_of
 from wormfs.cli.job_text import job_text
 from wormfs.cli.jobs import run_job
 from wormfs.cli.output import print_json, printable, table, to_plain
-from wormfs.cli.parsing import Subparsers, command, command_with_actions, size_bytes
+from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions
 from wormfs.cli.paths import places_of
+from wormfs.core.limits import CHUNK_SIZE_MAX_BYTES
 from wormfs.core.wording import counted, human_bytes
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import job_pb2, types_pb2
+from wormfs.settings.kinds import POLICY, size
 
 _CODECS = {
     "auto": types_pb2.CODEC_UNSPECIFIED,
@@ -40,14 +41,17 @@ def add_parsers(subparsers: Subparsers) -> None:
     )
     _add_path(setting)
     setting.add_argument(
-        "policy", type=_policy, metavar="K+M", help="data chunks and parity chunks of a stripe; 1+M: copies"
+        "policy",
+        type=argument(POLICY),
+        metavar="K+M",
+        help="data chunks and parity chunks of a stripe; 1+M: copies",
     )
     setting.add_argument(
         "--codec", choices=_CODECS, default="auto", help="the erasure code (auto: the fastest)"
     )
     setting.add_argument(
         "--chunk-size",
-        type=size_bytes,
+        type=argument(size(0, CHUNK_SIZE_MAX_BYTES, binary=True)),
         default=0,
         metavar="SIZE",
         help="longest chunk, as 512KiB (as before)",
@@ -81,13 +85,6 @@ def add_parsers(subparsers: Subparsers) -> None:
 
 def _add_path(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("path", metavar="PATH", help="from the cluster's root, or below a mount point")
-
-
-def _policy(text: str) -> tuple[int, int]:
-    found = re.fullmatch(r"([0-9]{1,3})\+([0-9]{1,3})", text)
-    if found is None:
-        raise argparse.ArgumentTypeError(f"expected K+M, such as 4+2, not {text!r}")
-    return int(found[1]), int(found[2])
 
 
 def _set(arguments: argparse.Namespace) -> int:

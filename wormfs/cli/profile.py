@@ -13,7 +13,7 @@ from pathlib import Path
 from wormfs.cli.mount_socket import ask_mount
 from wormfs.cli.mounts import absolute_point, find_kernel_mount
 from wormfs.cli.output import print_json, table
-from wormfs.cli.parsing import Subparsers, command, positive_int
+from wormfs.cli.parsing import Subparsers, command, whole_seconds
 from wormfs.core.errors import InvalidError
 from wormfs.metrics.profile import BACKGROUND
 
@@ -63,7 +63,7 @@ def add_parsers(subparsers: Subparsers) -> None:
     parser.add_argument("mountpoint", metavar="MOUNTPOINT", help="a mount of this machine")
     length = parser.add_mutually_exclusive_group()
     text = "watch so long, or until Ctrl-C (10)"
-    length.add_argument("--seconds", type=positive_int(86400), default=10, metavar="N", help=text)
+    length.add_argument("--seconds", type=whole_seconds(86400), default=10, metavar="N", help=text)
     text = "watch while this shell command runs; its output goes to standard error"
     length.add_argument("--run", dest="shell", metavar="COMMAND", help=text)
     parser.add_argument("--json", action="store_true", help="for programs")

@@ -8,14 +8,15 @@ from collections.abc import Iterable
 
 from wormfs.cli.connection import add_cluster_options, call_master, target_of
 from wormfs.cli.output import print_json, printable, table, to_plain
-from wormfs.cli.parsing import Subparsers, command, command_with_actions
+from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions
 from wormfs.cli.paths import places_of
 from wormfs.core.errors import InvalidError
 from wormfs.core.limits import NUMBER_MAX
+from wormfs.core.values.amounts import parse_size_bytes
 from wormfs.core.wording import human_bytes
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import quotas_pb2 as pb
-from wormfs.settings.kinds import parse_size_bytes
+from wormfs.settings.kinds import Kind
 
 _NO_LIMIT = "none"
 
@@ -51,18 +52,16 @@ def add_parsers(subparsers: Subparsers) -> None:
         parser.add_argument("--json", action="store_true", help="for programs; see docs/quotas.md")
 
 
-def _limit(text: str) -> int:
-    if text == _NO_LIMIT:
+def _parse_limit(value: object) -> int:
+    if str(value).lower() == _NO_LIMIT:
         return 0
-    try:
-        limit = parse_size_bytes(text)
-    except ValueError as error:
-        raise argparse.ArgumentTypeError(
-            f"expected an amount such as 500GiB or 20000; not {text!r}"
-        ) from error
+    limit = parse_size_bytes(value)
     if not 0 < limit <= NUMBER_MAX:
-        raise argparse.ArgumentTypeError(f"expected 1 to {NUMBER_MAX}, or {_NO_LIMIT}; not {text!r}")
+        raise ValueError(f"a limit is 1 to {NUMBER_MAX}")
     return limit
+
+
+_limit = argument(Kind(f"an amount such as 500GiB or 20000, or {_NO_LIMIT}", _parse_limit))
 
 
 def _uid(text: str) -> int:

@@ -18,6 +18,7 @@ from urllib.parse import quote, urlencode
 from wormfs.cli.output import from_plain, to_plain
 from wormfs.cli.passwords import read_password
 from wormfs.core.errors import ERRORS_BY_NAME, ConfigError, ProtocolError, UnavailableError, WormError
+from wormfs.core.values.addresses import ADMIN_PORT, complete_address
 from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.settings.loader import read_secret
 
@@ -45,6 +46,9 @@ class RestClient:
 
     def __init__(self, url: str, ca_file: Path | None) -> None:
         """Raises ConfigError."""
+        if "://" not in url:
+            with suppress(ValueError):
+                url = f"https://{complete_address(url.removesuffix('/'), ADMIN_PORT)}"
         found = _URL.fullmatch(url)
         if found is None:
             raise ConfigError("--url must name the web page, such as https://10.0.0.1:7443")

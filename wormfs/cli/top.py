@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 
 from wormfs.cli.connection import Target, add_cluster_options, call_any_node, target_of
-from wormfs.cli.parsing import Subparsers, command, positive_int
+from wormfs.cli.parsing import Subparsers, command, positive_int, whole_seconds
 from wormfs.cli.terminal import paint_for
 from wormfs.cli.top_rates import Rates, next_rates, tables
 from wormfs.core.errors import UnavailableError
@@ -41,7 +41,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         ],
     )
     add_cluster_options(parser)
-    parser.add_argument("--interval", type=positive_int(3600), default=1, metavar="SECONDS", help="(1)")
+    parser.add_argument("--interval", type=whole_seconds(3600), default=1, metavar="TIME", help="(1s)")
     text = "print so many times, and end (on a terminal: a live screen; else 1)"
     parser.add_argument("--count", type=positive_int(10**9), metavar="N", help=text)
     parser.add_argument(

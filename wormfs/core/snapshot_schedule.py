@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from wormfs.core.errors import InvalidError
 from wormfs.core.records import Snapshot
+from wormfs.core.values.amounts import parse_duration_s
 
 KEPT_MAX = 1_000
 """Of all periods together. The rest of SNAPSHOTS_MAX is for people."""
@@ -40,6 +41,30 @@ def parse_schedule(text: str) -> dict[str, int]:
     if sum(schedule.values()) > KEPT_MAX:
         raise InvalidError(f"the schedule keeps {sum(schedule.values())} snapshots; at most {KEPT_MAX}")
     return schedule
+
+
+def stored_schedule(typed: str) -> str:
+    """What a person typed, such as `Hourly = 24, 2w=4`, in the form that all releases read.
+
+    Raises InvalidError.
+    """
+    parts = [] if typed.strip().lower() in ("", "off") else typed.split(",")
+    text = ",".join(_stored_part(*map(str.strip, part.partition("="))) for part in parts)
+    parse_schedule(text)
+    return text
+
+
+def _stored_part(period: str, equals: str, count: str) -> str:
+    if period.isalpha() or _PART.fullmatch(f"{period}=1") or not equals:
+        return f"{period.lower()}{equals}{count}"
+    try:
+        length_s = parse_duration_s(period)
+    except ValueError as error:
+        raise InvalidError(f"{period!r} is no period: {str(error) or 'write one such as 15m'}") from None
+    if period.isdecimal() or not length_s.is_integer():
+        raise InvalidError(f"{period!r} is no period: write whole seconds or more, with a unit, as in 15m")
+    unit = next(unit for unit in reversed(_UNITS_S) if not length_s % _UNITS_S[unit])
+    return f"{int(length_s) // _UNITS_S[unit]}{unit}={count}"
 
 
 def time_name(prefix: str, time_ns: int) -> str:

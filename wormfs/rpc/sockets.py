@@ -21,6 +21,7 @@ import trio
 
 from wormfs.core.access import Link, Principal
 from wormfs.core.errors import ConfigError
+from wormfs.core.values.addresses import split_address
 from wormfs.rpc import local_users
 from wormfs.rpc.link import LinkSocket
 from wormfs.rpc.patience import Traffic
@@ -71,14 +72,10 @@ def parse_address(text: str) -> UnixAddress | TcpAddress:
             raise ConfigError(f"address {text!r}: a unix socket needs an absolute path")
         return UnixAddress(path)
     name, _, place = text.rpartition("@")
-    host, _, port = place.rpartition(":")
-    if host.startswith("[") and host.endswith("]"):
-        host = host[1:-1]
-    elif ":" in host:
-        raise ConfigError(f"address {text!r}: write an IPv6 host in brackets")
-    if not host or not port.isdecimal() or len(port) > 5 or int(port) > 65_535:
-        raise ConfigError(f"address {text!r} is neither unix:/path nor host:port")
-    return TcpAddress(host, int(port), name)
+    try:
+        return TcpAddress(*split_address(place), name)
+    except ValueError as error:
+        raise ConfigError(f"address {text!r} is neither unix:/path nor host:port: {error}") from None
 
 
 def _tune(sock: socket.socket) -> None:

@@ -2,15 +2,17 @@
 
 import re
 import shlex
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from wormfs.core.alert_names import ALERT_NAMES
 from wormfs.core.errors import ConfigError
+from wormfs.core.values.addresses import complete_address
 from wormfs.settings.kinds import (
-    ADDRESS,
     FULL_TEXT,
     PATH,
+    address,
     choice,
     duration,
     integer,
@@ -22,6 +24,11 @@ from wormfs.settings.loader import section, setting
 
 _DAY_S = 86400.0
 _MAILBOX = re.compile(r"[^\s@<>,;]+@[^\s@<>,;]+")
+_ALERT = replace(
+    choice(*ALERT_NAMES, aliases={f"WormFS{name}": name for name in ALERT_NAMES}),  # as Prometheus names them
+    expected="names of alerts, such as SpaceLow",
+)
+_BETWEEN_URLS = re.compile(r",\s+")  # a URL may hold a comma, but no space
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +37,7 @@ class EmailConfig:
 
     to: tuple[str, ...] = setting(list_of(FULL_TEXT), default=())
     sender: str = setting(optional(FULL_TEXT), default="")
-    server: str = setting(ADDRESS, default="localhost:25")
+    server: str = setting(address(None), default="localhost:25")
     security: str = setting(choice("auto", "starttls", "tls", "plain"), default="auto")
     ca_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
     user: str = setting(optional(FULL_TEXT), default="")
@@ -44,6 +51,8 @@ class EmailConfig:
                 raise ConfigError(f"{mailbox!r} is no e-mail address such as anna@example.org")
         if self.server.startswith("unix:"):
             raise ConfigError("server is host:port")
+        port = 465 if self.security == "tls" else 587 if self.user else 25
+        object.__setattr__(self, "server", complete_address(self.server, port))
         if bool(self.user) != (self.password_file is not None):
             raise ConfigError("user and password_file belong together: give both or none")
         if self.user and self.security == "plain" and not is_loopback(self.server):
@@ -62,9 +71,9 @@ class AlertsConfig:
     """`alerts:`."""
 
     email: EmailConfig = section(EmailConfig)  # noqa: RUF009 - it makes a field
-    webhook: tuple[str, ...] = setting(list_of(FULL_TEXT), default=())
+    webhook: tuple[str, ...] = setting(list_of(FULL_TEXT, _BETWEEN_URLS.split), default=())
     command: str = setting(optional(FULL_TEXT), default="")
-    mute: tuple[str, ...] = setting(list_of(FULL_TEXT), default=())
+    mute: tuple[str, ...] = setting(list_of(_ALERT), default=())
     interval_s: float = setting(duration(0.1, 600), default=5.0)
     after_s: float = setting(duration(0, _DAY_S), default=30.0)
     repeat_s: float = setting(duration(0, 365 * _DAY_S), default=_DAY_S)

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from wormfs.core.errors import ConfigError
-from wormfs.settings.kinds import BOOLEAN, FULL_TEXT, PATH, choice, duration, integer, optional, size
+from wormfs.settings.kinds import BOOLEAN, FULL_TEXT, PATH, choice, duration, integer, optional, rate, size
 from wormfs.settings.loader import section, setting
 
 
@@ -43,7 +43,7 @@ class HostingConfig:
     read_per_round_bytes: int = setting(size(0, 1 << 50), default=4 << 30)
     proof_links: int = setting(integer(0, 10_000), default=64)
     relay_links: int = setting(integer(0, 100_000), default=2048)
-    relay_rate_bytes: int = setting(size(0, 1 << 40), default=0)
+    relay_rate_bytes: int = setting(rate(1 << 40), default=0)
     registration: RegistrationConfig = section(RegistrationConfig)  # noqa: RUF009 - it makes a field
 
     @property

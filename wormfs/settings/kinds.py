@@ -3,32 +3,20 @@
 A kind says what it expects in words; `parse` raises ValueError or TypeError, whose text adds the why.
 """
 
+import difflib
 import ipaddress
+import os
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from wormfs.core.values.addresses import NODE_PORT, complete_address, split_address
+from wormfs.core.values.amounts import parse_duration_s, parse_policy, parse_rate_bytes, parse_size_bytes
+from wormfs.core.values.lists import expand_braces, split_commas
+
 LOG_LEVELS = ("debug", "info", "warning", "error")
-_SIZE_UNITS = {
-    "": 1,
-    "b": 1,
-    "k": 10**3,
-    "kb": 10**3,
-    "kib": 2**10,
-    "m": 10**6,
-    "mb": 10**6,
-    "mib": 2**20,
-    "g": 10**9,
-    "gb": 10**9,
-    "gib": 2**30,
-    "t": 10**12,
-    "tb": 10**12,
-    "tib": 2**40,
-}
-_DURATION_UNITS = {"ms": 0.001, "s": 1.0, "": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86400.0}
-_NUMBER_WITH_UNIT = re.compile(r"\s*(\d+(?:\.\d+)?)\s*([A-Za-z]*)\s*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,54 +30,31 @@ class Kind:
     parse: Callable[[object], Any]
     many: bool = False
 
-
-def parse_size_bytes(value: object) -> int:
-    """Bytes of `1MiB`, `64 kB`, `4096`. Raises ValueError or TypeError."""
-    amount, unit = _split(value)
-    factor = _SIZE_UNITS.get(unit.lower())
-    if factor is None:
-        raise ValueError(f"no such unit: {unit}")
-    size = amount * factor
-    if size != int(size):
-        raise ValueError("not a whole number of bytes")
-    return int(size)
-
-
-def parse_duration_s(value: object) -> float:
-    """Seconds of `6s`, `250ms`, `5m`, `1h`, `2d`; a bare number is seconds. Raises ValueError, TypeError."""
-    amount, unit = _split(value)
-    factor = _DURATION_UNITS.get(unit.lower())
-    if factor is None:
-        raise ValueError(f"no such unit: {unit}")
-    return amount * factor
-
-
-def _split(value: object) -> tuple[float, str]:
-    if isinstance(value, bool) or not isinstance(value, int | float | str):
-        raise TypeError
-    match = _NUMBER_WITH_UNIT.fullmatch(str(value))
-    if match is None:
-        raise ValueError
-    return float(match[1]), match[2]
+    def complaint(self, value: object, error: Exception) -> str:
+        """One line for a value that `parse` refused with this error."""
+        why = f" ({error})" if str(error) and not str(error).startswith("invalid literal") else ""
+        return f"expected {self.expected}, not {'nothing' if value is None else repr(value)}{why}"
 
 
 def _text(value: object) -> str:
     if not isinstance(value, str):
-        raise TypeError
+        raise TypeError("" if value is None or isinstance(value, list | dict) else "put it in quotes")
     return value
 
 
 def _full_text(value: object) -> str:
-    if not isinstance(value, str) or not value.strip():
+    text = _text(value)
+    if not text.strip():
         raise ValueError
-    return value
+    return text
 
 
 def _boolean(value: object) -> bool:
     if isinstance(value, bool):
         return value
-    if isinstance(value, str) and value.lower() in {"true", "yes", "on", "1", "false", "no", "off", "0"}:
-        return value.lower() in {"true", "yes", "on", "1"}
+    word = str(value).strip().lower()
+    if word in {"true", "yes", "on", "1", "false", "no", "off", "0"}:
+        return word in {"true", "yes", "on", "1"}
     raise ValueError
 
 
@@ -97,19 +62,37 @@ def _path(value: object) -> Path:
     text = _full_text(value)
     if "\0" in text:
         raise ValueError("a path holds no NUL")
-    return Path(text).expanduser()
+    try:
+        return Path(text).expanduser()
+    except RuntimeError:
+        raise ValueError("there is no such user") from None
+
+
+def _folders(text: str) -> list[str]:
+    """The folders of `/a, /b` or `/disk-{1..6}`. A folder that exists under the very name is only itself."""
+    if os.path.lexists(text):
+        return [text]
+    if re.search(r"\*|\?$|\[\w+-\w+\]|\$[{A-Za-z_]", text):
+        raise ValueError(
+            "patterns and variables are not expanded: name each folder, or a range such as {1..6}"
+        )
+    folders = [
+        each for part in re.split(r",(?![^{}]*\})(?:\s+|(?=[/~])|$)", text) for each in expand_braces(part)
+    ]
+    if any(re.search(r"[\s;]/", each) for each in folders):
+        raise ValueError("put commas between the folders")
+    return [each.strip() if len(folders) > 1 else each for each in folders if each.strip()] or [text]
 
 
 def is_address(text: str) -> bool:
     """Whether `text` is `host:port` (an IPv6 host in brackets) or `unix:/absolute/path`."""
     if text.startswith("unix:"):
         return text[5:].startswith("/")
-    host, colon, port = text.rpartition(":")
-    if not colon or not host or not port.isascii() or not port.isdigit() or int(port) > 65535:
+    try:
+        split_address(text)
+    except ValueError:
         return False
-    if host.startswith("["):
-        return host.endswith("]")
-    return ":" not in host
+    return True
 
 
 def is_loopback(address: str) -> bool:
@@ -121,18 +104,20 @@ def is_loopback(address: str) -> bool:
         return False
 
 
-def _address(value: object) -> str:
-    text = _full_text(value).strip()
-    if not is_address(text):
-        raise ValueError
-    return text
+def address(port: int | None) -> Kind:
+    """An address. A host alone gets `port`; with None the schema completes it from other settings."""
+    expected = f"an address such as 10.0.0.1:{port or NODE_PORT}"
+    if port == NODE_PORT:
+        expected += " or unix:/run/wormfs/node.sock"
+    return Kind(expected, lambda value: complete_address(value, port))
 
 
 TEXT = Kind("text", _text)
 FULL_TEXT = Kind("text that is not empty", _full_text)
 BOOLEAN = Kind("true or false", _boolean)
 PATH = Kind("a path", _path)
-ADDRESS = Kind("an address such as 10.0.0.1:7400 or unix:/run/wormfs/node.sock", _address)
+ADDRESS = address(NODE_PORT)
+POLICY = Kind("K+M, such as 4+2", parse_policy)
 
 
 def optional(kind: Kind) -> Kind:
@@ -158,16 +143,28 @@ def integer(low: int, high: int) -> Kind:
     return Kind(f"a whole number from {low} to {high}", parse)
 
 
-def size(low: int, high: int) -> Kind:
-    """Bytes from `low` to `high`, with a unit such as KiB, MiB, GB."""
+def size(low: int, high: int, *, binary: bool = False) -> Kind:
+    """Bytes from `low` to `high`, with a unit such as KiB, MiB, GB. `binary`: see parse_size_bytes."""
 
     def parse(value: object) -> int:
-        number = parse_size_bytes(value)
+        number = parse_size_bytes(value, binary=binary)
         if not low <= number <= high:
             raise ValueError(f"out of range: {number} bytes")
         return number
 
     return Kind(f"a size such as 1MiB, from {low} to {high} bytes", parse)
+
+
+def rate(high: int) -> Kind:
+    """Bytes a second up to `high`, such as 100MB/s."""
+
+    def parse(value: object) -> int:
+        number = parse_rate_bytes(value)
+        if number > high:
+            raise ValueError(f"out of range: {number} bytes a second")
+        return number
+
+    return Kind(f"a rate such as 100MB/s, from 0 to {high} bytes a second", parse)
 
 
 def duration(low_s: float, high_s: float) -> Kind:
@@ -182,22 +179,33 @@ def duration(low_s: float, high_s: float) -> Kind:
     return Kind(f"a duration such as 500ms, 6s or 5m, from {low_s:g} to {high_s:g} seconds", parse)
 
 
-def choice(*words: str) -> Kind:
-    """One of `words`, in any case."""
+def choice(*words: str, aliases: Mapping[str, str] | None = None) -> Kind:
+    """One of `words`, in any case. `aliases`: other spellings, each with its word."""
+    known = {name.lower(): word for name, word in [*zip(words, words, strict=True), *(aliases or {}).items()]}
 
     def parse(value: object) -> str:
-        if not isinstance(value, str) or value.lower() not in words:
-            raise ValueError
-        return value.lower()
+        text = value.strip().lower() if isinstance(value, str) else ""
+        if text not in known:
+            near = difflib.get_close_matches(text, known, n=1, cutoff=0.7)
+            raise ValueError(f"did you mean {known[near[0]]}?" if near else "")
+        return known[text]
 
     return Kind("one of " + ", ".join(words), parse)
 
 
-def list_of(kind: Kind) -> Kind:
-    """A list of `kind`. A single item may stand without its list."""
+def list_of(kind: Kind, split: Callable[[str], list[str]] = split_commas) -> Kind:
+    """A list of `kind`. A single item may stand without its list. `split` finds several items in one text."""
 
     def parse(value: object) -> tuple[Any, ...]:
-        items: Sequence[object] = value if isinstance(value, list | tuple) else [value]
+        given: Sequence[object] = value if isinstance(value, list | tuple) else [value]
+        items: list[object] = []
+        for each in given:
+            parts = split(each) if isinstance(each, str) else []
+            items += parts or [each]  # an empty text is a wrong item, not an empty list
         return tuple(kind.parse(item) for item in items)
 
     return Kind(f"a list of {kind.expected}", parse, many=True)
+
+
+FOLDERS = list_of(PATH, _folders)
+LOG_LEVEL = choice(*LOG_LEVELS, aliases={"warn": "warning", "err": "error"})

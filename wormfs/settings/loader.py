@@ -8,6 +8,7 @@ was expected. A field's key is its name without `_bytes` or `_s`: the value carr
 
 import dataclasses
 import difflib
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import MISSING, dataclass, field
 from pathlib import Path
@@ -16,12 +17,24 @@ from typing import Any, TypeVar
 import yaml
 
 from wormfs.core.errors import ConfigError
+from wormfs.core.values.lists import split_commas
 from wormfs.settings.kinds import Kind
 
 Schema = TypeVar("Schema")
 _KIND = "wormfs.kind"
 _REQUIRED = "wormfs.required"
 _SECTION = "wormfs.section"
+_SHORT = "wormfs.short"
+_YAML_1_1_NUMBER = re.compile(r"[-+]?(0[0-9_]+|.*:.*)")
+"""PyYAML would read 010 as 8, and 1:30 as 90. The kinds get such numbers as they were typed."""
+
+
+@dataclass(frozen=True, slots=True)
+class Short:
+    """A section in one value, as `policy: 4+2`: `kind` gives a value for each of `keys`."""
+
+    kind: Kind
+    keys: tuple[str, ...]
 
 
 def setting(kind: Kind, *, default: Any = MISSING, required: bool = False) -> Any:
@@ -30,9 +43,9 @@ def setting(kind: Kind, *, default: Any = MISSING, required: bool = False) -> An
     return field(default=() if kind.many and default is MISSING else default, metadata=metadata)
 
 
-def section(schema: type[Any]) -> Any:
+def section(schema: type[Any], short: Short | None = None) -> Any:
     """A field that is a nested mapping, itself a schema whose fields all have defaults."""
-    return field(default_factory=schema, metadata={_SECTION: schema})
+    return field(default_factory=schema, metadata={_SECTION: schema, _SHORT: short})
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +76,19 @@ class _Sources:
 
     def problem(self, where: str, what: str) -> None:
         self.problems.append(f"{where}: {what}")
+
+    def give(self, path: tuple[str, ...], kind: Kind | Short, value: object, where: str) -> None:
+        """Take a value. It replaces those of earlier sources."""
+        if isinstance(kind, Kind):
+            self.found[path] = _Found(value, where)
+            return
+        try:
+            values = kind.kind.parse(value)
+        except (ValueError, TypeError) as error:
+            self.problem(where, f"{_dotted(path)}: {kind.kind.complaint(value, error)}")
+        else:
+            for key, each in zip(kind.keys, values, strict=True):
+                self.found[(*path, key)] = _Found(each, where)
 
     def place(self, path: tuple[str, ...]) -> str:
         """Where the section `path` stands."""
@@ -95,14 +121,12 @@ def load(
     if prefix:
         _read_environment(kinds, environment or {}, prefix, sources, strict=strict_environment)
     for override in overrides:
-        value = override.value
         if override.path not in kinds:
             name = _dotted(override.path)
             sources.problem(override.source, f"unknown setting {name}{_suggest(name, map(_dotted, kinds))}")
             continue
-        if kinds[override.path].many and isinstance(value, str):
-            value = _comma_list(value)
-        sources.found[override.path] = _Found(value, override.source)
+        kind = kinds[override.path]
+        sources.give(override.path, kind, _as_list(kind, override.value), override.source)
     made = _build(schema, (), sources)
     if made is None or sources.problems:
         raise ConfigError("\n".join(sources.problems))
@@ -127,13 +151,16 @@ def key_of(name: str) -> str:
     return name.removesuffix("_bytes").removesuffix("_s")
 
 
-def _comma_list(text: str) -> list[str]:
-    return [part.strip() for part in text.split(",") if part.strip()]
+def _as_list(kind: Kind | Short, value: object) -> object:
+    """Variables and flags have no lists, so every comma in them separates items."""
+    return split_commas(value) if isinstance(kind, Kind) and kind.many and isinstance(value, str) else value
 
 
-def _leaves(schema: type[Any], path: tuple[str, ...]) -> Iterable[tuple[tuple[str, ...], Kind]]:
+def _leaves(schema: type[Any], path: tuple[str, ...]) -> Iterable[tuple[tuple[str, ...], Kind | Short]]:
     for item in dataclasses.fields(schema):
         if _SECTION in item.metadata:
+            if item.metadata[_SHORT]:
+                yield (*path, key_of(item.name)), item.metadata[_SHORT]
             yield from _leaves(item.metadata[_SECTION], (*path, key_of(item.name)))
         else:
             yield (*path, key_of(item.name)), item.metadata[_KIND]
@@ -181,7 +208,11 @@ def _walk(node: yaml.Node, schema: type[Any], path: tuple[str, ...], sources: _S
             sources.problem(here, f"unknown key {_dotted((*path, key))}{_suggest(key, fields)}")
         elif _SECTION in item.metadata:
             sources.lines[(*path, key)] = line
-            _walk(value_node, item.metadata[_SECTION], (*path, key), sources)
+            is_one_value = isinstance(value_node, yaml.ScalarNode) and not value_node.tag.endswith(":null")
+            if is_one_value and item.metadata[_SHORT]:
+                sources.give((*path, key), item.metadata[_SHORT], value_node.value, here)
+            else:
+                _walk(value_node, item.metadata[_SECTION], (*path, key), sources)
         else:
             try:
                 sources.found[(*path, key)] = _Found(_construct(value_node), here)
@@ -190,6 +221,11 @@ def _walk(node: yaml.Node, schema: type[Any], path: tuple[str, ...], sources: _S
 
 
 def _construct(node: yaml.Node) -> object:
+    if isinstance(node, yaml.SequenceNode) and all(isinstance(each, yaml.ScalarNode) for each in node.value):
+        return [_construct(each) for each in node.value]
+    is_number = isinstance(node, yaml.ScalarNode) and node.tag.endswith((":int", ":float"))
+    if is_number and _YAML_1_1_NUMBER.fullmatch(node.value):
+        return node.value
     loader = yaml.SafeLoader("")
     try:
         value: object = loader.construct_document(node)
@@ -217,7 +253,7 @@ def _name(path: tuple[str, ...]) -> str:
 
 
 def _read_environment(
-    kinds: dict[tuple[str, ...], Kind],
+    kinds: dict[tuple[str, ...], Kind | Short],
     environment: Mapping[str, str],
     prefix: str,
     sources: _Sources,
@@ -230,10 +266,8 @@ def _read_environment(
             continue
         path = variables.get(variable)
         if path is not None:
-            text = environment[variable]
-            sources.found[path] = _Found(
-                _comma_list(text) if kinds[path].many else text, f"environment {variable}"
-            )
+            value = _as_list(kinds[path], environment[variable])
+            sources.give(path, kinds[path], value, f"environment {variable}")
         elif strict:
             near = difflib.get_close_matches(variable, variables, n=1, cutoff=0.6)
             hint = f"; did you mean {near[0]}?" if near else ""
@@ -259,9 +293,7 @@ def _build(schema: type[Schema], path: tuple[str, ...], sources: _Sources) -> Sc
         try:
             values[item.name] = kind.parse(given.value)
         except (ValueError, TypeError) as error:
-            why = f" ({error})" if str(error) and not str(error).startswith("invalid literal") else ""
-            shown = "nothing" if given.value is None else repr(given.value)
-            sources.problem(given.where, f"{_dotted(here)}: expected {kind.expected}, not {shown}{why}")
+            sources.problem(given.where, f"{_dotted(here)}: {kind.complaint(given.value, error)}")
             sound = False
         else:
             if item.metadata[_REQUIRED] and kind.many and not values[item.name]:

@@ -4,10 +4,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from wormfs.core.errors import ConfigError
+from wormfs.core.values.addresses import METRICS_PORT
 from wormfs.settings.kinds import (
-    ADDRESS,
     BOOLEAN,
     PATH,
+    address,
     is_loopback,
     optional,
 )
@@ -18,7 +19,7 @@ from wormfs.settings.loader import setting
 class MetricsConfig:
     """`metrics:`, a port for Prometheus. Without `listen` there is none."""
 
-    listen: str = setting(optional(ADDRESS), default="")
+    listen: str = setting(optional(address(METRICS_PORT)), default="")
     cert_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
     key_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
     token_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009

@@ -18,26 +18,39 @@ from wormfs.core.limits import (
 )
 from wormfs.core.tokens import parse_token
 from wormfs.core.types import Codec, Policy
+from wormfs.core.values.addresses import (
+    ADMIN_PORT,
+    ETCD_PORT,
+    GRPC_PORT,
+    NODE_PORT,
+    complete_address,
+    split_address,
+)
 from wormfs.settings.alerts import AlertsConfig
 from wormfs.settings.hosting import HostingConfig
 from wormfs.settings.kinds import (
     ADDRESS,
     BOOLEAN,
+    FOLDERS,
     FULL_TEXT,
-    LOG_LEVELS,
+    LOG_LEVEL,
     PATH,
+    POLICY,
+    address,
     choice,
     duration,
     integer,
     list_of,
     optional,
+    rate,
     size,
 )
-from wormfs.settings.loader import Override, load, read_secret, section, setting
+from wormfs.settings.loader import Override, Short, load, read_secret, section, setting
 from wormfs.settings.metrics import MetricsConfig
 
 ENVIRONMENT_PREFIX = "WORMFS_NODE_"
-DEFAULT_LISTEN = "127.0.0.1:7400"
+DEFAULT_LISTEN = f"127.0.0.1:{NODE_PORT}"
+_SYSLOG_PORT = 514
 _UNIX_PATH_MAX_BYTES = 107  # sun_path of unix(7), without its NUL
 _ETCD_HOST = re.compile(r"[A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\]")  # what a member's name in etcd may hold
 _CODECS = {"auto": Codec.UNSPECIFIED, "zfec": Codec.ZFEC, "isal": Codec.ISAL_CAUCHY}
@@ -57,7 +70,7 @@ class PolicyConfig:
     k: int = setting(integer(1, STRIPE_WIDTH_MAX), default=4)
     m: int = setting(integer(0, STRIPE_WIDTH_MAX - 1), default=2)
     chunk_size_bytes: int = setting(
-        size(CHUNK_ALIGNMENT_BYTES, CHUNK_SIZE_MAX_BYTES), default=CHUNK_SIZE_DEFAULT_BYTES
+        size(CHUNK_ALIGNMENT_BYTES, CHUNK_SIZE_MAX_BYTES, binary=True), default=CHUNK_SIZE_DEFAULT_BYTES
     )
     codec: str = setting(choice(*_CODECS), default="auto")
 
@@ -97,9 +110,9 @@ class MetadataConfig:
     """`metadata:`. All but `engine` is for the engine etcd."""
 
     engine: str = setting(choice("embedded", "etcd"), default="embedded")
-    endpoints: tuple[str, ...] = setting(list_of(ADDRESS), default=())
+    endpoints: tuple[str, ...] = setting(list_of(address(ETCD_PORT)), default=())
     managed: bool = setting(BOOLEAN, default=False)
-    member: str = setting(optional(ADDRESS), default="")
+    member: str = setting(optional(address(ETCD_PORT)), default="")
     folder: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
     binary: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
     plain: bool = setting(BOOLEAN, default=False)
@@ -200,7 +213,7 @@ class SecurityConfig:
 class AdminConfig:
     """`admin:`, the web page and the REST API."""
 
-    listen: str = setting(optional(ADDRESS), default="")
+    listen: str = setting(optional(address(ADMIN_PORT)), default="")
     start: bool = setting(BOOLEAN, default=True)
     names: tuple[str, ...] = setting(list_of(FULL_TEXT), default=())
     cert_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
@@ -222,7 +235,7 @@ class AdminConfig:
 class LogConfig:
     """`log:`."""
 
-    level: str = setting(choice(*LOG_LEVELS), default="info")
+    level: str = setting(LOG_LEVEL, default="info")
     json: bool = setting(BOOLEAN, default=False)
 
 
@@ -233,7 +246,7 @@ class AuditConfig:
     folder: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
     keep_bytes: int = setting(size(1 << 20, 1 << 50), default=256 << 20)
     keep_changes_bytes: int = setting(size(0, 1 << 50), default=1 << 30)
-    send_to: str = setting(optional(ADDRESS), default="")
+    send_to: str = setting(optional(address(_SYSLOG_PORT)), default="")
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "folder", self.folder or None)
@@ -253,19 +266,19 @@ class DiskHealthConfig:
 class NodeConfig:
     """node.yaml; config/node.yaml explains every key."""
 
-    disks: tuple[Path, ...] = setting(list_of(PATH))
+    disks: tuple[Path, ...] = setting(FOLDERS)
     mounted_disks: bool = setting(BOOLEAN, default=True)
     home: Path | None = setting(optional(PATH), default=Path("/var/lib/wormfs"))  # noqa: RUF009
     name: str = setting(FULL_TEXT, default="")
     listen: str = setting(ADDRESS, default=DEFAULT_LISTEN)
-    advertise: str = setting(optional(ADDRESS), default="")
+    advertise: str = setting(optional(address(None)), default="")
     unix_socket: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
-    grpc_listen: str = setting(optional(ADDRESS), default="")
-    grpc_advertise: str = setting(optional(ADDRESS), default="")
+    grpc_listen: str = setting(optional(address(GRPC_PORT)), default="")
+    grpc_advertise: str = setting(optional(address(None)), default="")
     join: tuple[str, ...] = setting(list_of(ADDRESS), default=())
     join_token: str = setting(optional(FULL_TEXT), default="")
     cluster: ClusterConfig = section(ClusterConfig)  # noqa: RUF009 - it makes a field
-    policy: PolicyConfig = section(PolicyConfig)  # noqa: RUF009
+    policy: PolicyConfig = section(PolicyConfig, Short(POLICY, ("k", "m")))  # noqa: RUF009
     metadata: MetadataConfig = section(MetadataConfig)  # noqa: RUF009
     security: SecurityConfig = section(SecurityConfig)  # noqa: RUF009
     metrics: MetricsConfig = section(MetricsConfig)  # noqa: RUF009
@@ -283,7 +296,7 @@ class NodeConfig:
     pack_after_s: float = setting(duration(0, 3650 * 86400), default=30 * 86400.0)
     dedup_after_s: float = setting(duration(1, 30 * 86400), default=600.0)
     catalog_every_s: float = setting(duration(0, 86400), default=5.0)
-    repair_rate_bytes: int = setting(size(0, 1 << 40), default=256 << 20)
+    repair_rate_bytes: int = setting(rate(1 << 40), default=256 << 20)
 
     def __post_init__(self) -> None:
         if not self.name:
@@ -308,12 +321,20 @@ class NodeConfig:
                         f"metadata.folder {folder} and the disk {path} lie within each other; "
                         "etcd's member needs a folder of its own"
                     )
-        if self.advertise or self.is_master or self.metadata.engine != "embedded":
-            self.check_advertised()  # else it may be a hosted node, which needs no `advertise`
         if self.listen.startswith("unix:") or self.grpc_listen.startswith("unix:"):
             raise ConfigError("listen and grpc_listen are host:port; a unix socket goes into unix_socket")
+        self._complete_advertised()
+        if self.advertise or self.is_master or self.metadata.engine != "embedded":
+            self.check_advertised()  # else it may be a hosted node, which needs no `advertise`
         if self.admin.listen and self.security_folder is None:
             raise ConfigError("admin.listen needs `home` or security.folder: its certificate is kept there")
+
+    def _complete_advertised(self) -> None:
+        """An advertised host without a port has the port on which the node listens."""
+        for name, listen in (("advertise", self.listen), ("grpc_advertise", self.grpc_listen)):
+            if given := getattr(self, name):
+                port = split_address(listen)[1] if listen else GRPC_PORT
+                object.__setattr__(self, name, complete_address(given, port))
 
     def check_advertised(self) -> None:
         """Raise ConfigError unless the settings name an address that others can dial."""

@@ -88,7 +88,7 @@ def test_rules_over_settings_are_named(tmp_path: Path, text: str, line: str) -> 
     [
         ("endpoints: [a:1, a:1]", "endpoints: a:1 is named twice"),
         ("endpoints: [unix:/x]", "endpoints: unix:/x is no host:port"),
-        ("endpoints: ['a=b,c:1']", "endpoints: a=b,c:1 is no host:port"),
+        ("endpoints: ['a=b:1']", "endpoints: a=b:1 is no host:port"),
         ("endpoints: [a:65535]", "endpoints: a:65535 has port 65535; it lies between 1 and 65534"),
         ("endpoints: [a:1]\n  member: a:1", "member: only for `managed: true`"),
         ("endpoints: [a:1]\n  folder: /f\n  binary: /b", "folder, binary: only for `managed: true`"),

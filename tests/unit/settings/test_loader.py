@@ -88,7 +88,8 @@ def test_flags_win_over_environment_and_environment_over_the_file(tmp_path: Path
 
 
 def test_all_problems_are_named_at_once_with_their_lines(tmp_path: Path) -> None:
-    text = "nmae: x\ndisks: []\nlisten: here\npolicy:\n  k: many\n  chunksize: 1MiB\n  k: 3\nlease: 9 weeks\n"
+    text = "nmae: x\ndisks: []\nlisten: here:there\n"
+    text += "policy:\n  k: many\n  chunksize: 1MiB\n  k: 3\nlease: 9 moons\n"
     assert problems_of(tmp_path, text) == [
         "node.yaml:1: unknown key nmae; did you mean name?",
         "node.yaml:6: unknown key policy.chunksize; did you mean chunk_size?",
@@ -96,9 +97,10 @@ def test_all_problems_are_named_at_once_with_their_lines(tmp_path: Path) -> None
         "node.yaml: name is missing; expected text",
         "node.yaml:2: disks: expected a list of a path, not an empty one",
         "node.yaml:3: listen: expected an address such as 10.0.0.1:7400 or "
-        "unix:/run/wormfs/node.sock, not 'here'",
+        "unix:/run/wormfs/node.sock, not 'here:there' "
+        "(a port is a number up to 65535)",
         "node.yaml:8: lease: expected a duration such as 500ms, 6s or 5m, from 0.1 to 60 seconds, "
-        "not '9 weeks' (no such unit: weeks)",
+        "not '9 moons' (no such unit: moons)",
         "node.yaml:5: policy.k: expected a whole number from 1 to 30, not 'many'",
     ]
 

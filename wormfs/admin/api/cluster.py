@@ -10,7 +10,7 @@ from pydantic import BaseModel, Field
 from wormfs.admin.api.callers import Caller
 from wormfs.admin.api.operation_routes import LINES, replies_as_lines
 from wormfs.admin.http.streaming import BYTES, Writer, WrittenResponse, disposition
-from wormfs.admin.models import Count, Input, Text, reply_model, to_json
+from wormfs.admin.models import Input, Text, TimeNs, reply_model, to_json
 from wormfs.admin.status import Status, cluster_status
 from wormfs.admin.visitors import CALL_S, LONG_CALL_S
 from wormfs.client.checkpoint_download import MAKE_S, PIECE_S
@@ -116,7 +116,9 @@ async def search_audit(
     caller: Caller,
     path: Annotated[Text, Query(description="only this file or directory, and what is below it")] = "",
     identity: Annotated[Text, Query(description="only this identity", examples=["user/anna"])] = "",
-    since_ns: Annotated[Count, Query(description="not older: nanoseconds since 1970 UTC")] = 0,
+    since_ns: Annotated[
+        TimeNs, Query(description="not older: nanoseconds since 1970 UTC, a date, or `2h`")
+    ] = 0,
     limit: Annotated[int, Query(ge=1, le=10_000, description="so many of the newest")] = 100,
 ) -> Response:
     """Changes of files, logins, refusals and admin operations, as `wormfs audit`."""

@@ -16,6 +16,7 @@ from wormfs.admin.files.transfer import fetch, new_spool, step_bytes
 from wormfs.admin.http.ranges import wanted_range
 from wormfs.admin.http.streaming import BYTES, Writer, WrittenResponse, disposition
 from wormfs.admin.models import Input, Int64, name_text
+from wormfs.admin.typed_values import AS_SECONDS, NUMBER_OR_TEXT
 from wormfs.admin.visitors import OwnNode, Person, Visitor
 from wormfs.core import errors
 from wormfs.core.access import Permission
@@ -38,7 +39,10 @@ class NewLink(Input):
     """A file to share."""
 
     path: PathField
-    valid_s: int = Field(7 * 86400, ge=1, le=_LINK_MAX_S, description="the link ends after so many seconds")
+    valid_s: Annotated[int, Field(ge=1, le=_LINK_MAX_S), AS_SECONDS, NUMBER_OR_TEXT] = Field(
+        7 * 86400,
+        description="the link ends after so many seconds, or after a duration such as `2w`; 366 days at most",
+    )
 
 
 class SharingLink(BaseModel):

@@ -18,6 +18,7 @@ from wormfs.admin.files.uploads import PART_MAX_BYTES, PARTS_PAGE, Upload
 from wormfs.admin.http.guard import allow_long_body
 from wormfs.admin.models import Count, Input, Int64, Text, name_bytes, name_text
 from wormfs.admin.services import Services
+from wormfs.admin.typed_values import AS_CHUNK_SIZE, NUMBER_OR_TEXT
 from wormfs.admin.visitors import Visitor
 from wormfs.core.access import Permission
 from wormfs.core.errors import InvalidError, NotFoundError
@@ -31,6 +32,7 @@ _RAW_BODY = {
 _WHAT = "upload a file"
 UploadId = Annotated[str, Path(pattern=r"^[0-9a-f]{24}\.[A-Za-z0-9_-]+$", description="`id` of the upload")]
 Digest = Annotated[str, Query(pattern="^[0-9a-fA-F]{64}$", description="SHA-256 of the body, hexadecimal")]
+_PartSize = Annotated[int, Field(ge=64 << 10, le=PART_MAX_BYTES), AS_CHUNK_SIZE, NUMBER_OR_TEXT]
 
 
 class NewUpload(Input):
@@ -38,8 +40,8 @@ class NewUpload(Input):
 
     path: PathField
     size_bytes: Count = Field(examples=["21474836480"])
-    part_size_bytes: int | None = Field(
-        None, ge=64 << 10, le=PART_MAX_BYTES, description="absent: about 8 MiB, in whole stripes"
+    part_size_bytes: _PartSize | None = Field(
+        None, description="64 KiB to 64 MiB; absent: about 8 MiB, in whole stripes"
     )
     overwrite: bool = Field(False, description="replace a file that has the path")
 

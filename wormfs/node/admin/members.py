@@ -4,28 +4,37 @@ from dataclasses import replace
 
 from wormfs.core.access import Permission, Principal
 from wormfs.core.errors import InvalidError
+from wormfs.core.values.addresses import ETCD_PORT
 from wormfs.etcd.member.changes import add_member, remove_member
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.rpc import methods as m
-from wormfs.rpc.sockets import parse_address
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
+from wormfs.settings.kinds import address
 from wormfs.settings.node import MetadataConfig
 
 
 @operation(m.CLUSTER_ADD_LOG_MEMBER, Permission.ADMINISTER)
 async def add_log_member(cluster: Cluster, _: Principal, request: pb.LogMemberRequest) -> Empty:
     """Make room for the member of a new server. Raises InvalidError, and as add_member."""
-    own, address = _metadata(cluster), str(parse_address(request.address))
-    await add_member(replace(own, member=address, endpoints=tuple(dict.fromkeys((*own.endpoints, address)))))
+    own, member = _metadata(cluster), _address(request)
+    await add_member(replace(own, member=member, endpoints=tuple(dict.fromkeys((*own.endpoints, member)))))
     return Empty()
 
 
 @operation(m.CLUSTER_REMOVE_LOG_MEMBER, Permission.ADMINISTER)
 async def remove_log_member(cluster: Cluster, _: Principal, request: pb.LogMemberRequest) -> Empty:
     """Take a member out for good. Raises InvalidError, and as remove_member."""
-    await remove_member(_metadata(cluster), request.address)
+    await remove_member(_metadata(cluster), _address(request))
     return Empty()
+
+
+def _address(request: pb.LogMemberRequest) -> str:
+    kind = address(ETCD_PORT)
+    try:
+        return str(kind.parse(request.address))
+    except ValueError as error:
+        raise InvalidError(f"address: {kind.complaint(request.address, error)}") from None
 
 
 def _metadata(cluster: Cluster) -> MetadataConfig:

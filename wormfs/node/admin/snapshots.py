@@ -13,7 +13,7 @@ from wormfs.core.namespace import check_content, directory, existing_inode
 from wormfs.core.records import Inode, Snapshot
 from wormfs.core.shares import share_with
 from wormfs.core.snapshot_inodes import MADE_UP, Shown, parts_of, slot_of
-from wormfs.core.snapshot_schedule import parse_schedule, time_name
+from wormfs.core.snapshot_schedule import stored_schedule, time_name
 from wormfs.core.snapshots import TEMPORARY, snapshot_named
 from wormfs.core.state import Decision
 from wormfs.metadata.master.machine import Machine
@@ -57,12 +57,12 @@ async def set_schedule(
     cluster: Cluster, _: Principal, request: pb.SetScheduleRequest
 ) -> pb.ListSnapshotsReply:
     """Replace the schedule. Raises InvalidError, NotSupportedError."""
-    parse_schedule(request.schedule)
+    schedule = stored_schedule(request.schedule)
     await cluster.master.admit()
     machine = cluster.machine
-    if request.schedule != machine.read(lambda state: state.snapshots.schedule):
+    if schedule != machine.read(lambda state: state.snapshots.schedule):
         cluster.master.formats.require("snapshots", of_mounts=False)
-        machine.change(lambda _: Decision((NewFormatUsed(), ScheduleSet(request.schedule))))
+        machine.change(lambda _: Decision((NewFormatUsed(), ScheduleSet(schedule))))
         await machine.log.wait_durable(machine.sequence)
     return machine.read(_listing)
 

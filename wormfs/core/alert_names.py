@@ -1,0 +1,31 @@
+"""The names of all alerts. docs/monitoring/README.md says when each one fires."""
+
+from typing import Literal, get_args
+
+AlertName = Literal[
+    "BackupOld",
+    "CannotWrite",
+    "CatalogOld",
+    "CertificateExpires",
+    "CreditsLow",
+    "CreditsOut",
+    "DataUnreadable",
+    "DiskFailing",
+    "DiskFull",
+    "DiskOffline",
+    "DiskSuspect",
+    "EtcdMemberDown",
+    "FewMetadataCopies",
+    "JobStuck",
+    "KeyMissing",
+    "NoMaster",
+    "NoRedundancy",
+    "NodeOffline",
+    "RepairStuck",
+    "ReplicaBehind",
+    "ScrubFoundDamage",
+    "SpaceLow",
+    "SpaceRunsOut",
+    "Unhealthy",
+]
+ALERT_NAMES: tuple[str, ...] = get_args(AlertName)
