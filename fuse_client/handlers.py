@@ -8,8 +8,7 @@ import errno
 import logging
 import os
 import stat
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 import pyfuse3
@@ -21,9 +20,10 @@ from fuse_client.attributes import mode_without_set_id, take_set_id, to_statvfs
 from fuse_client.counters import traffic
 from fuse_client.errno_map import answers_errno
 from fuse_client.first_pages import FirstPages
+from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import flags_of_write, times_set_to_now
 from fuse_client.reads import Reads
-from fuse_client.tables import HeldInodes, Listing, LookupCounts, OpenFile, OpenTable
+from fuse_client.tables import Listing, OpenFile
 from wormfs.core.errors import WormError
 from wormfs.core.limits import LISTING_PAGE_DEFAULT, ROOT_INODE
 from wormfs.core.times import pack_time
@@ -44,35 +44,6 @@ FETCHED_ANEW_MAX = 3
 """How often one request for entries may fetch a page again, because its next entry was changed."""
 
 
-class KernelTables:
-    """What a mount knows of the kernel's state. Handlers and invalidations share it."""
-
-    def __init__(self) -> None:
-        self.lookups = LookupCounts()
-        self.files: OpenTable[OpenFile] = OpenTable()
-        self.listings: OpenTable[Listing] = OpenTable()
-        self.directories = HeldInodes()
-        self.pages = HeldInodes()
-        self.drop_attributes: Callable[[int], None] = lambda _: None  # from the kernel's cache, at once
-
-    @contextmanager
-    def changing(self, *inodes: int, names: Sequence[tuple[int, bytes]] = ()) -> Iterator[None]:
-        """A block in which this mount changes inodes and names: open listings drop older entries of them.
-
-        The master sends no recall for this mount's own changes, and the kernel would take a listing's entries
-        for newer than the changes.
-        """
-        try:
-            yield
-        finally:
-            self.changed(inodes, names)
-
-    def changed(self, inodes: Sequence[int], names: Sequence[tuple[int, bytes]] = ()) -> None:
-        """As `changing`, right after a change that no other task could interrupt."""
-        for listing in self.listings:
-            listing.note(inodes, [name for parent, name in names if parent == listing.inode])
-
-
 class MountOperations(pyfuse3.Operations):
     """One mount's handlers."""
 
@@ -91,7 +62,9 @@ class MountOperations(pyfuse3.Operations):
         self._listings = tables.listings
         self._directories = tables.directories
         self._pages = tables.pages
-        self.reads = Reads(filesystem, tables.drop_attributes)
+        self._stale_names = tables.stale_names
+        self._last_changed = tables.last_changed
+        self.reads = Reads(filesystem, tables.drop_attributes, tables.stale_names.barriers)
         self.entries_at_once = LISTING_PAGE_DEFAULT
         """A reply to READDIRPLUS has no more entries, even if it has room for many pages."""
 
@@ -117,6 +90,8 @@ class MountOperations(pyfuse3.Operations):
         """As `forget`, but synchronous. `inodes`: pairs of an inode and the number of lookups to subtract."""
         gone = self._lookups.subtract(inodes)
         if gone:
+            for inode in self._last_changed.keys() & gone:
+                del self._last_changed[inode]
             if self._first_pages is not None:
                 self._first_pages.forget(gone)
             try:
@@ -203,6 +178,8 @@ class MountOperations(pyfuse3.Operations):
     @answers_errno
     async def getattr(self, inode: int, ctx: RequestContext) -> EntryAttributes:
         """An inode's attributes."""
+        if inode in self._stale_names.barriers:
+            await self._stale_names.wait(inode, ctx.pid)
         return self.reads.show(await self._filesystem.getattr(inode))
 
     @answers_errno
@@ -390,7 +367,8 @@ class MountOperations(pyfuse3.Operations):
                 continue
             name = listing.page.names[listing.position]
             made = self.reads.show(listing.page.entry(listing.position))
-            made.attr_timeout = made.entry_timeout = listing.cache_s(now_s)
+            made.entry_timeout = listing.cache_s(now_s)
+            made.attr_timeout = min(made.attr_timeout, made.entry_timeout)
             if not pyfuse3.readdir_reply(token, name, made, listing.next_offset() + len(DOTS)):
                 return
             self._lookups.add(made.st_ino)

@@ -8,8 +8,8 @@ import struct
 from typing import TYPE_CHECKING
 
 from fuse_client.attributes import take_set_id
-from fuse_client.handlers import KernelTables
 from fuse_client.kernel_cache import MountKernelCache
+from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import Opcode, RawRequest, answers
 
 if TYPE_CHECKING:

@@ -6,12 +6,13 @@ The structs are those of linux/fuse.h, and of linux/fs.h for the ioctls.
 import errno
 import os
 import struct
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from pyfuse3 import FUSEError
 
 from fuse_client.attributes import ST_BLOCK_BYTES, Packer, io_size_bytes, split_time, to_statvfs
-from fuse_client.handlers import KernelTables
+from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import Opcode, RawRequest, answers
 from fuse_client.tables import OpenFile
 from wormfs.core.inode_flags import APPEND_ONLY, IMMUTABLE, KEPT, NO_ATIME, NO_DUMP
@@ -84,6 +85,8 @@ class InodeHandlers:
     async def statx(self, request: RawRequest) -> bytes:
         """The kernel sends STATX instead of GETATTR when a program asks for the birth time."""
         entry = await self._filesystem.getattr(request.inode)
+        if request.inode in self._tables.stale_names.barriers:
+            entry = replace(entry, cache_s=0.0)
         return _pack_statx(entry, self._filesystem.access_times.of(entry.attributes))
 
     @answers(Opcode.IOCTL, only=_is_of_flags)

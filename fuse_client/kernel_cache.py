@@ -5,8 +5,7 @@ until this process answers a request. That request may wait for another mount, w
 invalidation. So nobody waits for an invalidation without a time limit.
 
 - Names: the kernel needs the directory's lock to drop a name. If a request of this mount holds that lock, or
-  if the lock is not free soon, the kernel is made to look up all cached names again, which needs no lock
-  (Linux 6.16). An older kernel drops the name as soon as that request is answered.
+  if the lock is not free soon, programs wait at the directory until the name is dropped (stale_names.py).
 - Pages: the kernel drops the attributes first, at once. So it asks for attributes before its next read(2),
   and drops the pages itself if the modification time changed (FUSE_AUTO_INVAL_DATA, on by default). Nobody
   needs to wait for an invalidation that the lock of a page blocks. But the invalidation must have begun:
@@ -22,12 +21,15 @@ from pathlib import Path
 import trio
 
 from fuse_client import interrupts, native
-from fuse_client.handlers import KernelTables
+from fuse_client.kernel_tables import KernelTables
 from fuse_client.notify import KernelNotifier
+from fuse_client.stale_names import Invalidation
+from fuse_client.threads import is_blocked
 from fuse_client.used_inodes import UsedInodes
 
 _log = logging.getLogger(__name__)
 _LOCKED_WAIT_S = 0.1
+_LOCKED_LOOK_S = 0.001
 _HELD_PAGES_WAIT_S = 0.005  # a request here locks them: it may end soon, or wait for this recall
 _PAGES_WAIT_S = 2.0  # no request of this mount locks the pages: they may have to be written back first
 _WRITE_PAGES_WAIT_S = 10.0  # the kernel waits for our replies to these writes
@@ -124,7 +126,7 @@ class MountKernelCache:
 
         async def leave_when_blocked(scope: trio.CancelScope) -> None:
             await patience()
-            while not (thread_ids and _is_blocked(thread_ids[0])):  # noqa: ASYNC110 - the kernel has no event
+            while not (thread_ids and is_blocked(thread_ids[0])):  # noqa: ASYNC110 - the kernel has no event
                 await trio.sleep(_BEGUN_LOOK_S)
             scope.cancel()
 
@@ -149,7 +151,7 @@ class MountKernelCache:
             return False
 
     async def invalidate_entry(self, parent: int, name: bytes) -> None:
-        """Drop a name of a directory."""
+        """Drop a name of a directory. No path that a program resolves afterwards uses the old entry."""
         tables = self._tables
         for listing in tables.listings:
             if listing.inode == parent:
@@ -157,22 +159,42 @@ class MountKernelCache:
         notifier = self._notifier
         if notifier is None or parent not in tables.lookups:
             return
-        if parent in tables.directories and self._drop_all_entries(notifier):
-            return
-        done = await self._wait(partial(notifier.invalidate_entry, parent, name), _LOCKED_WAIT_S)
-        if done is None:
-            self._drop_all_entries(notifier)
+        invalidation = Invalidation()
+        # A system task, because the invalidation may outlast the recall.
+        trio.lowlevel.spawn_system_task(self._drop_name, notifier, parent, name, invalidation)
+        with trio.move_on_after(_LOCKED_WAIT_S):
+            while not (invalidation.done.is_set() or parent in tables.directories):
+                with trio.move_on_after(_LOCKED_LOOK_S):
+                    await invalidation.done.wait()
+        if not invalidation.done.is_set():
+            tables.stale_names.add(parent, invalidation)
+            self.drop_attributes(parent)
+
+    async def _drop_name(
+        self, notifier: KernelNotifier, parent: int, name: bytes, invalidation: Invalidation
+    ) -> None:
+        def run() -> None:
+            invalidation.thread = threading.get_native_id()
+            notifier.invalidate_entry(parent, name)
+
+        try:
+            if notifier is self._notifier:  # else its descriptor is closed
+                await trio.to_thread.run_sync(run, abandon_on_cancel=True, limiter=self._threads)
+        except Exception:  # an error of a system task would end the mount
+            _log.exception("the kernel refused an invalidation")
+        finally:
+            self._tables.stale_names.finish(parent, invalidation)
+
+    def may_cache_old_entry(self, parent: int, name: bytes) -> bool:
+        """Whether the kernel may still have an entry for a name that another mount has just created.
+
+        The kernel caches no missing names. But it drops a name that this mount removed only after the reply.
+        """
+        return (parent, name) in self._tables.last_changed.get(parent, ())
 
     async def find_used(self, inodes: Sequence[int]) -> Sequence[int]:
         """Return the nameless inodes that programs may still use. Makes the kernel forget the others."""
         return () if self._notifier is None else await self._used.find(self._notifier, inodes)
-
-    def _drop_all_entries(self, notifier: KernelNotifier) -> bool:
-        try:
-            return notifier.invalidate_all_entries()
-        except OSError:
-            _log.exception("the kernel refused to drop cached names")
-            return False
 
     async def _wait(self, notify: Callable[[], bool], wait_s: float) -> bool | None:
         """Run `notify` in a thread and return its result; None if it needs longer and continues alone."""
@@ -186,12 +208,3 @@ class MountKernelCache:
         if result is None:
             _log.debug("an invalidation waits for a lock of the kernel; it continues in the background")
         return result
-
-
-def _is_blocked(thread_id: int) -> bool:
-    """Whether a thread of this process waits in the kernel for a lock of a page: state D, see proc(5)."""
-    try:
-        stat = Path(f"/proc/self/task/{thread_id}/stat").read_bytes()
-    except OSError:
-        return False
-    return stat.rpartition(b")")[2].split()[0] == b"D"

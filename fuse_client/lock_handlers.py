@@ -9,11 +9,11 @@ that file may not be read, no deadlock is detected.
 import fcntl
 import struct
 from functools import partial
-from pathlib import Path
 
 import trio
 
-from fuse_client.handlers import KernelTables
+from fuse_client import threads
+from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import Opcode, RawRequest, answers, watches
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.core.locks import Lock, LockOwner
@@ -79,17 +79,8 @@ def _wanted(request: RawRequest) -> tuple[int, Lock, int]:
 async def _waits_for_posix_lock(thread_id: int) -> bool:
     """Whether a thread is in fcntl(F_SETLKW), not F_OFD_SETLKW."""
     for _ in range(_LOOKS):
-        command = _fcntl_command(thread_id)
-        if command is not None:
-            return command in (fcntl.F_SETLKW, _SETLKW_64)
+        call = threads.system_call(thread_id)
+        if call is not None:
+            return bool(call) and call[2] in (fcntl.F_SETLKW, _SETLKW_64)
         await trio.sleep(_LOOK_PAUSE_S)
     return False
-
-
-def _fcntl_command(thread_id: int) -> int | None:
-    """The second argument of the system call a thread sleeps in; None while it runs, 0 if unknown."""
-    try:
-        words = Path(f"/proc/{thread_id}/syscall").read_text(encoding="ascii").split()
-    except OSError:
-        return 0
-    return int(words[2], 16) if len(words) > 2 else None

@@ -2,7 +2,7 @@
 
 Format: struct fuse_out_header with unique 0 and the code in `error`, then the notification
 (linux/fuse.h). pyfuse3's own calls are not used: they need libfuse's session, which must not be
-freed while a call is stuck in the kernel, and they know no FUSE_NOTIFY_INC_EPOCH.
+freed while a call is stuck in the kernel, and they know no FUSE_NOTIFY_PRUNE.
 """
 
 import contextlib
@@ -15,7 +15,6 @@ _INVAL_INODE = 2
 _INVAL_ENTRY = 3
 _STORE = 4
 _PRUNE = 9  # Linux 6.18: drops the unused dentries of inodes, and then the inodes
-_INC_EPOCH = 8  # Linux 6.16: every cached name is looked up again; takes no lock
 
 _HEADER = struct.Struct("=IiQ")  # length, code, unique
 _INODE = struct.Struct("=Qqq")  # inode, offset, length; length 0 to the end, offset -1 attributes only
@@ -34,7 +33,6 @@ class KernelNotifier:
 
     def __init__(self, fuse_descriptor: int) -> None:
         self._descriptor = os.dup(fuse_descriptor)
-        self._has_epoch = True
         self._has_prune = True
 
     def close(self) -> None:
@@ -58,17 +56,6 @@ class KernelNotifier:
     def invalidate_entry(self, parent: int, name: bytes) -> bool:
         """Drop a name; False when the kernel does not know it. Blocks while the directory is locked."""
         return self._send(_INVAL_ENTRY, _ENTRY.pack(parent, len(name), 0) + name + b"\0")
-
-    def invalidate_all_entries(self) -> bool:
-        """Make the kernel look up every name again. Never blocks. False if the kernel cannot do this."""
-        if self._has_epoch:
-            try:
-                self._send(_INC_EPOCH, b"")
-            except OSError as error:
-                if error.errno != errno.EINVAL:
-                    raise
-                self._has_epoch = False
-        return self._has_epoch
 
     def forget_unused(self, inodes: Sequence[int]) -> bool:
         """Make the kernel forget the inodes that no program uses. False if the kernel is too old."""

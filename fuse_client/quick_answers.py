@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 
 from fuse_client.attributes import Packer, mode_without_set_id
 from fuse_client.counters import traffic
-from fuse_client.handlers import CAPABILITY, KernelTables, MountOperations
+from fuse_client.handlers import CAPABILITY, MountOperations
+from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import Opcode, answers_at_once, flags_of_write
 from fuse_client.tables import Listing, OpenFile
 from fuse_client.turns import others_wait
@@ -51,6 +52,7 @@ class QuickAnswers:
         self._files = tables.files
         self._listings = tables.listings
         self._changed = tables.changed
+        self._barriers = tables.stale_names.barriers
 
     @answers_at_once(Opcode.LOOKUP)
     def lookup(self, inode: int, body: bytes) -> Answer:
@@ -61,7 +63,7 @@ class QuickAnswers:
             entry = self._filesystem.known_entry(inode, body[:-1])
         except WormError as error:
             return error.errno
-        if entry is None:
+        if entry is None or entry.attributes.inode in self._barriers:
             return None
         self._lookups.add(entry.attributes.inode)
         return self._pack.entry(entry)
@@ -70,7 +72,7 @@ class QuickAnswers:
     def getattr(self, inode: int, body: bytes) -> Answer:
         """Return an inode's attributes."""
         entry = self._filesystem.known_attributes(inode)
-        return None if entry is None else self._pack.attributes(entry)
+        return None if entry is None or inode in self._barriers else self._pack.attributes(entry)
 
     @answers_at_once(Opcode.OPEN)
     def open(self, inode: int, body: bytes) -> Answer:

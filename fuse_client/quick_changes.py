@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 
 from fuse_client import native
 from fuse_client.attributes import Packer
-from fuse_client.handlers import KernelTables, MountOperations
+from fuse_client.handlers import MountOperations
+from fuse_client.kernel_tables import KernelTables
 from fuse_client.quick_answers import OPEN_OUT, Answer
 from fuse_client.raw_requests import Opcode, answers_at_once
 from fuse_client.tables import OpenFile
@@ -152,6 +153,8 @@ class QuickChanges:
         valid, atime_s, mtime_s, atime_ns, mtime_ns, mode, uid, gid = _SETATTR_IN.unpack_from(body)
         row = self._filesystem.caches.holdings.row(inode)
         if row is None or valid & ~_SETTABLE or row.flags or row.mode & (stat.S_ISUID | stat.S_ISGID):
+            return None
+        if inode in self._tables.stale_names.barriers:
             return None
         now_ns = self._filesystem.now_ns() if valid & (_ATIME_NOW | _MTIME_NOW) else 0
         values = (

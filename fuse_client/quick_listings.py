@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 import trio
 
 from fuse_client.attributes import Packer
-from fuse_client.handlers import DOTS, UNKNOWN_INODE, KernelTables, MountOperations
+from fuse_client.handlers import DOTS, UNKNOWN_INODE, MountOperations
+from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import Opcode, answers_at_once
 from fuse_client.tables import Listing
 
@@ -34,11 +35,14 @@ class QuickListings:
         self._reads = operations.reads
         self._listings = tables.listings
         self._lookups = tables.lookups
+        self._barriers = tables.stale_names.barriers
         operations.entries_at_once = _THROUGH_PYFUSE3
 
     @answers_at_once(Opcode.READDIRPLUS)
     def readdirplus(self, inode: int, body: bytes) -> bytes | None:
         """Return as many entries with attributes as fit; None if the client must fetch them first."""
+        if self._barriers:  # an entry may be a directory whose attributes the kernel must not cache
+            return None
         handle, offset, left_bytes = _READ_IN.unpack_from(body)
         listing = self._listings.get(handle)
         listing.seek(max(0, offset - len(DOTS)), anew=offset == 0)

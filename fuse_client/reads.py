@@ -1,7 +1,7 @@
 """Notes what programs read, for access times. client/caches/access_times.py decides which reads count."""
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import TYPE_CHECKING
 
 from pyfuse3 import EntryAttributes
@@ -16,13 +16,20 @@ if TYPE_CHECKING:
 class Reads:
     """`drop_attributes(inode)` drops cached attributes. After a READ the kernel does this by itself."""
 
-    def __init__(self, filesystem: "FileSystem", drop_attributes: Callable[[int], None]) -> None:
+    def __init__(
+        self, filesystem: "FileSystem", drop_attributes: Callable[[int], None], uncached: Container[int]
+    ) -> None:
+        """`uncached`: the inodes whose attributes the kernel may not cache now."""
+        self._uncached = uncached
         self._filesystem = filesystem
         self._drop_attributes = drop_attributes
 
     def show(self, entry: "Entry") -> EntryAttributes:
         """Convert an entry for the kernel. The access time includes reads not reported to the master yet."""
-        return to_kernel(entry, self._filesystem.access_times.of(entry.attributes))
+        shown = to_kernel(entry, self._filesystem.access_times.of(entry.attributes))
+        if entry.attributes.inode in self._uncached:
+            shown.attr_timeout = 0
+        return shown
 
     def note(self, opened: OpenFile) -> None:
         """Note that the kernel sent a READ for an open file."""

@@ -21,11 +21,12 @@ import trio
 
 from fuse_client import device, native, raw_requests, turns
 from fuse_client.first_pages import FirstPages
-from fuse_client.handlers import KernelTables, MountOperations
+from fuse_client.handlers import MountOperations
 from fuse_client.hole_handlers import HoleHandlers
 from fuse_client.inode_handlers import InodeHandlers
 from fuse_client.insight import Insight
 from fuse_client.kernel_cache import MountKernelCache
+from fuse_client.kernel_tables import KernelTables
 from fuse_client.lock_handlers import LockHandlers
 from fuse_client.notify import KernelNotifier, find_fuse_descriptor
 from fuse_client.quick_answers import QuickAnswers

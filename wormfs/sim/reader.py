@@ -74,6 +74,11 @@ class SimKernel:
         """As KernelCache."""
         self._names.pop((parent, name), None)
 
+    def may_cache_old_entry(self, parent: int, name: bytes) -> bool:
+        """As KernelCache: a reader removes no name, and caches no missing one."""
+        del parent, name
+        return False
+
     async def find_used(self, inodes: Sequence[int]) -> Sequence[int]:
         """As KernelCache."""
         del inodes

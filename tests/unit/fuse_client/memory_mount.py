@@ -9,8 +9,9 @@ from typing import Any
 import trio
 
 from fuse_client import device
-from fuse_client.handlers import KernelTables, MountOperations
+from fuse_client.handlers import MountOperations
 from fuse_client.kernel_cache import MountKernelCache
+from fuse_client.kernel_tables import KernelTables
 from fuse_client.quick_answers import QuickAnswers
 from fuse_client.serving import _serve
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem

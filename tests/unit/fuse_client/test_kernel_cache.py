@@ -9,12 +9,11 @@ from pathlib import Path
 import trio
 import trio.lowlevel
 
-from fuse_client.handlers import KernelTables
 from fuse_client.kernel_cache import MountKernelCache
+from fuse_client.kernel_tables import KernelTables
 from fuse_client.notify import KernelNotifier
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem, MemoryHandle
 from tests.unit.fuse_client.memory_mount import Mounted, MountFactory
-from wormfs.client.filesystem import Entry
 from wormfs.core.limits import ROOT_INODE
 
 CACHED_S = 3600.0
@@ -99,23 +98,6 @@ async def test_a_forgotten_inode_is_not_waited_for(tmp_path: Path) -> None:
     assert notifier.answers
 
 
-class _SlowCreate(MemoryFileSystem):
-    """A create that waits, as one does whose recall another mount must answer first."""
-
-    def __init__(self) -> None:
-        super().__init__(CACHED_S)
-        self.waiting = trio.Event()
-        self.go_on = trio.Event()
-
-    async def create(
-        self, parent: int, name: bytes, mode: int, uid: int, gid: int, flags: int
-    ) -> tuple[Entry, MemoryHandle]:
-        if name == b"slow":
-            self.waiting.set()
-            await self.go_on.wait()
-        return await super().create(parent, name, mode, uid, gid, flags)
-
-
 class _SlowRead(MemoryFileSystem):
     """A read that waits until it is let go on."""
 
@@ -194,27 +176,3 @@ def _no_threads(mounted: Mounted) -> Iterator[Callable[[], Awaitable[None]]]:
         yield start_threads
     finally:
         limiter.release_on_behalf_of(limiter)
-
-
-def _make(point: Path) -> None:
-    os.close(os.open(point, os.O_CREAT | os.O_EXCL | os.O_WRONLY))
-
-
-async def test_name_is_dropped_while_a_create_holds_the_directory(mounting: MountFactory) -> None:
-    filesystem = _SlowCreate()
-    async with mounting(filesystem) as mounted, trio.open_nursery() as nursery:
-        path = mounted.point / "f"
-        await mounted.call(_make, path)
-        nursery.start_soon(mounted.call, _make, mounted.point / "slow")
-        await filesystem.waiting.wait()
-        await filesystem.unlink(ROOT_INODE, b"f")
-        with trio.fail_after(1):
-            await mounted.kernel.invalidate_entry(ROOT_INODE, b"f")
-        filesystem.go_on.set()
-        await _until_gone(mounted, path)
-
-
-async def _until_gone(mounted: Mounted, path: Path) -> None:
-    with trio.fail_after(5):  # at once from Linux 6.16 on; before, when the create is answered
-        while await mounted.call(path.exists):  # noqa: ASYNC110 - the kernel has no event for it
-            await trio.sleep(0.01)

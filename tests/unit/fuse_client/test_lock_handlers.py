@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from fuse_client.handlers import KernelTables
+from fuse_client.kernel_tables import KernelTables
 from fuse_client.lock_handlers import _LOCK_IN, LockHandlers
 from fuse_client.raw_requests import Opcode, RawRequest
 from fuse_client.tables import OpenFile

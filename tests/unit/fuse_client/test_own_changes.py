@@ -12,8 +12,9 @@ from typing import cast
 import pyfuse3
 import pytest
 
-from fuse_client.handlers import FETCHED_ANEW_MAX, KernelTables, MountOperations
+from fuse_client.handlers import FETCHED_ANEW_MAX, MountOperations
 from fuse_client.kernel_cache import MountKernelCache
+from fuse_client.kernel_tables import KernelTables
 from fuse_client.tables import STALE_MAX, Listing
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem
 from wormfs.client.filesystem import DirPage, Entry

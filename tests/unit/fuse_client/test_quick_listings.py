@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import trio
 
-from fuse_client.handlers import KernelTables
+from fuse_client.kernel_tables import KernelTables
 from fuse_client.quick_listings import QuickListings
 from fuse_client.tables import Listing
 from wormfs.client.content.entries import DirPage, Entry

@@ -119,6 +119,9 @@ class KernelCache(Protocol):
     async def invalidate_entry(self, parent: int, name: bytes) -> None:
         """Drop a directory entry."""
 
+    def may_cache_old_entry(self, parent: int, name: bytes) -> bool:
+        """Whether `invalidate_entry` is needed for a name that did not exist before another mount made it."""
+
     @property
     def has_kernel(self) -> bool:
         """Whether a kernel caches inodes, so that `find_used` may find some."""
@@ -158,6 +161,10 @@ class NoKernelCache:
 
     async def invalidate_entry(self, parent: int, name: bytes) -> None:
         """Nothing to drop."""
+
+    def may_cache_old_entry(self, parent: int, name: bytes) -> bool:
+        """True, which is always safe."""
+        return True
 
     async def find_used(self, inodes: Sequence[int]) -> Sequence[int]:
         """None."""

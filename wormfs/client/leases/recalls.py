@@ -57,7 +57,8 @@ class Recalls:
             state.drop_map()
             await state.gate.wait_readers_before(state.map_version)
         for name in recall.names:
-            await self._kernel.invalidate_entry(recall.inode, name)
+            if not recall.names_are_new or self._kernel.may_cache_old_entry(recall.inode, name):
+                await self._kernel.invalidate_entry(recall.inode, name)
         if recall.data or recall.attributes:
             await self._kernel.invalidate_inode(recall.inode, recall.data)
 

@@ -25,7 +25,7 @@ class Recalls:
         self.sent_count = 0
         self._answered: dict[int, trio.Event] = {}  # recalls that requests wait for
 
-    def push(self, recall: Recall) -> None:
+    def push(self, recall: Recall, *, names_are_new: bool = False) -> None:
         """Send a recall. If that fails, the lease runs out, or the session resumes and gets the recall."""
         self._gates.recalled(recall.session, recall.inode)
         connection = self._admission.connections.get(recall.session)
@@ -35,6 +35,7 @@ class Recalls:
             recall_id=recall.recall_id,
             inode=recall.inode,
             names=recall.names,
+            names_are_new=names_are_new,
             attributes=recall.attributes,
             data=recall.data,
             write_lease=recall.write_lease,
@@ -48,8 +49,13 @@ class Recalls:
         except UnavailableError as error:
             log.debug("recall %d could not be pushed: %s", recall.recall_id, error.message)
 
-    def recall_readers(self, session: int, operation: int, touched: Sequence[Touch]) -> None:
-        """Recall what a change of this session touched from all other sessions."""
+    def recall_readers(
+        self, session: int, operation: int, touched: Sequence[Touch], *, names_are_new: bool = False
+    ) -> None:
+        """Recall what a change of this session touched from all other sessions.
+
+        `names_are_new`: the change only added names, so that no kernel has an entry to drop.
+        """
         leases = self._leases
         if len(leases.sessions) <= (1 if session else 0):
             return
@@ -67,7 +73,7 @@ class Recalls:
                 attributes=touch.attributes,
                 data=touch.data,
             ):
-                self.push(recall)
+                self.push(recall, names_are_new=names_are_new)
 
     async def wait_answered(self, recalls: Iterable[int]) -> None:
         """Return when these recalls are answered, or their sessions have ended. Raises NotMasterError."""

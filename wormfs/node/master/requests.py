@@ -142,7 +142,8 @@ class Requests:
         touched: Sequence[Touch] = ()
         if outcome.touched:
             touched = self._leases.shown.with_snapshots(outcome.touched)
-            self._recalls.recall_readers(session, request.caller.operation, touched)
+            adds = operation is names.MAKE_NODE or operation is names.LINK
+            self._recalls.recall_readers(session, request.caller.operation, touched, names_are_new=adds)
         if not self._leases.recalls:
             return reply, ()
         told = {*operation.describes(request, reply), *(touch.inode for touch in touched)}

@@ -133,7 +133,7 @@ class CloseSessionRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ...) -> None: ...
 
 class Recall(_message.Message):
-    __slots__ = ("recall_id", "inode", "names", "attributes", "data", "write_lease", "lock_right", "exclusive", "exclusive_inodes")
+    __slots__ = ("recall_id", "inode", "names", "attributes", "data", "write_lease", "lock_right", "names_are_new", "exclusive", "exclusive_inodes")
     RECALL_ID_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     NAMES_FIELD_NUMBER: _ClassVar[int]
@@ -141,6 +141,7 @@ class Recall(_message.Message):
     DATA_FIELD_NUMBER: _ClassVar[int]
     WRITE_LEASE_FIELD_NUMBER: _ClassVar[int]
     LOCK_RIGHT_FIELD_NUMBER: _ClassVar[int]
+    NAMES_ARE_NEW_FIELD_NUMBER: _ClassVar[int]
     EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
     EXCLUSIVE_INODES_FIELD_NUMBER: _ClassVar[int]
     recall_id: int
@@ -150,9 +151,10 @@ class Recall(_message.Message):
     data: bool
     write_lease: bool
     lock_right: bool
+    names_are_new: bool
     exclusive: bool
     exclusive_inodes: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, recall_id: _Optional[int] = ..., inode: _Optional[int] = ..., names: _Optional[_Iterable[bytes]] = ..., attributes: _Optional[bool] = ..., data: _Optional[bool] = ..., write_lease: _Optional[bool] = ..., lock_right: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., exclusive_inodes: _Optional[_Iterable[int]] = ...) -> None: ...
+    def __init__(self, recall_id: _Optional[int] = ..., inode: _Optional[int] = ..., names: _Optional[_Iterable[bytes]] = ..., attributes: _Optional[bool] = ..., data: _Optional[bool] = ..., write_lease: _Optional[bool] = ..., lock_right: _Optional[bool] = ..., names_are_new: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., exclusive_inodes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class KeepEntries(_message.Message):
     __slots__ = ("settled_sequence", "first_sequence", "entries")

@@ -1,0 +1,42 @@
+"""What /proc says about threads of this process, and about threads that wait for a reply of the mount."""
+
+import os
+from pathlib import Path
+
+# System calls that resolve a path without a directory's lock: the stat, access and readlink families, chdir
+# and execve. Then openat, which takes the lock only with O_CREAT.
+_READING_CALLS, _OPENAT = {
+    "x86_64": (frozenset((4, 5, 6, 21, 59, 80, 89, 262, 267, 269, 332, 439)), 257),
+    "aarch64": (frozenset((48, 49, 78, 79, 80, 221, 291, 439)), 56),
+}.get(os.uname().machine, (frozenset(), None))
+
+
+def is_blocked(thread: int) -> bool:
+    """Whether a thread of this process waits in the kernel for a lock: state D, see proc(5)."""
+    try:
+        stat = Path(f"/proc/self/task/{thread}/stat").read_bytes()
+    except OSError:
+        return False
+    return stat.rpartition(b")")[2].split()[0] == b"D"
+
+
+def system_call(thread: int) -> list[int] | None:
+    """The number and the arguments of the system call in which a thread sleeps.
+
+    None while the thread runs. Empty if it is in no system call, or if this process may not see that.
+    """
+    try:
+        words = Path(f"/proc/{thread}/syscall").read_text(encoding="ascii").split()
+    except OSError:
+        return []
+    if words == ["running"]:
+        return None
+    return [int(word, 0) for word in words[:7]] if len(words) > 7 else []
+
+
+def locks_no_directory(thread: int) -> bool:
+    """True if a thread is certainly in a system call that does not lock a directory for a change."""
+    call = system_call(thread)
+    if not call:
+        return False
+    return call[0] in _READING_CALLS or (call[0] == _OPENAT and not call[3] & os.O_CREAT)
