@@ -49,7 +49,7 @@ FOR_OTHERS = {
     "Quotas": "ListQuotas SetQuota",
     "Rebuilds": "ReadChunks RebuildChunks",
     "Relays": "Attach DialBack",
-    "Replication": "Acknowledge Digest Follow GetSnapshot",
+    "Replication": "Acknowledge Digest Follow GetDurable GetSnapshot",
     "Space": "GetUsage ListSettings SetSettings",
 }
 """Only machines with a role, administrators or nodes may call these."""

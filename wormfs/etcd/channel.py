@@ -17,7 +17,6 @@ from wormfs.core.errors import (
     ConfigError,
     DeadlineError,
     InvalidError,
-    NoSpaceError,
     NotPermittedError,
     StaleError,
     TooLargeError,
@@ -25,6 +24,7 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.etcd.tls import Pem, TlsFiles
+from wormfs.etcd.types import EtcdFullError
 from wormfs.rpc.errors_wire import from_status
 from wormfs.rpc.v1 import etcd_pb2
 
@@ -118,7 +118,7 @@ class CallFailedError(Exception):
         if self.details.startswith(_NOT_PERMITTED) or self.code == "UNAUTHENTICATED":
             return NotPermittedError(f"{message}; check the user and its password and roles")
         if "database space exceeded" in self.details:
-            return NoSpaceError(f"{message}; compact, defragment and disarm its alarm, or raise its quota")
+            return EtcdFullError(f"{message}; running nodes reclaim space, else raise etcd's quota")
         if "request is too large" in self.details or "larger than max" in self.details:
             return TooLargeError(message)
         if "has been compacted" in self.details:

@@ -14,6 +14,7 @@ from wormfs.core.errors import (
 from wormfs.etcd import types as etcd_types
 from wormfs.etcd.channel import STATUS, CallFailedError, EtcdEndpoint, EtcdMethod
 from wormfs.etcd.endpoints import EtcdEndpoints
+from wormfs.etcd.member import queries
 from wormfs.etcd.tls import TlsFiles
 from wormfs.etcd.tls_check import tls_problem
 from wormfs.etcd.types import (
@@ -33,6 +34,10 @@ _RANGE = EtcdMethod("/etcdserverpb.KV/Range", etcd_pb2.EtcdRangeReply)
 _RANGE_LOCAL = replace(_RANGE, needs_leader=False)
 _TXN = EtcdMethod("/etcdserverpb.KV/Txn", etcd_pb2.EtcdTxnReply, repeatable=False)
 _COMPACT = EtcdMethod("/etcdserverpb.KV/Compact", etcd_pb2.EtcdCompactReply)
+_DELETE = EtcdMethod("/etcdserverpb.KV/DeleteRange", etcd_pb2.EtcdDeleteReply, repeatable=False)
+_DEFRAGMENT = EtcdMethod("/etcdserverpb.Maintenance/Defragment", etcd_pb2.EtcdDefragmentReply)
+_ALARM = EtcdMethod("/etcdserverpb.Maintenance/Alarm", etcd_pb2.EtcdAlarmReply)
+_DISARM, _NO_SPACE = 2, 1  # see EtcdAlarmRequest
 # If a retry makes a second lease, nobody uses the first one, and it ends by itself.
 _LEASE_GRANT = EtcdMethod("/etcdserverpb.Lease/LeaseGrant", etcd_pb2.EtcdLeaseGrantReply)
 _LEASE_REVOKE = EtcdMethod("/etcdserverpb.Lease/LeaseRevoke", etcd_pb2.EtcdLeaseRevokeReply)
@@ -58,11 +63,11 @@ class EtcdClient:
 
     Every call ends within `timeout_s` (by default the options'), whatever the members do. It goes to one
     endpoint, and to the next one if that refuses it. If an endpoint does not answer, only a call that does no
-    harm when done twice goes to the next one: all but `txn` and `add_member`. A failed endpoint is asked last
-    from then on.
+    harm when done twice goes to the next one: all but `txn`, `delete_range` and `add_member`. A failed
+    endpoint is asked last from then on.
 
     Every call may raise: UnavailableError, DeadlineError (a kind of it) when no answer came;
-    NotPermittedError when etcd refuses the user; NoSpaceError under etcd's NOSPACE alarm; TooLargeError;
+    NotPermittedError when etcd refuses the user; EtcdFullError under etcd's NOSPACE alarm; TooLargeError;
     InvalidError. Raises ConfigError for TLS files that cannot be used.
     """
 
@@ -141,12 +146,19 @@ class EtcdClient:
         responses = tuple(etcd_types.response_of(each, revision) for each in reply.replies)
         return EtcdTxn(reply.succeeded, revision, responses)
 
-    async def compact(self, revision: int, *, timeout_s: float | None = None) -> None:
+    async def delete_range(self, key: bytes, range_end: bytes, *, timeout_s: float | None = None) -> None:
+        """Remove all keys in [key, range_end). Unlike a transaction, this works however full etcd is."""
+        await self._endpoints.call(
+            _DELETE, etcd_pb2.EtcdDeleteRequest(key=key, range_end=range_end), timeout_s
+        )
+
+    async def compact(self, revision: int, *, physical: bool = False, timeout_s: float | None = None) -> None:
         """Forget what keys were before this revision; no harm when that was done already.
 
+        `physical`: return only when the member has freed the pages.
         Raises InvalidError for a revision that is yet to come.
         """
-        request = etcd_pb2.EtcdCompactRequest(revision=revision)
+        request = etcd_pb2.EtcdCompactRequest(revision=revision, physical=physical)
         try:
             await self._endpoints.call(_COMPACT, request, timeout_s)
         except StaleError:
@@ -184,6 +196,23 @@ class EtcdClient:
             await self._endpoints.call(_LEASE_REVOKE, etcd_pb2.EtcdLeaseRevokeRequest(id=lease), timeout_s)
         except NotFoundError:
             return
+
+    # Space
+
+    async def quota_bytes(self, endpoint: str) -> int:
+        """The quota of the member at one of the endpoints; 0 when it does not tell. Raises nothing."""
+        return await queries.quota_bytes(endpoint, self._options.tls, timeout_s=self._options.timeout_s)
+
+    async def defragment(self, endpoint: str, *, timeout_s: float) -> None:
+        """Make the member at one of the endpoints shorten its file. It answers nobody meanwhile."""
+        await self._endpoints.call_at(endpoint, _DEFRAGMENT, etcd_pb2.EtcdDefragmentRequest(), timeout_s)
+
+    async def disarm_no_space(self) -> None:
+        """End the NOSPACE alarms of all members. Other alarms stay."""
+        for each in (await self._endpoints.call(_ALARM, etcd_pb2.EtcdAlarmRequest(), None)).alarms:
+            if each.alarm == _NO_SPACE:
+                request = etcd_pb2.EtcdAlarmRequest(action=_DISARM, member_id=each.member_id, alarm=_NO_SPACE)
+                await self._endpoints.call(_ALARM, request, None)
 
     # Members
 

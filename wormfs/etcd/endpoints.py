@@ -63,6 +63,17 @@ class EtcdEndpoints:
                 if not failure.wants_token or renewals_left < 0 or not self.reject_token(token):
                     raise failure.as_error() from None
 
+    async def call_at(self, address: str, method: EtcdMethod[Reply], request: Any, timeout_s: float) -> Reply:
+        """As `call`, with one try at one endpoint."""
+        endpoint = next(each for each in self.all if each.address == address)
+        token = await self.token()
+        try:
+            return await endpoint.call(method, request, timeout_s=timeout_s, token=token)
+        except CallFailedError as failure:
+            if failure.wants_token:
+                self.reject_token(token)
+            raise failure.as_error() from None
+
     async def token(self, deadline_s: float | None = None) -> str:
         """The token for a call; empty for none. Tasks that need one at the same time send one request for it.
 

@@ -3,13 +3,17 @@
 from dataclasses import dataclass, field
 from enum import Enum
 
-from wormfs.core.errors import ConfigError
+from wormfs.core.errors import ConfigError, NoSpaceError
 from wormfs.etcd.tls import TlsFiles
 from wormfs.rpc.sockets import TcpAddress, parse_address
 from wormfs.rpc.v1 import etcd_pb2
 
 Compare = etcd_pb2.EtcdCompare
 Operation = etcd_pb2.EtcdOperation
+
+
+class EtcdFullError(NoSpaceError):
+    """etcd's NOSPACE alarm is raised. The transaction that raises it may have been done all the same."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,6 +148,7 @@ class EtcdStatus:
     raft_term: int = 0
     is_learner: bool = False
     alarms: tuple[str, ...] = ()  # in etcd's words
+    revision: int = 0  # the last one that it has applied
 
 
 def compare_value(key: bytes, value: bytes) -> Compare:
@@ -224,4 +229,5 @@ def status_of(endpoint: str, reply: etcd_pb2.EtcdStatusReply) -> EtcdStatus:
         raft_term=reply.raft_term,
         is_learner=reply.is_learner,
         alarms=tuple(reply.errors),
+        revision=reply.header.revision,
     )

@@ -66,7 +66,9 @@ class LogTrimmer:
         self.limits = limits or TrimLimits()  # may be changed at any time
         self._sizes: dict[int, int] = {}  # of the batches in etcd, by their last sequence
         self._compact_to = 0
+        self._wanted = trio.Event()
         self.floor = 0
+        self.trimmed_bytes = 0  # by this trimmer
 
     @property
     def log_bytes(self) -> int:
@@ -96,7 +98,19 @@ class LogTrimmer:
             except WormError as error:
                 if untrimmed.is_news(error.message):
                     log.warning("the log in etcd is not trimmed now: %s", error.message)
-            await trio.sleep(ROUND_S)
+            with trio.move_on_after(ROUND_S):
+                await self._wanted.wait()
+            self._wanted = trio.Event()
+
+    def hurry(self) -> None:
+        """Begin the next round now."""
+        self._wanted.set()
+
+    async def touch(self) -> None:
+        """Write to etcd. Its members release the pages that a compaction freed only with later writes."""
+        await self._client.txn(
+            [compare_value(self._keys.epoch, self._epoch)], [put(self._keys.epoch, self._epoch)]
+        )
 
     async def look(self) -> None:
         """Read which replicas there are, and note how far the master's own replica is."""
@@ -168,7 +182,7 @@ class LogTrimmer:
                 raise UnavailableError("another node has become master")
             self.floor = floor
             for last in part:
-                del self._sizes[last]
+                self.trimmed_bytes += self._sizes.pop(last)
             log.debug("the log in etcd begins behind entry %d now", floor)
         return len(going)
 

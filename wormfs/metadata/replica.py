@@ -86,6 +86,11 @@ class Replica:
         return self.log.last_sequence
 
     @property
+    def durable_sequence(self) -> int:
+        """The last entry that survives a power cut."""
+        return min(self.log.durable_sequence, self.sequence)
+
+    @property
     def cluster_id(self) -> str:
         """The cluster's id; empty before the entry that formed the cluster is here.
 
@@ -254,4 +259,8 @@ class Replica:
 async def read_floor(client: EtcdClient, keys: EtcdKeys) -> int:
     """Entries up to this one are no longer in etcd."""
     found = (await client.range(keys.floor)).kvs
-    return int(found[0].value) if found else 0
+    floor = int(found[0].value) if found else 0
+    # While etcd is full, entries are deleted, and the key cannot be written.
+    for kv in (await client.range(keys.log, prefix_end(keys.log), limit=1)).kvs:
+        floor = max(floor, replication_pb2.LogBatch.FromString(kv.value).first_sequence - 1)
+    return floor

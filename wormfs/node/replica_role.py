@@ -22,7 +22,8 @@ from wormfs.core.errors import (
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.member.changes import options_of
 from wormfs.etcd.member.managed import START_WAIT_S, ManagedMember
-from wormfs.etcd.types import EtcdOptions, put
+from wormfs.etcd.types import EtcdFullError, EtcdOptions, put
+from wormfs.metadata.etcd_quota import QuotaGuard
 from wormfs.metadata.etcd_seed import refuse_other_history
 from wormfs.metadata.etcd_trim import LogTrimmer
 from wormfs.metadata.log.election import Mastership, campaign, current_leader
@@ -35,6 +36,7 @@ from wormfs.node.not_master import naming, say_goodbye, serve_as_not_master
 from wormfs.node.parts import NodeParts
 from wormfs.node.registration import Registration
 from wormfs.node.replica.checkpoint_fetch import fetch_checkpoint, peers_of
+from wormfs.node.replica.etcd_alarm import AlarmClearer
 from wormfs.node.replica.etcd_trust import keep_etcd_trust
 from wormfs.node.replica.follower import Follower
 from wormfs.node.replica.followers import Followers
@@ -71,6 +73,7 @@ class ReplicaRole:
         self._told_silent = False
         self._named = False
         self._client: EtcdClient
+        self._alarm: AlarmClearer
         self._replica: Replica
         self._nursery: trio.Nursery
 
@@ -91,6 +94,8 @@ class ReplicaRole:
                 await self._nursery.start(self._replica.run)
                 parts.keep_past(self._nursery, lambda: self._replica.keeper)
                 ReplicaService(lambda: self._replica).register(parts.registry)
+                self._alarm = AlarmClearer(parts.config.name, self._replica, self._client, self._keys)
+                self._alarm.register(parts.registry)
                 serve_as_not_master(self._parts, NOBODY, seen=self._seen)
                 await parts.serve(self._nursery)
                 self._nursery.start_soon(parts.gateway.run)
@@ -110,6 +115,7 @@ class ReplicaRole:
             try:
                 # Before the replica is registered in etcd, and other nodes ask for its checkpoint.
                 await refuse_other_history(self._client, self._keys, self._replica)
+                self._alarm.vouches = True
                 leader, revision = await current_leader(self._client, self._keys)
                 if silent:
                     log.info("etcd answers again")
@@ -122,6 +128,8 @@ class ReplicaRole:
                 if not silent:
                     self._nursery.start_soon(self._tell_silent, logging.WARNING, first_of(group))
                 silent = True
+            except* EtcdFullError:
+                await self._alarm.outlast()
             await trio.sleep(PAUSE_S * random.random())
 
     async def _tell_silent(self, level: int, error: UnavailableError) -> None:
@@ -278,6 +286,7 @@ class ReplicaRole:
         except* TrimmedError as group:
             log.warning("%s", group.exceptions[0])  # the next round fetches a checkpoint
         finally:
+            self._refuse_growth("")
             await mastership.resign()
             serve_as_not_master(self._parts, NOBODY, seen=self._seen)
             replica.follow()
@@ -354,8 +363,12 @@ class ReplicaRole:
                 own=lambda: (parts.config.name, replica.sequence, replica.log.durable_sequence),
                 members=lambda: [node.name for node in machine.cluster.nodes() if not node.owner],
             )
+            entries.quota = guard = QuotaGuard(
+                self._alarm.space, trimmer, refuse=self._refuse_growth, clear_alarm=self._alarm.clear
+            )
             entries.listeners += [trimmer.note, followers.push]
             nursery.start_soon(entries.run)
+            nursery.start_soon(guard.run)
             machine = replica.lead(entries, mastership.epoch, parts.info.number)
             if not machine.cluster.id:
                 machine.cluster.form(
@@ -364,7 +377,7 @@ class ReplicaRole:
                     parts.config.policy.policy(),
                     enforced=parts.credentials is not None,
                 )
-            status = ReplicationStatus(table, trimmer, lambda: entries.durable_sequence)
+            status = ReplicationStatus(table, trimmer, lambda: entries.durable_sequence, lambda: guard.low)
             role = MasterRole(parts, machine, self._seen, status, resign=mastership.end)
             await role.register_self()
             await parts.start_store(self._nursery, machine.cluster.id)
@@ -381,6 +394,9 @@ class ReplicaRole:
             with suppress(WormError):  # without a state the older map is kept
                 self._seen = role.nodes.map()
             nursery.cancel_scope.cancel()
+
+    def _refuse_growth(self, reason: str) -> None:
+        self._replica.keeper.log_full = reason
 
     async def say_goodbye(self) -> None:
         """Report this node's disks as offline to the master."""

@@ -169,9 +169,13 @@ class SimEtcdClient(EtcdClient):
         steps = tuple(compares), tuple(success), tuple(failure)
         return await self._call("txn", lambda: self._etcd.store.txn(*steps), timeout_s, repeatable=False)
 
-    async def compact(self, revision: int, *, timeout_s: float | None = None) -> None:
+    async def compact(self, revision: int, *, physical: bool = False, timeout_s: float | None = None) -> None:
         """As EtcdClient's."""
         await self._call("compact", lambda: self._etcd.store.compact(revision), timeout_s)
+
+    async def quota_bytes(self, endpoint: str) -> int:
+        """As EtcdClient's; this etcd has no quota."""
+        return 0
 
     def watch(self, key: bytes, range_end: bytes = b"", *, start_revision: int) -> EtcdWatch:
         """As EtcdClient's."""

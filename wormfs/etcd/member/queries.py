@@ -1,7 +1,8 @@
-"""The two questions a node asks etcd members over HTTP: who is in the cluster, and are you well."""
+"""What a node asks etcd members over HTTP: who is in the cluster, are you well, what is your quota."""
 
 import http.client
 import json
+import re
 from dataclasses import dataclass
 
 import trio
@@ -10,6 +11,7 @@ from wormfs.core.errors import ConfigError
 from wormfs.etcd.tls import TlsFiles
 
 _ANSWER_BYTES = 1 << 20
+_QUOTA = re.compile(rb"^etcd_server_quota_backend_bytes (\d+(?:\.\d+)?(?:e\+\d\d)?)$", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,13 +25,14 @@ class ListedMember:
 
 async def is_healthy(address: str, tls: TlsFiles | None, *, timeout_s: float) -> bool:
     """Whether the member at this client address answers that it is in a cluster with a leader."""
-    answer = await _get(address, "/health", tls, timeout_s)
+    # A full etcd is well enough to start with: the nodes clear its alarm.
+    answer = await _get_json(address, "/health?exclude=NOSPACE", tls, timeout_s)
     return isinstance(answer, dict) and answer.get("health") == "true"
 
 
 async def members(peer_address: str, tls: TlsFiles | None, *, timeout_s: float) -> list[ListedMember] | None:
     """The members of the cluster, as the member at this peer address knows them; None: no answer."""
-    answer = await _get(peer_address, "/members", tls, timeout_s)
+    answer = await _get_json(peer_address, "/members", tls, timeout_s)
     if not isinstance(answer, list):
         return None
     return [
@@ -43,19 +46,32 @@ async def members(peer_address: str, tls: TlsFiles | None, *, timeout_s: float) 
     ]
 
 
-async def _get(address: str, path: str, tls: TlsFiles | None, timeout_s: float) -> object:
-    """The JSON answer; None when there is none in time."""
+async def quota_bytes(address: str, tls: TlsFiles | None, *, timeout_s: float) -> int:
+    """The quota of the member at this client address, which only its metrics tell; 0: unknown."""
+    found = _QUOTA.search(await _get(address, "/metrics", tls, timeout_s) or b"")
+    return int(float(found[1])) if found else 0
+
+
+async def _get_json(address: str, path: str, tls: TlsFiles | None, timeout_s: float) -> object:
+    try:
+        return json.loads(await _get(address, path, tls, timeout_s) or b"")
+    except ValueError:
+        return None
+
+
+async def _get(address: str, path: str, tls: TlsFiles | None, timeout_s: float) -> bytes | None:
+    """The body of the answer; None when there is none in time."""
     with trio.move_on_after(timeout_s):
         return await trio.to_thread.run_sync(_get_sync, address, path, tls, timeout_s, abandon_on_cancel=True)
     return None
 
 
-def _get_sync(address: str, path: str, tls: TlsFiles | None, timeout_s: float) -> object:
+def _get_sync(address: str, path: str, tls: TlsFiles | None, timeout_s: float) -> bytes | None:
     found = _get_once(address, path, tls, timeout_s)
     return _get_once(address, path, None, timeout_s) if found is None and tls and tls.plain_too else found
 
 
-def _get_once(address: str, path: str, tls: TlsFiles | None, timeout_s: float) -> object:
+def _get_once(address: str, path: str, tls: TlsFiles | None, timeout_s: float) -> bytes | None:
     host, _, port = address.rpartition(":")
     host = host.strip("[]")
     connection = http.client.HTTPConnection(host, int(port), timeout=timeout_s)
@@ -65,7 +81,7 @@ def _get_once(address: str, path: str, tls: TlsFiles | None, timeout_s: float) -
             name = tls.server_name or host
             connection.sock = tls.context().wrap_socket(connection.sock, server_hostname=name)
         connection.request("GET", path, headers={"Connection": "close"})
-        return json.loads(connection.getresponse().read(_ANSWER_BYTES))
+        return connection.getresponse().read(_ANSWER_BYTES)
     except (OSError, http.client.HTTPException, ValueError, ConfigError):
         return None
     finally:

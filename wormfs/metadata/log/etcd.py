@@ -14,6 +14,7 @@ import logging
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager
+from typing import Protocol
 
 import trio
 
@@ -21,7 +22,7 @@ from wormfs.core.errors import InvalidError, NotMasterError, TooLargeError, Unav
 from wormfs.core.lasting import Lasting
 from wormfs.core.ordering import EARLY_MAX_ENTRIES
 from wormfs.etcd.client import EtcdClient
-from wormfs.etcd.types import compare_absent, compare_value, get, put
+from wormfs.etcd.types import EtcdFullError, compare_absent, compare_value, get, put
 from wormfs.metadata.log.election import Mastership
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys
@@ -50,6 +51,16 @@ def head_value(sequence: int, epoch: int) -> bytes:
     return replication_pb2.LogHead(sequence=sequence, epoch=epoch).SerializeToString()
 
 
+class Quota(Protocol):
+    """Keeps the log within etcd's quota."""
+
+    async def admit(self, size_bytes: int) -> None:
+        """Return when a batch of this size may be sent."""
+
+    def hurry(self) -> None:
+        """etcd has refused a batch for lack of space."""
+
+
 class EtcdLog:
     """Implements wormfs.metadata.log.port.EventLog for one mastership. `run` must be running."""
 
@@ -76,6 +87,7 @@ class EtcdLog:
         self._held_back = 0  # `settled` blocks that wait or run
         self._open = trio.Event()
         self.batch_count = 0
+        self.quota: Quota | None = None
         self.listeners: list[Callable[[Sequence[LogRecord]], None]] = []
         """Called with every committed batch, in order; must not raise."""
 
@@ -253,16 +265,20 @@ class EtcdLog:
         )
         compares = [compare_value(self._keys.epoch, epoch), same_head]
         changes = [put(self._keys.batch(last), value.SerializeToString()), put(self._keys.head, head)]
+        if self.quota is not None:
+            await self.quota.admit(value.ByteSize())
         refused = Lasting()
         while not self._mastership.ended:
             try:
                 answer = await self._client.txn(
                     compares, changes, [get(self._keys.head)], timeout_s=APPEND_TIMEOUT_S
                 )
-            except UnavailableError as error:
+            except (UnavailableError, EtcdFullError) as error:
                 # etcd may have done the transaction. The next try shows it: the head is ours by then.
                 if refused.is_news(error.message):
                     log.warning("etcd does not take the log's entries: %s", error.message)
+                if self.quota is not None and isinstance(error, EtcdFullError):
+                    self.quota.hurry()
                 await trio.sleep(RETRY_S)
                 continue
             except WormError as error:

@@ -15,6 +15,11 @@ LAG_S = 5.0
 """Every replica should hold the entries that were committed longer ago."""
 
 
+def majority_of(replica_count: int) -> int:
+    """How many replicas must hold an entry when etcd is short of space: a majority, at most HOLDERS."""
+    return min(HOLDERS, replica_count // 2 + 1)
+
+
 @dataclass(frozen=True, slots=True)
 class ReplicaView:
     """A replica, for people."""
@@ -70,8 +75,8 @@ class ReplicaTable:
 
     @property
     def majority(self) -> int:
-        """How many are enough when etcd is short of space: a majority, as in etcd, at most `needed`."""
-        return min(self.needed, len(self._known) // 2 + 1)
+        """How many are enough when etcd is short of space."""
+        return min(self.needed, majority_of(len(self._known)))
 
     def held(self, count: int) -> int:
         """The last entry that `count` replicas hold durably; 0 while too few replicas report."""

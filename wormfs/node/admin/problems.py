@@ -10,6 +10,7 @@ from enum import IntEnum
 
 from wormfs.core.placement import FREE_RESERVE_BYTES
 from wormfs.core.wording import counted, human_bytes, human_time
+from wormfs.metadata.etcd_quota import FULL, REMEDY
 from wormfs.node.replica.status import ReplicationStatus
 from wormfs.rpc.v1 import cluster_pb2 as pb
 
@@ -60,6 +61,7 @@ def find_problems(
             Problem(Grade.DEGRADED, *each, "ReplicaBehind")
             for each in (replication.problems(reply) if replication else ())
         ),
+        *_etcd_space(replication.etcd_low() if replication else ""),
         *_repair(reply),
         *_open(reply),
     ]
@@ -123,6 +125,12 @@ def _space(reply: pb.StatusReply, metadata_full: str) -> Iterator[Problem]:
     if least <= len(online) == len(reply.map.disks) < width:
         text = f"policy {policy.k}+{policy.m} is made for {width} disks, and there are {len(online)}"
         yield Problem(Grade.NOTE, f"{text}: files take more space", "add disks")
+
+
+def _etcd_space(low: str) -> Iterator[Problem]:
+    if low:
+        text = f"{low}; from {FULL:.0%} on nothing new can be written"
+        yield Problem(Grade.DEGRADED, text, REMEDY, "EtcdSpaceLow")
 
 
 def _log_members(reply: pb.StatusReply) -> Iterator[Problem]:

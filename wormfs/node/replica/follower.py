@@ -159,7 +159,7 @@ class Follower:
             request = pb.AcknowledgeRequest(
                 name=self._name,
                 applied_sequence=applied(),
-                durable_sequence=min(self._replica.log.durable_sequence, self._replica.sequence),
+                durable_sequence=self._replica.durable_sequence,
             )
             reply = (await connection.call(m.REPLICATION_ACKNOWLEDGE, request, timeout_s=CALL_S)).message
             if following:

@@ -14,7 +14,15 @@ LONG_LOG_BYTES = 64 << 20
 class ReplicationStatus:
     """One mastership's replicas, for people."""
 
-    def __init__(self, table: ReplicaTable, trimmer: LogTrimmer, committed: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        table: ReplicaTable,
+        trimmer: LogTrimmer,
+        committed: Callable[[], int],
+        etcd_low: Callable[[], str] = lambda: "",
+    ) -> None:
+        """`etcd_low` says how full etcd is; nothing while it has room."""
+        self.etcd_low = etcd_low
         self._table = table
         self._trimmer = trimmer
         self._committed = committed

@@ -307,6 +307,42 @@ class EtcdEvent(_message.Message):
     kv: EtcdKeyValue
     def __init__(self, kind: _Optional[_Union[EtcdEvent.Kind, str]] = ..., kv: _Optional[_Union[EtcdKeyValue, _Mapping]] = ...) -> None: ...
 
+class EtcdDefragmentRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class EtcdDefragmentReply(_message.Message):
+    __slots__ = ("header",)
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    header: EtcdHeader
+    def __init__(self, header: _Optional[_Union[EtcdHeader, _Mapping]] = ...) -> None: ...
+
+class EtcdAlarmRequest(_message.Message):
+    __slots__ = ("action", "member_id", "alarm")
+    ACTION_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
+    ALARM_FIELD_NUMBER: _ClassVar[int]
+    action: int
+    member_id: int
+    alarm: int
+    def __init__(self, action: _Optional[int] = ..., member_id: _Optional[int] = ..., alarm: _Optional[int] = ...) -> None: ...
+
+class EtcdAlarm(_message.Message):
+    __slots__ = ("member_id", "alarm")
+    MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
+    ALARM_FIELD_NUMBER: _ClassVar[int]
+    member_id: int
+    alarm: int
+    def __init__(self, member_id: _Optional[int] = ..., alarm: _Optional[int] = ...) -> None: ...
+
+class EtcdAlarmReply(_message.Message):
+    __slots__ = ("header", "alarms")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    ALARMS_FIELD_NUMBER: _ClassVar[int]
+    header: EtcdHeader
+    alarms: _containers.RepeatedCompositeFieldContainer[EtcdAlarm]
+    def __init__(self, header: _Optional[_Union[EtcdHeader, _Mapping]] = ..., alarms: _Optional[_Iterable[_Union[EtcdAlarm, _Mapping]]] = ...) -> None: ...
+
 class EtcdStatusRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...

@@ -165,6 +165,7 @@ REPLICATION_FOLLOW = Method("wormfs.v1.Replication/Follow", replication_pb2.Foll
 REPLICATION_ACKNOWLEDGE = Method("wormfs.v1.Replication/Acknowledge", replication_pb2.AcknowledgeRequest, replication_pb2.AcknowledgeReply)
 REPLICATION_GET_SNAPSHOT = Method("wormfs.v1.Replication/GetSnapshot", replication_pb2.GetSnapshotRequest, replication_pb2.GetSnapshotReply)
 REPLICATION_DIGEST = Method("wormfs.v1.Replication/Digest", replication_pb2.DigestRequest, replication_pb2.DigestReply)
+REPLICATION_GET_DURABLE = Method("wormfs.v1.Replication/GetDurable", replication_pb2.GetDurableRequest, replication_pb2.GetDurableReply)
 SNAPSHOTS_CREATE_SNAPSHOT = Method("wormfs.v1.Snapshots/CreateSnapshot", snapshots_pb2.CreateSnapshotRequest, snapshots_pb2.Snapshot)
 SNAPSHOTS_LIST_SNAPSHOTS = Method("wormfs.v1.Snapshots/ListSnapshots", snapshots_pb2.ListSnapshotsRequest, snapshots_pb2.ListSnapshotsReply)
 SNAPSHOTS_DELETE_SNAPSHOT = Method("wormfs.v1.Snapshots/DeleteSnapshot", snapshots_pb2.DeleteSnapshotRequest, types_pb2.Empty)

@@ -55,6 +55,11 @@ class ReplicationStub:
                 request_serializer=wormfs_dot_v1_dot_replication__pb2.DigestRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_replication__pb2.DigestReply.FromString,
                 _registered_method=True)
+        self.GetDurable = channel.unary_unary(
+                '/wormfs.v1.Replication/GetDurable',
+                request_serializer=wormfs_dot_v1_dot_replication__pb2.GetDurableRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_replication__pb2.GetDurableReply.FromString,
+                _registered_method=True)
 
 
 class ReplicationServicer:
@@ -89,6 +94,13 @@ class ReplicationServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetDurable(self, request, context):
+        """to trim the log while etcd is full
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ReplicationServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -111,6 +123,11 @@ def add_ReplicationServicer_to_server(servicer, server):
                     servicer.Digest,
                     request_deserializer=wormfs_dot_v1_dot_replication__pb2.DigestRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_replication__pb2.DigestReply.SerializeToString,
+            ),
+            'GetDurable': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetDurable,
+                    request_deserializer=wormfs_dot_v1_dot_replication__pb2.GetDurableRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_replication__pb2.GetDurableReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -222,6 +239,33 @@ class Replication:
             '/wormfs.v1.Replication/Digest',
             wormfs_dot_v1_dot_replication__pb2.DigestRequest.SerializeToString,
             wormfs_dot_v1_dot_replication__pb2.DigestReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetDurable(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Replication/GetDurable',
+            wormfs_dot_v1_dot_replication__pb2.GetDurableRequest.SerializeToString,
+            wormfs_dot_v1_dot_replication__pb2.GetDurableReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -1,0 +1,152 @@
+"""Three real nodes whose etcd has a small quota."""
+
+import errno
+import json
+import os
+from contextlib import contextmanager
+
+import pytest
+import yaml
+
+from tests.etcd_members import EtcdMembers
+from tests.etcd_quota import OtherProgram, etcd_with_quota
+from tests.harness import run, run_well, wait_until
+from wormfs.etcd.types import EtcdOptions
+
+pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(400)]
+
+QUOTA_BYTES = 16 << 20
+DATA = os.urandom(60_000)  # so small a file lies in the metadata log
+NODES = (1, 2, 3)
+
+
+@pytest.fixture
+def three(cluster, tmp_path, monkeypatch):
+    """Managed members. `etcd_with_quota(tmp_path / "bin", ...)` changes their quota at the next start."""
+    program = etcd_with_quota(tmp_path / "bin", QUOTA_BYTES)
+    monkeypatch.setenv("PATH", f"{program.parent}:{os.environ['PATH']}")
+    return cluster(nodes=3, policy="2+1", engine="etcd")
+
+
+@contextmanager
+def stopped(cluster):
+    for point in list(cluster.mounts):
+        cluster.unmount(point)
+    for node in NODES:
+        cluster.stop(node)
+    yield
+    cluster.up()
+
+
+def alerts(cluster):
+    done = run("status", "--json", "--cluster", cluster.addresses)
+    return {each["alert"] for each in json.loads(done.stdout)["problems"]} if done.stdout else {"NoMaster"}
+
+
+def logs(cluster, name="log"):
+    return "".join((cluster.folder / f"node-{node}" / name).read_text(encoding="utf-8") for node in NODES)
+
+
+def write(path):
+    """The errno of writing a file durably; 0 for none."""
+    try:
+        with path.open("wb", buffering=0) as file:
+            file.write(DATA)
+            os.fsync(file.fileno())
+    except OSError as error:
+        return error.errno
+    return 0
+
+
+def test_twice_the_quota_of_small_files_raises_no_alarm(three):
+    mount = three.mount()
+    for number in range(600):
+        (mount / str(number)).write_bytes(DATA)
+    mount = three.remount(mount)
+    assert [number for number in range(600) if (mount / str(number)).read_bytes() != DATA] == []
+    assert all(map(three.running, NODES))
+    assert "NOSPACE" not in logs(three, "etcd/etcd.log")
+
+
+@pytest.mark.unsampled
+def test_a_cluster_starts_although_its_own_log_is_longer_than_the_quota(three, tmp_path):
+    """No master can be elected before entries are deleted. One of the replicas lacks them."""
+    with stopped(three):
+        etcd_with_quota(tmp_path / "bin", 1 << 30)
+    mount = three.mount()
+    three.stop(3)
+    for number in range(200):
+        (mount / str(number)).write_bytes(DATA)
+    three.unmount(mount)
+    for node in (1, 2):
+        three.stop(node)
+    etcd_with_quota(tmp_path / "bin", 8 << 20)
+    mount = three.up().mount()
+    assert "NOSPACE" in logs(three, "etcd/etcd.log")
+    assert [number for number in range(200) if (mount / str(number)).read_bytes() != DATA] == []
+    wait_until(lambda: write(mount / "new") == 0, "a file is written", 60)
+    wait_until(lambda: run("metadata", "verify", "--cluster", three.addresses).returncode == 0, "equal", 60)
+    assert all(map(three.running, NODES))
+
+
+@pytest.fixture
+def shared(cluster, tmp_path):
+    """Three nodes on members that an admin runs, and another program that uses these."""
+    (tmp_path / "etcd").mkdir()
+    with EtcdMembers(tmp_path / "etcd", 3, arguments=(f"--quota-backend-bytes={QUOTA_BYTES}",)) as members:
+        made = cluster(nodes=3, policy="2+1", engine="etcd")
+        with stopped(made):
+            for node in NODES:
+                file = made.folder / f"node-{node}" / "node.yaml"
+                config = yaml.safe_load(file.read_text(encoding="utf-8"))
+                config["metadata"] = {"engine": "etcd", "endpoints": list(members.endpoints), "plain": True}
+                file.write_text(yaml.safe_dump(config), encoding="utf-8")
+            for node in (2, 3):
+                (made.disk(node) / "metadata").rename(tmp_path / f"metadata-{node}")
+            run_well("metadata", "migrate", "--node-config", made.folder / "node-1" / "node.yaml")
+        yield made, OtherProgram(EtcdOptions(members.endpoints, timeout_s=20))
+        made.tear_down()
+
+
+@pytest.mark.unsampled
+def test_an_alert_comes_first_then_enospc_and_all_else_goes_on(shared):
+    cluster, other = shared
+    mount = cluster.mount()
+    assert [write(mount / name) for name in ("kept", "removed")] == [0, 0]
+    cluster.wormfs("snapshot create", "monday")
+    while "EtcdSpaceLow" not in alerts(cluster):
+        assert other.store(1 << 20)
+        assert write(mount / "early") == 0
+    while "CannotWrite" not in alerts(cluster):
+        assert other.store(400_000)
+        wait_until(lambda: write(mount / "late") in (0, errno.ENOSPC), "an answer")
+    wait_until(lambda: write(mount / "late") == errno.ENOSPC, "writers get ENOSPC")
+    assert other.store(1 << 20)  # a new master measures anew: stay clear of the threshold
+    with stopped(cluster):
+        pass
+    mount = cluster.mount()
+    wait_until(lambda: write(mount / "late") == errno.ENOSPC, "writers get ENOSPC after a restart")
+    assert (mount / "kept").read_bytes() == DATA
+    (mount / "removed").unlink()
+    cluster.wormfs("snapshot delete", "monday")
+    other.remove_all()
+    wait_until(lambda: write(mount / "new") == 0, "the space is used again", 60)
+    wait_until(lambda: not alerts(cluster) & {"EtcdSpaceLow", "CannotWrite"}, "the alerts end")
+
+
+@pytest.mark.unsampled
+def test_an_alarm_ends_no_node_and_is_disarmed_without_an_admin(shared):
+    cluster, other = shared
+    mount = cluster.mount()
+    assert write(mount / "before") == 0
+    pids = list(map(cluster.pid, NODES))
+    assert not other.store(2 * QUOTA_BYTES)
+    other.remove_all()
+    wait_until(lambda: write(mount / "after") == 0, "a file is written", 60)
+    wait_until(
+        lambda: all(not each.alarms and each.db_size_bytes < QUOTA_BYTES * 0.6 for each in other.status()),
+        "every member is defragmented",
+    )
+    assert list(map(cluster.pid, NODES)) == pids
+    assert all(map(cluster.running, NODES))
+    assert (cluster.remount(mount) / "before").read_bytes() == DATA
