@@ -40,7 +40,7 @@ _ASK_HEALTH = """
 import sys, trio
 from functools import partial
 from pathlib import Path
-from wormfs.etcd.member.queries import is_healthy
+from wormfs.etcd.queries import is_healthy
 from wormfs.etcd.tls import TlsFiles
 from wormfs.security.authority import NODE_DNS_NAME
 own = Path(sys.argv[2])

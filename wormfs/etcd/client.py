@@ -11,10 +11,10 @@ from wormfs.core.errors import (
     StaleError,
     UnavailableError,
 )
+from wormfs.etcd import queries
 from wormfs.etcd import types as etcd_types
 from wormfs.etcd.channel import STATUS, CallFailedError, EtcdEndpoint, EtcdMethod
 from wormfs.etcd.endpoints import EtcdEndpoints
-from wormfs.etcd.member import queries
 from wormfs.etcd.tls import TlsFiles
 from wormfs.etcd.tls_check import tls_problem
 from wormfs.etcd.types import (

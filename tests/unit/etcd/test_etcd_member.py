@@ -30,10 +30,10 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
+from wormfs.etcd import queries as etcd_queries
 from wormfs.etcd.member import begin as etcd_begin
 from wormfs.etcd.member import command as etcd_command
 from wormfs.etcd.member import process as etcd_process
-from wormfs.etcd.member import queries as etcd_queries
 from wormfs.etcd.member.changes import ELECTION_S, MemberState, add_member, member_states, remove_member
 from wormfs.etcd.member.managed import ManagedMember
 from wormfs.etcd.member.process import EtcdProcess

@@ -17,8 +17,8 @@ from wormfs.core.identities import Identity, Kind
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.member.certificate import certify, member_files
 from wormfs.etcd.member.changes import member_states, options_of
-from wormfs.etcd.member.queries import is_healthy
 from wormfs.etcd.member.turns import restart_in_turn
+from wormfs.etcd.queries import is_healthy
 from wormfs.etcd.tls import files_of, note_plain_etcd, plain_mark
 from wormfs.etcd.types import EtcdOptions, put
 from wormfs.security.authority import Authority

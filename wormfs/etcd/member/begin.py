@@ -14,9 +14,9 @@ from pathlib import Path
 import trio
 
 from wormfs.core.errors import ConfigError, DataLossError, UnavailableError
+from wormfs.etcd import queries as etcd_queries
 from wormfs.etcd.member import command as etcd_command
-from wormfs.etcd.member import queries as etcd_queries
-from wormfs.etcd.member.queries import ListedMember
+from wormfs.etcd.queries import ListedMember
 from wormfs.etcd.tls import TlsFiles, files_of
 from wormfs.settings.node import MetadataConfig, peer_address
 

@@ -24,12 +24,12 @@ from pathlib import Path
 import trio
 
 from wormfs.core.errors import ConfigError, DiskError, UnavailableError, WormError
+from wormfs.etcd import queries as etcd_queries
 from wormfs.etcd.member import begin as etcd_begin
 from wormfs.etcd.member import certificate as etcd_certificate
 from wormfs.etcd.member import command as etcd_command
 from wormfs.etcd.member import output as etcd_output
 from wormfs.etcd.member import process as etcd_process
-from wormfs.etcd.member import queries as etcd_queries
 from wormfs.etcd.member.changes import correct_address, promote
 from wormfs.etcd.member.process import EtcdProcess
 from wormfs.etcd.tls import TlsFiles
