@@ -50,7 +50,7 @@ def open_gateway(target: Target) -> Iterator[Gateway]:
 
 
 def _connect(master: cluster_pb2.NodeInfo, timeout_s: float, cluster_id: str) -> GrpcClient:
-    """A connection over the master's unix socket, if it is on this machine: no identity is needed there."""
+    """A connection over the master's unix socket, if it is on this machine; else over its gRPC port."""
     local = [each for each in usable_addresses(master) if each.startswith("unix:")]
     for address in (*local, master.grpc_address):
         client = GrpcClient(address)

@@ -235,6 +235,13 @@ def authorize(principal: Principal, permission: Permission) -> None:
         raise RefusedError(_refusal(principal))
 
 
+def _way_out(principal: Principal) -> str:
+    """For root of a server, whose commands show the identity of a client that the server has, too."""
+    if principal.link is not Link.LOCAL:
+        return ""
+    return "; root of this server can set WORMFS_IDENTITY to the node's folder `security`"
+
+
 def _refusal(principal: Principal) -> str:
     if principal.through is not None:
         its = principal.through.short or principal.through.address
@@ -249,7 +256,8 @@ def _refusal(principal: Principal) -> str:
             return f"{principal.short} was revoked: join the cluster again with a new token"
         if parse_identity(principal.identity).kind is Kind.HOST:
             return f"{principal.short} is a hosted node, and may only keep chunks"
-        return f"{principal.short} may not do this: an administrator can give it more rights"
+        remedy = f"an administrator can give it more rights{_way_out(principal)}"
+        return f"{principal.short} may not do this: {remedy}"
     if principal.user is not None:
         return f"user {principal.user.uid} may not do this: run the command as root"
     return NEEDS_IDENTITY

@@ -1,7 +1,8 @@
 """Who may connect to the servers of a node, and who has.
 
 One port takes plain connections and TLS. The first byte tells them apart, and also marks the links that a
-relay carries (meeting.py). A unix socket is always plain: the kernel says who is at its other end.
+relay carries (meeting.py). On a unix socket the kernel says who is at the other end, unless the client
+shows an identity (local_identity.py).
 """
 
 import contextlib
@@ -16,7 +17,7 @@ import trio
 from wormfs.core.access import NEEDS_IDENTITY, Principal, is_unknown, resolve
 from wormfs.core.errors import InvalidError, NotPermittedError, ProtocolError
 from wormfs.core.rights import AccessTable
-from wormfs.rpc import meeting
+from wormfs.rpc import local_identity, meeting
 from wormfs.rpc.errors_wire import to_reply
 from wormfs.rpc.frames import HEADER_BYTES, KIND_ERROR, pack_frame, parse_header
 from wormfs.rpc.link import LinkSocket
@@ -102,14 +103,14 @@ async def admit(sock: socket.socket, admission: Admission) -> tuple[LinkSocket, 
 
 async def is_local_grpc(sock: socket.socket) -> bool:
     """Whether a program of this machine speaks gRPC on an accepted socket: see relay_grpc. Raises OSError."""
-    return sock.family == socket.AF_UNIX and await _first_byte(sock) == GRPC_FIRST_BYTE
+    return sock.family == socket.AF_UNIX and await _first_byte(sock) in (GRPC_FIRST_BYTE, FIRST_BYTE)
 
 
 async def relay_grpc(sock: socket.socket, admission: Admission) -> None:
     """Connect a program of this machine with the gRPC server until one of them closes. Raises OSError."""
     with sock:
         principal = await trio.to_thread.run_sync(principal_of, sock, abandon_on_cancel=True)
-        await admission.local_callers.relay(sock, principal)
+        await admission.local_callers.relay(sock, principal, secured=await _first_byte(sock) == FIRST_BYTE)
 
 
 async def is_meeting(sock: socket.socket) -> bool:
@@ -137,7 +138,11 @@ async def _greet(sock: socket.socket, admission: Admission) -> tuple[LinkSocket,
             with trio.move_on_after(_GREETING_S), contextlib.suppress(ProtocolError):
                 await _refuse(sock)
             raise PermissionError(errno.EACCES, "it has no identity")
-    return sock, await trio.to_thread.run_sync(principal_of, sock, abandon_on_cancel=True)
+    caller = await trio.to_thread.run_sync(principal_of, sock, abandon_on_cancel=True)
+    if sock.family == socket.AF_UNIX and await _first_byte(sock) == local_identity.FIRST_BYTE[0]:
+        with trio.fail_after(_GREETING_S):
+            return await local_identity.check(sock, caller, credentials, lambda: admission.table)
+    return sock, caller
 
 
 async def _first_byte(sock: socket.socket) -> int:

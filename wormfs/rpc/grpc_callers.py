@@ -1,6 +1,7 @@
 """Who calls the gRPC server: its certificate, socket or port says that, and an API key."""
 
 import urllib.parse
+from dataclasses import replace
 
 import grpc
 
@@ -38,6 +39,8 @@ class GrpcCallers:
         if peer.startswith("unix"):
             stranger = Principal("a local program that goes around the node's socket", link=Link.TLS)
             found = self._admission.local_callers.find(peer) or stranger
+            if identity:
+                found = replace(found, identity=identity, user=None, issued_s=certified_s(context))
         elif identity:
             found = Principal(peer, identity, link=Link.TLS, issued_s=certified_s(context))
         else:

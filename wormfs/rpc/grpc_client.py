@@ -12,6 +12,7 @@ from wormfs.core.errors import DeadlineError, InvalidError, RefusedError, Unavai
 from wormfs.rpc.errors_wire import from_status
 from wormfs.rpc.frames import MESSAGE_MAX_BYTES
 from wormfs.rpc.grpc_tls import CHANNEL_OPTIONS, channel_credentials, explain, speaks_tls
+from wormfs.rpc.local_identity import is_of_other_cluster, must_show
 from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.security.credentials import Credentials, own, why_not_plain
 
@@ -30,7 +31,7 @@ class GrpcClient:
     """
 
     def __init__(self, address: str, credentials: Credentials | None = None, *, api_key: str = "") -> None:
-        """`address`: "host:port", or "unix:/path" of a node on this machine, which asks for no identity.
+        """`address`: "host:port", or "unix:/path" of a node on this machine, which needs no identity.
 
         `credentials`: by default the identity of this process. Without one, the channel is plain. Raises
         RefusedError if it must not be.
@@ -38,13 +39,18 @@ class GrpcClient:
         plain channel over the network, where others could read it.
         """
         self.address = address
-        credentials = None if address.startswith("unix") else credentials or own()
+        credentials = credentials or own()
+        is_local = address.startswith("unix")
+        if is_local and credentials is not None and not _shows(address, credentials):
+            credentials = None
         self._secured = credentials is not None
-        if credentials is None and not address.startswith("unix") and why_not_plain():
+        if credentials is None and not is_local and why_not_plain():
             raise RefusedError(f"{address}: {why_not_plain()}")
         self._metadata = (("authorization", f"Bearer {api_key}"),) if api_key else ()
-        if credentials is None or (credentials.plain_allowed and not speaks_tls(address, credentials)):
-            if api_key and not address.startswith("unix"):
+        if credentials is None or (
+            not is_local and credentials.plain_allowed and not speaks_tls(address, credentials)
+        ):
+            if api_key and not is_local:
                 raise InvalidError(f"{address}: an API key is sent over TLS or a unix socket only")
             self._channel = grpc.insecure_channel(address, options=_OPTIONS)
         else:
@@ -146,6 +152,11 @@ class GrpcClient:
         if isinstance(found, UnavailableError) and not trailing:
             found = type(found)(f"{self.address}: {explain(found.message, secured=self._secured)}")
         raise found from None
+
+
+def _shows(address: str, credentials: Credentials) -> bool:
+    """Whether a channel over a unix socket shows this identity."""
+    return must_show(credentials) and not is_of_other_cluster(address.removeprefix("unix:"), credentials)
 
 
 class _NodesTurn:

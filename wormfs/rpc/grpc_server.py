@@ -111,6 +111,9 @@ async def _serving(
         try:
             with admission.local_callers.listening() as local:
                 server.add_insecure_port(local)
+                if admission.credentials is not None:
+                    secured = admission.local_callers.secured_address
+                    server.add_secure_port(secured, server_credentials(admission.credentials))
                 server.start()
                 yield bound
         finally:

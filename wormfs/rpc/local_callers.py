@@ -2,7 +2,7 @@
 
 grpcio does not say who is at the other end of a unix socket. So the node accepts these connections itself,
 asks the kernel, and passes the bytes on to grpcio's server. It does so from a socket whose name grpcio does
-report, and keeps who uses it.
+report, and keeps who uses it. A program that has an identity speaks TLS, and grpcio checks its certificate.
 """
 
 import os
@@ -19,6 +19,7 @@ GRPC_FIRST_BYTE = b"P"[0]
 """Every gRPC connection without TLS begins with the word PRI."""
 _PIECE_BYTES = 1 << 20
 _PREFIX = "unix-abstract:"
+_SECURED = "-tls"
 
 
 class LocalCallers:
@@ -39,11 +40,16 @@ class LocalCallers:
             if self.server == name:
                 self.server = ""
 
+    @property
+    def secured_address(self) -> str:
+        """Where the gRPC server is to listen for TLS, within `listening`."""
+        return _PREFIX + self.server + _SECURED
+
     def find(self, peer: str) -> Principal | None:
         """Who calls, by grpcio's name of the caller. None: it did not come through `relay`."""
         return self._principals.get(peer.removeprefix(_PREFIX))
 
-    async def relay(self, sock: socket.socket, principal: Principal) -> None:
+    async def relay(self, sock: socket.socket, principal: Principal, *, secured: bool = False) -> None:
         """Connect a program with the gRPC server until one of them closes. Raises OSError."""
         if not self.server:
             raise ConnectionRefusedError("this node serves no gRPC; set grpc_listen in its configuration")
@@ -52,7 +58,7 @@ class LocalCallers:
             inner.bind(f"\0{name}")  # nobody else can have the name meanwhile
             self._principals[name] = principal
             try:
-                inner.connect(f"\0{self.server}")
+                inner.connect(f"\0{self.server}{_SECURED if secured else ''}")
                 sock.setblocking(True)
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(_pass_on, sock, inner)

@@ -15,14 +15,14 @@ import weakref
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 from time import perf_counter
-from typing import Any, Generic
+from typing import Any, Generic, cast
 
 import outcome
 import trio
 from google.protobuf.message import DecodeError, Message
 
 from wormfs.core.errors import DeadlineError, ProtocolError, UnavailableError, WormError
-from wormfs.rpc import hops, hosted_rules, strangers
+from wormfs.rpc import hops, hosted_rules, local_identity, strangers
 from wormfs.rpc.errors_wire import from_reply
 from wormfs.rpc.frames import (
     HELD_BACK,
@@ -43,6 +43,7 @@ from wormfs.rpc.patience import Patience
 from wormfs.rpc.relayed import RelayedAddress, RelayedSocket, dial_relayed, parse_relayed
 from wormfs.rpc.sockets import TcpAddress, UnixAddress, dial, parse_address, reason_of, traffic_of
 from wormfs.rpc.v1 import types_pb2
+from wormfs.security.credentials import own
 
 log = logging.getLogger(__name__)
 _NOW_TIMEOUT_MS = 1000  # the server gives up a request of `call_now` after this time
@@ -119,6 +120,8 @@ class StreamConnection:
     def __init__(self, sock: LinkSocket, address: str, on_push: Callable[[Message], None] | None) -> None:
         self.address = address
         self.is_local = address.startswith("unix:")
+        self.opens_chunk_files = self.is_local and not isinstance(sock, local_identity.LimitedSocket)
+        """Whether this process may go around the node, and read the node's chunk files itself."""
         self.is_relayed = isinstance(sock, RelayedSocket)
         self.closed = trio.Event()
         self.on_push = on_push
@@ -477,7 +480,7 @@ def _absent(address: UnixAddress | TcpAddress | RelayedAddress) -> bool:
 
 _BUSY_TRIES = 5
 _plain: weakref.WeakKeyDictionary[StreamConnection, int] = weakref.WeakKeyDictionary()
-"""Connections of this process over TCP without TLS; how often each was too busy to be closed."""
+"""Connections of this process that show no identity; how often each was too busy to be closed."""
 
 
 def renew_plain_connections() -> None:
@@ -485,11 +488,26 @@ def renew_plain_connections() -> None:
 
     Those with calls under way are left for the next time, but not for ever.
     """
+    credentials = own()
     for connection, tries in list(_plain.items()):
+        if connection.is_local and (credentials is None or not local_identity.must_show(credentials)):
+            continue
         if connection.busy and tries < _BUSY_TRIES:
             _plain[connection] = tries + 1
         else:
             connection.close()
+
+
+async def _dial(
+    address: UnixAddress | TcpAddress | RelayedAddress, tls: ssl.SSLContext | None, *, as_root: bool
+) -> LinkSocket:
+    if isinstance(address, RelayedAddress):
+        return await dial_relayed(address, tls)
+    sock = await dial(address, tls, as_root=as_root)
+    credentials = own() if tls is None and isinstance(address, UnixAddress) else None
+    if credentials is not None and local_identity.must_show(credentials):
+        return await local_identity.show(cast("socket.socket", sock), credentials)
+    return sock
 
 
 async def connect(
@@ -517,17 +535,14 @@ async def connect(
         share_s = max(deadline - trio.current_time(), 0) / left
         try:
             with trio.fail_after(share_s):
-                if isinstance(address, RelayedAddress):
-                    sock = await dial_relayed(address, tls)
-                else:
-                    sock = await dial(address, tls, as_root=as_root)
+                sock = await _dial(address, tls, as_root=as_root)
         except trio.TooSlowError:
             reasons.append(f"{text}: no connection within {share_s:.1f} s")
         except OSError as error:
             reasons.append(f"{text}: {reason_of(error)}")
         else:
             connection = _kind(address, tls)(sock, text, on_push)
-            if isinstance(address, TcpAddress) and isinstance(sock, socket.socket):
+            if isinstance(sock, socket.socket) and (isinstance(address, TcpAddress) or own() is None):
                 _plain[connection] = 0
             await nursery.start(connection.run)
             return connection

@@ -20,13 +20,14 @@ def make_machine(
     valid: datetime.timedelta = DAY,
     *,
     trusted: Authority | None = None,
+    cluster: str = CLUSTER,
 ) -> Credentials:
     """The identity of a machine of CLUSTER, in a folder below `folder`.
 
     `trusted`: the authority that it trusts, if it is not the one that certifies it.
     """
     key, now = new_key(), datetime.datetime.now(datetime.UTC)
-    certificate = authority.issue(signing_request(key), Identity(CLUSTER, kind, name), now, valid=valid)
+    certificate = authority.issue(signing_request(key), Identity(cluster, kind, name), now, valid=valid)
     save_identity(
         folder / name,
         trusted_pem=(trusted or authority).certificate_pem,

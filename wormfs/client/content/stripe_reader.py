@@ -58,7 +58,7 @@ class StripeReader:
         if self._local is None or len(out) != stripe.chunk_length_bytes:
             return False
         link = peers.connection_of_disk(disk)
-        if link is None or not link.is_local:
+        if link is None or not link.opens_chunk_files:
             return False
         key = ChunkKey(stripe.file or inode, stripe.stripe_id, chunk)
         with trio.move_on_after(self._options.chunk_read_s):

@@ -132,7 +132,7 @@ class QuickReading:
             link = peers.connection_of_disk(disk)
             if link is None or not self._backoff.allows():
                 return None
-            if self._local is not None and link.is_local:
+            if self._local is not None and link.opens_chunk_files:
                 data = self._local.read(peers.disk_paths[disk], peers.cluster_id, inode, stripe, chunk, block)
             data = data or get_block_now(link, inode, stripe, chunk, within - low, block_bytes, PATIENCE_MS)
             if data is None or others_wait():
