@@ -44,8 +44,29 @@ def decide_add_account(view: StateView, account: Account, rights: Rights) -> Dec
 
 def decide_set_password(view: StateView, name: str, password_hash: str) -> Decision:
     """Give an account another password. Whoever knew the old one is logged out. Raises NotFoundError."""
-    changed = existing_account(view, name)._replace(password_hash=password_hash)
+    changed = existing_account(view, name).with_new_mark()._replace(password_hash=password_hash)
     return Decision((AccountSet(changed), *_ended(view.accounts.logins(name))))
+
+
+def decide_set_rights(view: StateView, rights: Rights) -> Decision:
+    """Replace the rights of an identity. An account that may lose files by that loses its sharing links.
+
+    Links are not stored. Without a new mark they would work again when the access comes back.
+    """
+    before = view.access.table.rights.get(rights.identity)
+    kind, _, name = rights.identity.partition("/")
+    account = view.accounts.get(name) if kind == Kind.USER else None
+    if account is None or before is None or _keeps_files(before, rights):
+        return Decision((RightsSet(rights),))
+    return Decision((RightsSet(rights), AccountSet(account.with_new_mark())))
+
+
+def _keeps_files(before: Rights, after: Rights) -> bool:
+    """Whether an account can still read, at the same paths, all that it could read."""
+    if (before.all_files, before.user) != (after.all_files, after.user):
+        return False
+    kept = {grant._replace(read_only=True) for grant in after.shares}
+    return after.all_files or all(grant._replace(read_only=True) in kept for grant in before.shares)
 
 
 def decide_remove_account(view: StateView, name: str) -> Decision:

@@ -23,7 +23,7 @@ class Account(NamedTuple):
     password_hash: str
     """Of argon2. Empty: nobody can log in, and only API keys can be used."""
     made_ns: int
-    """Nanoseconds since 1970 UTC."""
+    """Nanoseconds since 1970 UTC, plus one for each `with_new_mark`."""
 
     @property
     def identity(self) -> str:
@@ -32,8 +32,18 @@ class Account(NamedTuple):
 
     @property
     def mark(self) -> str:
-        """Changes with the password. It does not help to guess one, because the hash's salt stays unknown."""
+        """Sharing links carry it, and end when it changes.
+
+        It does not help to guess the password, because the hash's salt stays unknown.
+        """
         return hash_secret(f"{self.made_ns} {self.password_hash}")[:16]
+
+    def with_new_mark(self) -> "Account":
+        """The account with a mark that it never had before.
+
+        The count lies in `made_ns`, so that every release stores it, and computes the same mark.
+        """
+        return self._replace(made_ns=self.made_ns + 1)
 
 
 class Login(NamedTuple):

@@ -5,8 +5,9 @@ An identity that may use all files never gets here: `Principal.grants` is None t
 
 from collections.abc import Iterable, Mapping
 
+from wormfs.core.account_changes import decide_set_rights
 from wormfs.core.errors import InvalidError, ReadOnlyShareError, RefusedError, StaleError, UnavailableError
-from wormfs.core.events import Event, RightsSet
+from wormfs.core.events import Event
 from wormfs.core.records import Share
 from wormfs.core.rights import Rights, Role, ShareGrant
 from wormfs.core.shares import share_named, share_of
@@ -93,7 +94,8 @@ def decide_grant(view: StateView, identity: str, grant: ShareGrant, *, only: boo
         raise InvalidError(f"{identity} may use all files: --only takes that away, and leaves it this share")
     others = [each for each in rights.shares if each.share != grant.share]
     role = Role.NONE if rights.all_files and rights.role is Role.VIEWER else rights.role
-    return _set(rights._replace(role=role, all_files=False, shares=tuple(sorted([*others, grant]))), rights)
+    shares = tuple(sorted([*others, grant]))
+    return _set(view, rights._replace(role=role, all_files=False, shares=shares), rights)
 
 
 def decide_revoke(view: StateView, identity: str, share: Share) -> Decision:
@@ -103,15 +105,16 @@ def decide_revoke(view: StateView, identity: str, share: Share) -> Decision:
         raise InvalidError(f"{identity} may use all files: bind it to a share, or revoke the identity")
     if share.number not in [each.share for each in rights.shares]:
         raise InvalidError(f"{identity} has no access to the share {share.name}")
-    return _set(_without(rights, share), rights)
+    return _set(view, _without(rights, share), rights)
 
 
 def revoked_with(view: StateView, share: Share) -> tuple[Event, ...]:
     """What else to log when a share is removed: no identity may use it any more."""
     return tuple(
-        RightsSet(_without(rights, share))
+        event
         for rights in view.access.table.rights.values()
         if share.number in [each.share for each in rights.shares]
+        for event in decide_set_rights(view, _without(rights, share)).events
     )
 
 
@@ -119,5 +122,5 @@ def _without(rights: Rights, share: Share) -> Rights:
     return rights._replace(shares=tuple([each for each in rights.shares if each.share != share.number]))
 
 
-def _set(rights: Rights, before: Rights) -> Decision:
-    return Decision((RightsSet(rights),) if rights != before else ())
+def _set(view: StateView, rights: Rights, before: Rights) -> Decision:
+    return decide_set_rights(view, rights) if rights != before else Decision(())

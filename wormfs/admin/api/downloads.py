@@ -74,7 +74,7 @@ async def download(
 
 @router.post("/links", status_code=201)
 async def create_link(body: NewLink, request: Request, caller: Caller, services: Parts) -> SharingLink:
-    """Make a sharing link. It ends early when the file is moved or replaced, or its maker loses access."""
+    """Make a sharing link. It needs the file at its path, and ends for good when its maker loses a share."""
     person = await caller.admit(Permission.READ, "make a sharing link")
     async with services.places.at(person, body.path) as place:
         inode = (await place.attributes()).inode

@@ -17,7 +17,7 @@ class Link(NamedTuple):
 
     maker: str
     mark: str
-    """Of the maker's account: the link ends with the password."""
+    """Of the maker's account: the link ends with the password, or with access to files."""
     path: str
     inode: int
     """Another file at the same path is not shared."""

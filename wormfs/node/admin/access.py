@@ -3,9 +3,9 @@
 import trio
 
 from wormfs.core.access import Permission, Principal
-from wormfs.core.account_changes import check_known
+from wormfs.core.account_changes import check_known, decide_set_rights
 from wormfs.core.errors import InvalidError, NotFoundError
-from wormfs.core.events import AccessEnforced, RightsSet
+from wormfs.core.events import AccessEnforced
 from wormfs.core.identities import Kind, parse_short
 from wormfs.core.rights import Rights, Role
 from wormfs.core.state import Decision
@@ -167,12 +167,17 @@ def _rights_of(cluster: Cluster, identity: str) -> Rights:
 
 
 async def _set(cluster: Cluster, rights: Rights) -> pb.Rights:
-    await _change_access(cluster, RightsSet(rights))
+    cluster.machine.change(lambda state: decide_set_rights(state, rights))
+    await _settled(cluster)
     return _shown(cluster, rights)
 
 
-async def _change_access(cluster: Cluster, event: RightsSet | AccessEnforced) -> None:
-    """Change the access table. It counts here at once, and on the other nodes within two seconds."""
+async def _change_access(cluster: Cluster, event: AccessEnforced) -> None:
     cluster.machine.change(lambda _: Decision((event,)))
+    await _settled(cluster)
+
+
+async def _settled(cluster: Cluster) -> None:
+    """After a change of the access table: it counts here now, and on the other nodes within two seconds."""
     await cluster.machine.log.wait_durable(cluster.machine.sequence)
     cluster.access.take(cluster.machine.cluster.access)
