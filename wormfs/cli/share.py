@@ -61,7 +61,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         type=_owner,
         metavar="UID:GID",
         default=(None, None),
-        help="this user owns everything in the share, as the machine sees it, and all that it makes there",
+        help="the owner of new files; a machine sees it on all files of the share, and a user acts as it",
     )
     grant.add_argument(
         "--only", action="store_true", help="bind a machine to its shares that may use all files so far"

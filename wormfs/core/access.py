@@ -46,6 +46,7 @@ class Permission(Flag):
 
 EVERYTHING = ~Permission(0)
 _NOTHING = Permission(0)
+_NO_GROUP = 65534
 _FILES = Permission.READ | Permission.WRITE | Permission.MOUNT
 _OF_ORDINARY_USERS = (
     Permission.CONNECT | Permission.READ | Permission.WRITE | Permission.VIEW | Permission.ENROLL
@@ -123,6 +124,29 @@ class Principal:
         """Of a user, also behind an API key: `user/anna`. Empty for a machine."""
         kind, _, name = self.short.partition("/")
         return f"{kind}/{name.partition('/')[0]}" if kind == Kind.USER else ""
+
+    @property
+    def sees_all_paths(self) -> bool:
+        """See the function of this name."""
+        return sees_all_paths(self.permissions, self.user, all_files=self.grants is None)
+
+
+def sees_all_paths(permissions: Permission, user: User | None, *, all_files: bool) -> bool:
+    """Whether replies may name any path: to root of all files, and to administrators, who could become it."""
+    is_root = all_files and Permission.READ in permissions and (user is None or user.is_root)
+    return is_root or Permission.ADMINISTER in permissions
+
+
+def user_with(user: User | None, grant: ShareGrant) -> User | None:
+    """Whom an account acts as in a share: the owner that its grant names, else its own user. None: root.
+
+    Modes and owners of files count for this user. A machine with such a grant sees the owner on every file
+    instead, because its own kernel checks its users.
+    """
+    if grant.uid is None:
+        return user
+    gid = grant.gid if grant.gid is not None else user.gid if user is not None else _NO_GROUP
+    return User(grant.uid, gid, frozenset((gid,)))
 
 
 def resolve(principal: Principal, table: AccessTable) -> Principal:
@@ -226,7 +250,14 @@ def _identified(principal: Principal, identity: Identity, table: AccessTable) ->
     if key is not None and key.read_only:
         permissions &= ~Permission.WRITE
     grants = None if rights.all_files else {grant.share: grant for grant in rights.shares}
-    return replace(principal, user=rights.user, permissions=permissions, grants=grants)
+    return replace(principal, user=_user_of(identity, rights), permissions=permissions, grants=grants)
+
+
+def _user_of(identity: Identity, rights: Rights) -> User | None:
+    """An account with several shares chooses one with each request, and calls `user_with` then."""
+    if identity.kind is Kind.USER and not rights.all_files and len(rights.shares) == 1:
+        return user_with(rights.user, rights.shares[0])
+    return rights.user
 
 
 def authorize(principal: Principal, permission: Permission) -> None:

@@ -18,7 +18,9 @@ from wormfs.admin.visitors import OwnNode, Person
 from wormfs.client.filesystem import FileSystem, Handle
 from wormfs.client.user_filesystem import Reached, UserFileSystem
 from wormfs.core import errors
+from wormfs.core.access import user_with
 from wormfs.core.limits import LISTING_PAGE_DEFAULT, NAME_MAX_BYTES
+from wormfs.core.permissions import User
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1.shares_pb2 import ListSharesRequest
 from wormfs.rpc.v1.types_pb2 import Attributes
@@ -140,12 +142,19 @@ class Places:
         """The place of a path. Errors of the block name `about`, or else the path. Raises WormError."""
         try:
             share, names = await self.divide(person, path)
+            user = self._user_in(person, share)
             async with self._sessions.use(person, share) as filesystem:
-                user = person.rights.user
                 checked = filesystem if user is None else UserFileSystem(filesystem, user, Reached())
                 yield Place(person, checked, filesystem, names)
         except _ABOUT_INODES as error:
             raise type(error)(f"{about or path}: {os.strerror(error.errno).lower()}") from None
+
+    def _user_in(self, person: Person, share: str) -> User | None:
+        """Whom the person acts as in a share that `divide` has just found; empty: among all files."""
+        if not share:
+            return person.rights.user
+        grant = next(each for each in person.rights.shares if self._names.get(each.share) == share.encode())
+        return user_with(person.rights.user, grant)
 
     async def divide(self, person: Person, path: str) -> tuple[str, tuple[bytes, ...]]:
         """The share that a path begins with, if any, and the other names. Raises AccessDeniedError."""

@@ -189,6 +189,8 @@ class ShareGate:
         if share is None:
             return None
         grant = ShareGrant(share.number) if principal.grants is None else principal.grants[share.number]
+        if principal.account:  # it acts as the grant's owner, so it must see the real owners
+            grant = grant._replace(uid=None, gid=None)
         return metadata_pb2.MountedShare(
             name=share.name, root=share.inode, read_only=grant.read_only, uid=grant.uid, gid=grant.gid
         )
