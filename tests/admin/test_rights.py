@@ -1,11 +1,17 @@
 """Nobody gets more over HTTP than an administrator gave: limited keys, grants, paths and sharing links."""
 
+import json
 import re
 
 import pytest
 
 from tests.admin.test_door import BODIES, OPEN, VALUES
-from tests.admin_site import mkdir, names, ok, put
+from tests.admin_site import get, mkdir, names, next_event, ok, put, refused
+from tests.security.test_accounts import read
+from wormfs.cli.dev_layout import DevFolder
+from wormfs.core.errors import AccessDeniedError
+from wormfs.rpc import methods as m
+from wormfs.rpc.grpc_client import GrpcClient
 
 pytestmark = pytest.mark.cluster
 
@@ -58,3 +64,87 @@ def test_no_directory_takes_the_place_of_the_snapshots(site):
     program = site.client(site.new_key("admin/forger", share="mine"))
     assert program.post("/files/mkdir", json={"path": "/mine/.snapshots"}).status_code in (400, 409)
     assert ".snapshots" not in names(site.admin, "/mine-dir")
+
+
+def grant(site, name, share="mine", **access):
+    ok(site.admin.post(f"/shares/{share}/grants", json={"user": {"identity": f"user/{name}", **access}}))
+
+
+def as_root(site, method, **fields):
+    with GrpcClient(DevFolder(site.cluster.folder).node(1).addresses().streams) as client:
+        return client.call(method, method.request(**fields), timeout_s=60)
+
+
+def chmod(site, path, mode):
+    inode = as_root(site, m.FILESYSTEM_RESOLVE, path=path).attributes.inode
+    as_root(site, m.FILESYSTEM_SET_ATTR, inode=inode, mode=mode)
+
+
+@pytest.mark.usefixtures("shares")
+@pytest.mark.parametrize("others", [(), ("theirs",)])
+def test_a_grant_with_an_owner_has_the_rights_of_that_owner(site, others):
+    name = f"mapped{len(others)}"
+    mapped = site.new_user(name)
+    for share in others:
+        grant(site, name, share)
+    grant(site, name, uid=4321, gid=4321)
+    ok(put(site.admin, "/mine-dir/private", b"secret", overwrite=True))
+    chmod(site, b"/mine-dir/private", 0o600)
+    chmod(site, b"/mine-dir", 0o1777)
+    refused(get(mapped, "/mine/private"), 403)
+    refused(mapped.post("/links", json={"path": "/mine/private"}), 403)
+    refused(mapped.delete("/files", params={"path": "/mine/private"}), 403)
+    assert ok(get(mapped, "/mine/file")) == b"x"
+    made = ok(put(mapped, f"/mine/{name}"))
+    assert (made["uid"], made["gid"]) == (4321, 4321)
+    for share in others:  # no owner there: as root
+        ok(put(mapped, f"/{share}/{name}"))
+    address = DevFolder(site.cluster.folder).node(1).addresses().streams
+    with GrpcClient(address, api_key=site.new_key(f"{name}/grpc", share="mine")) as client:
+        assert read(client, b"/file") == b"x"
+        with pytest.raises(AccessDeniedError):
+            read(client, b"/private")
+
+
+@pytest.mark.usefixtures("shares")
+def test_a_link_that_ended_with_its_makers_access_stays_ended(site):
+    def link(client, path):
+        url = ok(client.post("/links", json={"path": path}))["url"]
+        assert ok(site.stranger.get(url)) == b"x"
+        return url
+
+    sender = site.new_user("sender")
+    grant(site, "sender")
+    url = link(sender, "/mine/file")
+    grant(site, "sender", "theirs")
+    grant(site, "sender", read_only=True)
+    assert ok(site.stranger.get(url)) == b"x"  # the maker could read the file all the time
+    ok(site.admin.delete("/shares/mine/grants/user/sender"))
+    grant(site, "sender")
+    refused(site.stranger.get(url), 404)
+    link(sender, "/mine/file")
+
+    url = link(site.new_user("whole", uid=0), "/mine-dir/file")
+    for all_files in (False, True):
+        ok(site.admin.patch("/rights/user/whole", json={"all_files": all_files}))
+    refused(site.stranger.get(url), 404)
+
+
+@pytest.mark.usefixtures("shares")
+def test_the_status_and_its_events_name_no_path_outside_the_callers_share(site):
+    viewer = site.new_user("bound-viewer", "viewer")
+    grant(site, "bound-viewer")
+    ok(site.admin.put("/quotas", json={"path": "/theirs-dir", "files_max": 100}))
+    with site.events(viewer) as reader, site.events(site.admin) as everything:
+        next_event(reader, "state")
+        next_event(everything, "state")
+        ok(site.admin.post("/jobs/scrub", json={"path": "/theirs-dir"}))
+        for each, path in ((reader, "(hidden)"), (everything, "/theirs-dir")):
+            assert next_event(each, "jobs", bool)["data"][0]["job"]["path"] == path
+    with site.events(viewer) as reader:
+        assert next_event(reader, "state")["data"]["jobs"][0]["job"]["path"] == "(hidden)"
+    for route in ("/status", "/jobs", "/quotas", "/shares"):
+        assert "theirs-dir" in json.dumps(ok(site.admin.get(route))), route
+    for route in ("/status", "/quotas", "/shares", "/alerts", "/activity"):
+        assert "theirs-dir" not in json.dumps(ok(viewer.get(route))), route
+    assert "mine-dir" in json.dumps(ok(viewer.get("/shares")))

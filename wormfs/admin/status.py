@@ -10,6 +10,7 @@ from wormfs.cli.status import ask_status, raw_space
 from wormfs.cli.status_text import survival_text
 from wormfs.core.errors import WormError
 from wormfs.rpc import methods as m
+from wormfs.rpc.hidden_paths import hide_in_jobs
 from wormfs.rpc.v1 import cluster_pb2
 
 _ASK_S = 7.0
@@ -25,12 +26,24 @@ Status = create_model(
 )
 
 
-async def cluster_status(node: OwnNode) -> dict[str, Any]:
-    """A Status. Raises UnavailableError when the node knows nothing about its cluster."""
+async def cluster_status(node: OwnNode, *, with_paths: bool = True) -> dict[str, Any]:
+    """A Status. Raises as `status_reply`."""
+    reply = await status_reply(node)
+    if not with_paths:
+        hide_in_jobs(reply.jobs, lambda _: False)
+    return status_json(reply)
+
+
+async def status_reply(node: OwnNode) -> cluster_pb2.StatusReply:
+    """With all paths. Raises UnavailableError when the node knows nothing about its cluster."""
     try:
-        reply = await node.call(m.CLUSTER_GET_STATUS, cluster_pb2.GetStatusRequest(), _ASK_S)
+        return await node.call(m.CLUSTER_GET_STATUS, cluster_pb2.GetStatusRequest(), _ASK_S)
     except WormError:  # the search explains why there is no master
-        reply = await ask_status(node.addresses, _SEARCH_S)
+        return await ask_status(node.addresses, _SEARCH_S)
+
+
+def status_json(reply: cluster_pb2.StatusReply) -> dict[str, Any]:
+    """The Status of a reply."""
     total_bytes, free_bytes = raw_space(reply)
     survives = survival_text(reply) if reply.HasField("survival") else ""
     return to_json(reply) | {

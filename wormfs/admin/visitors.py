@@ -9,7 +9,7 @@ import trio
 
 from wormfs.client.master.peers import Peer
 from wormfs.client.master.search import addresses_of_master
-from wormfs.core.access import Permission
+from wormfs.core.access import Permission, sees_all_paths
 from wormfs.core.errors import NotPermittedError, UnavailableError, WormError
 from wormfs.core.rights import Rights
 from wormfs.rpc import methods as m
@@ -59,6 +59,11 @@ class Person:
     def account(self) -> str:
         """`anna`, also with an API key."""
         return self.name.partition("/")[0]
+
+    @property
+    def sees_all_paths(self) -> bool:
+        """Whether the person may get what the node told this process, with all its paths."""
+        return sees_all_paths(self.permissions, self.rights.user, all_files=self.rights.all_files)
 
 
 @dataclass(frozen=True, slots=True, repr=False)

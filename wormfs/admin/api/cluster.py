@@ -46,8 +46,8 @@ class AuditRecords(BaseModel):
 @router.get("/status", tags=["cluster"], response_model=Status)
 async def get_status(caller: Caller) -> Any:
     """Whether the data is safe, what is wrong and what to do, as `wormfs status`."""
-    await caller.admit(Permission.VIEW, m.CLUSTER_GET_STATUS.short_name)
-    return await cluster_status(caller.node)
+    person = await caller.admit(Permission.VIEW, m.CLUSTER_GET_STATUS.short_name)
+    return await cluster_status(caller.node, with_paths=person.sees_all_paths)
 
 
 @router.get("/nodes", tags=["cluster"], response_model=list[_NODE])

@@ -7,7 +7,7 @@ from fastapi import APIRouter, WebSocket, WebSocketDisconnect
 from pydantic import ValidationError
 
 from wormfs.admin.api.callers import Caller, Parts
-from wormfs.admin.live.cluster_watch import VIEWERS
+from wormfs.admin.live.cluster_watch import audiences_of
 from wormfs.admin.live.folder_watch import Watched
 from wormfs.admin.live.journal import event_text
 from wormfs.admin.models import Count, Input, Text
@@ -51,7 +51,7 @@ class _Reader:
         self._person = person
         self._services = services
         self._journal = services.journal
-        self._views = Permission.VIEW in person.permissions
+        self._audiences = audiences_of(person)
         self._watched: Watched | None = None
         self._number = self._journal.last  # of the last event that was sent or skipped
         self._sending = trio.CancelScope()
@@ -71,7 +71,7 @@ class _Reader:
             self._number = since
             if not journal.has_all_after(since):
                 self._number = journal.last
-                state = self._services.cluster_watch.state if self._views else {}
+                state = self._services.cluster_watch.state_for(self._person)
                 await self._socket.send_text(event_text(self._number, "state", state))
             if watch is not None:
                 await self._watch(watch)
@@ -88,7 +88,7 @@ class _Reader:
                     continue
                 audience, text = journal.after(self._number)
                 self._number += 1
-                if audience in (self._person, self._watched) or (audience == VIEWERS and self._views):
+                if audience in (self._person, self._watched, *self._audiences):
                     return text
         return event_text(self._number, "heartbeat", None)
 
@@ -108,7 +108,7 @@ class _Reader:
     async def _keep_sources(self) -> None:
         if self._watched is not None:
             await self._services.folder_watches.keep_watching(self._watched)
-        if self._views:
+        if self._audiences:
             await self._services.cluster_watch.keep_fresh()
 
     async def _supervise(self, nursery: trio.Nursery) -> None:

@@ -9,33 +9,49 @@ import trio
 from wormfs.admin.http.problems import details_of
 from wormfs.admin.live.journal import Journal
 from wormfs.admin.models import to_json
-from wormfs.admin.status import cluster_status
-from wormfs.admin.visitors import OwnNode
+from wormfs.admin.status import status_json, status_reply
+from wormfs.admin.visitors import OwnNode, Person
+from wormfs.core.access import Permission
 from wormfs.core.errors import WormError
 from wormfs.rpc import methods as m
+from wormfs.rpc.hidden_paths import hide_in_jobs
 from wormfs.rpc.v1.monitoring_pb2 import ListAlertsRequest
 
 VIEWERS = "viewers"
-"""The audience of these events."""
+"""The audience of most events."""
+_WITH_PATHS, _WITHOUT_PATHS = "viewers of all paths", "other viewers"
+"""The audiences of the topic `jobs`."""
 _WANTED_S = 5.0
 _ALERTS_S = 0.2
 _TOPICS = ("status", "nodes", "disks", "repair", "jobs", "alerts", "problem")
+
+
+def audiences_of(person: Person) -> tuple[str, ...]:
+    """The audiences of events about the cluster that a person belongs to."""
+    if Permission.VIEW not in person.permissions:
+        return ()
+    return VIEWERS, _WITH_PATHS if person.sees_all_paths else _WITHOUT_PATHS
 
 
 class ClusterWatch:
     """The cluster gets the same few requests, however many readers there are."""
 
     def __init__(self, node: OwnNode, journal: Journal, nursery: trio.Nursery) -> None:
-        self.state: dict[str, Any] = dict.fromkeys(_TOPICS)
-        """The data of the newest event of each topic; None: not known yet."""
+        self._newest: dict[tuple[str, str], Any] = {}  # by audience and topic
         self._node = node
         self._journal = journal
         self._nursery = nursery
         self._until_s = 0.0
         self._looked: dict[object, trio.Event] = {}  # of each loop that runs
 
+    def state_for(self, person: Person) -> dict[str, Any]:
+        """The data of the newest event of each topic, if the person is a viewer; None: not known yet."""
+        audiences = audiences_of(person)
+        known = {topic: data for (audience, topic), data in self._newest.items() if audience in audiences}
+        return dict.fromkeys(_TOPICS) | known if audiences else {}
+
     async def keep_fresh(self) -> None:
-        """Keep `state` fresh for some seconds. Returns when it is; alerts may come a moment later."""
+        """Keep the state fresh for some seconds. Returns when it is; alerts may come a moment later."""
         self._until_s = trio.current_time() + _WANTED_S
         status, alerts = self._running(self._look_at_status), self._running(self._look_at_alerts)
         await status.wait()
@@ -57,14 +73,17 @@ class ClusterWatch:
 
     async def _look_at_status(self) -> None:
         try:
-            status = await cluster_status(self._node)
+            reply = await status_reply(self._node)
         except WormError as error:
             self._set("problem", details_of(error).model_dump())
             return
+        status = status_json(reply)
         self._set("nodes", status["map"].pop("nodes"))
         self._set("disks", status["map"].pop("disks"))
         self._set("repair", status.pop("repair"))
-        self._set("jobs", status.pop("jobs"))
+        self._set("jobs", status.pop("jobs"), _WITH_PATHS)
+        hide_in_jobs(reply.jobs, lambda _: False)
+        self._set("jobs", [to_json(each) for each in reply.jobs], _WITHOUT_PATHS)
         self._set("status", status)
         self._set("problem", None)
 
@@ -73,7 +92,7 @@ class ClusterWatch:
             reply = await self._node.call(m.MONITORING_LIST_ALERTS, ListAlertsRequest())
             self._set("alerts", to_json(reply))
 
-    def _set(self, topic: str, data: object) -> None:
-        if self.state[topic] != data:
-            self.state[topic] = data
-            self._journal.add(VIEWERS, topic, data)
+    def _set(self, topic: str, data: object, audience: str = VIEWERS) -> None:
+        if self._newest.get((audience, topic)) != data:
+            self._newest[audience, topic] = data
+            self._journal.add(audience, topic, data)

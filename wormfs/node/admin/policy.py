@@ -11,6 +11,7 @@ from wormfs.metadata.state.convert import policy_message, policy_record
 from wormfs.metadata.state.policy_places import PolicyPlace, policy_at, policy_places
 from wormfs.node.admin.files import check_all_files, resolve
 from wormfs.node.admin.operations import Cluster, operation
+from wormfs.node.admin.paths import check_path, path_filter
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import types_pb2
@@ -25,7 +26,7 @@ async def get_policy(
     if not request.path:
         return policy_message(cluster.machine.cluster.policy)
     check_all_files(principal)
-    return policy_message((await _place_at(cluster, request.path)).policy)
+    return policy_message((await _place_at(cluster, principal, request.path)).policy)
 
 
 @operation(m.CLUSTER_SET_POLICY, Permission.ADMINISTER)
@@ -79,10 +80,11 @@ async def list_policies(
     """
     check_all_files(principal)
     if request.path:
-        places = [await _place_at(cluster, request.path)]
+        places = [await _place_at(cluster, principal, request.path)]
     else:
         await cluster.master.admit()
-        places = cluster.machine.read(policy_places)
+        may_name = path_filter(cluster.machine, principal)
+        places = [each for each in cluster.machine.read(policy_places) if may_name(each.path)]
     disks = cluster.nodes.views()
     reply = pb.ListPoliciesReply()
     for place in places:
@@ -94,8 +96,9 @@ async def list_policies(
     return reply
 
 
-async def _place_at(cluster: Cluster, path: bytes) -> PolicyPlace:
+async def _place_at(cluster: Cluster, principal: Principal, path: bytes) -> PolicyPlace:
     await cluster.master.admit_to_names()
+    check_path(cluster.machine, principal, path)
     inode = resolve(cluster.machine, path)
     place = cluster.machine.read(lambda state: policy_at(state, inode))
     return place if place.path else place._replace(path=path)

@@ -12,9 +12,11 @@ from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import resolve
 from wormfs.node.admin.operations import Cluster, operation
+from wormfs.node.admin.paths import path_filter
 from wormfs.node.master.figures import used_now
 from wormfs.node.master.unsaved import UnsavedFile
 from wormfs.rpc import methods as m
+from wormfs.rpc.hidden_paths import HIDDEN
 from wormfs.rpc.v1 import quotas_pb2 as pb
 
 
@@ -38,7 +40,7 @@ async def set_quota(cluster: Cluster, _: Principal, request: pb.SetQuotaRequest)
 
 
 @operation(m.QUOTAS_LIST_QUOTAS, Permission.VIEW)
-async def list_quotas(cluster: Cluster, _: Principal, __: pb.ListQuotasRequest) -> pb.ListQuotasReply:
+async def list_quotas(cluster: Cluster, principal: Principal, _: pb.ListQuotasRequest) -> pb.ListQuotasReply:
     """All quotas. Raises UnavailableError."""
     await cluster.master.admit()
     files = await cluster.master.figures.unsaved_files()
@@ -47,7 +49,10 @@ async def list_quotas(cluster: Cluster, _: Principal, __: pb.ListQuotasRequest) 
         subjects = [each for each in state.quotas.all if each < 0 or existing_inode(state, each).nlink]
         return [_report(state, each, files) for each in subjects]
 
-    found = cluster.machine.read(reports)
+    found, may_name = cluster.machine.read(reports), path_filter(cluster.machine, principal)
+    for each in found:
+        if not may_name(each.path):
+            each.path = HIDDEN
     found.sort(key=lambda each: (not each.path, each.path, each.uid))
     return pb.ListQuotasReply(quotas=found)
 

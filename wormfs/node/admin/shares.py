@@ -18,8 +18,10 @@ from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import resolve
 from wormfs.node.admin.operations import Cluster, operation
+from wormfs.node.admin.paths import path_filter
 from wormfs.node.admin.storage_credits import bookkeeper_of
 from wormfs.rpc import methods as m
+from wormfs.rpc.hidden_paths import HIDDEN, HIDDEN_LINE
 from wormfs.rpc.v1 import shares_pb2 as pb
 from wormfs.rpc.v1 import types_pb2
 
@@ -61,11 +63,16 @@ async def create_share(cluster: Cluster, _: Principal, request: pb.CreateShareRe
 
 
 @operation(m.CLUSTER_LIST_SHARES, Permission.VIEW)
-async def list_shares(cluster: Cluster, _: Principal, __: pb.ListSharesRequest) -> pb.ListSharesReply:
+async def list_shares(cluster: Cluster, principal: Principal, _: pb.ListSharesRequest) -> pb.ListSharesReply:
     """All shares, by number."""
     await cluster.master.admit()
-    problem = cluster.share_marker.problem
+    problem, may_name = cluster.share_marker.problem, path_filter(cluster.machine, principal)
+    if problem and not principal.sees_all_paths:
+        problem = HIDDEN_LINE
     shares = cluster.machine.read(lambda state: _messages(state, state.shares.all.values(), problem))
+    for share in shares:
+        if not may_name(share.path):
+            share.path = HIDDEN
     return pb.ListSharesReply(shares=shares)
 
 

@@ -8,6 +8,7 @@ from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import check_all_files, resolve
 from wormfs.node.admin.operations import Cluster, operation
+from wormfs.node.admin.paths import check_path, path_filter
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import space_pb2 as pb
 
@@ -35,7 +36,9 @@ async def list_settings(
     check_all_files(principal)
     await cluster.master.admit_to_names()
     if not request.path:
-        return pb.ListSettingsReply(places=cluster.machine.read(_all_places))
+        may_name, places = path_filter(cluster.machine, principal), cluster.machine.read(_all_places)
+        return pb.ListSettingsReply(places=[each for each in places if may_name(each.path)])
+    check_path(cluster.machine, principal, request.path)
     inode = resolve(cluster.machine, request.path)
     return pb.ListSettingsReply(places=[cluster.machine.read(lambda s: _place(s, inode, request.path))])
 

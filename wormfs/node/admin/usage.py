@@ -5,6 +5,7 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace import existing_inode
 from wormfs.node.admin.files import check_all_files, resolve
 from wormfs.node.admin.operations import Cluster, operation
+from wormfs.node.admin.paths import check_path
 from wormfs.node.upkeep.savings import savings_message
 from wormfs.node.upkeep.usage import Tally, TreeUsage, UsageCount
 from wormfs.rpc import methods as m
@@ -20,6 +21,7 @@ async def get_usage(cluster: Cluster, principal: Principal, request: pb.GetUsage
     check_all_files(principal)
     async with cluster.savings.usage_turn:
         await cluster.master.admit_to_names()
+        check_path(cluster.machine, principal, request.path, lists=True)
         inode = resolve(cluster.machine, request.path)
         row = cluster.machine.read(lambda state: existing_inode(state, inode))
         count, found = UsageCount(cluster.machine), TreeUsage([], Tally())

@@ -1,0 +1,84 @@
+"""Which paths the caller of an admin operation may ask about, and may be told.
+
+A role shows the cluster, not its files. So a caller learns only the paths that it could find as a user of
+files: in its shares, and through directories that its user may search and list.
+"""
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import partial
+
+from wormfs.core import permissions as rules
+from wormfs.core.access import Permission, Principal, user_with
+from wormfs.core.errors import AccessDeniedError, NotDirectoryError, NotFoundError
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.namespace import existing_inode
+from wormfs.core.records import Inode
+from wormfs.core.shares import share_of
+from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.operations.names import resolve_child
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.hidden_paths import hide_in_jobs
+from wormfs.rpc.v1 import job_pb2
+
+_LIST = rules.READ | rules.SEARCH
+
+
+def check_path(machine: Machine, principal: Principal, path: bytes, *, lists: bool = False) -> None:
+    """Check that a caller may ask about a path, whether it exists or not. Raises AccessDeniedError.
+
+    `lists`: the reply names the entries of the directory at the path.
+    """
+    if not _may_follow(machine, principal, path, above=rules.SEARCH, last=_LIST if lists else 0):
+        raise AccessDeniedError(f"{path.decode(errors='replace')}: permission denied")
+
+
+def path_filter(machine: Machine, principal: Principal) -> Callable[[bytes], bool]:
+    """A function that says whether a reply to this caller may name a path."""
+    return partial(_may_follow, machine, principal, above=_LIST, last=0)
+
+
+def hide_job_paths(machine: Machine, principal: Principal, reports: Iterable[job_pb2.JobReport]) -> None:
+    """Take out of the reports what this caller may not see."""
+    if not principal.sees_all_paths:
+        hide_in_jobs(reports, path_filter(machine, principal))
+
+
+def _may_follow(machine: Machine, principal: Principal, path: bytes, *, above: int, last: int) -> bool:
+    """`above`, `last`: the permissions for the directories on the way, and for a directory at the end."""
+    names = [name for name in path.split(b"/") if name not in (b"", b".")]
+    if principal.sees_all_paths or not (names or last):
+        return True
+    if Permission.READ not in principal.permissions:
+        return False
+    if principal.grants is not None and b".." in names:  # it would show which directories outside exist
+        return False
+
+    def walk(state: SqliteState) -> bool:
+        row = existing_inode(state, ROOT_INODE)
+        for name in names:
+            if _is_inside(state, principal, row) and not _may_enter(state, principal, row, above):
+                return False
+            try:
+                row = resolve_child(state, row.inode, name)
+            except (NotFoundError, NotDirectoryError):
+                return _is_inside(state, principal, row)
+        return _is_inside(state, principal, row) and _may_enter(state, principal, row, last)
+
+    return machine.read(walk)
+
+
+def _is_inside(state: SqliteState, principal: Principal, row: Inode) -> bool:
+    return principal.grants is None or share_of(state, row) in principal.grants
+
+
+def _may_enter(state: SqliteState, principal: Principal, row: Inode, wanted: int) -> bool:
+    user = principal.user
+    if principal.account and principal.grants is not None:
+        user = user_with(user, principal.grants[share_of(state, row)])
+    if user is None or not row.is_dir:
+        return True
+    with suppress(AccessDeniedError):
+        rules.check_access(user, row, wanted)
+        return True
+    return False
