@@ -207,7 +207,7 @@ class HeldInodes:
         self._counts: dict[int, int] = {}
         self._waiters: dict[int, trio.Event] = {}
 
-    def __contains__(self, inode: int) -> bool:
+    def __contains__(self, inode: object) -> bool:
         return inode in self._counts
 
     def hold(self, *inodes: int) -> "_Hold":
