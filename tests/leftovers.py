@@ -15,6 +15,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from wormfs.settings import linux
+
 TOKEN_VARIABLE = "WORMFS_TEST_RUN"
 _NAMESPACES = Path("/run/netns")
 _NODE_RECORDS = Path("/var/lib/wormfs/disks")
@@ -136,7 +138,7 @@ def _is_live_program(pid: int) -> bool:
 def _kill(pid: int) -> None:
     """SIGKILL, and wait until it is gone, so that what it holds can be taken away."""
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = linux.pidfd_open(pid)
     except ProcessLookupError:
         return
     try:

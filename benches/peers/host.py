@@ -13,6 +13,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from benches.programs import BenchError, run, wait_until
+from wormfs.settings import linux
 
 ADDRESS = "10.77.0.1"
 _END_S = 20.0
@@ -81,7 +82,7 @@ class Host:
         for pid in run("ip", "netns", "pids", self.name).split():
             with suppress(ProcessLookupError, FileNotFoundError):
                 if os.fsencode(argument) in Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0"):
-                    with open(os.pidfd_open(int(pid)), "rb") as process:
+                    with open(linux.pidfd_open(int(pid)), "rb") as process:
                         os.kill(int(pid), signal.SIGKILL)
                         select.select([process], [], [], _END_S)
                     count += 1

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from wormfs.core.errors import DeadlineError, NotPermittedError
+from wormfs.settings import linux
 
 _POLL_S = 0.02
 
@@ -35,12 +36,12 @@ class Process:
         Raises NotPermittedError when it runs as another user.
         """
         try:
-            descriptor = os.pidfd_open(self.pid)
+            descriptor = linux.pidfd_open(self.pid)
         except ProcessLookupError:
             return
         try:
             if self.running:
-                signal.pidfd_send_signal(descriptor, number)
+                linux.pidfd_send_signal(descriptor, number)
         except ProcessLookupError:
             pass
         except PermissionError:

@@ -35,6 +35,7 @@ from wormfs.core.errors import (
 )
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.core.types import ChunkKey
+from wormfs.settings import linux
 from wormfs.store import layout
 from wormfs.store.buffer_pool import BufferPool, ChunkBuffer, round_up
 from wormfs.store.disk import Disk
@@ -153,7 +154,7 @@ def read_cached(descriptor: int, position: int, length: int, patience_s: float) 
     while True:
         is_last = perf_counter() >= give_up_at  # before the attempt: this process may lose the processor
         try:
-            if os.preadv(descriptor, (data,), position, os.RWF_NOWAIT) == length:
+            if linux.pread_nowait(descriptor, data, position) == length:
                 return data
         except BlockingIOError:
             pass

@@ -23,6 +23,7 @@ from anyio.streams.tls import TLSStream
 from wormfs.admin.http.certificate import WebCertificate
 from wormfs.rpc.sockets import Listener
 from wormfs.rpc.tls import FIRST_BYTE, let_leave, receive_some
+from wormfs.settings import linux
 
 CONNECTIONS_MAX = 500
 _GREETING_S = 10.0
@@ -139,7 +140,7 @@ async def _accept(listener: Listener) -> Client:
 async def _secured(sock: socket.socket, certificate: WebCertificate) -> _Stream | None:
     """The stream after the TLS handshake; None for a client that speaks plain HTTP."""
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _STALLED_MS)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _UNSENT_MAX_BYTES)
+    sock.setsockopt(socket.IPPROTO_TCP, linux.TCP_NOTSENT_LOWAT, _UNSENT_MAX_BYTES)
     with trio.fail_after(_GREETING_S):
         if await receive_some(sock, 1, socket.MSG_PEEK) != bytes([FIRST_BYTE]):
             sock.send(_NOT_TLS)

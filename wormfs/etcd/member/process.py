@@ -13,6 +13,8 @@ from pathlib import Path
 
 import trio
 
+from wormfs.settings import linux
+
 
 @dataclass(frozen=True, slots=True)
 class EtcdProcess:
@@ -27,7 +29,7 @@ class EtcdProcess:
         if descriptor is None:
             return
         try:
-            signal.pidfd_send_signal(descriptor, number)
+            linux.pidfd_send_signal(descriptor, number)
         except ProcessLookupError:
             pass
         finally:
@@ -62,7 +64,7 @@ class EtcdProcess:
         same id.
         """
         try:
-            descriptor = os.pidfd_open(self.pid)
+            descriptor = linux.pidfd_open(self.pid)
         except OSError:
             return None
         if _start_ticks(self.pid) == self.start_ticks:
@@ -73,7 +75,7 @@ class EtcdProcess:
 
 def _reap(descriptor: int) -> str:
     try:
-        ended = os.waitid(os.P_PIDFD, descriptor, os.WEXITED | os.WNOHANG)
+        ended = os.waitid(linux.P_PIDFD, descriptor, os.WEXITED | os.WNOHANG)
     except ChildProcessError:
         return "it ended"  # not our child: only its parent learns how
     if ended is None:

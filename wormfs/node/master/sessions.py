@@ -21,6 +21,7 @@ from wormfs.node.master.share_gate import ShareGate
 from wormfs.rpc.lock_messages import to_held
 from wormfs.rpc.registry import Connection, DataBuffer, RequestContext
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
+from wormfs.settings import linux
 
 log = logging.getLogger(__name__)
 
@@ -322,7 +323,7 @@ class SessionService:
         if not pid:
             return
         try:
-            descriptor = os.pidfd_open(pid)
+            descriptor = linux.pidfd_open(pid)
         except OSError:
             return  # gone already, or in a namespace we do not see: the lease runs out
         try:
