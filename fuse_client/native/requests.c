@@ -8,6 +8,7 @@
 
 #define FUSE_USE_VERSION 35
 #include <fuse_lowlevel.h>
+#undef fuse_session_new /* a macro since libfuse 3.17 */
 
 #include <dlfcn.h>
 #include <errno.h>
@@ -20,7 +21,7 @@
 #include <time.h>
 
 #define OPCODES 128
-#define WRITE_MAX (1 << 20) /* the largest that libfuse 3.14 asks for */
+#define WRITE_MAX (1 << 20) /* the largest that libfuse 3.14 asks for; `init` holds later ones to it */
 #define INPUT_BYTES (WRITE_MAX + 4096)
 #define COPIED_MAX_BYTES (64 << 10) /* a handler gets a longer write as a view, and must not keep it */
 #define AT_A_STRETCH 16 /* requests that one call of `read` answers at most: then other Python tasks run */
@@ -42,17 +43,20 @@ static int is_prompt; /* the last wait ended with a request: a program sends one
 
 static const struct fuse_in_header *const header = (void *)input;
 
+/* A function of the libfuse that pyfuse3 has loaded. Its soname is 3 up to libfuse 3.16, and 4 since 3.17. */
 static void *libfuse(const char *name)
 {
     static void *library;
     void *found = NULL;
 
     if (!library)
-        library = dlopen("libfuse3.so.3", RTLD_NOW | RTLD_LOCAL);
+        library = dlopen("libfuse3.so.4", RTLD_NOW | RTLD_NOLOAD);
+    if (!library)
+        library = dlopen("libfuse3.so.3", RTLD_NOW | RTLD_NOLOAD);
     if (library)
         found = dlsym(library, name);
     if (!found)
-        Py_FatalError(dlerror());
+        Py_FatalError("pyfuse3 uses a libfuse that WormFS does not know: it supports 3.14 to 3.18");
     return found;
 }
 
@@ -223,15 +227,14 @@ static void init(void *userdata, struct fuse_conn_info *connection)
     /* Without a handler the kernel manages locks itself, for this machine alone. */
     if (taken[FUSE_SETLK])
         connection->want |= connection->capable & (FUSE_CAP_POSIX_LOCKS | FUSE_CAP_FLOCK_LOCKS);
+#ifdef FUSE_CAP_OVER_IO_URING
+    connection->want &= ~FUSE_CAP_OVER_IO_URING; /* libfuse's own threads would get the requests, and not `read` */
+#endif
 }
 
-struct fuse_session *fuse_session_new(struct fuse_args *arguments, const struct fuse_lowlevel_ops *given,
-                                      size_t size, void *userdata)
+/* Start a session with pyfuse3's operations and our `init`. Returns how many bytes of `operations` are set. */
+static size_t begin_session(const struct fuse_lowlevel_ops *given, size_t size)
 {
-    static struct fuse_session *(*next)(struct fuse_args *, const struct fuse_lowlevel_ops *, size_t, void *);
-
-    if (!next)
-        next = libfuse("fuse_session_new");
     device = -1;
     input_size = 0;
     if (size > sizeof operations)
@@ -240,7 +243,26 @@ struct fuse_session *fuse_session_new(struct fuse_args *arguments, const struct 
     memcpy(&operations, given, size);
     init_of_pyfuse3 = operations.init;
     operations.init = init;
-    return next(arguments, &operations, sizeof operations, userdata);
+    return size;
+}
+
+/* pyfuse3 calls this function if it was built with libfuse 3.16 or older, and else the next one. */
+struct fuse_session *fuse_session_new(struct fuse_args *arguments, const struct fuse_lowlevel_ops *given,
+                                      size_t size, void *userdata)
+{
+    __typeof__(fuse_session_new) *next = libfuse("fuse_session_new");
+
+    return next(arguments, &operations, begin_session(given, size), userdata);
+}
+
+struct libfuse_version;
+
+struct fuse_session *fuse_session_new_versioned(struct fuse_args *arguments, const struct fuse_lowlevel_ops *given,
+                                                size_t size, struct libfuse_version *version, void *userdata)
+{
+    __typeof__(fuse_session_new_versioned) *next = libfuse("fuse_session_new_versioned");
+
+    return next(arguments, &operations, begin_session(given, size), version, userdata);
 }
 
 /* Gives pyfuse3 the size of the request that `read` left in `input`. -EINTR makes pyfuse3 wait again. */
