@@ -2,6 +2,7 @@
 # Install two versions side by side, for tests/release. `make test-release` runs this.
 #   build/releases/new   the wheel of this working copy
 #   build/releases/old   the release that packaging/last-release names, with the dependencies of its lock file
+#                        and with etcd 3.4 of Debian 12, as it was shipped
 . "$(dirname "$0")/common.sh"
 
 read -r old_version commit <packaging/last-release
@@ -10,7 +11,7 @@ has_commit() { git cat-file -e "$commit^{commit}" 2>/dev/null; }
 
 install_old() {
   local source=$releases/old-source
-  [ "$(cat "$releases/old/commit" 2>/dev/null)" != "$commit" ] || return 0
+  [ "$(cat "$releases/old/commit" 2>/dev/null)" != "$commit" ] || [ -L "$releases/old/bin/etcd" ] || return 0
   rm -rf "$source" "$releases/old"
   if ! has_commit && [ "$(git rev-parse --is-shallow-repository 2>/dev/null)" != false ]; then
     GIT_TERMINAL_PROMPT=0 timeout 60 git fetch --quiet --depth 1 origin "$commit" 2>/dev/null || {
@@ -24,7 +25,7 @@ install_old() {
   git archive "$commit" | tar -x -C "$source"
   "$python" -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$source/dist" "$source"
   install_into "$releases/old" "$source/requirements.lock" "$source"/dist/*.whl
-  ln -s "$PWD/.venv/bin/etcd" "$releases/old/bin/"
+  scripts/get_etcd.sh "$releases/old/bin/etcd" bookworm || fail "the test of the upgrade needs etcd 3.4"
   rm -rf "$source"
   echo "$commit" >"$releases/old/commit"
 }

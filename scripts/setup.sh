@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Set the working copy up on Debian 12: packages, .venv, locked dependencies, editable install.
+# Set the working copy up on Debian 12 or 13: packages, .venv, locked dependencies, editable install.
 # Safe to run again at any time, and quick when there is nothing to do. Needs root or sudo only
-# when a Debian package is missing, or apt's lists are.
+# when a Debian package is missing. On a system without apt, it names what you have to install.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -9,8 +9,8 @@ cd "$(dirname "$0")/.."
 unset VIRTUAL_ENV PYTHONPATH PYTHONHOME PYTHONSTARTUP PIP_REQUIRE_VIRTUALENV PIP_TARGET PIP_PREFIX PIP_USER
 export PYTHONNOUSERSITE=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 
-packages=(build-essential fuse3 git iproute2 libfuse3-dev make nftables openssl pkg-config procps rsync
-          python3 python3-dev python3-venv util-linux)
+packages=(build-essential e2fsprogs fuse3 git iproute2 libfuse3-dev make nftables openssl pkg-config procps rsync
+          python3 python3-dev python3-venv util-linux xfsprogs)
 [ "${1:-}" != --browser ] || packages+=(chromium curl fonts-inter)  # for the tests of the web page
 stamp=.venv/wormfs-setup
 say() { printf 'setup: %s\n' "$*"; }
@@ -27,8 +27,11 @@ quietly() {
   rm -f "$log"
 }
 
+has() { command -v "$1" >/dev/null; }
+has_apt() { has apt-get && has dpkg-query; }
+
 missing=()
-if command -v dpkg-query >/dev/null; then
+if has_apt; then
   for package in "${packages[@]}"; do
     state=$(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null || true)
     [ "$state" = installed ] || missing+=("$package")
@@ -37,7 +40,7 @@ fi
 if [ ${#missing[@]} -gt 0 ]; then
   sudo=()
   if [ "$(id -u)" != 0 ]; then
-    command -v sudo >/dev/null || fail "these Debian packages are missing: ${missing[*]}; run as root, or install sudo"
+    has sudo || fail "these Debian packages are missing: ${missing[*]}; run as root, or install sudo"
     sudo=(sudo)
   fi
   say "installing Debian packages: ${missing[*]}"
@@ -46,38 +49,29 @@ if [ ${#missing[@]} -gt 0 ]; then
     apt-get install -y -q --no-install-recommends "${missing[@]}"
 fi
 
-# The version of Debian's package etcd-server that apt would install, without Debian's part of it.
-offered_etcd() {
-  LC_ALL=C apt-cache policy etcd-server 2>/dev/null |
-    sed -nE '/\(none\)/!s/^ *Candidate: ([0-9]+:)?([^-+~]+).*/\2/p' || true
-}
-download_etcd() {
-  cd "$1" && apt-get download -q -o Acquire::Retries=1 -o Acquire::http::Timeout=20 etcd-server && dpkg -x ./*.deb .
+# Without apt we install nothing. One message names all that the build and a mount need.
+check_needs() {
+  local needs=() tool lacking=()
+  has "${CC:-cc}" || needs+=('a C compiler (gcc)')
+  has pkg-config || needs+=(pkg-config)
+  pkg-config --atleast-version=3.14 fuse3 2>/dev/null || needs+=('libfuse 3.14 or newer with its headers (fuse3-devel)')
+  has fusermount3 || needs+=('fusermount3 (fuse3)')
+  if [ -z "$python" ]; then
+    needs+=('Python 3.11 or newer with its headers (python3-devel)')
+  else
+    [ -f "$("$python" -c 'import sysconfig; print(sysconfig.get_path("include"))')/Python.h" ] ||
+      needs+=("the headers of $python (python3-devel)")
+    "$python" -c 'import ensurepip, venv' 2>/dev/null || needs+=("the modules venv and ensurepip of $python")
+  fi
+  [ ${#needs[@]} = 0 ] || fail "install these with your package manager, then try again:$(printf '\n  %s' "${needs[@]}")"
+  for tool in git ip mkfs.ext4 mkfs.xfs nft openssl ps rsync unshare; do
+    PATH=$PATH:/usr/sbin:/sbin has $tool || lacking+=("$tool")
+  done
+  [ ${#lacking[@]} = 0 ] || say "some tests need these programs, which are missing: ${lacking[*]}"
 }
 
-# Unpack etcd's program alone into .venv: the package's service would start on this machine. Without
-# it all works but clusters on etcd.
-get_etcd() {
-  local offered unpacked='' folder sudo=()
-  offered=$(offered_etcd)
-  if [ -z "$offered" ] && [ "${1:-}" = update ] && command -v apt-get >/dev/null; then
-    [ "$(id -u)" = 0 ] || sudo=(sudo -n)
-    "${sudo[@]}" apt-get update -q >/dev/null 2>&1 </dev/null || true
-    offered=$(offered_etcd)
-  fi
-  [ ! -x .venv/bin/etcd ] || unpacked=$(.venv/bin/etcd --version | sed -n 's/^etcd Version: //p')
-  if [ -n "$offered" ] && [ "$offered" != "$unpacked" ]; then
-    folder=$(mktemp -d)
-    if (download_etcd "$folder") >/dev/null 2>&1 </dev/null; then
-      install -m 755 "$folder/usr/bin/etcd" .venv/bin/etcd.new
-      mv -f .venv/bin/etcd.new .venv/bin/etcd
-      unpacked=$offered
-      say "unpacked the program etcd $unpacked"
-    fi
-    rm -rf "$folder"
-  fi
-  [ -n "$unpacked" ] || say "Debian's package etcd-server cannot be had: clusters on etcd cannot be tried here"
-}
+# Without etcd all works but clusters on etcd.
+get_etcd() { scripts/get_etcd.sh .venv/bin/etcd || has etcd || say "clusters on etcd cannot be tried here"; }
 
 # Build the extension for FUSE requests that pyfuse3 does not support again, if its source is newer.
 build_extension() {
@@ -89,12 +83,15 @@ build_extension() {
 new_enough() { "$1" -c 'import sys; raise SystemExit(sys.version_info < (3, 11))' 2>/dev/null; }
 python=/usr/bin/python3
 [ -x $python ] && new_enough $python || python=$(command -v python3 || true)
-[ -n "$python" ] && new_enough "$python" || fail "Python 3.11 or newer is needed, and python3 is not"
+new_enough "$python" || python=
+has_apt || check_needs
+[ -n "$python" ] || fail "Python 3.11 or newer is needed, and python3 is not"
 
 # The stamp names all that the environment was made from, the folder too: a venv cannot be moved.
-wanted=$( { pwd -P; "$python" -c 'import sys; print(sys.version)'; cat requirements.lock pyproject.toml setup.py "$0"; } | sha256sum)
+wanted=$( { pwd -P; "$python" -c 'import sys; print(sys.version)'; pkg-config --modversion fuse3
+            cat requirements.lock pyproject.toml setup.py scripts/{setup,get_etcd}.sh; } | sha256sum)
 if [ "$(cat $stamp 2>/dev/null)" = "$wanted" ] && .venv/bin/python -c 'import wormfs' 2>/dev/null; then
-  [ -x .venv/bin/etcd ] || get_etcd
+  [ -x .venv/bin/etcd ] || has etcd || get_etcd
   build_extension
   exit 0
 fi
@@ -103,15 +100,19 @@ if [ -d .venv ] && ! { [ "$(head -1 .venv/bin/pip 2>/dev/null)" = "#!$(pwd -P)/.
                        [ "$(head -1 .venv/bin/pip 2>/dev/null)" = "#!$(pwd -P)/.venv/bin/python" ]; }; then
   rm -rf .venv
 fi
-if ! { [ -x .venv/bin/python ] && new_enough .venv/bin/python; }; then
+# After an upgrade of the system's Python, the venv has no libraries for it.
+if ! { new_enough .venv/bin/python && .venv/bin/python -c 'import pip' 2>/dev/null; }; then
   rm -rf .venv
   say "making the virtual environment .venv with $python"
   "$python" -m venv .venv
 fi
 say "installing the locked dependencies"
 quietly .venv/bin/python -m pip install -r requirements.lock
+# pip may have kept a pyfuse3 that it built with another libfuse.
+.venv/bin/python -c 'import pyfuse3' 2>/dev/null ||
+  quietly .venv/bin/python -m pip install --force-reinstall --no-cache-dir --no-deps -c requirements.lock pyfuse3
 rm -f fuse_client/native/requests*.so  # it may be built for another Python
 quietly .venv/bin/python -m pip install --no-deps --no-build-isolation -e .
-get_etcd update
+get_etcd
 printf '%s\n' "$wanted" >$stamp
 say "done"

@@ -11,9 +11,8 @@ FROM runtime AS build
 WORKDIR /source
 RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
-      etcd-server gcc libc6-dev libfuse3-dev pkg-config python3-dev python3-venv \
- && python3 -m venv .venv \
- && ln -s /usr/bin/etcd .venv/bin/
+      gcc libc6-dev libfuse3-dev pkg-config python3-dev python3-venv \
+ && python3 -m venv .venv
 COPY . .
 RUN --mount=type=cache,target=/root/.cache/pip \
     .venv/bin/pip install --constraint requirements.lock setuptools \

@@ -61,15 +61,20 @@ add_help() {
 }
 
 add_control() {
+  local libfuse  # the package of the library that pyfuse3 was built with: libfuse3-3 or libfuse3-4
+  libfuse=$(objdump -p "$root$private"/lib/*/site-packages/pyfuse3/*.so | sed -n 's/^ *NEEDED *libfuse3\.so\./libfuse3-/p')
   install -D -m 755 -t "$root/DEBIAN" $here/{postinst,prerm,postrm}
   sed -e "s/@VERSION@/$full_version/; s/@ARCHITECTURE@/$architecture/; s/@PYTHON@/python3.$minor/" \
     -e "s/@LIBC@/$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)/; s/@SIZE_KIB@/$(du -sk "$root" | cut -f1)/" \
-    $here/control >"$root/DEBIAN/control"
+    -e "s/@LIBFUSE@/$libfuse/" $here/control >"$root/DEBIAN/control"
   (cd "$root" && find lib usr -type f -print0 | sort -z | xargs -0 md5sum) >"$root/DEBIAN/md5sums"
 }
 
 [ "$(readlink -f "$python")" = "/usr/bin/python3.$minor" ] || fail "the package needs Debian's Python, and .venv has another"
-[ -x .venv/bin/etcd ] || fail "the program etcd is missing: run \`apt-get update\` and \`make setup\`"
+# etcd 3.4 would refuse the data of servers that already run 3.5.
+has_etcd() { dpkg --compare-versions "$(.venv/bin/etcd --version 2>/dev/null | sed -n 's/^etcd Version: //p')" ge 3.5.3; }
+has_etcd || scripts/get_etcd.sh .venv/bin/etcd || true
+has_etcd || fail "the package needs etcd 3.5.3 or newer as .venv/bin/etcd: let apt reach a mirror with Debian 13"
 rm -rf "$root" dist/wormfs_*.deb
 add_programs
 add_system_files

@@ -1,6 +1,7 @@
 """The two versions that packaging/install_releases.sh installs, and clusters that run them."""
 
 import json
+import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -28,6 +29,7 @@ class Release:
         done = subprocess.run(
             [self.folder / "bin" / program, *arguments],
             cwd="/",
+            env=os.environ | {"PATH": f"{self.folder}/bin:{os.environ['PATH']}"},  # for its own etcd
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -71,9 +73,9 @@ def cluster_in(folder: Path) -> Iterator[Cluster]:
 
 
 @contextmanager
-def logged_in(cluster: Cluster) -> Iterator[httpx.Client]:
-    """A client of the web page of node 1, which runs the new version."""
-    printed = NEW.run("wormfs", "dev", "up", "--dir", cluster.folder).split()
+def logged_in(cluster: Cluster, release: Release = NEW) -> Iterator[httpx.Client]:
+    """A client of the web page of node 1, which runs this release."""
+    printed = release.run("wormfs", "dev", "up", "--dir", cluster.folder).split()
     login = {"name": "admin", "password": (cluster.folder / "admin-password").read_text().strip()}
     with httpx.Client(
         base_url=printed[printed.index("admin:") + 1], verify=False, trust_env=False, timeout=60

@@ -21,8 +21,12 @@ pytestmark = [
 ]
 
 
+def node_file(cluster: Cluster, node: int) -> Path:
+    return cluster.folder / f"node-{node}/node.yaml"
+
+
 def restart(cluster: Cluster, node: int, release: Release, load: Load) -> None:
-    file = cluster.folder / f"node-{node}/node.yaml"
+    file = node_file(cluster, node)
     settings = yaml.safe_load(file.read_text())
     settings.pop("admin", None)
     if node == 1:
@@ -55,6 +59,29 @@ def roll(cluster: Cluster, before: Release, after: Release, load: Load) -> None:
     restart(cluster, last, after, load)
 
 
+def etcd_series(cluster: Cluster) -> list[str]:
+    listed = NEW.run("wormfs", "members", "list", "--json", "--node-config", node_file(cluster, 1))
+    return sorted(member["version"].rpartition(".")[0] for member in json.loads(listed)["members"])
+
+
+def begin_upgrade_of_etcd_and_go_back(cluster: Cluster, load: Load) -> None:
+    """While one member still has 3.4, the others may return to it."""
+    assert etcd_series(cluster) == ["3.4"] * 3
+    restart(cluster, 1, NEW, load)
+    assert etcd_series(cluster) == ["3.4", "3.4", "3.5"]
+    restart(cluster, 1, OLD, load)
+    assert etcd_series(cluster) == ["3.4"] * 3
+
+
+def keep_new_etcd(cluster: Cluster) -> None:
+    """As docs/install.md says for the way back: 3.4 refuses the data once all members had 3.5."""
+    assert etcd_series(cluster) == ["3.5"] * 3
+    for node in (1, 2, 3):
+        settings = yaml.safe_load(node_file(cluster, node).read_text())
+        settings["metadata"]["binary"] = str(NEW.folder / "bin/etcd")
+        node_file(cluster, node).write_text(yaml.safe_dump(settings))
+
+
 @pytest.mark.parametrize("engine", ["etcd", "embedded"])
 def test_upgrade_and_downgrade_under_load(engine: str, short_folder: Callable[[], Path]) -> None:
     assert OLD.version != NEW.version, "count the version in pyproject.toml up: see docs/releasing.md"
@@ -64,9 +91,13 @@ def test_upgrade_and_downgrade_under_load(engine: str, short_folder: Callable[[]
         OLD.run("wormfs", "dev", "up", "--dir", cluster.folder, *size)
         with load.running(OLD.mount(cluster, "old"), NEW.mount(cluster, "new")):
             load.goes_on()
+            if engine == "etcd":
+                begin_upgrade_of_etcd_and_go_back(cluster, load)
             roll(cluster, OLD, NEW, load)
             with logged_in(cluster) as client:  # the way back stays open after the web page was used
                 client.post("/api/v1/links", json={"path": "/old-0"}).raise_for_status()
+            if engine == "etcd":
+                keep_new_etcd(cluster)
             roll(cluster, NEW, OLD, load)
         assert master_and_versions(cluster, OLD)[1] == dict.fromkeys((1, 2, 3), OLD.version)
         load.check(OLD.mount(cluster, "cold"))

@@ -39,6 +39,13 @@ def test_last_words_are_the_last_complaints_since_the_start_with_advice(tmp_path
     assert etcd_output.last_words(file, 10**9).startswith("one; two;")  # begun anew meanwhile
 
 
+def test_an_etcd_that_is_older_than_its_data_gets_advice(tmp_path: Path) -> None:
+    file = tmp_path / "etcd.log"
+    said = "invalid downgrade; server version is lower than determined cluster version"  # by 3.4.23
+    file.write_text(line("fatal", msg=said))
+    assert etcd_output.last_words(file).endswith("name a newer one in metadata.binary")
+
+
 def test_without_complaints_the_last_line_is_shown_short(tmp_path: Path) -> None:
     file = tmp_path / "etcd.log"
     assert etcd_output.last_words(file) == "its log cannot be read: No such file or directory"

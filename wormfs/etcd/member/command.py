@@ -39,7 +39,7 @@ def find_binary(configured: Path | None) -> Path:
     found = shutil.which("etcd") or shutil.which(Path(sys.executable).parent / "etcd")
     if found is None:
         raise ConfigError(
-            "there is no etcd on PATH: install it (Debian: etcd-server; its own service is not needed), "
+            "there is no etcd on PATH: install it (version 3.5; its own service is not needed), "
             "or name the program in metadata.binary"
         )
     return Path(found).absolute()
@@ -70,7 +70,7 @@ async def check_version(binary: Path) -> None:
     if _LOSES_DATA[0] <= version <= _LOSES_DATA[1]:
         raise ConfigError(
             f"{binary} is etcd {shown}, which can lose committed data when it is killed: "
-            "use another version (3.4.23 is the tested one), and name it in metadata.binary"
+            "use another version (3.5.16 is the tested one), and name it in metadata.binary"
         )
 
 

@@ -1,0 +1,64 @@
+#!/usr/bin/env bash
+# Unpack the program etcd from Debian's package etcd-server. Installing the package would start a service of its own.
+#   get_etcd.sh [FILE]        the newest of Debian, as FILE (.venv/bin/etcd); it never replaces a newer one
+#   get_etcd.sh FILE RELEASE  that of this Debian release, such as bookworm
+# It downloads from this machine's mirror, checks Debian's signatures, needs no root, and leaves apt's lists alone.
+set -euo pipefail
+target=${1:-$(dirname "$0")/../.venv/bin/etcd}
+keyring=/usr/share/keyrings/debian-archive-keyring.gpg
+own_release=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release 2>/dev/null || true)
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+say() { printf 'setup: %s\n' "$*" >&2; }
+version_of() { "$1" --version 2>/dev/null | sed -n 's/^etcd Version: //p' || true; }
+
+# Print this machine's sources of Debian packages, with the release $1 instead of its own.
+sources_for() {
+  # shellcheck disable=SC2016  # apt expands these
+  apt-get indextargets --no-release-info --format '$(REPO_URI) $(RELEASE) $(COMPONENT)' 'Created-By: Packages' |
+    sed -nE "s,^(\S+) ($own_release|(old)*stable)(-security)? main$,deb [signed-by=$keyring] \1 $1\4 main,p" | sort -u
+}
+
+# Unpack the package of the release $1, or without one that of this machine's own sources. Fails unless etcd runs here.
+unpack() (
+  cd "$(mktemp -d -p "$work")" && mkdir -p lists/partial || exit
+  cat >apt.conf <<CONF
+Dir::State::lists "$PWD/lists"; Dir::State::status "/dev/null"; Dir::Cache "$PWD";
+Acquire::Retries "2"; Acquire::http::Timeout "20"; Acquire::Languages "none";
+Acquire::AllowInsecureRepositories "false"; APT::Get::AllowUnauthenticated "false";
+#clear APT::Update;
+CONF
+  if [ -n "$1" ]; then
+    sources_for "$1" >sources.list
+    cat >>apt.conf <<CONF
+Dir::Etc::sourcelist "$PWD/sources.list"; Dir::Etc::sourceparts "-";
+Dir::Etc::preferences "-"; Dir::Etc::preferencesparts "-"; APT::Default-Release "";
+CONF
+  fi
+  apt-get -c apt.conf -q update || true  # one source may fail while another has the package
+  apt-get -c apt.conf -q download etcd-server && dpkg -x ./*.deb . && usr/bin/etcd --version && mv usr/bin/etcd "$work"
+) >"$work/log" 2>&1 </dev/null
+
+why() { grep -m 1 '^E:' "$work/log" || tail -n 1 "$work/log"; }
+
+had=$(version_of "$target")
+if ! command -v apt-get >/dev/null; then
+  [ -n "$had" ] || say "this system has no apt: for clusters on etcd, put etcd 3.5 (3.5.3 or newer) on PATH"
+elif [ $# -ge 2 ]; then
+  unpack "$2" || say "etcd of Debian $2 cannot be downloaded ($(why))"
+elif [ "$own_release" = bookworm ] && unpack trixie; then
+  : # Debian 12 has etcd 3.4, which has reached its end of life. The program of Debian 13 runs there too.
+else
+  [ "$own_release" != bookworm ] || say "etcd 3.5 of Debian 13 cannot be downloaded ($(why)); to try again, run $0"
+  unpack '' || say "the package etcd-server cannot be downloaded ($(why))"
+fi
+
+# An older etcd may refuse the data of a newer one.
+got=$(version_of "$work/etcd")
+if [ -n "$got" ] && dpkg --compare-versions "$got" gt "${had:-0}"; then
+  install -D -m 755 "$work/etcd" "$target.new"
+  mv -f "$target.new" "$target"
+  say "unpacked the program etcd $got"
+fi
+[ -x "$target" ]
