@@ -146,7 +146,7 @@ def test_chunks_that_moved_after_the_backup_are_adopted(cluster: ClusterFactory,
     lose(made, "disk-*/metadata")
     assert restore(made, tmp_path / "backup").returncode == 0
     made.up()
-    assert json.loads(made.wormfs("fsck", "--collect-unknown", "--json"))["adopted"]
+    assert json.loads(made.wormfs("fsck", "--collect-unknown", "--json"))["clean"]
     wait_until(lambda: no_garbage(made), "the collector has run")
     made.mount()
     known.check()

@@ -236,6 +236,6 @@ def test_after_a_restore_only_the_true_chunk_is_adopted(cluster: HostedCluster) 
     old.unlink()
     with restored(cluster):
         config = cluster.server.config_of(cluster.server.folder / "security")
-        assert "adopted: 1 chunk" in run("fsck", "--collect-unknown", "--config", config).stdout
+        assert "collected: " in run("fsck", "--collect-unknown", "--config", config).stdout
         assert (forged.exists(), true.exists()) == (False, True)
         assert Place(ENEMY, true) in cluster.places("/private/file")[1]

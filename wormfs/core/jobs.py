@@ -18,6 +18,7 @@ class JobKind(IntEnum):
     PACK = 130  # pack the small files of a directory
     DEDUP = 131  # let the files of a directory share stripes that are equal
     PARITY = 140  # a deep scrub that also checks whether the chunks of each stripe fit together
+    COMPARE = 150  # after a restore: compare the metadata with the disks; only the master starts and ends it
 
 
 SCRUBS: tuple[int, ...] = (JobKind.SCRUB, JobKind.PARITY)
@@ -44,7 +45,7 @@ class Job(NamedTuple):
     deep: bool = False  # a scrub reads every byte
     done_bytes: int = 0
     left_bytes: int = 0
-    cursor: int = 0  # a scrub's place: the inode of the last stripe that it checked
+    cursor: int = 0  # a scrub's place: the inode of the last stripe that it checked; COMPARE: which restore
     cursor_index: int = 0  # and the stripe's place in the file
     began_ns: int = 0  # since 1970 UTC
     ended_ns: int = 0  # 0: it runs

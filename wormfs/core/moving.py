@@ -8,11 +8,11 @@ A disk never takes a chunk of a stripe while it has garbage of that stripe: a la
 chunk.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from wormfs.core.errors import InvalidError, UnavailableError
-from wormfs.core.events import ChunksMoved, CopiesBegun
+from wormfs.core.events import ChunksCollected, ChunksMoved, CopiesBegun
 from wormfs.core.hosts import is_allowed
 from wormfs.core.owners import tell_owners
 from wormfs.core.records import Stripe
@@ -49,13 +49,7 @@ def decide_begin_copies(
     if stripe is None:
         return Decision(())
     targets = tuple(move.new_disk for move in moves)
-    if not targets or len({*stripe.disks, *targets}) < len(stripe.disks) + len(targets):
-        raise InvalidError(
-            f"stripe {stripe_id} on disks {stripe.disks}: no chunks can move to disks {targets}"
-        )
-    for disk in targets:
-        if view.garbage.has(disk, stripe_id):
-            raise UnavailableError(f"disk {disk} still has an old chunk of stripe {stripe_id}")
+    _check_targets(view, stripe, moves, staying=stripe.disks)
     return Decision(
         (CopiesBegun(stripe.file or inode, stripe_id, tuple(move.index for move in moves), targets),)
     )
@@ -82,13 +76,30 @@ def decide_adopt_chunks(
 ) -> Decision:
     """Use chunks that are on their new disks already. Checks and errors are those of decide_begin_copies.
 
-    The chunks are never announced as garbage: they may be the only copies.
+    The chunks are never announced as garbage: they may be the only copies. One may be on a disk that another
+    one has left.
     """
-    if not decide_begin_copies(view, inode=inode, index=index, stripe_id=stripe_id, moves=moves).events:
+    stripe = _current(view, inode, index, stripe_id, moves)
+    if stripe is None:
         return Decision(())
-    stripe = view.content.stripe(inode, index)
-    assert stripe is not None
-    return _moved(view, inode, stripe, moves)
+    left = {move.old_disk for move in moves}
+    _check_targets(view, stripe, moves, staying=set(stripe.disks) - left)
+    moved = _moved(view, inode, stripe, moves)
+    # No disk of a stripe may have garbage of it: the stripe's release would add the same row again.
+    reused = [ChunksCollected(move.new_disk, (stripe_id,)) for move in moves if move.new_disk in left]
+    return Decision((*moved.events, *reused), touched=moved.touched)
+
+
+def _check_targets(view: StateView, stripe: Stripe, moves: Sequence[Move], staying: Collection[int]) -> None:
+    targets = tuple(move.new_disk for move in moves)
+    is_in_place = any(move.new_disk == move.old_disk for move in moves)
+    if not targets or is_in_place or len({*staying, *targets}) < len(staying) + len(targets):
+        raise InvalidError(
+            f"stripe {stripe.stripe_id} on disks {stripe.disks}: no chunks can move to disks {targets}"
+        )
+    for disk in targets:
+        if view.garbage.has(disk, stripe.stripe_id):
+            raise UnavailableError(f"disk {disk} still has an old chunk of stripe {stripe.stripe_id}")
 
 
 def _moved(view: StateView, inode: int, stripe: Stripe, moves: Sequence[Move]) -> Decision:

@@ -211,12 +211,12 @@ class MasterRole:
         parts, machine, nodes, master = self._parts, self._machine, self.nodes, cluster.master
         nursery.start_soon(cluster.health.run)
         parts.monitoring.lead(master, nursery)
+        comparison = cluster.repair.comparison
+        nursery.start_soon(comparison.run)
         nursery.start_soon(cluster.repair.run)
         self._start_saving(master, cluster.links, cluster.jobs, nursery)
         nursery.start_soon(cluster.jobs.run)
-        for part in (cluster.catalog, cluster.disk_watch):
-            assert part is not None  # only tests make a Cluster without them
-            part.start(nursery)
+        nursery.start_soon(self._start_disk_care, cluster, nursery)
         if cluster.hosts is not None:
             nursery.start_soon(cluster.hosts.run)
         nursery.start_soon(cluster.share_marker.run)
@@ -227,12 +227,18 @@ class MasterRole:
             nursery.start_soon(master.watch_unpaid)
         nursery.start_soon(Folding(machine, master, parts.seeds).run, parts.config.fold_after_s)
         nursery.start_soon(Routine(machine, nodes, cluster.jobs).run)
-        nursery.start_soon(
-            Collector(machine, nodes, cluster.links, master, copies=cluster.repair.mover.copies).run
-        )
+        copies = cluster.repair.mover.copies
+        collector = Collector(machine, nodes, cluster.links, master, copies=copies, is_held=comparison.holds)
+        nursery.start_soon(collector.run)
         nursery.start_soon(self._watch_disks)
         nursery.start_soon(self._sweep)
         nursery.start_soon(self._keep_trust)
+
+    async def _start_disk_care(self, cluster: Cluster, nursery: trio.Nursery) -> None:
+        await cluster.repair.comparison.settled()  # a new catalog deletes the one from before a restore
+        for part in (cluster.catalog, cluster.disk_watch):
+            assert part is not None  # only tests make a Cluster without them
+            part.start(nursery)
 
     def _start_saving(
         self, master: MasterService, links: NodeLinks, jobs: Jobs, nursery: trio.Nursery

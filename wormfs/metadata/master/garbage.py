@@ -25,6 +25,10 @@ class Garbage:
         """Garbage chunks of a disk with stripe ids above `after`, in order."""
         return self._read(lambda state: state.garbage.page(disk, after, limit))
 
+    def has(self, disk: int, stripe_id: int) -> bool:
+        """Whether a chunk of the stripe on that disk is garbage."""
+        return self._read(lambda state: state.garbage.has(disk, stripe_id))
+
     def disks(self) -> list[int]:
         """Disk numbers that have garbage; an empty list while there is no state."""
         with suppress(UnavailableError):

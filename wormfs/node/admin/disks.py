@@ -25,6 +25,7 @@ async def forget_disk(cluster: Cluster, _: Principal, request: pb.ForgetDiskRequ
             f"files still need disk {disk}, for {counted(count, 'stripe')}: bring it back, or wait until "
             "they are repaired (`wormfs status`)"
         )
+    cluster.repair.comparison.check_forget(disk)
     cluster.nodes.forget_disk(disk)
     await cluster.machine.log.wait_durable(cluster.machine.sequence)
     return Empty()

@@ -3,6 +3,8 @@
 from collections.abc import AsyncIterator
 from typing import cast
 
+import trio
+
 from wormfs.core.access import Permission, Principal
 from wormfs.core.errors import NotFoundError, ReadOnlyError, RefusedError
 from wormfs.core.locks import LAST_BYTE
@@ -19,6 +21,7 @@ from wormfs.store import layout
 
 LOCATE_DEFAULT = 256
 LOCATE_MAX = 4096
+PROGRESS_S = 5.0
 
 
 @operation(m.CLUSTER_LOCATE, Permission.READ | Permission.OPERATE)
@@ -105,6 +108,13 @@ def resolve(machine: Machine, path: bytes, *, in_snapshots: bool = False) -> int
 async def fsck(cluster: Cluster, _: Principal, request: pb.FsckRequest) -> AsyncIterator[pb.FsckReply]:
     """Compare the metadata with the disks. Yields problems and progress."""
     await cluster.master.admit_to_names()
+    comparison = cluster.repair.comparison
+    while not comparison.is_settled(with_hosts=True):  # else chunks that only moved would seem lost
+        yield pb.FsckReply()
+        with trio.move_on_after(PROGRESS_S):
+            await comparison.settled(with_hosts=True)
+    if request.collect_unknown:
+        comparison.check_done()
     check = Fsck(
         cluster.machine,
         cluster.nodes,

@@ -74,6 +74,10 @@ def job_reports(jobs: Iterable[Progress]) -> list[job_pb2.JobReport]:
 
 
 def _kind(number: int) -> JobKind:
+    if number == JobKind.COMPARE:
+        raise InvalidError(
+            "the master starts and ends the comparison after a restore: `wormfs status` shows it"
+        )
     try:
         return JobKind(number)
     except ValueError:

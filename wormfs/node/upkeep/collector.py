@@ -6,7 +6,7 @@ Then the deletion is logged; after a crash in between, the chunk is deleted agai
 """
 
 import logging
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 
 import trio
 
@@ -88,8 +88,13 @@ class Collector:
         master: MasterService,
         *,
         copies: Collection[tuple[int, int]],
+        is_held: Callable[[int], bool] = lambda _: False,
     ) -> None:
-        """`copies`: disk and stripe id of garbage that the mover is making, and may still use."""
+        """`copies`: disk and stripe id of garbage that the mover is making, and may still use.
+
+        `is_held`: whether a disk still waits for its comparison with restored metadata (comparison.py).
+        """
+        self._is_held = is_held
         self._copies = copies
         self._machine = machine
         self._nodes = nodes
@@ -108,7 +113,7 @@ class Collector:
                 except WormError as error:
                     log.warning("orphans were not freed: %s", error.message)
                 for disk in self._machine.garbage.disks():
-                    if disk not in self._busy and self._nodes.is_online(disk):
+                    if disk not in self._busy and self._nodes.is_online(disk) and not self._is_held(disk):
                         self._busy.add(disk)
                         nursery.start_soon(self._collect, disk)
 

@@ -15,13 +15,14 @@ import sqlite3
 from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 
 import trio
 
 from wormfs.core.errors import ChunkError, NotFoundError, ProtocolError, WormError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES, NUMBER_MAX
 from wormfs.core.owners import chunk_key
-from wormfs.core.records import Stripe
+from wormfs.core.records import FileStripe, Stripe
 from wormfs.core.types import ChunkKey
 from wormfs.core.wording import counted
 from wormfs.metadata.master.machine import Machine
@@ -30,7 +31,7 @@ from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.upkeep.fsck_names import paths_of, shown, unnamed
 from wormfs.node.upkeep.moved_chunks import MovedChunks
-from wormfs.node.upkeep.walk import StripeWalk
+from wormfs.node.upkeep.walk import Page, StripeWalk, Task, work_through
 from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS, CHUNKS_GET_CHUNK, CHUNKS_LIST_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2, cluster_pb2
 
@@ -42,10 +43,11 @@ VERIFY_PAGE = 32
 CONFIRM_TIMEOUT_S = 10.0
 DELETE_TIMEOUT_S = 60.0
 LEFTOVER_PAGE = 500
+ADOPTED_AT_ONCE = 8
 NAMES_SHOWN = 3
 PROGRESS_EVERY = 5000
 HOSTED_SPARE_CHUNKS = 20_000
-"""A hosted disk may list two chunks for each stripe of the cluster, and so many more: garbage."""
+"""A hosted disk may list two chunks for each stripe of the cluster, its garbage, and so many more."""
 HOSTED_LOOKS_S = 60.0
 """The second looks at the chunks of one hosted node may take so long together."""
 
@@ -66,6 +68,15 @@ class _Gaps:
     missing: int = 0
     damaged: list[int] = field(default_factory=list)  # indexes, as they were listed
     unlisted: int = 0  # on disks that are offline
+
+
+@dataclass(slots=True)
+class Adoption:
+    """What a search for moved chunks found."""
+
+    listed: set[int]  # disks
+    adopted: int = 0  # chunks
+    unreadable: int = 0  # stripes that lack more than m chunks even so
 
 
 class Fsck:
@@ -89,6 +100,7 @@ class Fsck:
         self._found_damaged = found_damaged  # called with chunks that repair can rebuild
         self._verify = verify_data
         self._collect = collect_unknown
+        self._first_new_id = machine.content.next_stripe_id  # later stripes may be missing in the lists
         self._checked = 0
         self._total = 0
         self._looked_s: defaultdict[str, float] = defaultdict(float)  # by hosted node
@@ -113,17 +125,10 @@ class Fsck:
             for line in await self._machine.check_namespace_apart():
                 yield self._problem("namespace", line)
             listed: set[int] = set()
-            for disk in list(self._nodes.map().disks):
-                where = f"disk {disk.number} ({disk.path})"
-                if not self._nodes.is_online(disk.number):
-                    continue
-                try:
-                    async for reply in self._list(disk.number):
-                        yield reply
-                    listed.add(disk.number)
-                except WormError as error:
-                    yield self._problem("unreadable-disk", f"{where} could not be listed: {error.message}")
-            if self._moved is not None and (count := await self._adopt(self._moved)):
+            async for reply in self._list_all(listed):
+                yield reply
+            is_restored = self._machine.cluster.restored.stripe_id > 0
+            if self._moved and is_restored and (count := (await self._adopt(self._moved, listed)).adopted):
                 yield self._problem("adopted", f"{counted(count, 'chunk')} that moved after the backup")
             async for reply in self._compare(listed):
                 yield reply
@@ -140,13 +145,38 @@ class Fsck:
         finally:
             self._scratch.close()
 
+    async def adopt(self, moved: MovedChunks) -> Adoption:
+        """Instead of `run`: only list the disks, and adopt the chunks that moved."""
+        try:
+            listed: set[int] = set()
+            async for reply in self._list_all(listed):
+                if reply.kind == "unreadable-disk":
+                    log.warning("%s", reply.problem)
+            return await self._adopt(moved, listed)
+        finally:
+            self._scratch.close()
+
+    async def _list_all(self, listed: set[int]) -> AsyncIterator[cluster_pb2.FsckReply]:
+        """List the disks that are online, and add those to `listed` that were listed whole."""
+        for disk in list(self._nodes.map().disks):
+            where = f"disk {disk.number} ({disk.path})"
+            if not self._nodes.is_online(disk.number):
+                continue
+            try:
+                async for reply in self._list(disk.number):
+                    yield reply
+                listed.add(disk.number)
+            except WormError as error:
+                yield self._problem("unreadable-disk", f"{where} could not be listed: {error.message}")
+
     def _problem(self, kind: str, line: str) -> cluster_pb2.FsckReply:
         return cluster_pb2.FsckReply(problem=line, kind=kind, checked=self._checked, total=self._total)
 
     async def _list(self, disk: int) -> AsyncIterator[cluster_pb2.FsckReply]:
         after = b""
         limit = VERIFY_PAGE if self._verify else LIST_PAGE
-        pages_left = (2 * self._machine.counts().stripes + HOSTED_SPARE_CHUNKS) // limit
+        counts = self._machine.counts()
+        pages_left = (2 * counts.stripes + counts.garbage_chunks + HOSTED_SPARE_CHUNKS) // limit
         while True:
             pages_left -= 1
             if pages_left < 0 and disk in self._nodes.hosted:
@@ -179,19 +209,29 @@ class Fsck:
             if not after:
                 return
 
-    async def _adopt(self, moved: MovedChunks) -> int:
-        """Look on other disks for the missing chunks of a restored backup; returns how many were adopted."""
-        count, newest = 0, self._machine.cluster.restored.stripe_id
-        if not newest:
-            return 0
+    async def _adopt(self, moved: MovedChunks, listed: set[int]) -> Adoption:
+        """Look on other disks for the chunks that are not where the metadata says."""
+        result = Adoption(listed)
         query = "SELECT chunk, disk FROM found WHERE stripe_id = ? AND NOT damaged"
-        async for page in StripeWalk(self._machine):
-            for each in (each for each in page if each.stripe.stripe_id <= newest):
+
+        async def adopt(each: FileStripe, missing: set[int], places: list[tuple[int, int]]) -> None:
+            count = len(await moved.adopt_all(each, places))
+            result.adopted += count
+            result.unreadable += len(missing) - count > each.stripe.m
+
+        def tasks_of(page: Page) -> Iterator[Task]:
+            for each in page:
+                if each.stripe.stripe_id >= self._first_new_id:
+                    continue
                 found = self._scratch.execute(query, (each.stripe.stripe_id,)).fetchall()
                 missing = {index for index, _ in set(enumerate(each.stripe.disks)).difference(found)}
-                places = [(index, disk) for index, disk in found if index in missing]
-                count += await moved.adopt_all(each, places)
-        return count
+                if places := [(index, disk) for index, disk in found if index in missing]:
+                    yield partial(adopt, each, missing, places)
+                else:
+                    result.unreadable += len(missing) > each.stripe.m
+
+        await work_through(self._machine, tasks_of, at_once=ADOPTED_AT_ONCE)
+        return result
 
     async def _compare(self, listed: set[int]) -> AsyncIterator[cluster_pb2.FsckReply]:
         """Mark the chunks that stripes need; report those that a second look does not find either."""
@@ -414,8 +454,7 @@ class Fsck:
         stripe_id = place.key.stripe_id
         if self._machine.content.is_allocated(stripe_id):
             return True
-        garbage = self._machine.garbage.page(place.disk, stripe_id - 1, 1)
-        if garbage and garbage[0].stripe_id == stripe_id:
+        if self._machine.garbage.has(place.disk, stripe_id):
             return True
         stripe = self._machine.content.stripe_by_id(place.key.file, stripe_id)
         return stripe is not None and stripe.disks[place.key.index : place.key.index + 1] == (place.disk,)

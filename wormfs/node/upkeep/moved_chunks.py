@@ -6,9 +6,9 @@ collected. So a chunk on a hosted disk must pass the stripe's seal.
 """
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 
-from wormfs.core.errors import WormError
+from wormfs.core.errors import InvalidError, NotMasterError, WormError
 from wormfs.core.owners import chunk_key
 from wormfs.core.records import FileStripe
 from wormfs.metadata.master.machine import Machine
@@ -26,28 +26,62 @@ log = logging.getLogger(__name__)
 class MovedChunks:
     """See the module."""
 
-    def __init__(self, machine: Machine, master: MasterService, links: NodeLinks) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        master: MasterService,
+        links: NodeLinks,
+        *,
+        is_held: Callable[[int], bool] = lambda _: False,
+    ) -> None:
+        """`is_held`: whether the collector leaves a disk alone, so that its garbage can be adopted, too."""
         self._machine = machine
         self._master = master
         self._links = links
+        self._is_held = is_held
+        self.unchecked: set[int] = set()
+        """Disks with a chunk that could be neither adopted nor ruled out."""
 
-    async def adopt_all(self, each: FileStripe, places: Sequence[tuple[int, int]]) -> int:
+    async def adopt_all(self, each: FileStripe, places: Sequence[tuple[int, int]]) -> dict[int, int]:
         """`places`: index and disk of chunks that are listed elsewhere than the stripe says.
 
-        Returns how many were adopted.
+        Returns the disks of the adopted chunks, by index. Raises NotMasterError.
         """
-        count = 0
+        try:
+            taken = _fitting(each.stripe.disks, await self._sound(each, places))
+            try:
+                return await self._adopt(each, taken)
+            except InvalidError as error:  # one host would have too many chunks
+                log.info("chunks on hosted disks are not adopted: %s", error.message)
+                trusted = {at: disk for at, disk in taken.items() if not self._links.has_hosted([disk])}
+                return await self._adopt(each, _fitting(each.stripe.disks, trusted))
+        except NotMasterError:
+            raise
+        except WormError as error:
+            log.info("no chunk of stripe %d is adopted: %s", each.stripe.stripe_id, error.message)
+            self.unchecked.update(disk for _, disk in places)
+            return {}
+
+    async def _sound(self, each: FileStripe, places: Sequence[tuple[int, int]]) -> dict[int, int]:
+        """By index, a disk that has a sound copy of the chunk. No disk is named twice."""
+        stripe_id = each.stripe.stripe_id
         taken: dict[int, int] = {}
-        for index, disk in sorted(places, key=lambda place: self._links.has_hosted(place[1:])):
-            if index in taken:
+        for index, disk in sorted(
+            places, key=lambda place: (self._links.has_hosted(place[1:]), place[1] in each.stripe.disks)
+        ):
+            if index in taken or disk in taken.values():
                 continue
+            if self._machine.garbage.has(disk, stripe_id):
+                if not self._is_held(disk):
+                    continue  # the collector may delete the chunk right after the check
+                self._machine.garbage.collected(disk, [stripe_id])  # drops the row, and leaves the chunk
             if self._links.has_hosted([disk]) and not await self._is_true(
                 each, index, dict(places) | taken | {index: disk}
             ):
                 continue
-            if await self._adopt(each, index, disk):
-                count, taken[index] = count + 1, disk
-        return count
+            if await self._is_sound(each, index, disk):
+                taken[index] = disk
+        return taken
 
     async def _is_true(self, each: FileStripe, index: int, moved: dict[int, int]) -> bool:
         """`moved`: by index, the disks where chunks may be now."""
@@ -63,24 +97,40 @@ class MovedChunks:
             return False
         return index not in (*found.forged, *found.unread)
 
-    async def _adopt(self, each: FileStripe, index: int, disk: int) -> bool:
-        """Have a stripe use its chunk `index` on `disk`, if every byte there is sound. True: done."""
-        inode, stripe = each
-        if self._machine.read(lambda state: state.garbage.has(disk, stripe.stripe_id)):
-            return False  # the collector may delete the chunk right after the check
-        key = chunk_key(inode, stripe, index)
+    async def _is_sound(self, each: FileStripe, index: int, disk: int) -> bool:
+        key = chunk_key(*each, index)
         check = chunk_pb2.CheckChunksRequest(disk=disk, chunks=[id_from(key)], verify=True)
+        try:
+            reply = await self._links.of_disk(disk).call(CHUNKS_CHECK_CHUNKS, check, timeout_s=_TIMEOUT_S)
+        except WormError as error:
+            log.info("chunk %s on disk %d is not adopted: %s", key, disk, error.message)
+            self.unchecked.add(disk)
+            return False
+        return not reply.message.damaged
+
+    async def _adopt(self, each: FileStripe, taken: dict[int, int]) -> dict[int, int]:
+        """Have the stripe use these chunks, in one step: they may have changed places with each other."""
+        if not taken:
+            return taken
+        inode, stripe = each
         request = metadata_pb2.MoveChunksRequest(
             inode=inode, index=stripe.index, stripe_id=stripe.stripe_id, found=True
         )
-        request.moves.add(index=index, old_disk=stripe.disks[index], new_disk=disk)
-        try:
-            reply = await self._links.of_disk(disk).call(CHUNKS_CHECK_CHUNKS, check, timeout_s=_TIMEOUT_S)
-            if reply.message.damaged:
-                return False
-            await self._master.move_chunks(request)
-        except WormError as error:
-            log.info("chunk %s on disk %d is not adopted: %s", key, disk, error.message)
-            return False
-        now = self._machine.content.stripe_by_id(key.file, stripe.stripe_id, stripe.index)
-        return now is not None and now.disks[index] == disk
+        for index, disk in taken.items():
+            request.moves.add(index=index, old_disk=stripe.disks[index], new_disk=disk)
+        await self._master.move_chunks(request)
+        now = self._machine.content.stripe_by_id(stripe.file or inode, stripe.stripe_id, stripe.index)
+        adopted = {at: disk for at, disk in taken.items() if now is not None and now.disks[at] == disk}
+        if now is not None:  # the stripe has changed since the lists were made: look again
+            self.unchecked.update(set(taken.values()) - set(adopted.values()))
+        return adopted
+
+
+def _fitting(disks: Sequence[int], moved: Mapping[int, int]) -> dict[int, int]:
+    """The moves that leave no two chunks of the stripe on one disk."""
+    fitting = dict(moved)
+    while True:
+        staying = {disk for index, disk in enumerate(disks) if index not in fitting}
+        if staying.isdisjoint(fitting.values()):
+            return fitting
+        fitting = {index: disk for index, disk in fitting.items() if disk not in staying}

@@ -32,6 +32,7 @@ from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.master.service import MasterService
+from wormfs.node.upkeep.comparison import Comparison
 from wormfs.node.upkeep.given_up import GivenUp
 from wormfs.node.upkeep.mover import Mover
 from wormfs.node.upkeep.rebuilder import Rebuilder, Replacement
@@ -83,6 +84,8 @@ class Repair:
         random: Random,
         round_ended: Callable[[], None],
     ) -> None:
+        self.comparison = Comparison(machine, nodes, master, links)
+        """Repair and jobs wait for it."""
         self._machine = machine
         self._nodes = nodes
         self._master = master
@@ -196,6 +199,7 @@ class Repair:
         After an election it may not begin sooner than repair: it would come before the entries that sessions
         kept of the master before, and they would be lost.
         """
+        await self.comparison.settled()
         await self._rested.wait()
 
     async def run(self) -> None:
@@ -211,6 +215,7 @@ class Repair:
         await self._master.wait_kept_entries()
         self._rested.set()
         while True:
+            await self.comparison.settled()
             self._changed = trio.Event()
             self._rounds += 1
             self._failed, self._failure = 0, ""
@@ -312,7 +317,8 @@ class Repair:
         self.used_bytes = survey.used_bytes
         self.used_policies = survey.policies
         leaving = survey.gone | self._nodes.drained
-        self.empty_disks = tuple(sorted(disk for disk in leaving if disk not in survey.used_bytes))
+        empty = (disk for disk in leaving if disk not in survey.used_bytes)
+        self.empty_disks = tuple(sorted(disk for disk in empty if not self.comparison.may_need(disk)))
 
     async def _pass(self, need: Need, spare: int) -> None:
         """Work at every stripe that has this need, and may lose at most `spare` more chunks.

@@ -17,6 +17,7 @@ class JobKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     JOB_KIND_PACK: _ClassVar[JobKind]
     JOB_KIND_DEDUP: _ClassVar[JobKind]
     JOB_KIND_PARITY: _ClassVar[JobKind]
+    JOB_KIND_COMPARE: _ClassVar[JobKind]
 
 class JobState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -32,6 +33,7 @@ JOB_KIND_SCRUB: JobKind
 JOB_KIND_PACK: JobKind
 JOB_KIND_DEDUP: JobKind
 JOB_KIND_PARITY: JobKind
+JOB_KIND_COMPARE: JobKind
 JOB_STATE_UNSPECIFIED: JobState
 JOB_STATE_RUNNING: JobState
 JOB_STATE_DONE: JobState

@@ -15,6 +15,7 @@ const NAMES = {
   parity: "Parity scrub",
   pack: "Pack",
   dedup: "Dedup",
+  compare: "Comparison with the disks",
 };
 
 export function RepairNow({ repair }) {
@@ -40,6 +41,7 @@ export function Job({ job, bytes_s }) {
   const disks = job.disks.length ? `${job.disks.length > 1 ? "disks" : "disk"} ${job.disks.join(", ")}` : "";
   const name = `${job.deep ? "Deep scrub" : NAMES[job.kind]} ${disks}${job.path}`.trim();
   const runs = job.state === "running";
+  const isAutomatic = job.kind === "compare"; // it cannot be cancelled, and counts no bytes
   const cancel = () => act(api.delete(`/jobs/${job.kind}`, { disks: job.disks, path: job.path }), "The job is cancelled.");
   return html`
     <div class="job" role="group" aria-label=${name}>
@@ -47,10 +49,10 @@ export function Job({ job, bytes_s }) {
         <h3>${name}</h3>
         <${Badge} tone=${{ running: "info", done: "good" }[job.state]}>${job.state}<//>
         ${runs
-          ? html`<${Button} needs="operate" kind="small last" label="Cancel ${name}" onClick=${cancel}>Cancel<//>`
+          ? !isAutomatic && html`<${Button} needs="operate" kind="small last" label="Cancel ${name}" onClick=${cancel}>Cancel<//>`
           : html`<small class="last">${bytes(job.done_bytes)}, ended ${ago(job.ended_ns)}</small>`}
       </div>
-      ${runs && html`<${Progress} label=${name} doneBytes=${+job.done_bytes} leftBytes=${+job.left_bytes} bytesS=${+bytes_s} />`}
+      ${runs && !isAutomatic && html`<${Progress} label=${name} doneBytes=${+job.done_bytes} leftBytes=${+job.left_bytes} bytesS=${+bytes_s} />`}
       ${runs && job.problem && html`<${Notice} tone="warn" text="The job waits: ${job.problem}" />`}
       ${job.found.map((text) => html`<${Notice} tone="warn" text=${text} />`)}
     </div>`;

@@ -1,0 +1,79 @@
+"""A backup is taken while a job moves chunks, the job ends, and the backup is restored: nothing is lost."""
+
+import hashlib
+import json
+from random import Random
+
+import pytest
+
+from tests.cluster.test_metadata_backup import backup, lose, no_garbage, problems, restore, status
+from tests.harness import wait_until
+from wormfs.cli.dev import spawn_node
+from wormfs.cli.dev_layout import DevFolder
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
+
+
+def running(made):
+    return {each["job"]["kind"] for each in status(made)["jobs"] if "running" in each["job"]["state"].lower()}
+
+
+def put(made, tmp_path, length_bytes):
+    content = Random(1).randbytes(length_bytes)
+    (tmp_path / "file").write_bytes(content)
+    made.wormfs("policy set", "/", "2+1", "--chunk-size", "64KiB")
+    made.wormfs("put", tmp_path / "file", "/file")
+    return hashlib.sha256(content).hexdigest()
+
+
+def digest(made, tmp_path):
+    (tmp_path / "file").unlink()
+    made.wormfs("get", "/file", tmp_path / "file")
+    return hashlib.sha256((tmp_path / "file").read_bytes()).hexdigest()
+
+
+def settle(made):
+    wait_until(lambda: not running(made) and no_garbage(made), "jobs and the collector are done", 120)
+
+
+@pytest.mark.unsampled
+def test_a_resumed_drain_deletes_no_only_copy(cluster, tmp_path):
+    made = cluster(nodes=1, disks=5, policy="2+1")
+    written = put(made, tmp_path, 30 << 20)
+    made.wormfs("disk drain", "4", "5")
+    backup(made, tmp_path / "backup")
+    settle(made)
+    made.stop(1)
+    lose(made, "disk-*/metadata")
+    assert restore(made, tmp_path / "backup").returncode == 0
+    made.up()
+    settle(made)
+    assert digest(made, tmp_path) == written
+    assert problems(made, "--verify-data") == []
+
+
+@pytest.mark.unsampled
+def test_with_etcd_a_late_server_and_a_failover_lose_nothing(cluster, tmp_path):
+    made = cluster(nodes=3, disks=2, policy="2+1", engine="etcd")
+    written = put(made, tmp_path, 30 << 20)
+    disks = json.loads(made.wormfs("status", "--json"))["disks"]
+    made.wormfs("disk drain", *{disk["node"]: str(disk["number"]) for disk in disks}.values())
+    backup(made, tmp_path / "backup")
+    settle(made)
+    for node in (1, 2, 3):
+        made.stop(node)
+    lose(made, "disk-*/metadata", "etcd")
+    spawn_node(DevFolder(made.folder).node(2))
+    done = restore(made, tmp_path / "backup")
+    assert done.returncode == 0, done.stderr
+    made.start(1)
+    made.start(2)
+    wait_until(
+        lambda: "are offline" in made.wormfs("status", "--json"), "the comparison waits for server 3", 90
+    )
+    master = made.master()
+    made.stop(master, kill=True)
+    made.up()
+    settle(made)
+    assert digest(made, tmp_path) == written
+    assert problems(made, "--verify-data") == []
