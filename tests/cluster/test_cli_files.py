@@ -147,7 +147,7 @@ def test_trees_are_copied_within_the_cluster(shared: Cluster, place: str, tmp_pa
     assert "no such" in _failing(shared, "cp", f"{place}/none", f"{place}/x")
     for source, target in (
         (f"{place}/tree", f"{place}/tree/deep"),
-        (f"{place}/tree/link", f"{place}/tree/deep"),
+        (f"{place}/tree/link", f"{place}/tree/deep/b"),
     ):
         done = run("cp", "-r", source, target, "--cluster", shared.addresses)
         assert done.returncode == 2

@@ -3,7 +3,6 @@
 import argparse
 import os
 import stat
-from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
@@ -13,6 +12,8 @@ from wormfs.cli.output import print_json, printable, table, time_text
 from wormfs.cli.parsing import Subparsers, command, positive_int
 from wormfs.cli.paths import places_of
 from wormfs.cli.tree import Tree, is_directory
+from wormfs.cli.trees.cluster import ClusterDirectory
+from wormfs.cli.trees.walk import Visit, walk
 from wormfs.core.errors import AccessDeniedError, NotSupportedError, NoXattrError, StaleError
 from wormfs.core.records import Amount
 from wormfs.core.times import pack_time
@@ -67,26 +68,26 @@ def _du(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _lines_of(tree: Tree, path: str, depth: int) -> Iterator[Line]:
+def _lines_of(tree: Tree, path: str, depth: int) -> list[Line]:
     has = tree.resolve(path)
-    if is_directory(has):
-        yield from _lines_below(tree, path, has.inode, depth)
-    else:
+    if not is_directory(has):
         totals = Totals(has.size_bytes, has.allocated_bytes, 1, 0, has.ctime_ns)
-        yield {"path": path, **parse_figures(xattr_value(XATTR_ALL, totals, Amount()) or b"")}
+        return [{"path": path, **parse_figures(xattr_value(XATTR_ALL, totals, Amount()) or b"")}]
+    lines: list[Line] = []
+    walk(_add_lines(tree, ClusterDirectory(None, os.fsencode(path), tree, has.inode), depth, lines))
+    return lines
 
 
-def _lines_below(tree: Tree, path: str, inode: int, depth: int) -> Iterator[Line]:
-    request = filesystem_pb2.GetXattrRequest(inode=inode, name=XATTR_ALL)
+def _add_lines(tree: Tree, directory: ClusterDirectory, depth: int, lines: list[Line]) -> Visit:
+    request = filesystem_pb2.GetXattrRequest(inode=directory.inode, name=XATTR_ALL)
     try:
-        value = tree.gateway.call(methods.FILESYSTEM_GET_XATTR, request).value
+        value = directory.call(b"", lambda: tree.gateway.call(methods.FILESYSTEM_GET_XATTR, request)).value
     except NoXattrError as error:
         raise NotSupportedError(
-            f"{path} has no totals: it is in a snapshot, or the master runs an older program"
+            f"{directory.shown()} has no totals: it is in a snapshot, or the master runs an older program"
         ) from error
-    yield {"path": path, **parse_figures(value)}
-    for entry in tree.entries(inode, attributes=False) if depth else ():
+    lines.append({"path": os.fsdecode(directory.path()), **parse_figures(value)})
+    for entry in directory.listing(attributes=False) if depth else ():
         if stat.S_ISDIR(entry.mode):
-            below = f"{path.rstrip('/')}/{os.fsdecode(entry.name)}"
             with suppress(StaleError, AccessDeniedError):  # the line above has its totals, if it still exists
-                yield from _lines_below(tree, below, entry.inode, depth - 1)
+                yield _add_lines(tree, directory.below(entry.name, entry.inode), depth - 1, lines)

@@ -6,7 +6,7 @@ import grp
 import os
 import pwd
 import stat
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import Any
 
 from wormfs.cli.connection import add_cluster_options
@@ -15,6 +15,8 @@ from wormfs.cli.output import print_json, printable, time_text, to_plain
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.cli.tree import Tree, is_directory
+from wormfs.cli.trees.cluster import ClusterDirectory, entry_of
+from wormfs.cli.trees.walk import Visit, walk
 from wormfs.core.wording import human_bytes
 from wormfs.rpc.v1 import filesystem_pb2, types_pb2
 
@@ -45,34 +47,45 @@ def _ls(arguments: argparse.Namespace) -> int:
         tree = Tree(gateway)
         if arguments.json:
             listings = {
-                path: [_entry_json(entry) for entry in _listed(tree, path, arguments)] for path in paths
+                path: [_entry_json(entry) for entry in _listed(*_top(tree, path, arguments), arguments)]
+                for path in paths
             }
             print_json(listings[paths[0]] if len(paths) == 1 else listings)
             return 0
-        several = len(paths) > 1 or arguments.recursive
-        waiting, begun = paths[::-1], False
-        while waiting:
-            path = waiting.pop()
-            if several:
-                print(f"{chr(10) if begun else ''}{printable(os.fsencode(path))}:")
-            begun = True
-            found = _print_listing(tree, path, arguments)
-            if arguments.recursive:
-                waiting += [f"{path.rstrip('/')}/{name}" for name in reversed(found)]
+        for number, path in enumerate(paths):
+            if len(paths) > 1 or arguments.recursive:
+                print(f"{chr(10) if number else ''}{printable(os.fsencode(path))}:")
+            walk(_print_listing(*_top(tree, path, arguments), arguments))
     return 0
 
 
-def _print_listing(tree: Tree, path: str, arguments: argparse.Namespace) -> list[str]:
-    """Print a directory's entries, sorted if the options ask for it; returns the names of its directories."""
-    directories = []
-    entries: Iterable[filesystem_pb2.DirEntry] = _listed(tree, path, arguments)
+def _top(
+    tree: Tree, path: str, arguments: argparse.Namespace
+) -> tuple[ClusterDirectory, filesystem_pb2.DirEntry | None]:
+    """The directory to list; or one entry to show, with the directory that has it."""
+    has = tree.resolve(path, follow=not (arguments.itself and arguments.long))
+    if is_directory(has) and not arguments.itself:
+        return ClusterDirectory(None, os.fsencode(path), tree, has.inode), None
+    name = os.fsencode(path.rstrip("/").rpartition("/")[2] or "/")
+    holder = ClusterDirectory.above(tree, tree.place(path, follow=False))
+    return holder, filesystem_pb2.DirEntry(name=name, inode=has.inode, mode=has.mode, attributes=has)
+
+
+def _print_listing(
+    directory: ClusterDirectory, only: filesystem_pb2.DirEntry | None, arguments: argparse.Namespace
+) -> Visit:
+    """Print a directory's entries, sorted if the options ask for it; with -R also those below."""
+    below = []
+    entries = _listed(directory, only, arguments)
     if arguments.by_size or arguments.by_time or arguments.reverse:
         entries = _sorted(list(entries), arguments)
     for entry in entries:
-        print(_long_line(tree, entry, arguments) if arguments.long else printable(entry.name))
-        if stat.S_ISDIR(entry.mode):
-            directories.append(os.fsdecode(entry.name))
-    return [] if arguments.itself else directories
+        print(_long_line(directory, entry, arguments) if arguments.long else printable(entry.name))
+        if stat.S_ISDIR(entry.mode) and arguments.recursive and only is None:
+            below.append(directory.below(entry.name, entry.inode))
+    for each in below:
+        print(f"\n{printable(each.path())}:")
+        yield _print_listing(each, None, arguments)
 
 
 def _sorted(
@@ -85,27 +98,25 @@ def _sorted(
     return entries[::-1] if arguments.reverse else entries
 
 
-def _listed(tree: Tree, path: str, arguments: argparse.Namespace) -> Iterator[filesystem_pb2.DirEntry]:
-    attributes = tree.resolve(path, follow=not (arguments.itself and arguments.long))
-    if is_directory(attributes) and not arguments.itself:
-        full = arguments.json or arguments.long or arguments.by_size or arguments.by_time
-        yield from tree.entries(attributes.inode, attributes=full)
-        return
-    name = os.fsencode(path.rstrip("/").rpartition("/")[2] or "/")
-    yield filesystem_pb2.DirEntry(
-        name=name, inode=attributes.inode, mode=attributes.mode, attributes=attributes
-    )
+def _listed(
+    directory: ClusterDirectory, only: filesystem_pb2.DirEntry | None, arguments: argparse.Namespace
+) -> Iterable[filesystem_pb2.DirEntry]:
+    full = arguments.json or arguments.long or arguments.by_size or arguments.by_time
+    return directory.listing(attributes=full) if only is None else [only]
 
 
 def _entry_json(entry: filesystem_pb2.DirEntry) -> dict[str, Any]:
     return {"name": os.fsdecode(entry.name)} | to_plain(entry.attributes)
 
 
-def _long_line(tree: Tree, entry: filesystem_pb2.DirEntry, arguments: argparse.Namespace) -> str:
+def _long_line(
+    directory: ClusterDirectory, entry: filesystem_pb2.DirEntry, arguments: argparse.Namespace
+) -> str:
     has: types_pb2.Attributes = entry.attributes
     user, group = (str(has.uid), str(has.gid)) if arguments.numeric else (_user(has.uid), _group(has.gid))
     size = human_bytes(has.size_bytes) if arguments.human else str(has.size_bytes)
-    target = f" -> {printable(tree.read_link(entry.inode))}" if stat.S_ISLNK(has.mode) else ""
+    is_link = stat.S_ISLNK(has.mode)
+    target = f" -> {printable(directory.read_link(entry_of(entry.name, has)))}" if is_link else ""
     return (
         f"{stat.filemode(has.mode)} {has.nlink:3d} {user:8} {group:8} {size:>12}"
         f" {time_text(has.mtime_ns)} {printable(entry.name)}{target}"

@@ -11,7 +11,10 @@ from wormfs.cli.output import print_json, time_text, to_plain
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.cli.tree import Place, Tree, clean_path, is_directory
+from wormfs.cli.trees.cluster import ClusterDirectory, entry_of
+from wormfs.cli.trees.removing import remove_tree
 from wormfs.core.errors import (
+    AccessDeniedError,
     ExistsError,
     InvalidError,
     IsADirectoryWormError,
@@ -20,6 +23,7 @@ from wormfs.core.errors import (
     NotFoundError,
     WormError,
 )
+from wormfs.core.escaping import escaped
 from wormfs.core.limits import ROOT_INODE
 from wormfs.rpc.v1 import types_pb2
 
@@ -74,7 +78,7 @@ def _stat(arguments: argparse.Namespace) -> int:
 def _stat_text(path: str, has: types_pb2.Attributes) -> str:
     return "\n".join(
         [
-            f"path      {path}",
+            f"path      {escaped(path)}",
             f"inode     {has.inode}",
             f"mode      {stat.filemode(has.mode)} ({stat.S_IMODE(has.mode):04o})",
             f"links     {has.nlink}",
@@ -106,24 +110,15 @@ def _rm(arguments: argparse.Namespace) -> int:
 def _remove(tree: Tree, place: Place, path: str, *, recursive: bool) -> None:
     if place.attributes is None:
         raise NotFoundError(f"{path}: no such file or directory")
-    if not is_directory(place.attributes):
-        tree.unlink(place.parent, place.name)
+    holder, entry = ClusterDirectory.above(tree, place), entry_of(place.name, place.attributes)
+    if not entry.is_directory:
+        holder.remove(entry)
         return
     if not recursive:
         raise IsADirectoryWormError(f"{path} is a directory; remove it with -r")
     if place.attributes.inode == ROOT_INODE:
         raise InvalidError("/ cannot be removed; name what is in it")
-    _remove_below(tree, place.attributes.inode)
-    tree.remove_directory(place.parent, place.name)
-
-
-def _remove_below(tree: Tree, inode: int) -> None:
-    for entry in tree.entries(inode, attributes=False):
-        if stat.S_ISDIR(entry.mode):
-            _remove_below(tree, entry.inode)
-            tree.remove_directory(inode, entry.name)
-        else:
-            tree.unlink(inode, entry.name)
+    remove_tree(holder, entry)
 
 
 def _mkdir(arguments: argparse.Namespace) -> int:
@@ -137,9 +132,14 @@ def _mkdir(arguments: argparse.Namespace) -> int:
             place = tree.place(path, follow=False)
             if place.attributes is not None:
                 raise ExistsError(f"{path}: is there already")
-            tree.make_directory(place.parent, place.name, arguments.mode)
+            _make_directory(tree, place, arguments.mode)
         tree.sync()
     return 0
+
+
+def _make_directory(tree: Tree, place: Place, mode: int) -> None:
+    with ClusterDirectory.above(tree, place).naming(place.name):
+        tree.make_directory(place.parent, place.name, mode)
 
 
 def _make_parents(tree: Tree, path: str, mode: int) -> None:
@@ -150,7 +150,7 @@ def _make_parents(tree: Tree, path: str, mode: int) -> None:
         built += b"/" + part
         place = tree.place(built)
         if place.attributes is None:
-            tree.make_directory(place.parent, place.name, mode)
+            _make_directory(tree, place, mode)
         elif not is_directory(place.attributes):
             raise NotDirectoryError(f"{os.fsdecode(built)}: is there already and no directory")
 
@@ -159,6 +159,8 @@ def _named(error: WormError, source: str, target: str) -> WormError:
     """Replace the inodes in an error of the cluster by the paths that the user gave."""
     if isinstance(error, ExistsError):
         return ExistsError(f"{source}: {target} has that name already")
+    if isinstance(error, AccessDeniedError):
+        return AccessDeniedError(f"{source} cannot become {target}: permission denied")
     if isinstance(error, InvalidError | NotEmptyError | NotDirectoryError | IsADirectoryWormError):
         return type(error)(f"{source} cannot become {target}: {error.message}")
     return error

@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
+from wormfs.core.escaping import escaped
 from wormfs.core.times import unpack_time
 
 _M = TypeVar("_M", bound=Message)
@@ -90,21 +91,12 @@ def time_text(ns: int) -> str:
 
 def printable(name: bytes) -> str:
     """A file's name for a terminal: control characters and bytes that are no UTF-8 are escaped."""
-    text = os.fsdecode(name)
-    return "".join(
-        char
-        if char.isprintable()
-        else char.encode("utf-8", "surrogateescape").decode("latin-1").translate(_ESCAPES)
-        for char in text
-    )
-
-
-_ESCAPES = {number: f"\\x{number:02x}" for number in [*range(0x20), *range(0x7F, 0x100)]}
+    return escaped(os.fsdecode(name))
 
 
 def table(header: list[str], rows: list[list[str]], *, right: frozenset[int] = frozenset()) -> str:
-    """Columns padded to their widest cell; the columns of `right` end flush right."""
-    lines = [header, *rows]
+    """Columns padded to their widest cell; the columns of `right` end flush right. Cells are escaped."""
+    lines = [[escaped(cell) for cell in line] for line in (header, *rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(header))]
     return "\n".join(
         "  ".join(

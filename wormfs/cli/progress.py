@@ -1,5 +1,6 @@
 """A progress bar on standard error, when that is a terminal; nothing otherwise."""
 
+import os
 import sys
 from types import TracebackType
 from typing import Self
@@ -18,12 +19,14 @@ from rich.progress import (
     Progress as RichProgress,
 )
 
+from wormfs.core.escaping import escaped
+
 
 class Progress:
     """Shows how far one job is; a context manager."""
 
     def __init__(self, what: str, *, total: int | None = None, unit: str = "bytes") -> None:
-        columns: list[ProgressColumn] = [TextColumn("{task.description}"), BarColumn()]
+        columns: list[ProgressColumn] = [TextColumn("{task.description}", markup=False), BarColumn()]
         if unit == "bytes":
             columns += [DownloadColumn(binary_units=True), TransferSpeedColumn(), TimeRemainingColumn()]
         else:
@@ -47,7 +50,7 @@ class Progress:
 
     def describe(self, what: str) -> None:
         """Name what is worked on now."""
-        self._bar.update(self._task, description=what)
+        self._bar.update(self._task, description=escaped(what))
 
     def advance(self, amount: int) -> None:
         """So much more is done."""
@@ -61,3 +64,23 @@ class Progress:
     def update(self, completed: int, total: int | None = None) -> None:
         """So much is done in all, of so much."""
         self._bar.update(self._task, completed=completed, total=total)
+
+
+class CopyObserver:
+    """Shows on a bar what a TreeCopier does, and names what it leaves out."""
+
+    def __init__(self, progress: Progress) -> None:
+        self._progress = progress
+
+    def begin_file(self, name: bytes, size_bytes: int) -> None:
+        """The next file is about to be copied."""
+        self._progress.describe(os.fsdecode(name))
+        self._progress.grow(size_bytes)
+
+    def advance(self, amount: int) -> None:
+        """So many more bytes are copied."""
+        self._progress.advance(amount)
+
+    def leave_out(self, path: str) -> None:
+        """A device, pipe or socket in a tree is not copied."""
+        print(f"wormfs: {path}: left out: no file, directory or symlink", file=sys.stderr)

@@ -2,22 +2,23 @@
 
 import os
 import posixpath
-import secrets
 import stat
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
 from wormfs.cli.gateway import Gateway
 from wormfs.core.errors import (
+    AccessDeniedError,
     BadHandleError,
     ExistsError,
     InvalidError,
-    IsADirectoryWormError,
+    NoDataError,
     NotDirectoryError,
     NotFoundError,
     WormError,
 )
+from wormfs.core.escaping import escaped
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.times import pack_time
 from wormfs.rpc import methods
@@ -32,6 +33,20 @@ _LINKS_FOLLOWED_MAX = 40
 
 
 @dataclass(frozen=True, slots=True)
+class Hole:
+    """A range of a file that reads as zeros, and takes no space."""
+
+    length_bytes: int
+
+    def __len__(self) -> int:
+        return self.length_bytes
+
+
+Piece = bytes | Hole
+"""The next part of a file."""
+
+
+@dataclass(frozen=True, slots=True)
 class Place:
     """A name in a directory; `attributes` is None while nothing has that name."""
 
@@ -41,7 +56,7 @@ class Place:
     attributes: types_pb2.Attributes | None
 
     def inside(self, name: bytes) -> tuple[int, bytes]:
-        """Where to move or copy something of this name: into the directory that is here, or in its place."""
+        """Where to move something of this name: into the directory that is here, or in its place."""
         if self.attributes is not None and is_directory(self.attributes):
             return self.attributes.inode, name
         return self.parent, self.name
@@ -72,6 +87,12 @@ def check_target(into: Place, target: str, count: int) -> None:
         raise NotDirectoryError(f"{target}: no such directory; make it with: wormfs mkdir")
 
 
+def _is_planted(link: types_pb2.Attributes, directory: types_pb2.Attributes) -> bool:
+    """The rule of Linux's fs.protected_symlinks."""
+    is_public = directory.mode & stat.S_ISVTX and directory.mode & stat.S_IWOTH
+    return bool(is_public) and link.uid not in (os.geteuid(), directory.uid)
+
+
 class Tree:
     """The namespace as seen through one node."""
 
@@ -88,10 +109,13 @@ class Tree:
             raise NotFoundError(f"{os.fsdecode(clean_path(path))}: no such file or directory")
         return place.attributes
 
-    def place(self, path: str | bytes, *, follow: bool = True) -> Place:
-        """The directory and name that a path means, whether or not something is there."""
+    def place(self, path: str | bytes, *, follow: bool = True, to_write: bool = False) -> Place:
+        """The directory and name that a path means, whether or not something is there.
+
+        `to_write`: raise AccessDeniedError for another user's symlink in a directory like /tmp.
+        """
         todo = [part for part in clean_path(path).split(b"/") if part]
-        shown = os.fsdecode(clean_path(path))
+        shown = escaped(os.fsdecode(clean_path(path)))
         here = self._attributes(ROOT_INODE)
         place = Place(ROOT_INODE, b".", b"/", here)
         walked: list[bytes] = []
@@ -99,12 +123,19 @@ class Tree:
         while todo:
             name = todo.pop(0)
             if place.attributes is None:
-                raise NotFoundError(f"{shown}: no such directory: {os.fsdecode(place.path)}")
+                raise NotFoundError(f"{shown}: no such directory: {escaped(os.fsdecode(place.path))}")
             if not is_directory(place.attributes):
-                raise NotDirectoryError(f"{shown}: {os.fsdecode(place.path)} is not a directory")
+                raise NotDirectoryError(f"{shown}: {escaped(os.fsdecode(place.path))} is not a directory")
             parent = place.attributes.inode
-            found = self.lookup(parent, name)
+            try:
+                found = self.lookup(parent, name)
+            except AccessDeniedError:
+                raise AccessDeniedError(f"{shown}: permission denied") from None
             if found is not None and stat.S_ISLNK(found.mode) and (follow or todo):
+                if to_write and _is_planted(found, place.attributes):
+                    raise AccessDeniedError(
+                        f"{shown}: not following another user's symlink in a sticky directory"
+                    )
                 links += 1
                 if links > _LINKS_FOLLOWED_MAX:
                     raise InvalidError(f"{shown}: too many symbolic links")
@@ -141,12 +172,16 @@ class Tree:
         """A directory's entries in byte order, a page in memory at a time."""
         after = b""
         while True:
-            request = filesystem_pb2.ReadDirRequest(inode=inode, after=after, want_attributes=attributes)
-            page = self.gateway.call(methods.FILESYSTEM_READ_DIR, request)
+            page = self.page(inode, after, attributes=attributes)
             yield from page.entries
             if page.end or not page.entries:
                 return
             after = page.entries[-1].name
+
+    def page(self, inode: int, after: bytes, *, attributes: bool) -> filesystem_pb2.ReadDirReply:
+        """The next entries of a directory after a name."""
+        request = filesystem_pb2.ReadDirRequest(inode=inode, after=after, want_attributes=attributes)
+        return self.gateway.call(methods.FILESYSTEM_READ_DIR, request)
 
     def make_directory(self, parent: int, name: bytes, mode: int) -> types_pb2.Attributes:
         """A new directory, the caller's. Raises ExistsError."""
@@ -182,12 +217,12 @@ class Tree:
         *,
         mode: int | None = None,
         owner: tuple[int, int] | None = None,
-        mtime_ns: int | None = None,
+        times_ns: tuple[int, int] | None = None,
     ) -> None:
-        """Change permission bits, (uid, gid) and modification time, those given."""
-        if mtime_ns is not None:
-            mtime_ns = pack_time(mtime_ns)
-        request = filesystem_pb2.SetAttrRequest(inode=inode, mode=mode, mtime_ns=mtime_ns)
+        """Change permission bits, (uid, gid) and (atime, mtime), those given."""
+        request = filesystem_pb2.SetAttrRequest(inode=inode, mode=mode)
+        if times_ns is not None:
+            request.atime_ns, request.mtime_ns = map(pack_time, times_ns)
         if owner is not None:
             request.uid, request.gid = owner
         self.gateway.call(methods.FILESYSTEM_SET_ATTR, request)
@@ -212,80 +247,78 @@ class Tree:
         """Return when all that was answered is durable."""
         self.gateway.call(methods.FILESYSTEM_FSYNC, filesystem_pb2.FsyncRequest(handle=0))
 
-    def read_file(self, inode: int, size_bytes: int) -> Iterator[bytes]:
-        """A file's bytes, in pieces, in order; up to the size or the end, whichever comes first."""
-        opened = self.gateway.call(
-            methods.FILESYSTEM_OPEN, filesystem_pb2.OpenRequest(inode=inode, flags=os.O_RDONLY)
-        )
+    def open_file(self, inode: int) -> int:
+        """A handle for reading, to be released."""
+        request = filesystem_pb2.OpenRequest(inode=inode, flags=os.O_RDONLY)
+        return self.gateway.call(methods.FILESYSTEM_OPEN, request).handle
+
+    def read_file(self, inode: int, size_bytes: int, *, holes: bool = False) -> Generator[Piece, None, None]:
+        """A file in pieces, in order; up to the size or the end, whichever comes first.
+
+        `holes`: find them, instead of reading their zeros.
+        """
+        handle = self.open_file(inode)
         try:
-            # In one call: the node keeps the handle for as long, however slow the reader is.
-            request = filesystem_pb2.ReadRequest(handle=opened.handle, length_bytes=size_bytes)
-            for reply in self.gateway.stream(
-                methods.FILESYSTEM_READ_STREAM, request, timeout_s=PIECE_TIMEOUT_S
-            ):
-                yield reply.data
+            yield from (
+                self._read_sparse(inode, handle, size_bytes) if holes else self._read(handle, 0, size_bytes)
+            )
         finally:
             with suppress(BadHandleError):  # idle for the node, while the last bytes were on their way
-                self._release(opened.handle)
+                self.release(handle)
 
-    @contextmanager
-    def beside(self, parent: int, name: bytes, mode: int) -> Iterator[tuple[bytes, int]]:
-        """A temporary name and the mode for a file that then takes `name`: nobody sees a part of it.
+    def _read(self, handle: int, offset: int, end: int) -> Iterator[bytes]:
+        # In one call: the node keeps the handle for as long, however slow the reader is.
+        request = filesystem_pb2.ReadRequest(handle=handle, offset_bytes=offset, length_bytes=end - offset)
+        for reply in self.gateway.stream(methods.FILESYSTEM_READ_STREAM, request, timeout_s=PIECE_TIMEOUT_S):
+            yield reply.data
 
-        `mode`: of a new file; one that is replaced hands its own down. Raises IsADirectoryWormError.
-        """
-        existing = self.lookup(parent, name)
-        if existing is not None:
-            if is_directory(existing):
-                raise IsADirectoryWormError(f"{os.fsdecode(name)}: is a directory")
-            mode = stat.S_IMODE(existing.mode)
-        temporary = b".wormfs-put-" + secrets.token_hex(8).encode()
-        try:
-            yield temporary, mode
-            self.rename(parent, temporary, parent, name, replace=True)
-        except BaseException:
-            with suppress(WormError):  # the error that led here says more
-                self.unlink(parent, temporary)
-            raise
+    def _read_sparse(self, inode: int, handle: int, size_bytes: int) -> Iterator[Piece]:
+        def seek(offset: int, *, hole: bool) -> int:
+            request = filesystem_pb2.SeekRequest(handle=handle, offset_bytes=offset, hole=hole)
+            return min(size_bytes, self.gateway.call(methods.FILESYSTEM_SEEK, request).offset_bytes)
+
+        offset = 0
+        while offset < size_bytes:
+            try:
+                start = seek(offset, hole=False)
+                end = seek(start, hole=True)
+            except NoDataError:  # a hole up to the end, which is earlier if the file was cut meanwhile
+                yield Hole(max(0, min(size_bytes, self._attributes(inode).size_bytes) - offset))
+                return
+            yield Hole(start - offset)
+            yield from self._read(handle, start, end)
+            offset = end
 
     def copy_file(
-        self, source: types_pb2.Attributes, parent: int, name: bytes, mode: int, copied: Callable[[int], None]
+        self, source: int, size_bytes: int, parent: int, name: bytes, mode: int, copied: Callable[[int], None]
     ) -> types_pb2.Attributes:
-        """Make a copy of a file, durably; it shares the source's stripes where it can. Raises ExistsError.
+        """Copy the open file `source`, durably; the copy shares its stripes where it can. Raises ExistsError.
 
         `copied` is called with the number of bytes that were copied since its last call.
         """
-        opened = self.gateway.call(
-            methods.FILESYSTEM_OPEN, filesystem_pb2.OpenRequest(inode=source.inode, flags=os.O_RDONLY)
-        )
-        try:
-            with self._created(parent, name, mode) as made:
-                offset = 0
-                while offset < source.size_bytes:
-                    request = filesystem_pb2.CopyRangeRequest(
-                        source=opened.handle,
-                        source_offset_bytes=offset,
-                        target=made.handle,
-                        target_offset_bytes=offset,
-                        length_bytes=min(COPY_BYTES, source.size_bytes - offset),
-                    )
-                    reply = self.gateway.call(
-                        methods.FILESYSTEM_COPY_RANGE, request, timeout_s=PIECE_TIMEOUT_S
-                    )
-                    if not reply.copied_bytes:
-                        raise WormError(f"inode {source.inode} was cut while it was copied; copy it again")
-                    offset += reply.copied_bytes
-                    copied(reply.copied_bytes)
-            return made.attributes
-        finally:
-            self._release(opened.handle)
+        with self._created(parent, name, mode) as made:
+            offset = 0
+            while offset < size_bytes:
+                request = filesystem_pb2.CopyRangeRequest(
+                    source=source,
+                    source_offset_bytes=offset,
+                    target=made.handle,
+                    target_offset_bytes=offset,
+                    length_bytes=min(COPY_BYTES, size_bytes - offset),
+                )
+                reply = self.gateway.call(methods.FILESYSTEM_COPY_RANGE, request, timeout_s=PIECE_TIMEOUT_S)
+                if not reply.copied_bytes:
+                    raise WormError("its source was cut while it was copied; copy it again")
+                offset += reply.copied_bytes
+                copied(reply.copied_bytes)
+        return made.attributes
 
     def write_file(
-        self, parent: int, name: bytes, mode: int, pieces: Iterable[bytes]
+        self, parent: int, name: bytes, mode: int, pieces: Iterable[Piece]
     ) -> types_pb2.Attributes:
         """Make a file, write it, and return when it is durable. Raises ExistsError."""
         with self._created(parent, name, mode) as made:
-            self._write(made.handle, pieces)
+            self._write(made, pieces)
         return made.attributes
 
     @contextmanager
@@ -308,20 +341,27 @@ class Tree:
                 timeout_s=PIECE_TIMEOUT_S,
             )
         finally:
-            self._release(opened.handle)
+            self.release(opened.handle)
 
-    def _write(self, handle: int, pieces: Iterable[bytes]) -> None:
+    def _write(self, made: filesystem_pb2.OpenReply, pieces: Iterable[Piece]) -> None:
         """All pieces in one call: a source that is slow may take any time between two of them."""
+        size_bytes = written_to = 0
 
         def requests() -> Iterator[filesystem_pb2.WriteRequest]:
+            nonlocal size_bytes, written_to
             # Send the handle at once: the node keeps a handle open while a call writes to it.
-            yield filesystem_pb2.WriteRequest(handle=handle)
-            offset = 0
+            yield filesystem_pb2.WriteRequest(handle=made.handle)
             for piece in pieces:
-                yield filesystem_pb2.WriteRequest(handle=handle, offset_bytes=offset, data=piece)
-                offset += len(piece)
+                if isinstance(piece, bytes) and piece:
+                    yield filesystem_pb2.WriteRequest(handle=made.handle, offset_bytes=size_bytes, data=piece)
+                    written_to = size_bytes + len(piece)
+                size_bytes += len(piece)
 
         self.gateway.send(methods.FILESYSTEM_WRITE_STREAM, requests(), timeout_s=PIECE_TIMEOUT_S)
+        if size_bytes > written_to:  # it ends with a hole
+            request = filesystem_pb2.SetAttrRequest(inode=made.attributes.inode, size_bytes=size_bytes)
+            self.gateway.call(methods.FILESYSTEM_SET_ATTR, request, timeout_s=PIECE_TIMEOUT_S)
 
-    def _release(self, handle: int) -> None:
+    def release(self, handle: int) -> None:
+        """Close a handle."""
         self.gateway.call(methods.FILESYSTEM_RELEASE, filesystem_pb2.ReleaseRequest(handle=handle))

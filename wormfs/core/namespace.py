@@ -299,9 +299,9 @@ def decide_remove_dir(view: StateView, at: At, *, parent: int, name: bytes) -> D
     check_removable(holder, row)
     if not row.is_dir:
         raise NotDirectoryError(f"{name!r} in directory {parent} is not a directory")
+    check_no_share(view, row)  # first, so that `rm -r` can learn it before it empties the share
     if view.names.has_any(row.inode):
         raise NotEmptyError(f"directory {name!r} in directory {parent} has entries")
-    check_no_share(view, row)
     event = EntryRemoved(parent, name, row.inode)
     return Decision((event,), relinked(row, -1, at), (Touch(parent, (name,)), Touch(row.inode)))
 

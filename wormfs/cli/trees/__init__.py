@@ -1,0 +1,1 @@
+"""Walks, copies and removes trees, on this machine and in a cluster. Nothing here prints or parses."""
