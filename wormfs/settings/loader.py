@@ -25,6 +25,7 @@ _KIND = "wormfs.kind"
 _REQUIRED = "wormfs.required"
 _SECTION = "wormfs.section"
 _SHORT = "wormfs.short"
+_NO_BREAK_SPACE = re.compile(r"^[ -]*(?:\w+: *)?\xa0", re.MULTILINE)
 _YAML_1_1_NUMBER = re.compile(r"[-+]?(0[0-9_]+|.*:.*)")
 """PyYAML would read 010 as 8, and 1:30 as 90. The kinds get such numbers as they were typed."""
 
@@ -175,11 +176,17 @@ def _compose(file: Path, sources: _Sources) -> yaml.Node | None:
     except UnicodeDecodeError as error:
         sources.problem(str(file), f"is not UTF-8 text (byte {error.start})")
         return None
+    if pasted := _NO_BREAK_SPACE.search(text):  # YAML would take it as a letter of a key or a value
+        line = text.count("\n", 0, pasted.end()) + 1
+        sources.problem(f"{file}:{line}", "has a no-break space, as web pages use: replace it with a space")
+        return None
     try:
         return yaml.compose(text, Loader=yaml.SafeLoader)
     except yaml.MarkedYAMLError as error:
         line = error.problem_mark.line + 1 if error.problem_mark else 1
-        sources.problem(f"{file}:{line}", f"is not valid YAML: {error.problem or error.context}")
+        why = error.problem or error.context or ""
+        why = "it has a tab: indent with spaces" if "character '\\t'" in why else why
+        sources.problem(f"{file}:{line}", f"is not valid YAML: {why}")
     except yaml.YAMLError as error:
         sources.problem(str(file), f"is not valid YAML: {' '.join(str(error).split())}")
     return None
@@ -307,5 +314,6 @@ def _build(schema: type[Schema], path: tuple[str, ...], sources: _Sources) -> Sc
         keys = [(*path, key_of(name)) for name in values]
         places = [sources.found[key].where for key in keys if key in sources.found]
         where = places[0] if places and path not in sources.lines else sources.place(path)
-        sources.problem(where, f"{_name(path)}{error.message}")
+        named = sources.found.get((*path, re.split("[: ]", error.message)[0]))
+        sources.problem(named.where if named and not path else where, f"{_name(path)}{error.message}")
         return None

@@ -59,7 +59,7 @@ def test_environment_and_flags_override(tmp_path: Path) -> None:
             "disks: a\npolicy:\n  chunk_size: 100\n",
             "node.yaml:2: policy: chunk_size is 100 bytes; it must be",
         ),
-        ("disks: a\nlisten: unix:/x\n", "node.yaml:1: listen and grpc_listen are host:port"),
+        ("disks: a\nlisten: unix:/x\n", "node.yaml:2: listen and grpc_listen are host:port"),
         (
             "disks: a\nmetadata: {engine: x}\n",
             "node.yaml:2: metadata.engine: expected one of embedded, etcd, not 'x'",
@@ -73,8 +73,8 @@ def test_environment_and_flags_override(tmp_path: Path) -> None:
             "disks: /a\nmetadata: {engine: etcd, endpoints: a:1, managed: yes, member: a:1, folder: /a/e}\n",
             "node.yaml:1: metadata.folder /a/e and the disk /a lie within each other",
         ),
-        ("disks: a\nlisten: 0.0.0.0:7400\n", "node.yaml:1: listen is 0.0.0.0:7400: set `advertise`"),
-        ("disks: a\nunix_socket: /" + "x" * 120, "node.yaml:1: unix_socket is longer than 107 bytes"),
+        ("disks: a\nlisten: 0.0.0.0:7400\n", "node.yaml:2: listen is 0.0.0.0:7400: set `advertise`"),
+        ("disks: a\nunix_socket: /" + "x" * 120, "node.yaml:2: unix_socket is longer than 107 bytes"),
     ],
 )
 def test_rules_over_settings_are_named(tmp_path: Path, text: str, line: str) -> None:

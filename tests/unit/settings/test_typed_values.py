@@ -301,6 +301,19 @@ def test_a_host_alone_gets_the_port_of_its_service(from_yaml):
     assert [RestClient(url, None)._url for url in ("a", "https://a")] == ["https://a:7443", "https://a"]
 
 
+@pytest.mark.parametrize(
+    ("text", "line"),
+    [
+        ("log:\n  level:\xa0info\n  json: true", "node.yaml:3: has a no-break space"),
+        ("disks:\n- \xa0/a", "node.yaml:2: has a no-break space"),
+        ("log:\n\tlevel: info", "node.yaml:3: is not valid YAML: it has a tab"),
+        ("name: a\njoin_token: worm1.x", "node.yaml:3: join_token: this is no whole"),
+    ],
+)
+def test_pasted_files_get_the_line_and_the_cause(from_yaml, text, line):
+    check(from_yaml, text, Refused(line))
+
+
 def test_an_empty_join_does_not_form_a_new_cluster(from_yaml):
     check(from_yaml, 'join: ""', Refused("join: expected"))
 
