@@ -3,6 +3,7 @@
 # there is none. Each one is also a variable (policy: {k: 4} is WORMFS_NODE_POLICY_K) and a flag
 # (--set policy.k=4); flags win over variables, variables over this file.
 # `wormfs-node --config FILE --check` names every mistake with its line.
+# docs/values.md has the forms of sizes, durations, rates, addresses and lists.
 
 # The node's name in the cluster, for people. Unique. Default: the host's name.
 name: node-1
@@ -126,7 +127,7 @@ alerts:
   # webhook: [https://chat.example.org/hooks/KEY]
   # A program with its arguments. It gets the same JSON on its standard input.
   # command: /usr/local/bin/page-admin --loud
-  # Alerts that are listed, but not sent.
+  # Alerts that are listed, but not sent. docs/monitoring/README.md has their names.
   # mute: [SpaceRunsOut]
   interval: 5s           # between two looks for problems
   after: 30s             # a problem lasts so long before its alert fires, and is gone so long before it ends
@@ -225,7 +226,7 @@ drain: 10s
 # Read on the master. A disk offline for so long is given up: what it held is rebuilt on others.
 repair_after: 5m
 # File bytes that repair rebuilds each second, at most; 0: as many as it can.
-repair_rate: 256MiB
+repair_rate: 256MiB/s
 # Read on the master. When a file has not changed for so long, its overlays (random writes) are folded into its stripes.
 fold_after: 10m
 # Read on the master. Small files that have not changed for so long are packed into shared stripes; 0s: never.

@@ -7,7 +7,9 @@ safe or slower than configured, and `note` when it is neither, but an admin shou
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
+from typing import Literal
 
+from wormfs.core.alert_names import AlertName
 from wormfs.core.placement import FREE_RESERVE_BYTES
 from wormfs.core.wording import counted, human_bytes, human_time
 from wormfs.metadata.etcd_quota import FULL, REMEDY
@@ -30,7 +32,7 @@ class Problem:
     grade: Grade
     text: str
     remedy: str = ""
-    alert: str = ""
+    alert: AlertName | Literal[""] = ""
     """The alert that fires if the problem lasts; empty: none does."""
     subject: str = ""
     """Tells problems with the same alert apart. Unlike the text, the subject never changes."""
@@ -184,9 +186,9 @@ def _away(reply: pb.StatusReply) -> Iterator[Problem]:
         if disk.number in empty:
             text = f"disk {disk.number} is lost, and nothing on it is needed any more"
             node = nodes[disk.node]
-            alert = ("DiskOffline", f"disk {disk.number}") if node.online else ("NodeOffline", node.name)
+            subject = f"disk {disk.number}" if node.online else node.name
             remedy = f"if it will not come back, `wormfs disk forget {disk.number}`"
-            yield Problem(Grade.NOTE, text, remedy, *alert)
+            yield Problem(Grade.NOTE, text, remedy, "DiskOffline" if node.online else "NodeOffline", subject)
         elif nodes[disk.node].online:
             text = f"disk {disk.number} ({disk.path} of {nodes[disk.node].name}) is offline: {disk.problem}"
             rebuilding = _rebuilding(reply, [disk.number])
@@ -205,8 +207,8 @@ def _copies(reply: pb.StatusReply, disk_count: int) -> Iterator[Problem]:
     if 0 < copies < wanted:
         text = f"{reply.master} keeps the metadata on {counted(copies, 'disk')}, and {wanted} are wanted"
         grade = Grade.DEGRADED if copies < min(wanted, disk_count) else Grade.NOTE
-        alert = "FewMetadataCopies" if grade is Grade.DEGRADED else ""
-        yield Problem(grade, text, f"give {reply.master} more disks", alert)
+        remedy = f"give {reply.master} more disks"
+        yield Problem(grade, text, remedy, "FewMetadataCopies" if grade is Grade.DEGRADED else "")
 
 
 def _repair(reply: pb.StatusReply) -> Iterator[Problem]:

@@ -9,6 +9,7 @@ from functools import partial
 from wormfs.audit.records import RecordKind
 from wormfs.core.access import Permission, Principal, authorize
 from wormfs.core.accounts import check_whole_account, key_of
+from wormfs.core.alert_names import AlertName
 from wormfs.core.bookings import CLUSTER, HISTORY_DAYS, PROVIDER, Balance, BookingKind, Payment
 from wormfs.core.errors import NotSupportedError, RefusedError
 from wormfs.core.identities import owner_of
@@ -219,7 +220,7 @@ def credit_problems(cluster: Cluster) -> Iterator[Problem]:
     outlooks = cluster.bookkeeper.outlooks() if cluster.bookkeeper is not None else []
     short = sorted([each for each in outlooks if each.warning], key=lambda each: -each.standing)
     for each in short[:PROBLEMS_MAX]:
-        alert = "CreditsLow" if each.standing is Standing.WARNED else "CreditsOut"
+        alert: AlertName = "CreditsLow" if each.standing is Standing.WARNED else "CreditsOut"
         yield Problem(Grade.NOTE, each.warning, REMEDY, alert, each.account)
     if more := len(short[PROBLEMS_MAX:]):
         text = f"storage credits run out for {counted(more, 'more account')}"
