@@ -15,6 +15,7 @@ AlertName = Literal[
     "DiskOffline",
     "DiskSuspect",
     "EtcdMemberDown",
+    "EtcdSpaceLow",
     "FewMetadataCopies",
     "JobStuck",
     "KeyMissing",
