@@ -145,6 +145,6 @@ def test_the_status_and_its_events_name_no_path_outside_the_callers_share(site):
         assert next_event(reader, "state")["data"]["jobs"][0]["job"]["path"] == "(hidden)"
     for route in ("/status", "/jobs", "/quotas", "/shares"):
         assert "theirs-dir" in json.dumps(ok(site.admin.get(route))), route
-    for route in ("/status", "/quotas", "/shares", "/alerts", "/activity"):
+    for route in ("/status", "/jobs", "/quotas", "/shares", "/alerts", "/activity"):
         assert "theirs-dir" not in json.dumps(ok(viewer.get(route))), route
     assert "mine-dir" in json.dumps(ok(viewer.get("/shares")))

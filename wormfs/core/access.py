@@ -133,8 +133,7 @@ class Principal:
 
 def sees_all_paths(permissions: Permission, user: User | None, *, all_files: bool) -> bool:
     """Whether replies may name any path: to root of all files, and to administrators, who could become it."""
-    is_root = all_files and Permission.READ in permissions and (user is None or user.is_root)
-    return is_root or Permission.ADMINISTER in permissions
+    return (all_files and (user is None or user.is_root)) or Permission.ADMINISTER in permissions
 
 
 def user_with(user: User | None, grant: ShareGrant) -> User | None:
@@ -193,7 +192,8 @@ def _narrowed(alone: Principal, connection: Principal) -> Principal:
             permissions &= ~_FILES
     if not _has_shares(connection, alone.grants):
         permissions &= ~_FILES
-    return replace(alone, permissions=permissions, user=user, through=connection)
+    grants = alone.grants if Permission.READ in permissions else {}
+    return replace(alone, permissions=permissions, user=user, grants=grants, through=connection)
 
 
 def _has_shares(connection: Principal, grants: Mapping[int, ShareGrant] | None) -> bool:

@@ -12,9 +12,11 @@ from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.core.types import ChunkKey
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.admin.operations import Cluster, operation, stream_operation
+from wormfs.node.admin.paths import check_path, path_filter
 from wormfs.node.upkeep.fsck import Fsck
 from wormfs.node.upkeep.moved_chunks import MovedChunks
 from wormfs.rpc import methods as m
+from wormfs.rpc.hidden_paths import HIDDEN_LINE
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 from wormfs.store import layout
@@ -30,6 +32,7 @@ async def locate(cluster: Cluster, principal: Principal, request: pb.LocateReque
     check_all_files(principal)
     await cluster.master.admit_to_names()
     machine, nodes = cluster.machine, cluster.nodes
+    check_path(machine, principal, request.path)
     inode = resolve(machine, request.path, in_snapshots=True)
     count = min(request.limit or LOCATE_DEFAULT, LOCATE_MAX)
     query = metadata_pb2.GetFileMapRequest(inode=inode, first_index=request.after_index, count=count)
@@ -62,6 +65,7 @@ async def list_locks(
     """The locks of a file, with their mounts. Raises NotFoundError, RefusedError."""
     check_all_files(principal)
     await cluster.master.admit_to_names()
+    check_path(cluster.machine, principal, request.path)
     locks = await cluster.master.locks.held(resolve(cluster.machine, request.path, in_snapshots=True))
     sessions = {each.session_id: each for each in cluster.machine.sessions.all()}
     reply = pb.ListLocksReply()
@@ -105,7 +109,9 @@ def resolve(machine: Machine, path: bytes, *, in_snapshots: bool = False) -> int
 
 
 @stream_operation(m.CLUSTER_FSCK, Permission.OPERATE)
-async def fsck(cluster: Cluster, _: Principal, request: pb.FsckRequest) -> AsyncIterator[pb.FsckReply]:
+async def fsck(
+    cluster: Cluster, principal: Principal, request: pb.FsckRequest
+) -> AsyncIterator[pb.FsckReply]:
     """Compare the metadata with the disks. Yields problems and progress."""
     await cluster.master.admit_to_names()
     comparison = cluster.repair.comparison
@@ -123,6 +129,9 @@ async def fsck(cluster: Cluster, _: Principal, request: pb.FsckRequest) -> Async
         verify_data=request.verify_data,
         collect_unknown=request.collect_unknown,
         moved=MovedChunks(cluster.machine, cluster.master, cluster.links),
+        may_name=path_filter(cluster.machine, principal),
     )
     async for reply in check.run():
+        if reply.kind == "namespace" and not principal.sees_all_paths:  # it may have the name of an entry
+            reply.problem = HIDDEN_LINE
         yield reply

@@ -8,6 +8,7 @@ from wormfs.core.jobs import Job, JobKind
 from wormfs.metadata.state.convert import job_message
 from wormfs.node.admin.files import resolve
 from wormfs.node.admin.operations import Cluster, operation
+from wormfs.node.admin.paths import check_path, hide_job_paths
 from wormfs.node.upkeep.jobs import SAVING, Progress
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
@@ -15,13 +16,14 @@ from wormfs.rpc.v1 import job_pb2
 
 
 @operation(m.CLUSTER_START_JOB, Permission.OPERATE)
-async def start_job(cluster: Cluster, _: Principal, request: pb.StartJobRequest) -> job_pb2.JobReport:
+async def start_job(cluster: Cluster, principal: Principal, request: pb.StartJobRequest) -> job_pb2.JobReport:
     """Start a job. Raises NotFoundError, and InvalidError or NoSpaceError with the reason."""
     await cluster.master.admit_to_names()
     disks = _disks_of(cluster, request.disks, request.node)
     kind = _kind(request.kind)
     if kind is JobKind.DRAIN and not disks:
         raise InvalidError("name the disks or the node to drain")
+    check_path(cluster.machine, principal, request.path)
     path = request.path.strip(b"/")
     inode = resolve(cluster.machine, path) if path else 0
     if kind in SAVING:
@@ -35,13 +37,16 @@ async def start_job(cluster: Cluster, _: Principal, request: pb.StartJobRequest)
         deep=request.deep,
     )
     await cluster.machine.log.wait_durable(cluster.machine.sequence)
-    return job_pb2.JobReport(job=job_message(job))
+    report = job_pb2.JobReport(job=job_message(job))
+    hide_job_paths(cluster.machine, principal, [report])  # it may be a job that ran already
+    return report
 
 
 @operation(m.CLUSTER_CANCEL_JOBS, Permission.OPERATE)
-async def cancel_jobs(cluster: Cluster, _: Principal, request: pb.CancelJobsRequest) -> pb.JobsReply:
+async def cancel_jobs(cluster: Cluster, principal: Principal, request: pb.CancelJobsRequest) -> pb.JobsReply:
     """End the jobs that the request describes. Raises NotFoundError when there is none."""
     await cluster.master.admit()
+    check_path(cluster.machine, principal, request.path)
     disks = set(_disks_of(cluster, request.disks, request.node))
     kind = _kind(request.kind)
 
@@ -54,13 +59,17 @@ async def cancel_jobs(cluster: Cluster, _: Principal, request: pb.CancelJobsRequ
     if not ended:
         raise NotFoundError("there is no such job; `wormfs status` shows all")
     await cluster.machine.log.wait_durable(cluster.machine.sequence)
-    return pb.JobsReply(jobs=[job_pb2.JobReport(job=job_message(job)) for job in ended])
+    reply = pb.JobsReply(jobs=[job_pb2.JobReport(job=job_message(job)) for job in ended])
+    hide_job_paths(cluster.machine, principal, reply.jobs)
+    return reply
 
 
 @operation(m.CLUSTER_LIST_JOBS, Permission.VIEW)
-async def list_jobs(cluster: Cluster, _: Principal, __: pb.ListJobsRequest) -> pb.JobsReply:
+async def list_jobs(cluster: Cluster, principal: Principal, _: pb.ListJobsRequest) -> pb.JobsReply:
     """All jobs, by number."""
-    return pb.JobsReply(jobs=job_reports(cluster.jobs.shown()))
+    reply = pb.JobsReply(jobs=job_reports(cluster.jobs.shown()))
+    hide_job_paths(cluster.machine, principal, reply.jobs)
+    return reply
 
 
 def job_reports(jobs: Iterable[Progress]) -> list[job_pb2.JobReport]:

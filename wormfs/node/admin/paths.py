@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import partial
 
 from wormfs.core import permissions as rules
-from wormfs.core.access import Permission, Principal, user_with
+from wormfs.core.access import Principal, user_with
 from wormfs.core.errors import AccessDeniedError, NotDirectoryError, NotFoundError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace import existing_inode
@@ -49,8 +49,6 @@ def _may_follow(machine: Machine, principal: Principal, path: bytes, *, above: i
     names = [name for name in path.split(b"/") if name not in (b"", b".")]
     if principal.sees_all_paths or not (names or last):
         return True
-    if Permission.READ not in principal.permissions:
-        return False
     if principal.grants is not None and b".." in names:  # it would show which directories outside exist
         return False
 

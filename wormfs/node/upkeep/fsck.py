@@ -92,8 +92,10 @@ class Fsck:
         verify_data: bool,
         collect_unknown: bool = False,
         moved: MovedChunks | None = None,
+        may_name: Callable[[bytes], bool] = lambda _: True,
     ) -> None:
         self._moved = moved
+        self._may_name = may_name  # whether the reader may see a path
         self._machine = machine
         self._nodes = nodes
         self._links = links
@@ -430,8 +432,10 @@ class Fsck:
         rows = self._scratch.execute(
             "SELECT path FROM names WHERE inode = ? ORDER BY path LIMIT ?", (inode, NAMES_SHOWN)
         ).fetchall()
-        names = " = ".join(shown(row[0]) for row in rows)
-        return f"{names} (inode {inode})" if names else unnamed(inode)
+        names = " = ".join(shown(row[0]) for row in rows if self._may_name(row[0]))
+        if not names:
+            return f"inode {inode}" if rows else unnamed(inode)
+        return f"{names} (inode {inode})"
 
     def _unreadable(self) -> Iterator[cluster_pb2.FsckReply]:
         """One line for each file that cannot be read whole."""
