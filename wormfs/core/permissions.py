@@ -19,11 +19,25 @@ READ, WRITE, SEARCH = 4, 2, 1
 class Owned(Protocol):
     """The attributes that the rules look at."""
 
-    inode: int
-    mode: int
-    uid: int
-    gid: int
-    flags: int
+    @property
+    def inode(self) -> int:
+        """As in Inode."""
+
+    @property
+    def mode(self) -> int:
+        """As in Inode."""
+
+    @property
+    def uid(self) -> int:
+        """As in Inode."""
+
+    @property
+    def gid(self) -> int:
+        """As in Inode."""
+
+    @property
+    def flags(self) -> int:
+        """As in Inode."""
 
 
 @dataclass(frozen=True, slots=True)
