@@ -37,6 +37,8 @@ from wormfs.store.buffer_pool import ChunkBuffer, round_up
 from wormfs.store.disk import Disk
 
 _MKDIR_TRIES: Final = 100
+_FEW_INODES: Final = 100_000
+"""On a file system with fewer inodes, the up to 1,000 top folders count, and empty ones are removed."""
 _FOLDERS_SYNCED_SINGLY_MAX: Final = 16
 """More changed folders than this are made durable by one syncfs instead."""
 
@@ -160,7 +162,7 @@ class ChunkWriter:
         with contextlib.suppress(FileExistsError):
             os.mkdir(top, 0o700)
             self.unsynced.add(chunks)
-        with contextlib.suppress(FileExistsError):
+        with contextlib.suppress(FileExistsError, FileNotFoundError):  # a delete may remove `top` again
             os.mkdir(f"{chunks}/{folder}", 0o700)
             self.unsynced.add(top)
 
@@ -219,13 +221,23 @@ def _sync_deleted(disk: Disk, folders: Sequence[str]) -> None:
                 raise
             to_sync[folder] = None
         else:
-            to_sync[os.path.dirname(folder)] = None
+            top = os.path.dirname(folder)
+            if 0 < disk.total_inodes < _FEW_INODES:
+                with contextlib.suppress(OSError):  # mostly it is not empty
+                    os.rmdir(top)
+            to_sync[top] = None
     if len(to_sync) > _FOLDERS_SYNCED_SINGLY_MAX:
         sync_file_system(disk.path)
         return
     for folder in to_sync:
-        try:
-            fsync_folder(folder)
-        except FileNotFoundError:
-            # Another delete has removed the folder. That changed an entry of the folder above: sync this one.
-            fsync_folder(os.path.dirname(folder))
+        _sync_nearest(folder, disk.chunks_path)
+
+
+def _sync_nearest(folder: str, root: str) -> None:
+    """Sync a folder. If a delete has removed it, that changed an entry of the folder above: sync this one."""
+    try:
+        fsync_folder(folder)
+    except FileNotFoundError:
+        if folder == root:
+            raise
+        _sync_nearest(os.path.dirname(folder), root)

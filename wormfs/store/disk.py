@@ -14,6 +14,8 @@ from time import perf_counter
 from typing import Any, Final, TypedDict
 
 from wormfs.core.errors import DiskError, NoSpaceError, UnavailableError, WormError, WrongClusterError
+from wormfs.core.limits import CHUNK_SIZE_DEFAULT_BYTES
+from wormfs.core.placement import FREE_RESERVE_BYTES
 from wormfs.settings.durable import new_name, sync_file_system, write_file
 from wormfs.store import layout
 
@@ -21,6 +23,11 @@ logger = logging.getLogger(__name__)
 
 _RESERVE_MAX_BYTES: Final = 1 << 30
 _RESERVE_FRACTION: Final = 100  # one part in
+_RESERVE_INODES: Final = 32
+"""Inodes kept free of chunks: for the metadata, and to start the node."""
+_CHUNK_INODES: Final = 3  # the chunk, and at most two folders
+_METADATA_MARGIN_BYTES: Final = FREE_RESERVE_BYTES * 3 // 4
+"""So much of the metadata's need is covered by the space that placement keeps free on every disk."""
 _PROBE_NAME: Final = "probe"
 _GONE: Final = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ESTALE})
 _FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
@@ -74,6 +81,9 @@ class Disk:
         self._device = 0
         self.total_bytes = 0
         self.free_bytes = 0
+        self.total_inodes = 0  # 0: the file system has no limit
+        self.free_inodes = 0
+        self.metadata_bytes = 0  # free space that the metadata need on this file system; the node sets it
         self._reserve_bytes = reserve_bytes
         self._lock = lock
         self._identity_stat = (0, 0)
@@ -173,8 +183,27 @@ class Disk:
 
     @property
     def usable_bytes(self) -> int:
-        """Free bytes that chunks may take."""
-        return max(0, self.free_bytes - self.reserve_bytes)
+        """Free bytes that chunks may take.
+
+        Inodes count as space: with a tenth of them free, at most a tenth of the disk is, and each free inode
+        holds one chunk of the default size at most.
+        """
+        usable = self.free_bytes - max(self.reserve_bytes, self.metadata_bytes - _METADATA_MARGIN_BYTES)
+        if self.total_inodes:
+            spare = self.free_inodes - _RESERVE_INODES
+            usable = min(
+                usable, spare * min(self.total_bytes // self.total_inodes + 1, CHUNK_SIZE_DEFAULT_BYTES)
+            )
+        return max(0, usable)
+
+    @property
+    def is_low_on_inodes(self) -> bool:
+        """Whether inodes run out soon, and before the bytes do."""
+        return (
+            self.total_inodes > 0
+            and self.free_inodes < max(self.total_inodes // 10, 8 * _RESERVE_INODES)
+            and self.free_inodes * self.total_bytes < self.free_bytes * self.total_inodes
+        )
 
     @property
     def reserve_bytes(self) -> int:
@@ -184,12 +213,21 @@ class Disk:
         return min(_RESERVE_MAX_BYTES, self.total_bytes // _RESERVE_FRACTION)
 
     def take_space(self, length_bytes: int) -> None:
-        """Count `length_bytes` as used. Raises NoSpaceError when the reserve would be touched."""
-        if self.usable_bytes < length_bytes:
+        """Count a chunk of `length_bytes` as stored. Raises NoSpaceError when a reserve would be touched."""
+        if self._lacks(length_bytes):
             self._measure_space()  # the count is a guess between health checks; ask before refusing
-            if self.usable_bytes < length_bytes:
-                raise NoSpaceError(f"{self.path}: {self.usable_bytes} bytes free, {length_bytes} needed")
+            if lack := self._lacks(length_bytes):
+                raise NoSpaceError(f"{self.path}: {lack}")
         self.free_bytes -= length_bytes
+        self.free_inodes = max(0, self.free_inodes - _CHUNK_INODES)
+
+    def _lacks(self, length_bytes: int) -> str:
+        spare_bytes = max(0, self.free_bytes - max(self.reserve_bytes, self.metadata_bytes))
+        if spare_bytes < length_bytes:
+            return f"{spare_bytes} bytes free, {length_bytes} needed"
+        if self.total_inodes and self.free_inodes < _RESERVE_INODES + _CHUNK_INODES:
+            return f"only {self.free_inodes} inodes are free"
+        return ""
 
     def require_online(self) -> None:
         """Raise DiskError when the disk is offline."""
@@ -270,7 +308,12 @@ class Disk:
             os.chmod(self.path / "metadata", 0o700)
         for name in os.listdir(self.temporary_path):
             os.unlink(f"{self.temporary_path}/{name}")
-        self.direct = _takes_direct(f"{self.temporary_path}/{_PROBE_NAME}")
+        try:
+            self._probe()  # a disk that cannot be written is not opened, unless it is only full
+        except OSError as error:
+            if error.errno not in _FULL:
+                raise
+        self.direct = _takes_direct(f"{self.path}/{layout.IDENTITY_NAME}")
         # Changes of a killed process may still be in the kernel's memory only. After this sync, all that is
         # there is durable, and so is every removal.
         sync_file_system(self.path)
@@ -291,6 +334,7 @@ class Disk:
         self._device = os.stat(self.path).st_dev
         self.total_bytes = seen.f_blocks * seen.f_frsize
         self.free_bytes = seen.f_bavail * seen.f_frsize
+        self.total_inodes, self.free_inodes = seen.f_files, seen.f_favail
 
     def _probe(self) -> None:
         path = f"{self.temporary_path}/{_PROBE_NAME}"
@@ -304,16 +348,13 @@ class Disk:
 
 
 def _takes_direct(path: str) -> bool:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    os.close(descriptor)
+    """Try O_DIRECT on a file that exists: a full disk has no inode for a new one."""
     try:
-        os.close(os.open(path, os.O_RDWR | os.O_DIRECT | os.O_CLOEXEC))
+        os.close(os.open(path, os.O_RDONLY | os.O_DIRECT | os.O_CLOEXEC))
     except OSError as error:
         if error.errno != errno.EINVAL:
             raise
         return False
-    finally:
-        os.unlink(path)
     return True
 
 
