@@ -60,6 +60,7 @@ from wormfs.rpc.registry import (
     reported,
 )
 from wormfs.rpc.sockets import Listener, address_of, listen
+from wormfs.settings import descriptors
 
 __all__ = [
     "Answer",
@@ -456,6 +457,14 @@ async def serve_streams(
             listener.close()
 
 
+def _unless_reserved(sock: socket.socket) -> socket.socket:
+    """Close a new connection that takes a descriptor from the reserve, and raise OSError."""
+    if descriptors.is_reserved(sock.fileno()):
+        sock.close()  # the client tries another node, and those that are connected can go on
+        raise OSError(errno.EMFILE, "the remaining file descriptors are kept for the disks")
+    return sock
+
+
 class _Clients:
     """All connections of a server. They outlive its cancellation until they are drained."""
 
@@ -478,7 +487,7 @@ class _Clients:
         refused = Lasting()
         while True:
             try:
-                sock = await listener.accept()
+                sock = _unless_reserved(await listener.accept())
             except OSError as error:
                 if refused.is_news(str(error)):
                     log.warning("cannot accept a connection on %s: %s", listener.address, error)

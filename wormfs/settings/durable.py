@@ -20,11 +20,16 @@ def sync_file_system(path: str | Path) -> None:
     """Make all of the file system that holds `path` durable (syncfs)."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        if _libc.syncfs(descriptor) != 0:
-            code = ctypes.get_errno()
-            raise OSError(code, os.strerror(code), str(path))
+        sync_file_system_of(descriptor)
     finally:
         os.close(descriptor)
+
+
+def sync_file_system_of(descriptor: int) -> None:
+    """Make all of the file system of an open file durable."""
+    if _libc.syncfs(descriptor) != 0:
+        code = ctypes.get_errno()
+        raise OSError(code, os.strerror(code))
 
 
 def new_name(name: str) -> str:
