@@ -1,6 +1,8 @@
-"""Further connections to an SQLite file that exists, such as the live state."""
+"""Further connections to, and copies of, an SQLite file that exists, such as the live state."""
 
+import os
 import sqlite3
+from contextlib import closing, suppress
 from pathlib import Path
 
 
@@ -11,3 +13,21 @@ def connect(path: Path, *, writable: bool = False) -> sqlite3.Connection:
     """
     uri = f"{path.absolute().as_uri()}?mode={'rw' if writable else 'ro'}"
     return sqlite3.connect(uri, uri=True, isolation_level=None)
+
+
+def copy_compact(source: Path, target: Path) -> None:
+    """Copy what is committed in a database to a new file, without its free pages. Blocks.
+
+    The writer goes on meanwhile. Raises sqlite3.Error, OSError; the caller removes `target` then.
+    """
+    remove(target)
+    with closing(connect(source)) as connection:
+        connection.execute("PRAGMA synchronous=OFF")
+        connection.execute("VACUUM INTO CAST(? AS TEXT)", (os.fsencode(target.absolute()),))
+
+
+def remove(path: Path) -> None:
+    """Remove a database and its side files, as far as the disk allows."""
+    for suffix in ("", "-wal", "-shm", "-journal"):
+        with suppress(OSError):
+            path.with_name(path.name + suffix).unlink()

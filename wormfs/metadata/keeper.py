@@ -2,35 +2,40 @@
 
 The keeper decides which SQLite file is live. When that file is lost, callers go on: the keeper copies the
 state from its open connection, or rebuilds it from checkpoint and log, on the first healthy metadata disk.
-When no disk has room for a state, every use of the state raises UnavailableError, the log still takes
-entries, and a care round rebuilds the state once there is room.
+When no disk has room for a state, it goes to the node's spill folder. Without that, every use of the state
+raises UnavailableError, the log still takes entries, and a care round rebuilds the state once there is room.
 """
 
 import logging
-import shutil
 import sqlite3
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 from typing import TypeVar
 
 import trio
 
-from wormfs.core.errors import InvalidError, UnavailableError, WormError
+from wormfs.core.errors import DiskError, InvalidError, NoSpaceError, UnavailableError, WormError
 from wormfs.core.lasting import Lasting
 from wormfs.metadata.log import spare_disks
 from wormfs.metadata.log.checkpoints import Taken, take
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.port import EventLog
 from wormfs.metadata.log.spare_disks import SpareDisks
+from wormfs.metadata.space import NO_PLACES, Places
+from wormfs.metadata.space_keeper import REMEDY, SpaceKeeper
 from wormfs.metadata.state import files as state_files
-from wormfs.metadata.state.sqlite_state import SqliteState, move_wal, wal_reaches
+from wormfs.metadata.state.sqlite_state import SqliteState, move_wal, wal_path, wal_reaches
+from wormfs.settings import descriptors
 
 COMMIT_INTERVAL_S = 1.0
 """With etcd, a master holds commands back during each commit, until etcd has all pending entries."""
 SYNC_INTERVAL_S = 0.5
 CARE_INTERVAL_S = 1.0
+CARE_DESCRIPTORS = 16
+"""A care round begins only with so many free: without them, sound disks would seem to fail."""
 CHECKPOINT_LOG_BYTES = 64 << 20
 """A checkpoint is taken when the log since the last one is longer than this and than the state."""
 COUNTED_PAGE = 500
@@ -48,25 +53,28 @@ logger = logging.getLogger(__name__)
 class StateKeeper:
     """The live state, and the care for its disks. There is no state while no disk has room for one."""
 
-    def __init__(self, log: EmbeddedLog, disks: Sequence[Path]) -> None:
+    def __init__(self, log: EmbeddedLog, disks: Sequence[Path], places: Places = NO_PLACES) -> None:
         self._log = log
         self.source: EventLog = log  # the log that the state follows; on a master with etcd, the EtcdLog
         self._spare_disks = SpareDisks(log, disks)
-        self._checkpointting = False
+        self.space = SpaceKeeper(self, self._spare_disks, places)
+        self.is_copying = False  # a thread copies the state, for a checkpoint or to another place
         self._wal_moved_at = 0  # the last entry then; only the next one begins the write-ahead log anew
         self._no_rebuild_before_s = 0.0  # the last attempt failed just now
-        self._disk_full = ""
         self.log_full = ""
         """Set from outside while the shared log has no room, as "WHAT: REMEDY"; see `short_of_space`."""
-        self.has_room = True  # False: no disk has room for the state to grow
+        self.replicas_full = ""
+        """Likewise, while other replicas have no room."""
+        self.has_room = True  # False: something else has filled the disks, and another node should be master
         self.on_loss: Callable[[str], None] | None = None
         """Called with the reason when the state is lost, or has no room left."""
         self._state: SqliteState | None = None
         self._last: SqliteState | None = None  # the newest state, maybe closed; its memory can be read
         self._problem = ""  # why there is no state
         self.disk = log.copy_disks()[0]
+        self.space.remove_spill()
         try:
-            self._install(*state_files.open_state(log, disks))
+            self._install(*state_files.open_state(log, disks, self.space.spill_folder()))
         except UnavailableError as error:
             self._lost(error.message)
 
@@ -80,7 +88,8 @@ class StateKeeper:
     @property
     def short_of_space(self) -> str:
         """Why commands that make the metadata grow are refused, as "WHAT: REMEDY"; empty: they are not."""
-        return self._disk_full or self.log_full
+        shortage = self.space.shortage
+        return f"{shortage}: {REMEDY}" if shortage else self.log_full or self.replicas_full
 
     @property
     def is_lost(self) -> bool:
@@ -100,7 +109,12 @@ class StateKeeper:
             logger.warning("there is a metadata state again, on %s", disk)
         self._state = self._last = state
         self._problem = ""
-        self.disk = disk
+        left, self.disk = self.disk, disk
+        if left != disk:
+            if self.space.is_spilled:
+                logger.warning("no metadata disk has room for the state: it is kept in %s for now", disk)
+            else:
+                self.space.remove_spill()
         self._identity = (0, 0)
         with suppress(OSError):  # gone already: the next round sees it
             found = state_files.state_path(disk).stat()
@@ -204,8 +218,11 @@ class StateKeeper:
         begun_s = time.monotonic()
         try:
             # The disk that just failed comes last.
-            disks = sorted(copies, key=lambda disk: disk == self.disk)
+            left = self.disk
+            disks = chain(sorted(copies, key=lambda disk: disk == left), self.space.spill_folder())
             self._install(*state_files.rebuild(self._log, disks, self.source))
+            if self.disk != left and left in copies:
+                state_files.discard([left])
         finally:
             now_s = time.monotonic()
             self._no_rebuild_before_s = now_s + 4 * (now_s - begun_s)
@@ -216,7 +233,8 @@ class StateKeeper:
             return
         checkpoint = self._log.checkpoint
         needed = self._log.segment_bytes + (checkpoint.length_bytes if checkpoint is not None else 0)
-        if not any(spare_disks.free_bytes(disk) >= needed for disk in self._log.copy_disks()):
+        places = chain(self._log.copy_disks(), self.space.spill_folder())
+        if not any(spare_disks.free_bytes(disk) >= needed for disk in places):
             return
         try:
             self._build()
@@ -282,33 +300,34 @@ class StateKeeper:
             self.move_state(reason)
 
     async def mind_space(self) -> None:
-        """Move the state off a disk that is nearly full, or refuse commands that need space.
+        """See SpaceKeeper.mind."""
+        await self.space.mind()
 
-        A master with etcd first gives way, once; it refuses only if it is elected again.
-        On a full disk SQLite loses the whole state. Rebuilding it from the log loses nothing, but takes long.
-        Raises UnavailableError.
+    async def relocate_state(self, disk: Path) -> None:
+        """Replace the state by a copy without free pages, on this or another disk. Commands go on meanwhile.
+
+        Raises UnavailableError, OSError, sqlite3.Error.
         """
-        needed = spare_disks.RESERVE_SEGMENTS * self._log.segment_bytes
-        free = {disk: spare_disks.free_bytes(disk) for disk in self._log.used_disks()}
-        if free.get(self.disk, needed) >= needed:
-            self._disk_full, self.has_room = "", True
+        if self.is_copying:
             return
-        roomy = [disk for disk in self._log.copy_disks() if free[disk] >= 2 * needed]
-        if not roomy:
-            had_room, self.has_room = self.has_room, False
-            if had_room and self.on_loss is not None:  # another replica may have room: nothing is refused yet
-                self.on_loss(f"the disk of its metadata, {self.disk}, is nearly full")
-                return
-            if not self._disk_full:
-                logger.error("the disk of the metadata, %s, is nearly full: no new metadata", self.disk)
-            self._disk_full = f"the disk of the metadata, {self.disk}, is nearly full: free some space"
+        self.is_copying = True  # no checkpoint trims the entries that the copy lacks
+        try:
+            await self.commit_when_settled()
+            await trio.to_thread.run_sync(state_files.stage, self.disk, disk)
+        finally:
+            self.is_copying = False
+        left, state, self._state = self.disk, self._state, None
+        if state is not None:
+            state.close()
+        try:
+            moved = state_files.take_staged(self._log, disk, self.source)
+        except (OSError, sqlite3.Error, WormError) as error:
+            self.rebuild_state(str(error))
             return
-        left = self.disk
-        async with self.source.settled():
-            moved = self.disk == left and self._moved_to(roomy) and self.disk != left
-        if moved:
-            logger.warning("metadata state left %s, which is nearly full", left)
-            shutil.rmtree(state_files.state_path(left).parent, ignore_errors=True)
+        self._install(moved, disk)
+        if left != disk:
+            logger.warning("metadata state left %s for %s, which has more room", left, disk)
+            state_files.discard([left])
 
     # --- disks --------------------------------------------------------------------------------
 
@@ -329,13 +348,18 @@ class StateKeeper:
         joining = self._begin_joins()
         if joining:
             self.commit()
-            self._stored(take(state_files.state_path(self.disk), self._folders(), self._log_end), joining)
+            try:
+                taken = take(state_files.state_path(self.disk), self._folders(), self._log_end)
+            except DiskError as error:  # a node starts on full disks, too; a care round tries again
+                self._log.drop(joining, error.message)
+            else:
+                self._stored(taken, joining)
 
     def _begin_joins(self) -> list[Path]:
         """Disks that take every append from now on; their copies are current once they have a checkpoint."""
-        if self._state is None or self._checkpointting:
+        if self._state is None or self.is_copying:
             return []  # no state, no checkpoint; and a spare disk may hold metadata that is needed
-        return self._spare_disks.begin_joins()
+        return self._spare_disks.begin_joins(self.read(SqliteState.size).used_bytes)
 
     def _folders(self) -> list[Path]:
         return [disk / "metadata" / "snapshots" for disk in self._log.used_disks()]
@@ -356,15 +380,17 @@ class StateKeeper:
 
         Raises UnavailableError, DiskError, NoSpaceError, DataLossError (see `take`), sqlite3.Error.
         """
-        if self._checkpointting:
+        if self.is_copying:
             self._log.drop(joining, "another checkpoint is being taken")  # it began before they joined
             return
-        self._checkpointting = True
+        self.is_copying = True
         try:
             try:
+                self._require_room()
                 async with self.source.settled():
                     self._log.begin_segment()
                     self.commit()
+                await self._log.close_sealed()
                 database = state_files.state_path(self.disk)
                 taken = await trio.to_thread.run_sync(take, database, self._folders(), self._log_end)
             except (sqlite3.Error, OSError, WormError):
@@ -372,7 +398,14 @@ class StateKeeper:
                 raise
             self._stored(taken, joining)
         finally:
-            self._checkpointting = False
+            self.is_copying = False
+
+    def _require_room(self) -> None:
+        """A checkpoint that cannot succeed would fill the disks for a moment, and make deletes fail."""
+        self.space.budget.size = self.read(SqliteState.size)
+        disks = self._log.used_disks()
+        if disks and not any(map(self.space.budget.fits, disks)):
+            raise NoSpaceError(f"no metadata disk has room for a checkpoint: {REMEDY}")
 
     # --- background ---------------------------------------------------------------------------
 
@@ -409,6 +442,8 @@ class StateKeeper:
 
     async def care(self) -> None:
         """One round: lost files, missing copies, checkpoints, the length of the write-ahead log."""
+        if not descriptors.can_open(CARE_DESCRIPTORS):
+            raise UnavailableError("the node is out of file descriptors")
         self._log.copies.check()
         if self._state is None:
             self._make_again()
@@ -419,15 +454,19 @@ class StateKeeper:
             return  # the open connection keeps the state until a disk is back
         try:
             self.check_state()
-            await self.mind_space()
         except (WormError, OSError, sqlite3.Error):
             self._log.drop(joining, "the metadata state is in trouble")  # they join in a later round
             raise
-        if joining:
-            await self.checkpoint(joining)
-        elif self._log.log_bytes > CHECKPOINT_LOG_BYTES and self._log.log_bytes > self._state_bytes():
+        try:
+            if joining:
+                await self.checkpoint(joining)
+            await self._move_wal()
+        except (WormError, OSError, sqlite3.Error):  # the disk may be full
+            await self.mind_space()
+            raise
+        await self.mind_space()
+        if self._log.log_bytes > max(CHECKPOINT_LOG_BYTES, self.space.budget.size.total_bytes):
             await self.checkpoint()
-        await self._move_wal()
         await self.count_totals(COUNTING_S)
 
     async def count_totals(self, limit_s: float) -> bool:
@@ -446,18 +485,20 @@ class StateKeeper:
             await trio.sleep(trio.current_time() - began_s)  # requests get half of the time
         return True
 
-    def _state_bytes(self) -> int:
-        return state_files.state_path(self.disk).stat().st_size
-
     async def _move_wal(self) -> None:
         """Move the write-ahead log into the database: the bulk in a thread, the rest here."""
         path = state_files.state_path(self.disk)
-        if self.state.head.applied == self._wal_moved_at or not wal_reaches(path, WAL_MAX_BYTES):
+        room = self.space.budget.room_of(self.disk)
+        is_tight = room is not None and room.headroom_bytes < 8 * self._log.segment_bytes
+        if is_tight:  # the file itself takes space that writers need
+            if wal_path(path).stat().st_size < self._log.segment_bytes // 8:
+                return
+        elif self.state.head.applied == self._wal_moved_at or not wal_reaches(path, WAL_MAX_BYTES):
             return
         for _ in range(WAL_PASSES):
             await self.commit_when_settled()
             await trio.to_thread.run_sync(move_wal, path)
         async with self.source.settled():
             self.commit()
-        self.state.restart_write_ahead_log()
+        self.state.restart_write_ahead_log(truncate=is_tight)
         self._wal_moved_at = self.state.head.applied

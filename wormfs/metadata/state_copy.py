@@ -37,9 +37,10 @@ class StateCopies:
         self._sequence = 0
 
     async def take(self) -> tuple[int, int]:
-        """Copy the state; answers the copy's id and its sequence. Raises UnavailableError."""
+        """Copy the state; returns the copy's id and sequence. Raises UnavailableError, NoSpaceError."""
         async with self._busy:
             keeper = self._replica().keeper
+            keeper.space.require_room_for_copy()
             async with keeper.source.settled():
                 keeper.commit()
             folder = copy_folder(keeper.disk)

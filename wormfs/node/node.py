@@ -24,6 +24,7 @@ from wormfs.node.parts import NodeParts
 from wormfs.node.registration import Registration
 from wormfs.node.replica.checkpoint_service import CheckpointService
 from wormfs.node.replica_role import ReplicaRole
+from wormfs.node.space import places_of, reserve_for_metadata
 from wormfs.node.standing_role import StandingRole, is_of_newer_program
 from wormfs.node.trust.first_start import own_credentials
 from wormfs.node.trust.going_over import follow_closing
@@ -204,6 +205,7 @@ class _Node:
             async with trio.open_nursery() as nursery:
                 await nursery.start(machine.keeper.run)
                 parts.keep_past(nursery, lambda: machine.keeper)
+                nursery.start_soon(reserve_for_metadata, lambda: machine.keeper, self.disks)
                 await parts.start_store(nursery, machine.cluster.id)
                 registry = Registry()
                 await nursery.start(role.run, registry)
@@ -220,7 +222,10 @@ class _Node:
         owner = next((disk for disk in self.disks if disk.cluster_id), None)
         try:
             machine = Machine.open(
-                [disk.path for disk in self.disks], copies=policy.m + 1, create=owner is None
+                [disk.path for disk in self.disks],
+                copies=policy.m + 1,
+                create=owner is None,
+                places=places_of(self.config),
             )
         except DataLossError as error:
             if owner is None or is_of_newer_program(error):

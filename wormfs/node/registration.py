@@ -3,7 +3,7 @@
 import logging
 import os
 import random
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -32,6 +32,7 @@ from wormfs.node.admin.operations import is_operation, permission_of
 from wormfs.node.chunks.service import id_from
 from wormfs.node.master.node_service import GOODBYE_WAIT_S, STOPPED
 from wormfs.node.master_contact import MasterContact
+from wormfs.node.space import shortages
 from wormfs.node.trust.file_records import hand_over
 from wormfs.rpc import methods as m
 from wormfs.rpc.access_messages import table_record
@@ -84,7 +85,7 @@ def disk_info(disk: Disk, node: int) -> pb.DiskInfo:
 def heartbeat_message(
     cluster_id: str,
     own: pb.NodeInfo,
-    disks: Iterable[Disk],
+    disks: Sequence[Disk],
     missing: Mapping[Path, str] | None = None,
     access: AccessCopy | None = None,
 ) -> pb.HeartbeatRequest:
@@ -97,6 +98,7 @@ def heartbeat_message(
         request.plain.extend(access.plain_machines())
         request.access_version = access.table.version
     request.disks.extend(disk_info(disk, own.number) for disk in disks)
+    request.shortages.extend(shortages(disks))
     for path, problem in (missing or {}).items():
         request.missing.add(path=str(path), problem=problem)
     return request

@@ -104,11 +104,12 @@ async def test_a_state_leaves_a_nearly_full_disk_once_it_is_settled(
     async with one.leading() as machine:
         await machine.log.confirm()
         keeper, left, live = machine.keeper, machine.keeper.disk, machine.keeper.state
+        make(machine, "pending")
         needed = spare_disks.RESERVE_SEGMENTS * keeper.log.segment_bytes
         monkeypatch.setattr(
             spare_disks, "free_bytes", lambda disk: needed - 1 if disk == left else 2 * needed
         )
-        make(machine, "pending")
+        monkeypatch.setattr(spare_disks, "device", hash)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(keeper.mind_space)
             await trio.lowlevel.checkpoint()

@@ -17,7 +17,8 @@ from zlib import crc32
 import xxhash
 
 from wormfs.core.errors import DataLossError, DiskError
-from wormfs.metadata.database import connect
+from wormfs.metadata.database import connect, copy_compact, remove
+from wormfs.settings.descriptors import is_shortage
 from wormfs.settings.durable import fsync_folder
 
 HEADER_BYTES = 128
@@ -88,25 +89,11 @@ def take(database: Path, folders: Sequence[Path], log_end: Callable[[], int] | N
     `folders`: where each metadata disk keeps its checkpoints. Reads through a second connection, so the
     writer goes on meanwhile. `log_end` returns the last entry of the log that the state must follow. The next
     start would take a checkpoint ahead of that entry for the newest metadata; such a checkpoint is refused.
-    Raises sqlite3.Error or DiskError when no checkpoint can be made, DataLossError when it is refused.
+    Each disk needs room for the used pages of the state, once.
+    Raises DiskError when no checkpoint can be made, DataLossError when it is refused, and OSError when the
+    process is out of descriptors.
     """
-    failed: dict[Path, str] = {}
-    for folder in folders:
-        copy = folder / "checkpoint.db"
-        try:
-            copy.unlink(missing_ok=True)
-            with (
-                closing(connect(database)) as source,
-                closing(sqlite3.connect(copy)) as target,
-            ):
-                target.execute("PRAGMA synchronous=OFF")
-                source.backup(target)
-                head = dict(target.execute("SELECT key, value FROM head").fetchall())
-            break
-        except OSError as error:
-            failed[folder] = str(error)
-    else:
-        raise DiskError("no metadata disk takes a checkpoint")
+    copy, head = _copy_state(database, folders)
     try:
         sequence = int(str(head.get("applied", 0)))
         if log_end is not None and sequence > (end := log_end()):
@@ -114,14 +101,27 @@ def take(database: Path, folders: Sequence[Path], log_end: Callable[[], int] | N
                 f"{database}: the state holds entry {sequence}, the log ends at {end}: nothing is stored. "
                 "Restart the node: that makes the state anew"
             )
-        return _store(copy, head, [folder for folder in folders if folder not in failed], failed)
+        return _store(copy, head, folders)
     finally:
-        for name in ("checkpoint.db", "checkpoint.db-wal", "checkpoint.db-shm", "checkpoint.db-journal"):
-            with suppress(OSError):
-                copy.with_name(name).unlink()
+        remove(copy)
 
 
-def _store(copy: Path, head: dict[str, object], folders: Sequence[Path], failed: dict[Path, str]) -> Taken:
+def _copy_state(database: Path, folders: Sequence[Path]) -> tuple[Path, dict[str, object]]:
+    """Copy the state into the first folder that takes it; returns the copy and its table `head`."""
+    problem = "there is none"
+    for folder in folders:
+        copy = folder / "checkpoint.db"
+        try:
+            copy_compact(database, copy)
+            with closing(connect(copy)) as copied:
+                return copy, dict(copied.execute("SELECT key, value FROM head").fetchall())
+        except (OSError, sqlite3.Error) as error:
+            remove(copy)
+            problem = f"{folder}: {error}"
+    raise DiskError(f"no metadata disk takes a checkpoint: {problem}")
+
+
+def _store(copy: Path, head: dict[str, object], folders: Sequence[Path]) -> Taken:
     digest = xxhash.xxh3_128()
     length = 0
     with copy.open("rb") as file:
@@ -139,36 +139,52 @@ def _store(copy: Path, head: dict[str, object], folders: Sequence[Path], failed:
         _MAGIC, info.sequence, info.epoch, bytes.fromhex(info.log_id), info.length_bytes, info.checksum
     )
     packed = (packed + _CRC.pack(crc32(packed))).ljust(HEADER_BYTES, b"\0")
-    for folder in folders:
+    failed: dict[Path, str] = {}
+    for folder in sorted(folders, key=lambda folder: folder == copy.parent):  # the copy itself is used last
+        final = folder / f"{info.sequence:020d}.snapshot"
         try:
-            _store_one(copy, packed, folder, info.sequence)
+            if folder == copy.parent:
+                _convert(copy, packed, final)
+            else:
+                copy_checkpoint(copy, final, packed)
         except OSError as error:
+            if is_shortage(error):
+                raise
             failed[folder] = str(error)
-    if len(failed) >= len(folders) + len(failed.keys() - set(folders)):
+    if len(failed) == len(folders):
         raise DiskError(f"no metadata disk takes a checkpoint: {next(iter(failed.values()))}")
     return Taken(info, failed)
 
 
-def _store_one(copy: Path, header: bytes, folder: Path, sequence: int) -> None:
-    final = folder / f"{sequence:020d}.snapshot"
-    temporary = final.with_name(final.name + ".new")
-    with copy.open("rb") as source, temporary.open("wb") as target:
-        target.write(header)
-        while piece := source.read(_PIECE_BYTES):
-            target.write(piece)
-        target.flush()
-        os.fsync(target.fileno())
-    temporary.replace(final)
-    fsync_folder(folder)
+def _convert(copy: Path, header: bytes, final: Path) -> None:
+    """Turn a database into a checkpoint in place, durably: a second file would need as much space again."""
+    with copy.open("rb+") as file:
+        for offset in reversed(range(0, copy.stat().st_size, _PIECE_BYTES)):
+            file.seek(offset)
+            piece = file.read(_PIECE_BYTES)
+            file.seek(offset + len(header))
+            file.write(piece)
+        file.seek(0)
+        file.write(header)
+        file.flush()
+        os.fsync(file.fileno())
+    copy.replace(final)
+    fsync_folder(final.parent)
 
 
-def copy_checkpoint(source: Path, target: Path) -> None:
-    """Copy a checkpoint file to another metadata disk, durably."""
+def copy_checkpoint(source: Path, target: Path, header: bytes = b"") -> None:
+    """Copy a checkpoint, or a database behind its `header`, to a metadata disk, durably. Raises OSError."""
     temporary = target.with_name(target.name + ".new")
-    with source.open("rb") as reader, temporary.open("wb") as writer:
-        while piece := reader.read(_PIECE_BYTES):
-            writer.write(piece)
-        writer.flush()
-        os.fsync(writer.fileno())
-    temporary.replace(target)
+    try:
+        with source.open("rb") as reader, temporary.open("wb") as writer:
+            writer.write(header)
+            while piece := reader.read(_PIECE_BYTES):
+                writer.write(piece)
+            writer.flush()
+            os.fsync(writer.fileno())
+        temporary.replace(target)
+    except OSError:
+        with suppress(OSError):
+            temporary.unlink()
+        raise
     fsync_folder(target.parent)

@@ -22,6 +22,7 @@ from wormfs.metadata.log.disks import LogCopy, SegmentFile
 from wormfs.metadata.log.recovery import Recovered
 from wormfs.metadata.log.segment import SEGMENT_HEADER_BYTES
 from wormfs.metadata.log.sync_threads import SyncThreads
+from wormfs.settings import descriptors
 
 logger = logging.getLogger(__name__)
 
@@ -140,7 +141,8 @@ class LogCopies:
         dropped = [copy for copy in self.all if copy.disk in disks]
         if dropped:
             self._forget(dropped, reason)
-            self._write_copy_lists()
+            if any(copy.joined for copy in dropped):  # the others were never listed
+                self._write_copy_lists()
 
     def check(self) -> bool:
         """Drop copies whose files vanished (deleted or replaced while running); True if any was."""
@@ -223,8 +225,17 @@ class LogCopies:
         self._write_copy_lists()
         self.need_any()
 
+    def can_open_segments(self) -> bool:
+        """Whether there are inodes and descriptors for a new segment on every copy."""
+        with suppress(OSError):  # `rotate` drops a disk that fails
+            if not all(files.free_inodes(copy.disk) for copy in self.all):
+                return False
+        return descriptors.can_open(len(self.all) + 1)
+
     def rotate(self, first_sequence: int) -> None:
         """Begin a new segment on every metadata disk. Disks that cannot are dropped, unless no disk can."""
+        if not descriptors.can_open(len(self.all)):
+            raise NoSpaceError("the node has no file descriptor left for a new log segment")
         failed: list[LogCopy] = []
         reason: OSError | None = None
         for copy in self.all:
@@ -252,7 +263,8 @@ class LogCopies:
                     if sequence < before:
                         files.checkpoint_path(copy.disk, sequence).unlink()
             except OSError as error:
-                self.drop([copy.disk], str(error))
+                if not descriptors.is_shortage(error):  # then the next checkpoint removes them
+                    self.drop([copy.disk], str(error))
 
     def trim(self, through: int) -> None:
         """Remove segments whose every entry is at or before `through`."""

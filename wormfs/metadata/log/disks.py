@@ -5,6 +5,7 @@ Under a disk's folder:
   metadata/log/           segments (segment.py)
   metadata/snapshots/     checkpoints: {sequence:020d}.snapshot (checkpoints.py)
   metadata/state/         the live SQLite file, on one disk only (state/files.py)
+  metadata/staged/        a copy that is about to become the live file
   metadata/past/          segments that only the history needs (metadata/history)
 A disk gets a new copy id each time it joins. So a copy that was dropped is recognised when it comes back:
 the newest generation of members.json does not list its id.
@@ -16,17 +17,21 @@ import json
 import logging
 import os
 import shutil
+import sys
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from wormfs.core.errors import DataLossError, NewerProgramError, WrongClusterError
 from wormfs.metadata.log.segment import SEGMENT_HEADER_BYTES, segment_header
-from wormfs.settings.durable import fsync_folder, write_file
+from wormfs.settings.descriptors import is_shortage
+from wormfs.settings.durable import fsync_folder, sync_file_system_of, write_file
 
 FORMAT = 1
 SMALL_SYNC_BYTES = 32 << 10
 ZEROS_AHEAD_BYTES = 256 << 10
+_START_BYTES = 256 << 10
+_START_INODES = 2  # a segment, and the next members.json
 _SYNC_FILE_RANGE_WRITE = 2
 _sync_file_range = ctypes.CDLL(None).sync_file_range
 _sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint)
@@ -99,6 +104,32 @@ def current_copies(disks: list[Path]) -> tuple[dict[str, Path], CopyList | None]
             )
     here = {copy_list.copy: disk for disk, copy_list in found.items() if copy_list.copy in newest.copies}
     return here, newest
+
+
+def free_inodes(disk: Path) -> int:
+    """How many more files fit on a disk. Raises OSError."""
+    found = os.statvfs(disk)
+    return found.f_favail if found.f_files else sys.maxsize  # btrfs has no limit, and reports 0 of 0
+
+
+def make_room_to_start(disk: Path) -> None:
+    """On a disk too full for a new segment, remove what the log can do without. Raises OSError.
+
+    Call it only when log and checkpoint are known to be whole: the state is then rebuilt from them.
+    """
+    for name in ("past", "copy", "staged", "state"):
+        found = os.statvfs(disk)
+        if found.f_bavail * found.f_frsize >= _START_BYTES and free_inodes(disk) >= _START_INODES:
+            return
+        shutil.rmtree(disk / "metadata" / name, ignore_errors=True)
+
+
+def remove_copy(disk: Path) -> None:
+    """Delete log and checkpoints of a disk whose copy is not a current one. Raises OSError."""
+    (disk / "metadata" / "members.json").unlink(missing_ok=True)
+    for name in ("log", "snapshots"):
+        with suppress(FileNotFoundError):
+            shutil.rmtree(disk / "metadata" / name)
 
 
 def segment_path(disk: Path, first_sequence: int) -> Path:
@@ -188,11 +219,20 @@ class SegmentFile:
         if self.fresh or self.sealed:
             os.fsync(self.fd)
             if self.fresh:
-                with suppress(FileNotFoundError):  # trimmed or deleted: found by LogCopy.problem
-                    fsync_folder(self.path.parent)
+                self._sync_entry()
             self.fresh = False
         else:
             os.fdatasync(self.fd)
+
+    def _sync_entry(self) -> None:
+        try:
+            fsync_folder(self.path.parent)
+        except FileNotFoundError:  # trimmed or deleted: found by LogCopy.problem
+            pass
+        except OSError as error:
+            if not is_shortage(error):
+                raise
+            sync_file_system_of(self.fd)  # slower, but it needs no further descriptor
 
 
 @dataclass(slots=True)
@@ -215,10 +255,7 @@ class LogCopy:
         """Make the folders; the disk's own folder must exist. `wipe`: delete the metadata that is there."""
         self.folder.mkdir(mode=0o700, exist_ok=True)
         if wipe:
-            (self.folder / "members.json").unlink(missing_ok=True)
-            for name in ("log", "snapshots"):
-                with suppress(FileNotFoundError):
-                    shutil.rmtree(self.folder / name)
+            remove_copy(self.disk)
         for name in ("log", "snapshots"):
             (self.folder / name).mkdir(exist_ok=True)
         fsync_folder(self.folder)
@@ -227,7 +264,8 @@ class LogCopy:
     def open_segment(self, first_sequence: int, length_bytes: int) -> None:
         """Seal the current segment and begin another, with space allocated ahead.
 
-        Allocated ahead, an append cannot fail for lack of space, and fdatasync is a fifth cheaper.
+        Allocated ahead, an append cannot fail for lack of space, and fdatasync is a fifth cheaper. On a
+        nearly full disk only half of the free space is allocated: the node must still start and take deletes.
         """
         path = segment_path(self.disk, first_sequence)
         if self.segment is not None and self.segment.path == path:
@@ -235,7 +273,9 @@ class LogCopy:
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o644)
         try:
             device = os.fstat(fd).st_dev
-            os.posix_fallocate(fd, 0, length_bytes)
+            found = os.fstatvfs(fd)
+            half_bytes = max(SEGMENT_HEADER_BYTES, found.f_bavail * found.f_frsize // 2)
+            os.posix_fallocate(fd, 0, min(length_bytes, half_bytes))
             os.pwrite(fd, segment_header(first_sequence, bytes.fromhex(self.log_id)), 0)
         except OSError:
             os.close(fd)

@@ -33,6 +33,7 @@ class EmbeddedLog:
         self.last_sequence = 0
         self.durable_sequence = 0
         self.log_bytes = 0  # appended or found since the last checkpoint
+        self.written_bytes = 0  # appended since the log was opened
         self._appended: trio.Event | None = None  # made by a watcher that waits
         self.holding = False  # `append` keeps entries in memory, until `release`
         self._held: list[bytes] = []  # packed records behind `last_sequence`; all fit the open segments
@@ -161,7 +162,9 @@ class EmbeddedLog:
         if self._held_bytes + len(data) > self.copies.room_bytes():
             self._write_held()
             # An entry longer than a segment has one to itself.
-            if self.copies.room_bytes() < self.segment_bytes - SEGMENT_HEADER_BYTES:
+            # Without an inode or a descriptor for a new segment, the open one grows past its length.
+            is_begun = self.copies.room_bytes() < self.segment_bytes - SEGMENT_HEADER_BYTES
+            if is_begun and self.copies.can_open_segments():
                 self.copies.rotate(sequence)
         self._held.append(data)
         self._held_bytes += len(data)
@@ -176,6 +179,7 @@ class EmbeddedLog:
         if self.tap is not None:
             self.tap(records)
         self.log_bytes += self._held_bytes
+        self.written_bytes += self._held_bytes
         self._held, self._held_bytes = [], 0
         if self._appended is not None:
             self._appended.set()
@@ -184,6 +188,15 @@ class EmbeddedLog:
     def begin_segment(self) -> None:
         """Begin a new segment now (before a checkpoint), so that trimming frees the old ones whole."""
         self.copies.begin_segment(self.last_sequence + 1)
+
+    async def close_sealed(self) -> None:
+        """Sync and close all but the open segments. Only then does the disk get their unused space back."""
+        sealed = [segment for copy in self.copies.all for segment in copy.unsynced]
+        while any(segment in sealed for copy in self.copies.all for segment in copy.unsynced):
+            if self.copies.syncing is not None:
+                await self.copies.syncing.wait()
+            else:
+                await self.copies.sync()
 
     def read(self, after: int) -> Iterator[LogRecord]:
         """Entries behind `after`, from the first copy that has them."""

@@ -47,6 +47,7 @@ def recover(disks: list[Path]) -> Recovered | None:
         try:
             _mend_checkpoint(disk, newest, here, bases)
             _mend_segments(disk, segments, here, log_id, base)
+            files.make_room_to_start(disk)
         except OSError as error:
             logger.warning("metadata copy on %s dropped: %s", disk, error)
         else:
@@ -118,6 +119,9 @@ def _mend_checkpoint(
     disk: Path, newest: CheckpointInfo | None, here: dict[str, Path], bases: dict[Path, CheckpointInfo]
 ) -> None:
     (disk / "metadata" / "snapshots").mkdir(exist_ok=True)
+    for path in list((disk / "metadata" / "snapshots").iterdir()):
+        if path.suffix != ".snapshot":  # unfinished, and the copy below may need its space
+            path.unlink()
     if newest is not None and bases.get(disk) != newest:
         source = next(other for other in here.values() if bases.get(other) == newest)
         copy_checkpoint(

@@ -5,16 +5,23 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from wormfs.metadata.log.disks import free_inodes
 from wormfs.metadata.log.embedded import EmbeddedLog
 
 RESERVE_SEGMENTS = 3
-"""Room kept on the state's disk, in log segments: for one more of them and the write-ahead log."""
+"""Room kept on each metadata disk, in log segments: for one more of them, the write-ahead log and deletes."""
+_COPY_INODES = 8
 
 
 def free_bytes(disk: Path) -> int:
     """Free space for us. Raises OSError."""
     found = os.statvfs(disk)
     return found.f_bavail * found.f_frsize
+
+
+def device(disk: Path) -> int:
+    """Folders with the same device share their free space. Raises OSError."""
+    return disk.stat().st_dev
 
 
 class SpareDisks:
@@ -35,31 +42,33 @@ class SpareDisks:
         if disk not in self._disks:
             self._disks.append(disk)
 
-    def begin_joins(self) -> list[Path]:
+    def begin_joins(self, state_bytes: int) -> list[Path]:
         """Start copies on spare disks until there are as many as wanted; returns these disks.
 
-        They get every append from now on. Each copy is current once it has a checkpoint.
+        They get every append from now on. Each copy is current once it has a checkpoint of `state_bytes`.
         """
+        if len(self._log.used_disks()) >= self._log.copies_wanted:
+            return []
+        roomy_bytes = RESERVE_SEGMENTS * self._log.segment_bytes + 2 * state_bytes
+        # A full disk would fail at the checkpoint, round after round.
+        spares = self.with_room(state_bytes + self._log.segment_bytes // 16)
         joining: list[Path] = []
-        for disk in self._spares():
+        for disk in sorted(spares, key=lambda disk: _room_bytes(disk) < roomy_bytes):
             if len(self._log.used_disks()) < self._log.copies_wanted and self._log.begin_join(disk):
                 joining.append(disk)
         return joining
 
-    def _spares(self) -> list[Path]:
-        """Disks that may take a copy, those with room first: a full one must not be in the way."""
+    def with_room(self, needed_bytes: int) -> list[Path]:
+        """Working disks without a copy that have so much room."""
         used = self._log.used_disks()
-        if len(used) >= self._log.copies_wanted:
-            return []
-        spares = [
-            disk for disk in self._disks if disk not in used and disk not in self._failed and disk.is_dir()
-        ]
-        return sorted(spares, key=lambda disk: not self._has_room(disk))
+        spares = [disk for disk in self._disks if disk not in used and disk not in self._failed]
+        return [disk for disk in spares if _room_bytes(disk) >= needed_bytes]
 
-    def _has_room(self, disk: Path) -> bool:
-        """Whether a copy fits on the disk."""
-        checkpoint = self._log.checkpoint
-        needed = RESERVE_SEGMENTS * self._log.segment_bytes
-        with suppress(OSError):
-            return free_bytes(disk) >= needed + (2 * checkpoint.length_bytes if checkpoint is not None else 0)
-        return False
+
+def _room_bytes(disk: Path) -> int:
+    """Room for a new copy, which takes the place of a stale one."""
+    with suppress(OSError):
+        stale = [*(disk / "metadata").glob("log/*"), *(disk / "metadata").glob("snapshots/*")]
+        if free_inodes(disk) + len(stale) >= _COPY_INODES:
+            return free_bytes(disk) + sum(each.stat().st_size for each in stale)
+    return 0

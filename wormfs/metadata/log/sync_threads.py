@@ -13,6 +13,7 @@ from queue import SimpleQueue
 import trio
 
 from wormfs.core.backoff import Backoff
+from wormfs.settings import descriptors
 
 FAST_SYNC_S = 0.0007
 LONE_PAUSE_MAX_S = 0.01
@@ -56,6 +57,9 @@ class SyncThreads:
                 self._in_loop.worked()
             else:
                 self._in_loop.failed()
+        elif self._done_fd < 0 and not descriptors.can_open(1):  # the threads could not report back
+            for job in jobs:
+                self._perform(job)
         else:
             await self._run_in_threads(jobs)
         self._took_s = self._ended_s - began_s

@@ -32,6 +32,7 @@ from wormfs.metadata.master.sequencer import Sequencer
 from wormfs.metadata.master.sessions import Sessions
 from wormfs.metadata.operations.index import BY_REQUEST
 from wormfs.metadata.operations.record import Operation
+from wormfs.metadata.space import NO_PLACES, Places
 from wormfs.metadata.state import checks
 from wormfs.metadata.state.convert import fill_attributes, stripe_message
 from wormfs.metadata.state.files import state_path
@@ -109,6 +110,7 @@ class Machine:
         node: int = 1,
         create: bool = True,
         segment_bytes: int = SEGMENT_BYTES,
+        places: Places = NO_PLACES,
     ) -> "Machine":
         """Recover log and state from the `metadata` folders of these disk folders, or begin new ones.
 
@@ -118,7 +120,7 @@ class Machine:
         """
         log = EmbeddedLog.open(directories, copies=copies, create=create, segment_bytes=segment_bytes)
         try:
-            keeper = StateKeeper(log, directories)
+            keeper = StateKeeper(log, directories, places)
         except BaseException:
             log.close()
             raise
@@ -198,8 +200,8 @@ class Machine:
         if remembered is not None and not self._is_freed(request, remembered):
             return remembered
         at = self._sequencer.next_place(now_ns)
-        if self.keeper.short_of_space and operation.grows:
-            raise NoSpaceError(self.keeper.short_of_space)
+        if operation.grows and (shortage := self.keeper.short_of_space):
+            raise NoSpaceError(shortage)
         decision = operation.decide(state, at, request)
         if state.quotas.all and decision.events:
             self.check_decision(state, request, decision)

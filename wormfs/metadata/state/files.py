@@ -5,13 +5,16 @@ another history or ahead of the log is deleted, and rebuilt from the newest chec
 """
 
 import logging
+import os
 import shutil
 import sqlite3
 from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
+from itertools import chain
 from pathlib import Path
 
 from wormfs.core.errors import DataLossError, UnavailableError
+from wormfs.metadata.database import copy_compact
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log.checkpoints import extract
 from wormfs.metadata.log.embedded import EmbeddedLog
@@ -21,12 +24,25 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import event_pb2
 
 REPLAY_BATCH = 10_000
+REPLAY_BATCH_BYTES = 4 << 20
 logger = logging.getLogger(__name__)
 
 
 def state_path(disk: Path) -> Path:
     """The live database of a disk."""
     return disk / "metadata" / "state" / "state.db"
+
+
+def staged_path(disk: Path) -> Path:
+    """Where a copy is made that then becomes the live database."""
+    return disk / "metadata" / "staged" / "state.db"
+
+
+def discard(disks: Iterable[Path]) -> None:
+    """Remove the states on these disks."""
+    for disk in disks:
+        for path in (state_path(disk), staged_path(disk)):
+            shutil.rmtree(path.parent, ignore_errors=True)
 
 
 def apply_record(state: SqliteState, record: LogRecord) -> None:
@@ -42,18 +58,27 @@ def apply_all(state: SqliteState, log: EventLog) -> None:
 
 def replay(state: SqliteState, log: EmbeddedLog) -> None:
     """Apply the log's entries behind the state, and commit."""
+    batch_bytes = 0
     for record in log.read(state.head.applied):
         apply_record(state, record)
-        if record.sequence % REPLAY_BATCH == 0:
+        batch_bytes += len(record.payload)
+        if record.sequence % REPLAY_BATCH == 0 or batch_bytes > REPLAY_BATCH_BYTES:
             state.commit()
+            state.restart_write_ahead_log()  # or the replay needs the space of the state twice
+            batch_bytes = 0
     state.commit()
 
 
-def open_state(log: EmbeddedLog, disks: Iterable[Path]) -> tuple[SqliteState, Path]:
+def open_state(
+    log: EmbeddedLog, disks: Sequence[Path], spill: Iterable[Path] = ()
+) -> tuple[SqliteState, Path]:
     """The state at the log's end, on a metadata disk: the file found there, or a rebuilt one.
 
-    State files on other disks are removed. Raises UnavailableError when no metadata disk takes one.
+    `spill`: folders for it if no metadata disk takes it. State files on other disks are removed. Raises
+    UnavailableError when there is no place for it.
     """
+    for disk in disks:
+        shutil.rmtree(staged_path(disk).parent, ignore_errors=True)
     copies = log.copy_disks()
     opened: tuple[SqliteState, Path] | None = None
     for disk in copies:
@@ -61,10 +86,8 @@ def open_state(log: EmbeddedLog, disks: Iterable[Path]) -> tuple[SqliteState, Pa
         if state is not None:
             opened = (state, disk)
     if opened is None:
-        opened = rebuild(log, copies)
-    for disk in disks:
-        if disk != opened[1]:
-            shutil.rmtree(state_path(disk).parent, ignore_errors=True)
+        opened = rebuild(log, chain(copies, spill))
+    discard(disk for disk in disks if disk != opened[1])
     return opened
 
 
@@ -119,7 +142,7 @@ def _fresh_folder(disk: Path) -> Path:
 
 
 def rebuild(
-    log: EmbeddedLog, disks: Sequence[Path], source: EventLog | None = None
+    log: EmbeddedLog, disks: Iterable[Path], source: EventLog | None = None
 ) -> tuple[SqliteState, Path]:
     """Build the state from checkpoint and log, on the first of these disks that takes it.
 
@@ -142,10 +165,41 @@ def rebuild(
 
 def _rebuild_on(log: EmbeddedLog, disk: Path, source: EventLog | None) -> SqliteState:
     path = _fresh_folder(disk)
-    state: SqliteState | None = None
     try:
         if log.checkpoint is not None:
             _extract_any(log, path)
+    except BaseException:
+        shutil.rmtree(path.parent, ignore_errors=True)
+        raise
+    return _catch_up(path, log, source)
+
+
+def stage(source: Path, disk: Path) -> None:
+    """Copy the committed state of the disk `source` to `disk`, for `take_staged`. Runs in a thread.
+
+    The copy has no free pages. Raises OSError, sqlite3.Error.
+    """
+    path = staged_path(disk)
+    try:
+        path.parent.mkdir(exist_ok=True)
+        copy_compact(state_path(source), path)
+        with path.open("rb") as file:
+            os.fsync(file.fileno())
+    except BaseException:
+        shutil.rmtree(path.parent, ignore_errors=True)
+        raise
+
+
+def take_staged(log: EmbeddedLog, disk: Path, source: EventLog) -> SqliteState:
+    """Make the staged copy the live state, at the log's end. Raises OSError, sqlite3.Error, DataLossError."""
+    shutil.rmtree(state_path(disk).parent, ignore_errors=True)
+    staged_path(disk).parent.rename(state_path(disk).parent)
+    return _catch_up(state_path(disk), log, source)
+
+
+def _catch_up(path: Path, log: EmbeddedLog, source: EventLog | None) -> SqliteState:
+    state: SqliteState | None = None
+    try:
         state = SqliteState.at(path)
         state.begin()
         state.head.set_log_id(log.log_id)
@@ -188,6 +242,7 @@ def move_live(state: SqliteState, disks: Sequence[Path]) -> tuple[SqliteState, P
             moved = SqliteState.at(path)
         except (OSError, sqlite3.Error) as error:
             logger.warning("metadata state not moved to %s: %s", disk, error)
+            discard([disk])
             continue
         if moved.head.applied == state.head.applied:
             return moved, disk

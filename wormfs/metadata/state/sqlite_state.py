@@ -10,6 +10,7 @@ import sqlite3
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from wormfs.metadata.database import connect
 from wormfs.metadata.state.access import Access
@@ -43,6 +44,13 @@ _WAL_HEADER_BYTES = 32
 _FRAME_HEADER_BYTES = 24
 
 
+class StateSize(NamedTuple):
+    """The length of a database once its write-ahead log is moved, and that length without free pages."""
+
+    total_bytes: int
+    used_bytes: int
+
+
 def set_up(connection: sqlite3.Connection) -> None:
     """Our settings, for writing."""
     connection.execute("PRAGMA journal_mode=WAL")
@@ -52,6 +60,13 @@ def set_up(connection: sqlite3.Connection) -> None:
     connection.execute(f"PRAGMA journal_size_limit={WAL_KEPT_BYTES}")
     connection.execute("PRAGMA cache_size=-16384")
     connection.execute("PRAGMA temp_store=MEMORY")
+    # Debian's default overwrites freed pages: deleting small files would first need their size in free space.
+    connection.execute("PRAGMA secure_delete=FAST")
+
+
+def wal_path(path: Path) -> Path:
+    """The write-ahead log of a database."""
+    return path.with_name(path.name + "-wal")
 
 
 def wal_reaches(path: Path, length_bytes: int) -> bool:
@@ -59,7 +74,7 @@ def wal_reaches(path: Path, length_bytes: int) -> bool:
 
     Frames in use have the salt of the header: https://www.sqlite.org/fileformat2.html#walformat
     """
-    with suppress(FileNotFoundError), path.with_name(path.name + "-wal").open("rb", buffering=0) as wal:
+    with suppress(FileNotFoundError), wal_path(path).open("rb", buffering=0) as wal:
         header = wal.read(_WAL_HEADER_BYTES)
         frame_bytes = _FRAME_HEADER_BYTES + int.from_bytes(header[8:12])
         wal.seek(_WAL_HEADER_BYTES + length_bytes // frame_bytes * frame_bytes)
@@ -190,13 +205,22 @@ class SqliteState:
             raise
         self.connection.execute("RELEASE body")
 
-    def restart_write_ahead_log(self) -> None:
+    def size(self) -> StateSize:
+        """With the changes that are not committed yet."""
+        page_bytes, pages, free_pages = (
+            self.connection.execute(f"PRAGMA {name}").fetchone()[0]
+            for name in ("page_size", "page_count", "freelist_count")
+        )
+        return StateSize(pages * page_bytes, (pages - free_pages) * page_bytes)
+
+    def restart_write_ahead_log(self, *, truncate: bool = False) -> None:
         """After `move_wal`: move the changes made since, so that the next write begins the log's file anew.
 
         Does nothing while a reader (a copy for a checkpoint) uses the log: this thread must not wait for it.
+        `truncate`: also give the file's space back.
         """
         self.connection.execute("PRAGMA busy_timeout=0")
-        self.connection.execute("PRAGMA wal_checkpoint(RESTART)")
+        self.connection.execute(f"PRAGMA wal_checkpoint({'TRUNCATE' if truncate else 'RESTART'})")
         self.connection.execute("PRAGMA busy_timeout=5000")
 
     def close(self) -> None:

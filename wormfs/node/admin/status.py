@@ -20,6 +20,7 @@ from wormfs.node.admin.jobs import job_reports
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.problems import Grade, Problem, find_problems, judge
+from wormfs.node.admin.running_out import running_out
 from wormfs.node.admin.storage_credits import credit_problems
 from wormfs.node.admin.weak_points import weak_points
 from wormfs.rpc import methods as m
@@ -87,6 +88,7 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str) -> None:
     problems += _crowded(cluster, reply)
     problems += _without_keys(cluster, reply)
     problems += credit_problems(cluster)
+    problems += running_out(cluster, reply)
     problems = sorted([*problems, *add_disk_care(cluster, reply)], key=lambda problem: problem.grade)
     for problem in problems:
         reply.problems.add(

@@ -110,6 +110,8 @@ class Nodes:
         """By node, the machines that are connected to it without encryption."""
         self.access_versions: dict[int, int] = {}
         """By node, the version of the access table that it had at its last heartbeat."""
+        self.shortages: dict[int, tuple[cluster_pb2.Shortage, ...]] = {}
+        """By node, what was running out at its last heartbeat."""
         self._rooms: dict[tuple[Policy, bool], tuple[float, int]] = {}  # computed when, and bytes
 
     def adopt(self, seen: cluster_pb2.ClusterMap) -> None:
@@ -234,6 +236,7 @@ class Nodes:
         self.authorities[request.node] = request.authority
         self.plain[request.node] = tuple(request.plain)
         self.access_versions[request.node] = request.access_version
+        self.shortages[request.node] = tuple(request.shortages)
         missing = {disk.path: disk.problem for disk in request.missing}
         if self._missing.get(request.node, {}) != missing:
             self._missing[request.node] = missing

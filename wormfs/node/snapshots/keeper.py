@@ -8,7 +8,7 @@ from typing import NoReturn
 
 import trio
 
-from wormfs.core.errors import WormError
+from wormfs.core.errors import NoSpaceError, WormError
 from wormfs.core.lasting import Lasting
 from wormfs.core.records import Snapshot
 from wormfs.core.snapshot_inodes import parts_of, slot_of
@@ -42,6 +42,8 @@ class SnapshotKeeper:
         machine = self._machine
         await self._master.admit()
         self._master.formats.require("snapshots", of_mounts=False)
+        if period != TEMPORARY and (shortage := machine.keeper.short_of_space):  # `send` only reads
+            raise NoSpaceError(shortage)
         decide = partial(decide_take, name=name, period=period)
         machine.read(decide)  # a bad name disturbs no mount
         await self._master.admit_to_content()

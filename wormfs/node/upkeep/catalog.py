@@ -20,7 +20,7 @@ from wormfs.codec.catalog_format import Head, Kind
 from wormfs.core.catalog import STRIPE_BYTES
 from wormfs.core.errors import NoSpaceError, NotMasterError, WormError
 from wormfs.core.lasting import Lasting
-from wormfs.metadata.database import connect
+from wormfs.metadata.database import connect, copy_compact
 from wormfs.metadata.log.spare_disks import free_bytes
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state.files import state_path
@@ -228,6 +228,7 @@ class Catalog:
         """Store a whole copy of the state. The stripes from before it began are then not needed."""
         stripes, keeper = self._stripes, self._machine.keeper
         stripes.require_room(self._state_bytes)
+        keeper.space.require_room_for_copy()
         written = Written()
         async with self._machine.log.settled():
             keeper.commit()
@@ -278,12 +279,8 @@ def _copy_state(disk: Path) -> _StateCopy:
     database = state_path(disk)
     if free_bytes(disk) < database.stat().st_size + SPARE_BYTES:
         raise NoSpaceError(f"{disk} has no room for a copy of the metadata state: free some space")
-    with (
-        NamedTemporaryFile(dir=disk / TEMPORARY_NAME, prefix="catalog-") as copy,
-        closing(connect(database)) as source,
-    ):
-        with closing(sqlite3.connect(copy.name)) as target:
-            target.execute("PRAGMA synchronous=OFF")
-            source.backup(target)
-            (sequence,) = target.execute("SELECT value FROM head WHERE key = 'applied'").fetchone()
+    with NamedTemporaryFile(dir=disk / TEMPORARY_NAME, prefix="catalog-") as copy:
+        copy_compact(database, Path(copy.name))
+        with closing(connect(Path(copy.name))) as copied:
+            (sequence,) = copied.execute("SELECT value FROM head WHERE key = 'applied'").fetchone()
         return _StateCopy(open(copy.name, "rb"), int(sequence))

@@ -115,7 +115,7 @@ class RegisterNodeReply(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
-    __slots__ = ("cluster_id", "node", "disks", "damaged", "load", "version", "missing", "may_be_master", "cluster_keys", "identity", "knows_identities", "authority", "plain", "access_version")
+    __slots__ = ("cluster_id", "node", "disks", "damaged", "load", "version", "missing", "may_be_master", "cluster_keys", "identity", "knows_identities", "authority", "plain", "access_version", "shortages")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     DISKS_FIELD_NUMBER: _ClassVar[int]
@@ -130,6 +130,7 @@ class HeartbeatRequest(_message.Message):
     AUTHORITY_FIELD_NUMBER: _ClassVar[int]
     PLAIN_FIELD_NUMBER: _ClassVar[int]
     ACCESS_VERSION_FIELD_NUMBER: _ClassVar[int]
+    SHORTAGES_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     node: int
     disks: _containers.RepeatedCompositeFieldContainer[DiskInfo]
@@ -144,7 +145,18 @@ class HeartbeatRequest(_message.Message):
     authority: str
     plain: _containers.RepeatedScalarFieldContainer[str]
     access_version: int
-    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., damaged: _Optional[_Iterable[_Union[DamagedChunk, _Mapping]]] = ..., load: _Optional[float] = ..., version: _Optional[str] = ..., missing: _Optional[_Iterable[_Union[MissingDisk, _Mapping]]] = ..., may_be_master: _Optional[bool] = ..., cluster_keys: _Optional[_Iterable[int]] = ..., identity: _Optional[str] = ..., knows_identities: _Optional[bool] = ..., authority: _Optional[str] = ..., plain: _Optional[_Iterable[str]] = ..., access_version: _Optional[int] = ...) -> None: ...
+    shortages: _containers.RepeatedCompositeFieldContainer[Shortage]
+    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., damaged: _Optional[_Iterable[_Union[DamagedChunk, _Mapping]]] = ..., load: _Optional[float] = ..., version: _Optional[str] = ..., missing: _Optional[_Iterable[_Union[MissingDisk, _Mapping]]] = ..., may_be_master: _Optional[bool] = ..., cluster_keys: _Optional[_Iterable[int]] = ..., identity: _Optional[str] = ..., knows_identities: _Optional[bool] = ..., authority: _Optional[str] = ..., plain: _Optional[_Iterable[str]] = ..., access_version: _Optional[int] = ..., shortages: _Optional[_Iterable[_Union[Shortage, _Mapping]]] = ...) -> None: ...
+
+class Shortage(_message.Message):
+    __slots__ = ("subject", "text", "remedy")
+    SUBJECT_FIELD_NUMBER: _ClassVar[int]
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    REMEDY_FIELD_NUMBER: _ClassVar[int]
+    subject: str
+    text: str
+    remedy: str
+    def __init__(self, subject: _Optional[str] = ..., text: _Optional[str] = ..., remedy: _Optional[str] = ...) -> None: ...
 
 class MissingDisk(_message.Message):
     __slots__ = ("path", "problem")

@@ -1,0 +1,168 @@
+"""How much free space the metadata need on each file system, and how much is left beyond that.
+
+A checkpoint is the only way to shorten the log, and it is written before the old one is removed. So every
+disk with a copy needs free space for one more copy of the state, and a reserve in which deletes can go on.
+The *headroom* is the free space beyond those needs. Commands that make the metadata grow stop at zero.
+"""
+
+import os
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from wormfs.metadata.log import disks as files
+from wormfs.metadata.log import spare_disks
+from wormfs.metadata.log.embedded import EmbeddedLog
+from wormfs.metadata.state.files import staged_path, state_path
+from wormfs.metadata.state.sqlite_state import StateSize
+
+RESERVE_PART = 8
+"""The reserve grows with the state, by one part in so many: deleting a file writes to log and state."""
+INODES_NEEDED = 16
+"""For a new segment, a checkpoint and a new state."""
+ETCD_LOG_BYTES = 128 << 20
+"""etcd allocates its write-ahead log in files of 64 MB, one file ahead, and exits when it cannot."""
+
+
+@dataclass(frozen=True, slots=True)
+class Places:
+    """A node's folders apart from its disks.
+
+    `spill`: holds the state while no disk has room for it. `etcd`: the folder of the node's etcd member.
+    """
+
+    spill: Path | None = None
+    etcd: Path | None = None
+
+
+NO_PLACES = Places()
+
+
+@dataclass(frozen=True, slots=True)
+class Room:
+    """One file system, which `folder` is on. `needed_bytes` includes `reserve_bytes`."""
+
+    folder: Path
+    free_bytes: int
+    needed_bytes: int
+    reserve_bytes: int
+    has_inodes: bool
+    filled_gradually: bool = False
+    """It became short in small steps, as it does when the metadata grow: stopping the writers saves it.
+    Otherwise another program filled it, and it counts as a failing disk."""
+
+    @property
+    def headroom_bytes(self) -> int:
+        """Negative when the reserve is in use."""
+        return self.free_bytes - self.needed_bytes
+
+    @property
+    def is_short(self) -> bool:
+        """Whether the metadata must not grow here."""
+        return self.headroom_bytes < 0 or not self.has_inodes
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether hardly any of the reserve is left."""
+        return self.headroom_bytes < -self.reserve_bytes * 7 // 8 or not self.has_inodes
+
+
+class SpaceBudget:
+    """The result of the last `measure`."""
+
+    def __init__(self, log: EmbeddedLog, places: Places) -> None:
+        self._log = log
+        self._etcd = places.etcd
+        self.size = StateSize(0, 0)
+        self.rooms: dict[int, Room] = {}  # by device
+        self._devices: dict[Path, int] = {}
+
+    def measure(self, size: StateSize, state_disk: Path) -> None:
+        """Look at the disks of the log, the disk of the state and etcd's folder. Raises OSError."""
+        rooms: dict[int, Room] = {}
+        devices: dict[Path, int] = {}
+
+        def add(folder: Path, needed_bytes: int, reserve_bytes: int) -> None:
+            device = devices[folder] = spare_disks.device(folder)
+            room = rooms.get(device) or Room(
+                folder, spare_disks.free_bytes(folder), 0, 0, files.free_inodes(folder) >= INODES_NEEDED
+            )
+            rooms[device] = replace(
+                room,
+                needed_bytes=room.needed_bytes + needed_bytes + reserve_bytes,
+                reserve_bytes=room.reserve_bytes + reserve_bytes,
+            )
+
+        self.size = size
+        for disk in self._log.used_disks():
+            with suppress(FileNotFoundError):  # the next check of the copies drops it
+                begun_bytes = min(size.used_bytes, self._unfinished_bytes(disk))
+                add(disk, size.used_bytes - begun_bytes, self.reserve_bytes)
+        with suppress(FileNotFoundError):  # the file grows when the write-ahead log is moved into it
+            growth_bytes = max(0, size.total_bytes - state_path(state_disk).stat().st_size)
+            add(state_disk, growth_bytes, 0 if state_disk in devices else self.reserve_bytes)
+        if self._etcd is not None:
+            with suppress(FileNotFoundError):  # defragmentation copies its database
+                database_bytes = _bytes_of([self._etcd / "data" / "member" / "snap" / "db"])
+                add(self._etcd, ETCD_LOG_BYTES // 2 + database_bytes, ETCD_LOG_BYTES // 2)
+        self.rooms = {device: self._with_cause(device, room) for device, room in rooms.items()}
+        self._devices = devices
+
+    def _unfinished_bytes(self, disk: Path) -> int:
+        """What a checkpoint or a copy of the state under way has taken of the space that is kept for it."""
+        stored = self._log.checkpoint and files.checkpoint_path(disk, self._log.checkpoint.sequence)
+        found = [each for each in files.checkpoint_path(disk, 0).parent.iterdir() if each != stored]
+        return _bytes_of([*found, staged_path(disk)])
+
+    def _with_cause(self, device: int, room: Room) -> Room:
+        if not room.is_short or room.is_exhausted:
+            return room
+        before = self.rooms.get(device)
+        if before is not None and before.is_short:
+            return replace(room, filled_gradually=before.filled_gradually)
+        # A new segment is allocated at once, and a checkpoint begins one more.
+        step_bytes = 2 * self._log.segment_bytes + self.size.used_bytes // RESERVE_PART // 2
+        return replace(room, filled_gradually=room.headroom_bytes >= -step_bytes)
+
+    @property
+    def reserve_bytes(self) -> int:
+        """The reserve of a disk with a copy of the log."""
+        return spare_disks.RESERVE_SEGMENTS * self._log.segment_bytes + self.size.used_bytes // RESERVE_PART
+
+    def room_of(self, folder: Path) -> Room | None:
+        """None for a folder that was not measured."""
+        return self.rooms.get(self._devices.get(folder, -1))
+
+    def shares_room(self, folder: Path) -> bool:
+        """Whether a folder is on a file system that was measured. Raises OSError."""
+        return spare_disks.device(folder) in self.rooms
+
+    def tightest(self) -> Room | None:
+        """The file system that runs out first."""
+        return min(self.rooms.values(), key=lambda each: (each.has_inodes, each.headroom_bytes), default=None)
+
+    def is_low(self, room: Room) -> bool:
+        """Whether it is time for an alert: the metadata can grow by about a third at most."""
+        return room.is_short or room.headroom_bytes < max(4 * self._log.segment_bytes, self.size.used_bytes)
+
+    def is_worth(self, gain_bytes: int, room: Room | None) -> bool:
+        """Whether to copy the whole state in order to free so many bytes on a file system."""
+        segment_bytes = self._log.segment_bytes
+        is_much = gain_bytes >= max(segment_bytes // 4, self.size.used_bytes // RESERVE_PART // 4)
+        return is_much and room is not None and room.headroom_bytes < segment_bytes + 8 * gain_bytes
+
+    def fits(self, folder: Path) -> bool:
+        """Whether a copy of the state can be written into a folder now, with room left for a new segment."""
+        needed_bytes = self.size.used_bytes + self._log.segment_bytes // 16
+        with suppress(OSError):
+            return spare_disks.free_bytes(folder) >= needed_bytes and files.free_inodes(folder) > 1
+        return False
+
+
+def _bytes_of(paths: Iterable[Path]) -> int:
+    total = 0
+    for path in paths:
+        with suppress(FileNotFoundError):
+            total += os.stat(path).st_size
+    return total

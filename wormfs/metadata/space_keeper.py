@@ -1,0 +1,219 @@
+"""Keeps the metadata within their free space (space.py): warns, frees space, and then stops the writers."""
+
+import logging
+import shutil
+import sqlite3
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from wormfs.core.errors import NoSpaceError, UnavailableError
+from wormfs.core.wording import human_bytes
+from wormfs.metadata.log import disks as files
+from wormfs.metadata.log import spare_disks
+from wormfs.metadata.log.spare_disks import SpareDisks
+from wormfs.metadata.space import ETCD_LOG_BYTES, Places, Room, SpaceBudget
+
+if TYPE_CHECKING:
+    from wormfs.metadata.keeper import StateKeeper
+
+MEASURES_PER_SEGMENT = 16
+"""Fast writers would use up the reserve between two care rounds, so the log's growth sets the pace, too."""
+REMEDY = "free some space"
+logger = logging.getLogger(__name__)
+
+
+class SpaceKeeper:
+    """The part of a StateKeeper that looks after free space."""
+
+    def __init__(self, keeper: "StateKeeper", spares: SpareDisks, places: Places) -> None:
+        self._keeper = keeper
+        self._log = keeper.log
+        self._spares = spares
+        self._places = places
+        self.budget = SpaceBudget(self._log, places)
+        self._measure_at_bytes = 0
+        self._rest_until_s = 0.0
+        self._stuck = ""  # the state has no room, and the last care round could not change that
+        self._told = ""
+
+    # --- what others ask ----------------------------------------------------------------------
+
+    @property
+    def outgrown(self) -> str:
+        """Which file system the metadata have filled, so that writers must stop; empty: none."""
+        if self._log.written_bytes >= self._measure_at_bytes:
+            with suppress(OSError, sqlite3.Error, UnavailableError):  # the care round deals with it
+                self._measure()
+        for room in self.budget.rooms.values():
+            if room.filled_gradually:
+                return self._full(room)
+        return ""
+
+    @property
+    def shortage(self) -> str:
+        """Why the metadata must not grow on this node, for whatever cause; empty: they may."""
+        return self.outgrown or self._stuck
+
+    @property
+    def warning(self) -> str:
+        """What an admin should know before writers are stopped; empty: there is plenty of space."""
+        room = self.budget.tightest()
+        if room is None or not self.budget.is_low(room):
+            return self._stuck
+        if room.is_short:
+            return self._full(room)
+        return f"{self._called(room)} has only {human_bytes(room.headroom_bytes)} left for more metadata"
+
+    def require_room_for_copy(self) -> None:
+        """Raise NoSpaceError unless a further copy of the state fits beside it, outside of the reserve."""
+        self._measure()
+        disk, room = self._keeper.disk, self.budget.room_of(self._keeper.disk)
+        if self.is_spilled or (room is not None and room.headroom_bytes < self.budget.size.total_bytes):
+            raise NoSpaceError(f"{disk} has no room for a copy of the metadata state: {REMEDY}")
+
+    def _called(self, room: Room) -> str:
+        return f"the disk of {'etcd' if room.folder == self._places.etcd else 'the metadata'}, {room.folder},"
+
+    def _full(self, room: Room) -> str:
+        return f"{self._called(room)} is {'nearly full' if room.has_inodes else 'out of inodes'}"
+
+    # --- the spill folder ---------------------------------------------------------------------
+
+    def spill_folder(self) -> Iterator[Path]:
+        """The spill folder, made ready, if it has room for a state."""
+        folder, checkpoint = self._places.spill, self._log.checkpoint
+        if folder is None:
+            return
+        state_bytes = self._log.log_bytes + (checkpoint.length_bytes if checkpoint is not None else 0)
+        try:
+            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            (folder / "metadata").mkdir(exist_ok=True)
+            free_bytes = spare_disks.free_bytes(folder)
+        except OSError as error:
+            logger.debug("%s takes no metadata state: %s", folder, error)
+            return
+        if free_bytes >= state_bytes + self.budget.reserve_bytes + ETCD_LOG_BYTES:
+            yield folder
+
+    def remove_spill(self) -> None:
+        """Remove the spill folder, which does not hold the live state."""
+        if self._places.spill is not None:
+            shutil.rmtree(self._places.spill, ignore_errors=True)
+
+    @property
+    def is_spilled(self) -> bool:
+        """Whether the live state is in the spill folder."""
+        return self._keeper.disk == self._places.spill
+
+    # --- a care round -------------------------------------------------------------------------
+
+    async def mind(self) -> None:
+        """Free space where it is low, and decide whether writers must stop. Raises as `checkpoint`."""
+        self._measure()
+        began_s = time.monotonic()
+        try:
+            if began_s >= self._rest_until_s:
+                for step in (self._drop_past, self._shorten_log, self._place_state, self._replace_copy):
+                    if await step():
+                        self._measure()
+        except Exception:  # each try copies the state: a step that keeps failing must not keep the disks busy
+            self._rest_until_s = time.monotonic() + 4 * (time.monotonic() - began_s)
+            raise
+        finally:
+            self._judge()
+
+    def _measure(self) -> None:
+        self._measure_at_bytes = self._log.written_bytes + self._log.segment_bytes // MEASURES_PER_SEGMENT
+        self.budget.measure(self._keeper.state.size(), self._keeper.disk)
+
+    def _judge(self) -> None:
+        """A master with etcd whose disk was filled by others gives way once; if elected again, it refuses."""
+        keeper, room = self._keeper, self.budget.room_of(self._keeper.disk)
+        stuck = ""
+        if self.is_spilled:
+            stuck = f"no metadata disk has room for the state, which is in {keeper.disk} for now"
+        elif room is not None and room.is_short and not room.filled_gradually:
+            stuck = self._full(room)
+        had_room, keeper.has_room = keeper.has_room, not stuck
+        if stuck and had_room and keeper.on_loss is not None:  # another replica may have room
+            keeper.on_loss(stuck)
+            return
+        self._stuck = stuck
+        if self.shortage and not self._told:
+            logger.error("%s: no new metadata", self.shortage)
+        elif self._told and not self.shortage:
+            logger.info("the metadata have room again")
+        self._told = self.shortage
+
+    def _is_tight(self, disk: Path) -> bool:
+        room = self.budget.room_of(disk)
+        return room is not None and (room.is_short or room.headroom_bytes < self._log.segment_bytes)
+
+    async def _drop_past(self) -> bool:
+        """Give up segments that wait for the audit history."""
+        tight = filter(self._is_tight, self._log.copy_disks())
+        paths = [files.past_path(disk, first) for disk in tight for first in files.past_segments(disk)]
+        for path in paths:
+            path.unlink(missing_ok=True)
+        return bool(paths)
+
+    async def _shorten_log(self) -> bool:
+        """Take a checkpoint early if that frees space, as it does after deletes."""
+        budget, log = self.budget, self._log
+        stored_bytes = log.log_bytes + (log.checkpoint.length_bytes if log.checkpoint is not None else 0)
+        rooms = {disk: budget.room_of(disk) for disk in log.copy_disks()}
+        fitting = [disk for disk in rooms if budget.fits(disk)]
+        # A disk that cannot take the checkpoint loses its copy. Wait for more deletes while it has any room.
+        if any(room and not room.is_exhausted for disk, room in rooms.items() if disk not in fitting):
+            return False
+        if not any(budget.is_worth(stored_bytes - budget.size.used_bytes, rooms[disk]) for disk in fitting):
+            return False
+        await self._keeper.checkpoint()
+        return True
+
+    async def _place_state(self) -> bool:
+        """Move the state to a disk with more room, shrink its file, or as a last resort spill it."""
+        budget, disk = self.budget, self._keeper.disk
+        room, size = budget.room_of(disk), budget.size
+        if room is None:
+            return False
+        targets = []
+        if self.is_spilled or self._is_tight(disk):
+            wanted_bytes = size.used_bytes + self._log.segment_bytes // 2
+            wanted_bytes += 0 if self.is_spilled or not room.has_inodes else max(0, room.headroom_bytes)
+            for other in self._log.copy_disks():
+                there = budget.room_of(other)
+                if there is not None and there.has_inodes and there.headroom_bytes >= wanted_bytes:
+                    targets.append(other)
+        free_bytes = size.total_bytes - size.used_bytes
+        if 4 * free_bytes > size.total_bytes and budget.is_worth(free_bytes, room) and budget.fits(disk):
+            targets.append(disk)
+        if not targets and room.is_exhausted and not self.is_spilled:
+            targets.extend(self.spill_folder())
+        if targets:
+            await self._keeper.relocate_state(targets[0])
+        return bool(targets)
+
+    async def _replace_copy(self) -> bool:
+        """Move a copy of the log from a disk that is nearly full to a spare disk with more room."""
+        log, budget = self._log, self.budget
+        disks = log.copy_disks()
+        leaving = next(filter(self._is_tight, disks), None)
+        if leaving is None or self._keeper.is_copying:
+            return False
+        # A checkpoint, the next one, the state, and as much log: with less, the new disk is soon full, too.
+        wanted_bytes = 4 * budget.size.used_bytes + budget.reserve_bytes + 3 * log.segment_bytes
+        spares = [each for each in self._spares.with_room(wanted_bytes) if not budget.shares_room(each)]
+        if not spares or not log.begin_join(spares[0]):
+            return False
+        await self._keeper.checkpoint(spares[:1])
+        if spares[0] in log.copy_disks():
+            if self._keeper.disk == leaving:
+                await self._keeper.relocate_state(spares[0])
+            log.drop([leaving], f"it is nearly full, and {spares[0]} has taken its place")
+            if len(log.copy_disks()) >= len(disks) and self._keeper.disk != leaving:
+                files.remove_copy(leaving)
+        return True
