@@ -10,6 +10,7 @@ from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.status import EXIT_CODES
 from wormfs.cli.terminal import PLAIN, Paint, paint_for, width_of, wrapped
 from wormfs.core.errors import ConfigError
+from wormfs.core.escaping import escaped
 from wormfs.core.wording import counted, human_time
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import monitoring_pb2 as pb
@@ -72,9 +73,9 @@ def alerts_text(reply: pb.AlertsReply, paint: Paint = PLAIN, width: int = 0) -> 
     for alert in reply.firing:
         severity = paint(alert.severity.ljust(_INDENT), "red" if alert.severity == "critical" else "yellow")
         lines += ["", f"{severity}{alert.name}, since {time_text(alert.since_ns)}"]
-        lines.append(wrapped(" " * _INDENT, alert.text, width))
+        lines.append(wrapped(" " * _INDENT, escaped(alert.text), width))
         if alert.remedy:
-            lines.append(wrapped("  remedy".ljust(_INDENT), paint(alert.remedy, "bold"), width))
+            lines.append(wrapped("  remedy".ljust(_INDENT), paint(escaped(alert.remedy), "bold"), width))
     rows = [
         [time_text(each.ended_ns), human_time((each.ended_ns - each.since_ns) / 1e9), each.name, each.subject]
         for each in reply.resolved[:_RESOLVED_SHOWN]

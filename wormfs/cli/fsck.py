@@ -9,6 +9,7 @@ from wormfs.cli.output import print_json
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.progress import Progress
 from wormfs.core.errors import UnavailableError
+from wormfs.core.escaping import escaped
 from wormfs.core.wording import counted
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import cluster_pb2
@@ -57,7 +58,7 @@ def _fsck(arguments: argparse.Namespace) -> int:
                 else:
                     problems.append({"kind": report.kind, "problem": report.problem})
                 if not arguments.json:
-                    print(f"{report.kind}: {report.problem}", flush=True)
+                    print(f"{report.kind}: {escaped(report.problem)}", flush=True)
     if not ended:
         raise UnavailableError("the check ended before it was through; run it again")
     if arguments.json:

@@ -2,6 +2,7 @@
 
 import os
 
+from wormfs.core.escaping import escaped
 from wormfs.core.jobs import SCRUBS
 from wormfs.core.wording import counted, human_bytes, human_time
 from wormfs.rpc.v1 import job_pb2
@@ -28,7 +29,7 @@ def job_name(job: job_pb2.Job) -> str:
         job_pb2.JOB_KIND_PARITY: "parity scrub",
         job_pb2.JOB_KIND_COMPARE: "comparison of the metadata with the disks",
     }.get(job.kind, f"job {job.number}")
-    return f"{name} {os.fsdecode(job.path)}" if job.path else name
+    return f"{name} {escaped(os.fsdecode(job.path))}" if job.path else name
 
 
 def job_text(report: job_pb2.JobReport) -> str:
@@ -50,4 +51,4 @@ def job_text(report: job_pb2.JobReport) -> str:
     text = f"{name}: {done}, {human_bytes(job.left_bytes)} left"
     if report.bytes_s:
         text += f", {human_bytes(report.bytes_s)}/s, {human_time(report.ends_in_s)} to go"
-    return f"{text}; waiting: {job.problem}" if job.problem else text
+    return f"{text}; waiting: {escaped(job.problem)}" if job.problem else text

@@ -13,6 +13,7 @@ from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import Progress
 from wormfs.core.errors import UnavailableError
+from wormfs.core.escaping import escaped
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import cluster_pb2, job_pb2
 
@@ -103,7 +104,7 @@ def run_job(target: Target, arguments: argparse.Namespace, request: cluster_pb2.
         print_json([to_plain(report) for report in reports])
     else:
         for report in reports:
-            print("\n".join([*report.job.found, job_text(report)]))
+            print("\n".join([*map(escaped, report.job.found), job_text(report)]))
         if not arguments.cancel and not arguments.watch:
             print("`wormfs status` says how far it is")
     return int(any(report.job.found for report in reports if report.job.kind != job_pb2.JOB_KIND_DRAIN))
@@ -121,7 +122,7 @@ def watch(target: Target, number: int) -> job_pb2.JobReport:
                 return report
             if job.problem and job.problem != said:
                 said = job.problem
-                print(f"waiting: {said}", file=sys.stderr)
+                print(f"waiting: {escaped(said)}", file=sys.stderr)
             progress.describe(job_name(job))
             time.sleep(LOOK_S)
 

@@ -8,6 +8,7 @@ from wormfs.cli.connection import Target, add_cluster_options, call_master
 from wormfs.cli.output import print_json, to_plain
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
+from wormfs.core.escaping import escaped
 from wormfs.core.patches import OVERLAY_FIRST_INDEX, is_pack
 from wormfs.core.wording import counted, human_bytes
 from wormfs.rpc import methods
@@ -60,8 +61,8 @@ def locate_json(reply: cluster_pb2.LocateReply) -> dict[str, Any]:
 def locate_text(reply: cluster_pb2.LocateReply, path: str) -> str:
     """The same for people."""
     lines = [
-        f"{path}: {human_bytes(reply.attributes.size_bytes)}, {counted(len(reply.stripes), 'stripe')},"
-        f" {human_bytes(reply.inline_bytes)} inside the metadata"
+        f"{escaped(path)}: {human_bytes(reply.attributes.size_bytes)}, "
+        f"{counted(len(reply.stripes), 'stripe')}, {human_bytes(reply.inline_bytes)} inside the metadata"
     ]
     for place in reply.stripes:
         stripe = place.stripe

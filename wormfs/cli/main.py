@@ -16,6 +16,7 @@ try:  # Ctrl-C may come before main() is there to answer it
     from wormfs.cli.importing import importing
     from wormfs.cli.parsing import Parser, Subparsers, Version
     from wormfs.core.errors import WormError
+    from wormfs.core.escaping import escaped
 except KeyboardInterrupt:
     sys.exit(130)
 
@@ -142,7 +143,7 @@ def _report(error: BaseException) -> int:
     if isinstance(leaf, SystemExit):
         raise leaf
     if isinstance(leaf, WormError):
-        return _fail(leaf.message.splitlines() or [type(leaf).__name__], leaf.exit_code)
+        return _fail((leaf.message or type(leaf).__name__).rstrip("\n").split("\n"), leaf.exit_code)
     if isinstance(leaf, OSError):
         where = f"{leaf.filename}: " if leaf.filename is not None else ""
         return _fail([f"{where}{leaf.strerror or leaf}"], 1)
@@ -164,7 +165,7 @@ def _leaves(error: BaseException) -> Iterator[BaseException]:
 
 def _fail(lines: Sequence[str], code: int) -> int:
     for line in lines:
-        print(f"wormfs: {line}", file=sys.stderr)
+        print(f"wormfs: {escaped(line)}", file=sys.stderr)
     return code
 
 

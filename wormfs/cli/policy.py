@@ -9,6 +9,7 @@ from wormfs.cli.jobs import run_job
 from wormfs.cli.output import print_json, printable, table, to_plain
 from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions
 from wormfs.cli.paths import places_of
+from wormfs.core.escaping import escaped
 from wormfs.core.limits import CHUNK_SIZE_MAX_BYTES
 from wormfs.core.wording import counted, human_bytes
 from wormfs.rpc import methods
@@ -127,7 +128,7 @@ def policy_text(found: pb.DirectoryPolicy, path: str, *, changed: bool = False) 
     own = os.path.normpath(os.fsdecode(found.path)) == os.path.normpath(f"/{path.lstrip('/')}")
     source = "" if own else f" (from {printable(found.path)})"
     then = " for what is made from now on" if changed else ""
-    return f"{path}: {_short(found.policy)}{source}{then}; survives {survived(found)}"
+    return f"{escaped(path)}: {_short(found.policy)}{source}{then}; survives {survived(found)}"
 
 
 def survived(found: pb.DirectoryPolicy) -> str:

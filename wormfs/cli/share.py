@@ -11,6 +11,7 @@ from wormfs.cli.output import print_json, printable, table, to_plain
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.paths import places_of
 from wormfs.core.errors import InvalidError, NotFoundError
+from wormfs.core.escaping import escaped
 from wormfs.core.wording import counted
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import shares_pb2 as pb
@@ -115,7 +116,7 @@ def _create(arguments: argparse.Namespace) -> int:
         share = _named(target, name)
         if share.problem and share.problem != said:
             said = share.problem
-            print(f"waiting: {said}", file=sys.stderr)
+            print(f"waiting: {escaped(said)}", file=sys.stderr)
     return _show(share, as_json=arguments.json)
 
 
@@ -161,7 +162,9 @@ def _users(share: pb.Share) -> str:
     """Such as `laptop, tv (read only)`."""
     if share.unmarked_directories:
         left = counted(share.unmarked_directories, "directory", "directories")
-        return f"being prepared, at least {left} left" + (f": {share.problem}" if share.problem else "")
+        return f"being prepared, at least {left} left" + (
+            f": {escaped(share.problem)}" if share.problem else ""
+        )
     return ", ".join(map(_user, share.users)) or "only for machines that may use all files"
 
 
