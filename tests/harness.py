@@ -1,6 +1,7 @@
 """Real clusters and mounts for tests: processes of the installed commands, always taken down."""
 
 import contextlib
+import ctypes
 import json
 import os
 import shutil
@@ -20,6 +21,7 @@ COMMAND_TIMEOUT_S = 90
 STATUS_CODES = (0, 4, 5)
 """`wormfs status` of a cluster that is healthy, degraded or failed; it has a master."""
 FORKED = ForkedCommands()
+_FSCONFIG, _FSPICK, _FSCONFIG_CMD_RECONFIGURE = 431, 433, 7  # asm-generic/unistd.h, linux/mount.h
 
 
 def run(*arguments: str | Path, timeout_s: float = COMMAND_TIMEOUT_S) -> subprocess.CompletedProcess[str]:
@@ -51,9 +53,25 @@ def run_well(*arguments: str | Path, timeout_s: float = COMMAND_TIMEOUT_S) -> st
 
 
 def drop_caches() -> None:
-    """Throw the kernel's clean pages, dentries and inodes away, so that reads ask the file system."""
-    os.sync()
-    Path("/proc/sys/vm/drop_caches").write_text("3", encoding="ascii")
+    """Throw the kernel's pages, dentries and inodes of WormFS mounts away, so that reads ask the file system.
+
+    /proc/sys/vm/drop_caches would make all other tests read their programs from the disk again. Reconfiguring
+    a mount, even without a change, drops its unused dentries, and FUSE keeps no inode without one.
+    """
+    libc, mount_ids = ctypes.CDLL(None, use_errno=True), set()
+    for line in Path("/proc/self/mountinfo").read_text(encoding="utf-8", errors="replace").splitlines():
+        if " - fuse.wormfs " in line:
+            mount_id, _, _, _, point, *_ = line.split(" ")
+            mount_ids.add(mount_id)
+            context = libc.syscall(_FSPICK, -1, point.encode().decode("unicode_escape").encode(), 0)
+            if context >= 0:  # else it is gone, or dead
+                failed = libc.syscall(_FSCONFIG, context, _FSCONFIG_CMD_RECONFIGURE, None, None, 0)
+                os.close(context)
+                assert not failed, f"{point}: {os.strerror(ctypes.get_errno())}"
+    for info in Path("/proc/self/fdinfo").iterdir():  # open files keep their pages
+        with contextlib.suppress(OSError):
+            if info.read_text(encoding="ascii").partition("mnt_id:")[2].split()[0] in mount_ids:
+                os.posix_fadvise(int(info.name), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def is_on_ext4(path: Path) -> bool:

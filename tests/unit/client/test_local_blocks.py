@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from tests.harness import drop_caches, wait_until
+from tests.harness import wait_until
 from wormfs.client.content.local_blocks import NODE_EVERY, LocalBlocks
 from wormfs.client.content.local_chunks import LocalChunks
 from wormfs.codec.checksums import block_checksums
@@ -62,7 +62,7 @@ def test_all_blocks_are_read_but_some_are_left_to_the_node(tmp_path: Path) -> No
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can drop the kernel's caches")
 def test_chunks_whose_names_are_not_cached_are_soon_read_too(tmp_path: Path) -> None:
     _, data = put(tmp_path, 0)
-    drop_caches()
+    Path("/proc/sys/vm/drop_caches").write_text("2", encoding="ascii")
     blocks = LocalBlocks()
     wait_until(lambda: read(blocks, tmp_path, 0) == bytearray(data[:BLOCK]), "a block is read here", 10)
 
