@@ -346,6 +346,8 @@ async def test_a_stop_waits_for_commits_no_longer_than_told(
     assert f"1 files (inode {inode}: 4 bytes)" in line
 
 
-async def test_a_stop_without_a_session_waits_for_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_stop_without_a_session_waits_for_nothing(monkeypatch, autojump_clock):
     async with running_node(CountingFileSystem(), monkeypatch) as node:
-        await node.gateway.finish(0.0)
+        began_s = trio.current_time()
+        await node.gateway.finish(LIMIT_S)
+        assert trio.current_time() == began_s
