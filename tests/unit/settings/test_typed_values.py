@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta, timezone
 from functools import cache, reduce
 from io import StringIO
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -22,6 +23,7 @@ from wormfs.core.snapshot_schedule import stored_schedule
 from wormfs.core.values.addresses import complete_address
 from wormfs.core.values.amounts import parse_duration_s, parse_policy, parse_rate_bytes, parse_size_bytes
 from wormfs.core.values.dates import parse_time_ns
+from wormfs.etcd.member.changes import MemberState
 from wormfs.rpc.v1 import cluster_pb2, enrollment_pb2, quotas_pb2
 from wormfs.settings.client import load_client_config
 from wormfs.settings.loader import Override
@@ -312,6 +314,13 @@ def test_a_host_alone_gets_the_port_of_its_service(from_yaml):
 )
 def test_pasted_files_get_the_line_and_the_cause(from_yaml, text, line):
     check(from_yaml, text, Refused(line))
+
+
+def test_an_etcd_member_is_known_by_its_host_and_still_by_its_name_and_id():
+    member = SimpleNamespace(id=0x12, name="m2", client_urls=["https://b:2379"], peer_urls=["https://b:2380"])
+    state = MemberState(member, None, "")
+    assert all(map(state.known_as, ("m2", "12", "b", "b:2379", "b:2380")))
+    assert not any(map(state.known_as, ("m3", "b:2381", "")))
 
 
 def test_an_empty_join_does_not_form_a_new_cluster(from_yaml):

@@ -7,6 +7,7 @@ it has caught up with the others.
 
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 import trio
@@ -19,6 +20,7 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
+from wormfs.core.values.addresses import ETCD_PORT, complete_address
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.member import command as etcd_command
 from wormfs.etcd.tls import TlsFiles, files_of
@@ -63,9 +65,12 @@ class MemberState:
         return not self.member.is_learner
 
     def known_as(self, name: str) -> bool:
-        """Whether `name` is its name, its id in hexadecimal, or one of its addresses."""
-        urls = (*self.member.client_urls, *self.member.peer_urls)
-        return name in (self.name, f"{self.member.id:x}", *map(_address, urls))
+        """Whether `name` is its name, its id in hexadecimal, or one of its addresses or hosts."""
+        addresses = [_address(url) for url in (*self.member.client_urls, *self.member.peer_urls)]
+        with suppress(ValueError):
+            if complete_address(name, ETCD_PORT) in addresses:
+                return True
+        return name in (self.name, f"{self.member.id:x}", *addresses)
 
 
 def options_of(metadata: MetadataConfig, *, endpoints: Sequence[str] = ()) -> EtcdOptions:

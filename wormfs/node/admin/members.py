@@ -25,7 +25,7 @@ async def add_log_member(cluster: Cluster, _: Principal, request: pb.LogMemberRe
 @operation(m.CLUSTER_REMOVE_LOG_MEMBER, Permission.ADMINISTER)
 async def remove_log_member(cluster: Cluster, _: Principal, request: pb.LogMemberRequest) -> Empty:
     """Take a member out for good. Raises InvalidError, and as remove_member."""
-    await remove_member(_metadata(cluster), _address(request))
+    await remove_member(_metadata(cluster), request.address)  # it may be a name or an id
     return Empty()
 
 
