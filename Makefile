@@ -28,6 +28,7 @@ help:
 	@echo 'make deb       dist/wormfs_*.deb, for apt'
 	@echo 'make image     the container image wormfs:VERSION, with docker or podman'
 	@echo 'make test-release  the wheel in a new venv; upgrade from the last release and back (2 minutes)'
+	@echo 'make test-python  nodes, mounts, a kill and fsck on Python 3.14 (needs micromamba or python3.14)'
 	@echo 'make screenshots  pictures of the web page, into docs/screenshots (root)'
 	@echo 'make test-deb  install, use and purge the Debian package, in namespaces (root)'
 	@echo 'make proto     generate the stubs in wormfs/rpc/v1 from proto/'
@@ -99,7 +100,7 @@ bench-etcd: setup
 proto: setup
 	@scripts/make_stubs.sh
 
-.PHONY: wheel deb image test-release test-deb
+.PHONY: wheel deb image test-release test-python test-deb
 wheel: setup
 	@packaging/build_wheel.sh
 
@@ -115,6 +116,10 @@ test-deb: deb
 test-release: setup
 	@packaging/install_releases.sh
 	@$(python) scripts/run_tests.py --limit 600 -- -n 3 --dist loadgroup -rfEsPR tests/release/test_*.py
+
+test-python: setup
+	@packaging/install_newest_python.sh
+	@$(python) scripts/run_tests.py --limit 600 -- tests/release/newest_python.py
 
 clean:
 	@rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache .coverage* build dist bench-results *.egg-info fuse_client/native/*.so*

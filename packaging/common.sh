@@ -20,3 +20,14 @@ install_into() {
   "$python" -m venv --clear --without-pip "$1"
   "$python" -m pip --python "$1/bin/python" install -qq --no-compile --constraint "$2" "$3"
 }
+
+# build_wheel FOLDER: build the wheel for $python into this folder, in the place of an earlier one.
+build_wheel() (
+  # setuptools keeps files of earlier builds in the source folder, and packs them: so build from a copy.
+  copy=$(mktemp -d)
+  trap 'rm -rf "$copy"' EXIT
+  tar -c --exclude=__pycache__ --exclude='*.so' \
+    wormfs fuse_client pyproject.toml setup.py MANIFEST.in README.md LICENSE | tar -x -C "$copy"
+  rm -f "$1"/wormfs-*.whl
+  CFLAGS="-O2 -g0 ${CFLAGS:-}" "$python" -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$1" "$copy" >&2
+)
