@@ -17,7 +17,7 @@ from wormfs.core.jobs import JobKind
 from wormfs.core.permissions import User
 from wormfs.core.rights import AccessTable, ApiKey, Rights, Role, ShareGrant
 from wormfs.core.tokens import hash_secret
-from wormfs.node.admin import files, jobs, policy, quotas, shares, space_settings, usage
+from wormfs.node.admin import files, jobs, policy, quotas, shares, space_settings, status, usage
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import job_pb2, quotas_pb2, shares_pb2, space_pb2, types_pb2
@@ -63,6 +63,7 @@ async def test_lists_leave_out_what_the_caller_cannot_find(tmp_path):
     async with with_secret(tmp_path) as world:
         for function, request, limited in (
             (jobs.list_jobs, pb.ListJobsRequest(), (USER, BOUND, NO_FILES)),
+            (status.get_status, pb.GetStatusRequest(), (USER, BOUND, NO_FILES)),
             (quotas.list_quotas, quotas_pb2.ListQuotasRequest(), (USER, BOUND, NO_FILES)),
             (shares.list_shares, shares_pb2.ListSharesRequest(), (USER, BOUND, NO_FILES)),
             (policy.list_policies, pb.ListPoliciesRequest(), (USER,)),

@@ -19,6 +19,7 @@ from wormfs.node.admin.hosts import host_problems
 from wormfs.node.admin.jobs import job_reports
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.admin.operations import Cluster, operation
+from wormfs.node.admin.paths import hide_job_paths
 from wormfs.node.admin.problems import Grade, Problem, find_problems, judge
 from wormfs.node.admin.running_out import running_out
 from wormfs.node.admin.storage_credits import credit_problems
@@ -33,7 +34,7 @@ SHOWN_MAX = 1 << 20
 
 
 @operation(m.CLUSTER_GET_STATUS, Permission.VIEW)
-async def get_status(cluster: Cluster, _: Principal, __: pb.GetStatusRequest) -> pb.StatusReply:
+async def get_status(cluster: Cluster, principal: Principal, _: pb.GetStatusRequest) -> pb.StatusReply:
     """The state. Takes seconds while a member of etcd does not answer.
 
     After a change of master the figures may change until all sessions are back: the reply does not wait.
@@ -70,6 +71,7 @@ async def get_status(cluster: Cluster, _: Principal, __: pb.GetStatusRequest) ->
     if nodes.hosted:
         reply.encrypted_room_bytes = 0 if full else nodes.room_bytes(hosted=True)
     reply.jobs.extend(job_reports(cluster.jobs.shown()))
+    hide_job_paths(machine, principal, reply.jobs)
     _add_policies(cluster, reply)
     _add_survival(cluster, reply, danger, used)
     crowded = [policy.m for policy in used for part in _new_stripes(cluster, policy)[:1] if not part.servers]
