@@ -63,7 +63,7 @@ class StateKeeper:
         self._no_rebuild_before_s = 0.0  # the last attempt failed just now
         self.log_full = ""
         """Set from outside while the shared log has no room, as "WHAT: REMEDY"; see `short_of_space`."""
-        self.replicas_full = ""
+        self.replicas_full: Callable[[], str] = str
         """Likewise, while other replicas have no room."""
         self.has_room = True  # False: something else has filled the disks, and another node should be master
         self.on_loss: Callable[[str], None] | None = None
@@ -89,7 +89,7 @@ class StateKeeper:
     def short_of_space(self) -> str:
         """Why commands that make the metadata grow are refused, as "WHAT: REMEDY"; empty: they are not."""
         shortage = self.space.shortage
-        return f"{shortage}: {REMEDY}" if shortage else self.log_full or self.replicas_full
+        return f"{shortage}: {REMEDY}" if shortage else self.log_full or self.replicas_full()
 
     @property
     def is_lost(self) -> bool:

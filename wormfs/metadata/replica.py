@@ -30,6 +30,7 @@ from wormfs.metadata.log.etcd import PAGE_BATCHES, EtcdLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.log.port import LogRecord
 from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.space import NO_PLACES, Places
 from wormfs.metadata.state.files import apply_record, state_path
 from wormfs.rpc.v1 import replication_pb2
 from wormfs.settings.clocks import wall_time_ns
@@ -63,7 +64,9 @@ class Replica:
         self._installed = trio.Event()
 
     @classmethod
-    def open(cls, disks: Sequence[Path], *, segment_bytes: int = SEGMENT_BYTES) -> "Replica":
+    def open(
+        cls, disks: Sequence[Path], *, segment_bytes: int = SEGMENT_BYTES, places: Places = NO_PLACES
+    ) -> "Replica":
         """Recover the replica on these disk folders, or begin an empty one.
 
         Raises DataLossError, WrongClusterError, UnavailableError (no disk can be written).
@@ -73,7 +76,7 @@ class Replica:
         copies = min(REPLICA_COPIES, len(disks))
         log = EmbeddedLog.open(disks, copies=copies, segment_bytes=segment_bytes)
         try:
-            keeper = StateKeeper(log, disks)
+            keeper = StateKeeper(log, disks, places)
         except BaseException:
             log.close()
             raise
@@ -235,7 +238,7 @@ class Replica:
             shutil.rmtree(state_path(disk).parent, ignore_errors=True)
         log = EmbeddedLog.open(disks, copies=copies, create=False, segment_bytes=segment_bytes)
         log.trim(sequence)
-        return log, StateKeeper(log, disks)
+        return log, StateKeeper(log, disks, self.keeper.space.places)
 
     # --- roles ------------------------------------------------------------------------------------
 
@@ -252,6 +255,7 @@ class Replica:
     def follow(self) -> None:
         """Become a follower: take back the entries that this node applied as master and did not commit."""
         self.keeper.on_loss = None
+        self.keeper.replicas_full = str
         self.keeper.source = self.log
         self.keeper.reset_state()
 

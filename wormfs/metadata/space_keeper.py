@@ -32,7 +32,7 @@ class SpaceKeeper:
         self._keeper = keeper
         self._log = keeper.log
         self._spares = spares
-        self._places = places
+        self.places = places
         self.budget = SpaceBudget(self._log, places)
         self._measure_at_bytes = 0
         self._rest_until_s = 0.0
@@ -75,7 +75,7 @@ class SpaceKeeper:
             raise NoSpaceError(f"{disk} has no room for a copy of the metadata state: {REMEDY}")
 
     def _called(self, room: Room) -> str:
-        return f"the disk of {'etcd' if room.folder == self._places.etcd else 'the metadata'}, {room.folder},"
+        return f"the disk of {'etcd' if room.folder == self.places.etcd else 'the metadata'}, {room.folder},"
 
     def _full(self, room: Room) -> str:
         return f"{self._called(room)} is {'nearly full' if room.has_inodes else 'out of inodes'}"
@@ -84,7 +84,7 @@ class SpaceKeeper:
 
     def spill_folder(self) -> Iterator[Path]:
         """The spill folder, made ready, if it has room for a state."""
-        folder, checkpoint = self._places.spill, self._log.checkpoint
+        folder, checkpoint = self.places.spill, self._log.checkpoint
         if folder is None:
             return
         state_bytes = self._log.log_bytes + (checkpoint.length_bytes if checkpoint is not None else 0)
@@ -100,13 +100,13 @@ class SpaceKeeper:
 
     def remove_spill(self) -> None:
         """Remove the spill folder, which does not hold the live state."""
-        if self._places.spill is not None:
-            shutil.rmtree(self._places.spill, ignore_errors=True)
+        if self.places.spill is not None:
+            shutil.rmtree(self.places.spill, ignore_errors=True)
 
     @property
     def is_spilled(self) -> bool:
         """Whether the live state is in the spill folder."""
-        return self._keeper.disk == self._places.spill
+        return self._keeper.disk == self.places.spill
 
     # --- a care round -------------------------------------------------------------------------
 

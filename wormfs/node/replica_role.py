@@ -7,6 +7,7 @@ the replica) stay. docs/many-servers.md has the whole picture.
 import logging
 import random
 from contextlib import suppress
+from functools import partial
 from typing import NoReturn
 
 import trio
@@ -42,6 +43,7 @@ from wormfs.node.replica.follower import Follower
 from wormfs.node.replica.followers import Followers
 from wormfs.node.replica.service import ReplicaService
 from wormfs.node.replica.status import ReplicationStatus
+from wormfs.node.space import places_of, reserve_for_metadata
 from wormfs.node.trust.first_servers import enrolls_alone
 from wormfs.node.trust.first_start import was_formed
 from wormfs.node.trust.lost_authority import refuse_lost_identity
@@ -80,7 +82,8 @@ class ReplicaRole:
     async def run(self, task_status: trio.TaskStatus[None]) -> None:
         """Serve until cancelled; started when the servers listen. Raises as run_node()."""
         parts = self._parts
-        self._replica = await trio.to_thread.run_sync(Replica.open, [disk.path for disk in parts.disks])
+        opening = partial(Replica.open, [disk.path for disk in parts.disks], places=places_of(parts.config))
+        self._replica = await trio.to_thread.run_sync(opening)
         with suppress(UnavailableError):  # without room for its state it follows the master's table
             refuse_lost_identity(parts.config, self._replica.keeper.identity.access.table)
         member = etcd_member(parts.config, has_run=self._replica.sequence > 0)
@@ -93,6 +96,7 @@ class ReplicaRole:
                     await self._nursery.start(member.run)
                 await self._nursery.start(self._replica.run)
                 parts.keep_past(self._nursery, lambda: self._replica.keeper)
+                self._nursery.start_soon(reserve_for_metadata, lambda: self._replica.keeper, parts.disks)
                 ReplicaService(lambda: self._replica).register(parts.registry)
                 self._alarm = AlarmClearer(parts.config.name, self._replica, self._client, self._keys)
                 self._alarm.register(parts.registry)
@@ -377,7 +381,10 @@ class ReplicaRole:
                     parts.config.policy.policy(),
                     enforced=parts.credentials is not None,
                 )
-            status = ReplicationStatus(table, trimmer, lambda: entries.durable_sequence, lambda: guard.low)
+            status = ReplicationStatus(
+                table, trimmer, lambda: entries.durable_sequence, lambda: guard.low, followers.space.low
+            )
+            replica.keeper.replicas_full = followers.space.refusal
             role = MasterRole(parts, machine, self._seen, status, resign=mastership.end)
             await role.register_self()
             await parts.start_store(self._nursery, machine.cluster.id)

@@ -12,6 +12,8 @@ def running_out(cluster: Cluster, reply: pb.StatusReply) -> Iterator[Problem]:
     """A note with the alert SpaceLow for each resource of an online node that is nearly used up."""
     keeper = cluster.machine.keeper
     warnings = {reply.master: "" if keeper.space.shortage else keeper.space.warning}  # else it is CannotWrite
+    if cluster.replication is not None:
+        warnings |= {name: each.warning for name, each in cluster.replication.low_followers().items()}
     for node in reply.map.nodes:
         found = list(cluster.nodes.shortages.get(node.number, ()))
         if warnings.get(node.name):

@@ -17,6 +17,7 @@ from wormfs.core.lasting import Lasting
 from wormfs.etcd.client import EtcdClient
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import GapError, Replica, TrimmedError
+from wormfs.node.replica.space import space_report
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import StreamConnection, open_connection
 from wormfs.rpc.v1 import replication_pb2 as pb
@@ -159,6 +160,7 @@ class Follower:
             request = pb.AcknowledgeRequest(
                 name=self._name,
                 applied_sequence=applied(),
+                space=space_report(self._replica.keeper.space),
                 durable_sequence=self._replica.durable_sequence,
             )
             reply = (await connection.call(m.REPLICATION_ACKNOWLEDGE, request, timeout_s=CALL_S)).message

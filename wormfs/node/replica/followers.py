@@ -8,9 +8,12 @@ import logging
 from collections import deque
 from collections.abc import Callable, Sequence
 
+import trio
+
 from wormfs.core.errors import InvalidError, UnavailableError
 from wormfs.metadata.log.port import LogRecord
 from wormfs.metadata.log.replica_table import ReplicaTable
+from wormfs.node.replica.space import FollowerSpace
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import Connection, DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import replication_pb2 as pb
@@ -46,6 +49,7 @@ class Followers:
         """`committed`: the last entry that is in etcd."""
         self._table = table
         self._committed = committed
+        self.space = FollowerSpace(trio.current_time, lambda: len(table.views()))
         self._streams: dict[str, _Stream] = {}
 
     def register(self, registry: Registry) -> None:
@@ -67,6 +71,7 @@ class Followers:
         self._table.acknowledge(
             request.name, applied=request.applied_sequence, durable=request.durable_sequence
         )
+        self.space.note(request.name, request.space)
         stream = self._streams.get(request.name)
         following = stream is not None and stream.connection is context.connection
         if stream is not None and following:

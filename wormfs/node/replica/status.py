@@ -1,11 +1,12 @@
 """What `status` says of the metadata's replicas."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from wormfs.core.wording import counted, human_bytes
 from wormfs.metadata.etcd_trim import LogTrimmer
 from wormfs.metadata.log.replica_table import ReplicaTable
 from wormfs.rpc.v1 import cluster_pb2 as pb
+from wormfs.rpc.v1.replication_pb2 import ReplicaSpace
 
 LONG_LOG_BYTES = 64 << 20
 """While every replica is up, the log stays shorter than this."""
@@ -20,8 +21,10 @@ class ReplicationStatus:
         trimmer: LogTrimmer,
         committed: Callable[[], int],
         etcd_low: Callable[[], str] = lambda: "",
+        low_followers: Callable[[], Mapping[str, ReplicaSpace]] = dict,
     ) -> None:
         """`etcd_low` says how full etcd is; nothing while it has room."""
+        self.low_followers = low_followers
         self.etcd_low = etcd_low
         self._table = table
         self._trimmer = trimmer

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bwormfs/v1/replication.proto\x12\twormfs.v1\"\x13\n\x11GetDurableRequest\"9\n\x0fGetDurableReply\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x18\n\x10\x64urable_sequence\x18\x02 \x01(\x04\"\x1d\n\rFollowRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x1f\n\x0b\x46ollowReply\x12\x10\n\x08sequence\x18\x01 \x01(\x04\"1\n\x06\x45vents\x12\x16\n\x0e\x66irst_sequence\x18\x01 \x01(\x04\x12\x0f\n\x07\x65ntries\x18\x02 \x03(\x0c\"V\n\x12\x41\x63knowledgeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x18\n\x10\x61pplied_sequence\x18\x02 \x01(\x04\x12\x18\n\x10\x64urable_sequence\x18\x03 \x01(\x04\"7\n\x10\x41\x63knowledgeReply\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x11\n\tfollowing\x18\x02 \x01(\x08\"d\n\x12GetSnapshotRequest\x12\x10\n\x08\x61t_least\x18\x01 \x01(\x04\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x14\n\x0coffset_bytes\x18\x03 \x01(\x04\x12\x14\n\x0clength_bytes\x18\x04 \x01(\r\"F\n\x10GetSnapshotReply\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x12\n\nfile_bytes\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\"5\n\rDigestRequest\x12\x0f\n\x07\x63opy_id\x18\x01 \x01(\x04\x12\x13\n\x0b\x61t_sequence\x18\x02 \x01(\x04\"@\n\x0b\x44igestReply\x12\x0f\n\x07\x63opy_id\x18\x01 \x01(\x04\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x03 \x01(\t\"*\n\x07LogHead\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\"3\n\x08LogBatch\x12\x16\n\x0e\x66irst_sequence\x18\x01 \x01(\x04\x12\x0f\n\x07\x65ntries\x18\x02 \x03(\x0c\"R\n\x0cLeaderRecord\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x11\n\taddresses\x18\x03 \x03(\t\x12\x12\n\nmachine_id\x18\x04 \x01(\t\"D\n\rReplicaRecord\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\taddresses\x18\x02 \x03(\t\x12\x12\n\nmachine_id\x18\x03 \x01(\t2\xe3\x02\n\x0bReplication\x12:\n\x06\x46ollow\x12\x18.wormfs.v1.FollowRequest\x1a\x16.wormfs.v1.FollowReply\x12I\n\x0b\x41\x63knowledge\x12\x1d.wormfs.v1.AcknowledgeRequest\x1a\x1b.wormfs.v1.AcknowledgeReply\x12I\n\x0bGetSnapshot\x12\x1d.wormfs.v1.GetSnapshotRequest\x1a\x1b.wormfs.v1.GetSnapshotReply\x12:\n\x06\x44igest\x12\x18.wormfs.v1.DigestRequest\x1a\x16.wormfs.v1.DigestReply\x12\x46\n\nGetDurable\x12\x1c.wormfs.v1.GetDurableRequest\x1a\x1a.wormfs.v1.GetDurableReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bwormfs/v1/replication.proto\x12\twormfs.v1\"\x13\n\x11GetDurableRequest\"9\n\x0fGetDurableReply\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x18\n\x10\x64urable_sequence\x18\x02 \x01(\x04\"\x1d\n\rFollowRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x1f\n\x0b\x46ollowReply\x12\x10\n\x08sequence\x18\x01 \x01(\x04\"1\n\x06\x45vents\x12\x16\n\x0e\x66irst_sequence\x18\x01 \x01(\x04\x12\x0f\n\x07\x65ntries\x18\x02 \x03(\x0c\"~\n\x12\x41\x63knowledgeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x18\n\x10\x61pplied_sequence\x18\x02 \x01(\x04\x12\x18\n\x10\x64urable_sequence\x18\x03 \x01(\x04\x12&\n\x05space\x18\x04 \x01(\x0b\x32\x17.wormfs.v1.ReplicaSpace\"F\n\x0cReplicaSpace\x12\x0f\n\x07warning\x18\x01 \x01(\t\x12\x10\n\x08is_short\x18\x02 \x01(\x08\x12\x13\n\x0bis_outgrown\x18\x03 \x01(\x08\"7\n\x10\x41\x63knowledgeReply\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x11\n\tfollowing\x18\x02 \x01(\x08\"d\n\x12GetSnapshotRequest\x12\x10\n\x08\x61t_least\x18\x01 \x01(\x04\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x14\n\x0coffset_bytes\x18\x03 \x01(\x04\x12\x14\n\x0clength_bytes\x18\x04 \x01(\r\"F\n\x10GetSnapshotReply\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x12\n\nfile_bytes\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\"5\n\rDigestRequest\x12\x0f\n\x07\x63opy_id\x18\x01 \x01(\x04\x12\x13\n\x0b\x61t_sequence\x18\x02 \x01(\x04\"@\n\x0b\x44igestReply\x12\x0f\n\x07\x63opy_id\x18\x01 \x01(\x04\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x03 \x01(\t\"*\n\x07LogHead\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\"3\n\x08LogBatch\x12\x16\n\x0e\x66irst_sequence\x18\x01 \x01(\x04\x12\x0f\n\x07\x65ntries\x18\x02 \x03(\x0c\"R\n\x0cLeaderRecord\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x11\n\taddresses\x18\x03 \x03(\t\x12\x12\n\nmachine_id\x18\x04 \x01(\t\"D\n\rReplicaRecord\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\taddresses\x18\x02 \x03(\t\x12\x12\n\nmachine_id\x18\x03 \x01(\t2\xe3\x02\n\x0bReplication\x12:\n\x06\x46ollow\x12\x18.wormfs.v1.FollowRequest\x1a\x16.wormfs.v1.FollowReply\x12I\n\x0b\x41\x63knowledge\x12\x1d.wormfs.v1.AcknowledgeRequest\x1a\x1b.wormfs.v1.AcknowledgeReply\x12I\n\x0bGetSnapshot\x12\x1d.wormfs.v1.GetSnapshotRequest\x1a\x1b.wormfs.v1.GetSnapshotReply\x12:\n\x06\x44igest\x12\x18.wormfs.v1.DigestRequest\x1a\x16.wormfs.v1.DigestReply\x12\x46\n\nGetDurable\x12\x1c.wormfs.v1.GetDurableRequest\x1a\x1a.wormfs.v1.GetDurableReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -42,25 +42,27 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_EVENTS']._serialized_start=186
   _globals['_EVENTS']._serialized_end=235
   _globals['_ACKNOWLEDGEREQUEST']._serialized_start=237
-  _globals['_ACKNOWLEDGEREQUEST']._serialized_end=323
-  _globals['_ACKNOWLEDGEREPLY']._serialized_start=325
-  _globals['_ACKNOWLEDGEREPLY']._serialized_end=380
-  _globals['_GETSNAPSHOTREQUEST']._serialized_start=382
-  _globals['_GETSNAPSHOTREQUEST']._serialized_end=482
-  _globals['_GETSNAPSHOTREPLY']._serialized_start=484
-  _globals['_GETSNAPSHOTREPLY']._serialized_end=554
-  _globals['_DIGESTREQUEST']._serialized_start=556
-  _globals['_DIGESTREQUEST']._serialized_end=609
-  _globals['_DIGESTREPLY']._serialized_start=611
-  _globals['_DIGESTREPLY']._serialized_end=675
-  _globals['_LOGHEAD']._serialized_start=677
-  _globals['_LOGHEAD']._serialized_end=719
-  _globals['_LOGBATCH']._serialized_start=721
-  _globals['_LOGBATCH']._serialized_end=772
-  _globals['_LEADERRECORD']._serialized_start=774
-  _globals['_LEADERRECORD']._serialized_end=856
-  _globals['_REPLICARECORD']._serialized_start=858
-  _globals['_REPLICARECORD']._serialized_end=926
-  _globals['_REPLICATION']._serialized_start=929
-  _globals['_REPLICATION']._serialized_end=1284
+  _globals['_ACKNOWLEDGEREQUEST']._serialized_end=363
+  _globals['_REPLICASPACE']._serialized_start=365
+  _globals['_REPLICASPACE']._serialized_end=435
+  _globals['_ACKNOWLEDGEREPLY']._serialized_start=437
+  _globals['_ACKNOWLEDGEREPLY']._serialized_end=492
+  _globals['_GETSNAPSHOTREQUEST']._serialized_start=494
+  _globals['_GETSNAPSHOTREQUEST']._serialized_end=594
+  _globals['_GETSNAPSHOTREPLY']._serialized_start=596
+  _globals['_GETSNAPSHOTREPLY']._serialized_end=666
+  _globals['_DIGESTREQUEST']._serialized_start=668
+  _globals['_DIGESTREQUEST']._serialized_end=721
+  _globals['_DIGESTREPLY']._serialized_start=723
+  _globals['_DIGESTREPLY']._serialized_end=787
+  _globals['_LOGHEAD']._serialized_start=789
+  _globals['_LOGHEAD']._serialized_end=831
+  _globals['_LOGBATCH']._serialized_start=833
+  _globals['_LOGBATCH']._serialized_end=884
+  _globals['_LEADERRECORD']._serialized_start=886
+  _globals['_LEADERRECORD']._serialized_end=968
+  _globals['_REPLICARECORD']._serialized_start=970
+  _globals['_REPLICARECORD']._serialized_end=1038
+  _globals['_REPLICATION']._serialized_start=1041
+  _globals['_REPLICATION']._serialized_end=1396
 # @@protoc_insertion_point(module_scope)

@@ -1,8 +1,8 @@
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable
-from typing import ClassVar as _ClassVar, Optional as _Optional
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -39,14 +39,26 @@ class Events(_message.Message):
     def __init__(self, first_sequence: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class AcknowledgeRequest(_message.Message):
-    __slots__ = ("name", "applied_sequence", "durable_sequence")
+    __slots__ = ("name", "applied_sequence", "durable_sequence", "space")
     NAME_FIELD_NUMBER: _ClassVar[int]
     APPLIED_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     DURABLE_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    SPACE_FIELD_NUMBER: _ClassVar[int]
     name: str
     applied_sequence: int
     durable_sequence: int
-    def __init__(self, name: _Optional[str] = ..., applied_sequence: _Optional[int] = ..., durable_sequence: _Optional[int] = ...) -> None: ...
+    space: ReplicaSpace
+    def __init__(self, name: _Optional[str] = ..., applied_sequence: _Optional[int] = ..., durable_sequence: _Optional[int] = ..., space: _Optional[_Union[ReplicaSpace, _Mapping]] = ...) -> None: ...
+
+class ReplicaSpace(_message.Message):
+    __slots__ = ("warning", "is_short", "is_outgrown")
+    WARNING_FIELD_NUMBER: _ClassVar[int]
+    IS_SHORT_FIELD_NUMBER: _ClassVar[int]
+    IS_OUTGROWN_FIELD_NUMBER: _ClassVar[int]
+    warning: str
+    is_short: bool
+    is_outgrown: bool
+    def __init__(self, warning: _Optional[str] = ..., is_short: _Optional[bool] = ..., is_outgrown: _Optional[bool] = ...) -> None: ...
 
 class AcknowledgeReply(_message.Message):
     __slots__ = ("sequence", "following")
