@@ -22,7 +22,7 @@ FOR_BOUND_MACHINES = {
     "CommitWrite FindLock GetAttr GetFileMap GetShareKeys GetXattr Link ListXattrs Lookup "
     "MakeNode OpenFile OpenSession PunchHole ReadDir ReadLink ReadTree RecallDone RemoveDir "
     "RemoveXattr Rename RenewSession SetAttr SetXattr ShareRange StatFs Sync TellReads "
-    "TakeCredit TellUnsaved TellUsed Unlink "
+    "TakeCredit TellUnsaved TellUsed Unlink RemoveDirIf RenameIf UnlinkIf "
     # The gate refuses these three.
     "ConfirmOwn TakeExclusive TellOwn",
 }

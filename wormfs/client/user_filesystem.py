@@ -11,6 +11,7 @@ from collections import OrderedDict
 from wormfs.client.content.entries import DirPage, Entry, Handle
 from wormfs.client.filesystem import FileSystem
 from wormfs.core import permissions as rules
+from wormfs.core.conditions import Condition
 from wormfs.core.errors import (
     AccessDeniedError,
     ExistsError,
@@ -143,22 +144,31 @@ class UserFileSystem:
         rules.check_access(self._user, directory, WRITE)
         return self._shown(await self._all.link(inode, parent, name))
 
-    async def unlink(self, parent: int, name: bytes) -> None:
+    async def unlink(self, parent: int, name: bytes, *, condition: Condition | None = None) -> None:
         """As FileSystem."""
         await self._check_remove(parent, name)
-        await self._all.unlink(parent, name)
+        await self._all.unlink(parent, name, condition=condition)
 
-    async def rmdir(self, parent: int, name: bytes) -> None:
+    async def rmdir(self, parent: int, name: bytes, *, condition: Condition | None = None) -> None:
         """As FileSystem."""
         await self._check_remove(parent, name)
-        await self._all.rmdir(parent, name)
+        await self._all.rmdir(parent, name, condition=condition)
 
     async def _check_remove(self, parent: int, name: bytes) -> None:
         directory = await self._directory(parent, SEARCH)
         found = (await self._all.lookup(parent, name)).attributes
         rules.check_remove(self._user, directory, found)
 
-    async def rename(self, parent: int, name: bytes, new_parent: int, new_name: bytes, flags: int) -> None:
+    async def rename(
+        self,
+        parent: int,
+        name: bytes,
+        new_parent: int,
+        new_name: bytes,
+        flags: int,
+        *,
+        condition: Condition | None = None,
+    ) -> None:
         """As FileSystem."""
         user = self._user
         old_directory = await self._directory(parent, SEARCH)
@@ -168,7 +178,7 @@ class UserFileSystem:
             replaced = (await self._all.lookup(new_parent, new_name)).attributes
         except NotFoundError:
             replaced = None
-        if replaced is not None and replaced.inode == found.inode:
+        if replaced is not None and replaced.inode == found.inode and condition is None:
             return  # as rename(2): two names of one file stay
         rules.check_remove(user, old_directory, found)
         if replaced is None:
@@ -181,7 +191,7 @@ class UserFileSystem:
         for moved in (found, *exchanged):
             if parent != new_parent and stat.S_ISDIR(moved.mode):
                 rules.check_access(user, moved, WRITE)  # its entry ".." changes
-        await self._all.rename(parent, name, new_parent, new_name, flags)
+        await self._all.rename(parent, name, new_parent, new_name, flags, condition=condition)
 
     # --- attributes -------------------------------------------------------------------------------
 

@@ -57,6 +57,12 @@ class NameTooLongError(WormError):
     errno = errno.ENAMETOOLONG
 
 
+class ConditionError(WormError):
+    """The entry that a change would replace or remove is not the expected one (core/conditions.py)."""
+
+    errno = errno.ECANCELED
+
+
 class BusyError(WormError):
     """Something else still needs what was to be removed."""
 

@@ -70,6 +70,12 @@ def _may_use(user: User | None, owner: User | None) -> bool:
     return user is None or (owner is not None and owner.uid == user.uid)
 
 
+def _refuse_condition(request: pb.RenameRequest | pb.UnlinkRequest | pb.RemoveDirRequest) -> None:
+    """An older node would ignore the field, so callers must not come to rely on it here."""
+    if request.HasField("condition"):
+        raise InvalidError("the FileSystem service takes no `condition`: use If-Match of the REST API")
+
+
 def _attributes(entry: Entry) -> pb.AttrReply:
     return pb.AttrReply(attributes=entry.attributes)
 
@@ -316,6 +322,7 @@ class Gateway:
     async def _rename(
         self, context: RequestContext, request: pb.RenameRequest, _: DataBuffer | None
     ) -> types_pb2.Empty:
+        _refuse_condition(request)
         await (await self._as(context)).rename(
             request.parent, request.name, request.new_parent, request.new_name, request.flags
         )
@@ -324,12 +331,14 @@ class Gateway:
     async def _unlink(
         self, context: RequestContext, request: pb.UnlinkRequest, _: DataBuffer | None
     ) -> types_pb2.Empty:
+        _refuse_condition(request)
         await (await self._as(context)).unlink(request.parent, request.name)
         return types_pb2.Empty()
 
     async def _remove_dir(
         self, context: RequestContext, request: pb.RemoveDirRequest, _: DataBuffer | None
     ) -> types_pb2.Empty:
+        _refuse_condition(request)
         await (await self._as(context)).rmdir(request.parent, request.name)
         return types_pb2.Empty()
 

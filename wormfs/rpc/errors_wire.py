@@ -28,6 +28,7 @@ _STATUS_NAMES: dict[type[WormError], str] = {
     errors.NotPermittedError: "PERMISSION_DENIED",
     errors.AccessDeniedError: "PERMISSION_DENIED",
     errors.TooManyLinksError: "FAILED_PRECONDITION",
+    errors.ConditionError: "FAILED_PRECONDITION",
     errors.BusyError: "FAILED_PRECONDITION",
     errors.CrossShareError: "FAILED_PRECONDITION",
     errors.NoKeyError: "FAILED_PRECONDITION",

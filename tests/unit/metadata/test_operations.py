@@ -4,6 +4,7 @@ import subprocess
 import sys
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import astuple, replace
 from typing import Any
 
 import pytest
@@ -35,7 +36,9 @@ def test_each_method_of_the_proto_has_one_record() -> None:
 
 
 def test_a_request_type_names_one_operation() -> None:
-    assert len({each.method.request for each in OPERATIONS}) == len(OPERATIONS)
+    """Two methods share a request type only if nothing else tells their records apart."""
+    for each in OPERATIONS:
+        assert astuple(replace(BY_REQUEST[each.method.request], method=each.method)) == astuple(each)
 
 
 @pytest.mark.parametrize("operation", OPERATIONS, ids=lambda each: each.method.name.rpartition("/")[2])
@@ -105,6 +108,8 @@ OTHER_NUMBERS = frozenset(
 def _numbers_in(message: Descriptor, within: str = "") -> Iterator[str]:
     """The fields of a request, and of the messages in it, that could hold the number of an inode."""
     for field in message.fields:
+        if field.name == "condition":  # only compared with the entry that the request names
+            continue
         if field.message_type is not None:
             yield from _numbers_in(field.message_type, f"{within}{field.name}.")
         elif field.type == FieldDescriptor.TYPE_UINT64 and field.name not in OTHER_NUMBERS:

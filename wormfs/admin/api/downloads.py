@@ -13,6 +13,7 @@ from wormfs.admin.api.files import PathField, PathQuery
 from wormfs.admin.files.links import ENDED, Link
 from wormfs.admin.files.places import Place
 from wormfs.admin.files.transfer import fetch, new_spool, step_bytes
+from wormfs.admin.http.entity_tags import entity_tag
 from wormfs.admin.http.ranges import wanted_range
 from wormfs.admin.http.streaming import BYTES, Writer, WrittenResponse, disposition
 from wormfs.admin.models import Input, Int64, name_text
@@ -145,7 +146,7 @@ async def _send(
 
 def _prepare(request: Request, writer: Writer, name: str, found: Attributes, *, inline: bool) -> range:
     """Set status and headers. Returns the bytes to send. Raises HTTPException."""
-    tag = f'"{found.inode:x}-{found.ctime_ns:x}-{found.size_bytes:x}"'
+    tag = entity_tag(found)
     if request.headers.get("if-match", "*") != "*" and tag not in request.headers["if-match"]:
         raise HTTPException(412, "the file has changed: start the download again")
     unchanged = request.headers.get("if-range", tag) == tag

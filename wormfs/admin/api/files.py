@@ -5,18 +5,19 @@ import stat
 from dataclasses import replace
 from typing import Annotated
 
-from fastapi import APIRouter, Query
+from fastapi import APIRouter, Query, Response
 from pydantic import BaseModel, Field
 
 from wormfs.admin.api.callers import Caller, Parts
 from wormfs.admin.files.entries import FileEntry, entry_of
 from wormfs.admin.files.places import Place, Places, split_path
-from wormfs.admin.files.uploads import Upload
+from wormfs.admin.files.uploads import Upload, rename_flags
+from wormfs.admin.http.entity_tags import Precondition, entity_tag
 from wormfs.admin.models import Input, Text, name_bytes, name_text
 from wormfs.core.access import Permission
-from wormfs.core.errors import CrossShareError
+from wormfs.core.conditions import Condition
+from wormfs.core.errors import CrossShareError, NotEmptyError
 from wormfs.core.limits import LISTING_PAGE_DEFAULT
-from wormfs.core.renaming import RENAME_NOREPLACE
 
 router = APIRouter(tags=["files"])
 PathQuery = Annotated[Text, Query(description="from the root", examples=["/photos/beach.jpg"])]
@@ -70,13 +71,14 @@ async def list_directory(
 
 
 @router.get("/files/metadata")
-async def get_metadata(caller: Caller, services: Parts, path: PathQuery) -> FileDetails:
+async def get_metadata(caller: Caller, services: Parts, path: PathQuery, response: Response) -> FileDetails:
     """The attributes of a file or directory. Symbolic links are not followed."""
     person = await caller.admit(Permission.READ, "look at a file")
     found, target = await services.places.attributes(person, path), None
     if stat.S_ISLNK(found.mode):
         async with services.places.at(person, path) as place:
             target = name_text(await place.checked.readlink((await place.attributes()).inode))
+    response.headers["ETag"] = entity_tag(found)
     entry = dict(entry_of(b"".join(split_path(path)[-1:]), found))
     return FileDetails(
         **entry, allocated_bytes=str(found.allocated_bytes), link_count=found.nlink, target=target
@@ -96,19 +98,21 @@ async def make_directory(body: NewDirectory, caller: Caller, services: Parts) ->
 
 
 @router.post("/files/move", status_code=204)
-async def move_file(body: FromTo, caller: Caller, services: Parts) -> None:
-    """Move or rename a file or directory, atomically and durably."""
+async def move_file(body: FromTo, caller: Caller, services: Parts, condition: Precondition) -> None:
+    """Move or rename a file or directory, atomically and durably. A condition is on the file at `to`."""
     person = await caller.admit(Permission.WRITE, "move a file")
     async with services.places.at(person, body.path, about=f"cannot move {body.path} to {body.to}") as place:
         target = await _target(services.places, place, body)
-        flags = 0 if body.overwrite else RENAME_NOREPLACE
-        await place.checked.rename(*await place.entry(), *await target.entry(), flags)
+        flags = rename_flags(overwrite=body.overwrite, condition=condition)
+        await place.checked.rename(*await place.entry(), *await target.entry(), flags, condition=condition)
         await place.sync()
 
 
 @router.post("/files/copy", status_code=201)
-async def copy_file(body: FromTo, caller: Caller, services: Parts) -> FileEntry:
-    """Copy a file, as `wormfs cp`: under the same policy the copy shares the data."""
+async def copy_file(
+    body: FromTo, caller: Caller, services: Parts, condition: Precondition, response: Response
+) -> FileEntry:
+    """Copy a file, as `wormfs cp`: under the same policy the copy shares the data. A condition is on `to`."""
     person = await caller.admit(Permission.WRITE, "copy a file")
     async with services.places.at(person, body.path, about=f"cannot copy {body.path} to {body.to}") as place:
         target, found = await _target(services.places, place, body), await place.attributes()
@@ -116,10 +120,14 @@ async def copy_file(body: FromTo, caller: Caller, services: Parts) -> FileEntry:
         directory = replace(target, names=target.names[:-1])
         async with (
             place.opened(found.inode, os.O_RDONLY) as source,
-            Upload.at_once(directory, name_text(name), 0, overwrite=body.overwrite) as upload,
+            Upload.at_once(
+                directory, name_text(name), 0, overwrite=body.overwrite, condition=condition
+            ) as upload,
         ):
             await upload.put_copy(source, found)
-            return entry_of(name, await upload.publish())
+            made = await upload.publish()
+    response.headers["ETag"] = entity_tag(made)
+    return entry_of(name, made)
 
 
 async def _target(places: Places, place: Place, body: FromTo) -> Place:
@@ -134,10 +142,27 @@ async def delete_file(
     caller: Caller,
     services: Parts,
     path: PathQuery,
+    condition: Precondition,
     recursive: Annotated[bool, Query(description="also a directory with all that is in it")] = False,
 ) -> None:
     """Remove a file or directory, durably."""
     person = await caller.admit(Permission.WRITE, "remove a file")
     async with services.places.at(person, path) as place:
-        await place.remove(*await place.entry(), recursive=recursive)
+        if condition is None:
+            await place.remove(*await place.entry(), recursive=recursive)
+        else:
+            await _remove_if(place, condition, recursive=recursive)
         await place.sync()
+
+
+async def _remove_if(place: Place, condition: Condition, *, recursive: bool) -> None:
+    parent, name = await place.entry()
+    is_directory = stat.S_ISDIR((await place.checked.lookup(parent, name)).attributes.mode)
+    try:
+        await (place.checked.rmdir if is_directory else place.checked.unlink)(
+            parent, name, condition=condition
+        )
+    except NotEmptyError:  # the master has checked the condition first
+        if not recursive:
+            raise
+        await place.remove(parent, name, recursive=True)

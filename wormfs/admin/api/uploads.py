@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Annotated
 
-from fastapi import APIRouter, Path, Query, Request
+from fastapi import APIRouter, Path, Query, Request, Response
 from pydantic import BaseModel, Field
 
 from wormfs.admin.api.callers import Caller, Parts
@@ -15,6 +15,7 @@ from wormfs.admin.files.entries import FileEntry, entry_of
 from wormfs.admin.files.places import join_path, split_path
 from wormfs.admin.files.transfer import Spool, new_spool
 from wormfs.admin.files.uploads import PART_MAX_BYTES, PARTS_PAGE, Upload
+from wormfs.admin.http.entity_tags import Precondition, entity_tag
 from wormfs.admin.http.guard import allow_long_body
 from wormfs.admin.models import Count, Input, Int64, Text, name_bytes, name_text
 from wormfs.admin.services import Services
@@ -130,8 +131,10 @@ class _Body:
 @router.put("/files/content", status_code=201, openapi_extra=_RAW_BODY)
 async def upload_at_once(
     request: Request,
+    response: Response,
     caller: Caller,
     services: Parts,
+    condition: Precondition,
     path: PathQuery,
     overwrite: Annotated[bool, Query(description="replace a file that has the path")] = False,
     sha256: Digest = None,  # type: ignore[assignment]  # a query cannot say null, so the schema must not
@@ -143,7 +146,7 @@ async def upload_at_once(
     (directory, name), size_bytes = _divided(path), int(request.headers.get("content-length", 0))
     async with (
         services.places.at(person, directory, about=path) as place,
-        Upload.at_once(place, name, size_bytes, overwrite=overwrite) as upload,
+        Upload.at_once(place, name, size_bytes, overwrite=overwrite, condition=condition) as upload,
     ):
         body, offset_bytes = _Body(request), 0
         while True:
@@ -158,17 +161,20 @@ async def upload_at_once(
             body.checked_digest(sha256)
         made = await upload.publish()
     _report(services, upload, _info(directory, upload), "complete")
+    response.headers["ETag"] = entity_tag(made)
     return entry_of(name_bytes(name), made)
 
 
 @router.post("/uploads", status_code=201)
-async def initiate_upload(body: NewUpload, caller: Caller, services: Parts) -> UploadInfo:
+async def initiate_upload(
+    body: NewUpload, caller: Caller, services: Parts, condition: Precondition
+) -> UploadInfo:
     """Begin an upload in parts. It waits for its next part for seven days or more."""
     person = await caller.admit(Permission.WRITE, _WHAT)
     directory, name = _divided(body.path)
     async with services.places.at(person, directory, about=body.path) as place:
         upload = await Upload.begin(
-            place, name, body.size_bytes, body.part_size_bytes, overwrite=body.overwrite
+            place, name, body.size_bytes, body.part_size_bytes, overwrite=body.overwrite, condition=condition
         )
     _report(services, upload, info := _info(directory, upload), "begun")
     return info
@@ -211,12 +217,15 @@ async def complete_upload(
     upload_id: UploadId,
     caller: Caller,
     services: Parts,
+    condition: Precondition,
+    response: Response,
     parts_sha256: Annotated[Text, Query(description="SHA-256 of the 32-byte digests of all parts")] = "",
 ) -> FileEntry:
     """Give the file its name, atomically and durably."""
     async with _found(caller, services, upload_id) as (upload, info):
-        made = await upload.complete(parts_sha256.lower())
+        made = await upload.complete(parts_sha256.lower(), condition)
     _report(services, upload, info, "complete")
+    response.headers["ETag"] = entity_tag(made)
     return entry_of(name_bytes(upload.plan.name), made)
 
 

@@ -148,6 +148,8 @@ class Places:
                 yield Place(person, checked, filesystem, names)
         except _ABOUT_INODES as error:
             raise type(error)(f"{about or path}: {os.strerror(error.errno).lower()}") from None
+        except errors.ConditionError as error:
+            raise errors.ConditionError(f"{about or path}: {error.message}") from None
 
     def _user_in(self, person: Person, share: str) -> User | None:
         """Whom the person acts as in a share that `divide` has just found; empty: among all files."""

@@ -8,6 +8,9 @@ The state is a hidden directory beside the file's place, with the same policy, s
     .wormfs-upload-KEY/parts   32 bytes for each part: its SHA-256, or zeros
 
 Invariant: a digest in `parts` is durable only while `data` durably has the bytes with this digest.
+
+Servers exclude each other with byte-range locks. A server that writes a part locks its bytes in `parts` and
+in `data`, and one that completes the upload locks all of `parts`. Writes under a lost lock fail.
 """
 
 import hashlib
@@ -29,7 +32,9 @@ from wormfs.admin.files.transfer import Spool, step_bytes, store
 from wormfs.admin.models import name_bytes
 from wormfs.client.filesystem import Handle
 from wormfs.core import errors
+from wormfs.core.conditions import Condition, check_condition
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES
+from wormfs.core.locks import LAST_BYTE, Lock, LockOwner
 from wormfs.core.renaming import RENAME_NOREPLACE
 from wormfs.core.wording import human_bytes
 from wormfs.rpc.v1.types_pb2 import Attributes
@@ -45,6 +50,7 @@ _MISSING = bytes(_DIGEST_BYTES)
 _PLAN_MAX_BYTES = 8192
 _LISTED_MAX = 100
 _ABORT_S = 10.0
+_LOCK_S = 120.0
 _NOT_MINE = (errors.NotFoundError, errors.StaleError, errors.AccessDeniedError, errors.NotDirectoryError)
 _locks: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()
 
@@ -57,6 +63,7 @@ class Plan(BaseModel):
     part_size_bytes: int = Field(gt=0, le=PART_MAX_BYTES)
     overwrite: bool
     account: str
+    condition: Condition | None = None
 
     @property
     def part_count(self) -> int:
@@ -82,11 +89,18 @@ class Upload:
 
     @classmethod
     async def begin(
-        cls, place: Place, name: str, size_bytes: int, part_size_bytes: int | None, *, overwrite: bool
+        cls,
+        place: Place,
+        name: str,
+        size_bytes: int,
+        part_size_bytes: int | None,
+        *,
+        overwrite: bool,
+        condition: Condition | None = None,
     ) -> Self:
         """Begin an upload; refuse now what would fail at its end. Removes abandoned uploads beside it."""
         parent = (await place.attributes()).inode
-        await _replaced(place, parent, name_bytes(name), overwrite=overwrite)
+        await _replaced(place, parent, name_bytes(name), overwrite=overwrite, condition=condition)
         with suppress(*_NOT_MINE):
             await _remove_abandoned(place)
         free_bytes = (await place.content.statfs(parent)).free_bytes
@@ -106,6 +120,7 @@ class Upload:
                 part_size_bytes=part_size_bytes or step_bytes(made.stripe_size_bytes, PART_DEFAULT_BYTES),
                 overwrite=overwrite,
                 account=place.person.account,
+                condition=condition,
             )
             await _write(place, inode, b"plan", 0, plan.model_dump_json().encode())
         return cls(place, key, inode, plan)
@@ -113,10 +128,10 @@ class Upload:
     @classmethod
     @asynccontextmanager
     async def at_once(
-        cls, place: Place, name: str, size_bytes: int, *, overwrite: bool
+        cls, place: Place, name: str, size_bytes: int, *, overwrite: bool, condition: Condition | None = None
     ) -> AsyncIterator[Self]:
         """An upload that nobody resumes: it is removed if the block fails."""
-        upload = await cls.begin(place, name, size_bytes, None, overwrite=overwrite)
+        upload = await cls.begin(place, name, size_bytes, None, overwrite=overwrite, condition=condition)
         async with _removed_on_failure(place, upload.key):
             yield upload
 
@@ -160,11 +175,36 @@ class Upload:
         length_bytes = self.plan.length_bytes(number)
         if spool.size_bytes != length_bytes:
             raise errors.InvalidError(f"part {number} has another length: send {length_bytes} bytes")
-        async with self._lock:
+        content, offset_bytes, slot = (
+            self.place.content,
+            number * self.plan.part_size_bytes,
+            number * _DIGEST_BYTES,
+        )
+        async with (
+            self._lock,
+            self._locked(b"parts", slot, slot + _DIGEST_BYTES - 1) as parts,
+            # Looked up behind the first lock: `data` is gone if the upload was completed meanwhile.
+            self._locked(b"data", offset_bytes, offset_bytes + length_bytes - 1) as data,
+        ):
             if await self.digests(number, 1):
-                await _write(self.place, self.inode, b"parts", number * _DIGEST_BYTES, _MISSING)
-            await self.put_bytes(number * self.plan.part_size_bytes, spool)
-            await _write(self.place, self.inode, b"parts", number * _DIGEST_BYTES, sha256)
+                await content.write(parts, slot, _MISSING)
+                await content.fsync(parts)
+            await store(spool, content, data, offset_bytes)
+            await content.write(parts, slot, sha256)
+            await content.fsync(parts)
+
+    @asynccontextmanager
+    async def _locked(self, name: bytes, first_byte: int, last_byte: int) -> AsyncIterator[Handle]:
+        """One of the upload's files, open for writing, with these bytes locked until it is closed."""
+        async with _opened(self.place, self.inode, name, os.O_WRONLY) as handle:
+            lock = Lock(
+                LockOwner(0, secrets.randbits(62), flock=False), first_byte, last_byte, exclusive=True
+            )
+            with trio.move_on_after(_LOCK_S) as waiting:
+                await self.place.content.locks.lock(handle, lock, wait=True)
+            if waiting.cancelled_caught:
+                raise errors.UnavailableError("another server is still writing this upload: try again")
+            yield handle
 
     async def put_bytes(self, offset_bytes: int, spool: Spool) -> None:
         """Store bytes of the file durably, without a digest."""
@@ -183,12 +223,13 @@ class Upload:
             await content.fsync(handle)
             await self.place.checked.setattr(handle.inode, mode=found.mode & 0o777)
 
-    async def complete(self, parts_sha256: str) -> Attributes:
+    async def complete(self, parts_sha256: str, condition: Condition | None = None) -> Attributes:
         """Give the file its name, durably. `parts_sha256`: of the digests of all parts; empty: not checked.
 
+        A `condition` takes the place of the one that the upload began with.
         Raises BusyError while a part is missing, InvalidError if somebody has added other bytes.
         """
-        async with self._lock:
+        async with self._lock, self._locked(b"parts", 0, LAST_BYTE) as parts:
             digest = hashlib.sha256()
             for first in range(0, self.plan.part_count, PARTS_PAGE):
                 arrived = await self.digests(first)
@@ -199,27 +240,40 @@ class Upload:
             data = (await self.place.checked.lookup(self.inode, b"data")).attributes
             if data.size_bytes != self.plan.size_bytes or parts_sha256 not in ("", digest.hexdigest()):
                 raise errors.InvalidError("the upload has bytes of another file: start it again")
-            return await self.publish()
+            self.place.content.locks.check(parts)
+            return await self.publish(condition)
 
-    async def publish(self) -> Attributes:
+    async def publish(self, condition: Condition | None = None) -> Attributes:
         """As `complete`, without a look at the parts. The file gets mode and owner of a file it replaces."""
         files, name, overwrite = self.place.checked, name_bytes(self.plan.name), self.plan.overwrite
         parent = (await self.place.attributes()).inode
         inode = (await files.lookup(self.inode, b"data")).attributes.inode
-        old = await _replaced(self.place, parent, name, overwrite=overwrite)
+        condition = self.plan.condition if condition is None else condition
+        old = await _replaced(self.place, parent, name, overwrite=overwrite, condition=condition)
         if old is not None and stat.S_ISREG(old.mode):
             await files.setattr(inode, mode=old.mode & 0o707)  # the rights of a group only with the group
             with suppress(errors.NotPermittedError):
                 await files.setattr(inode, gid=old.gid, mode=old.mode & 0o777)
                 await files.setattr(inode, uid=old.uid)
         made = (await files.getattr(inode)).attributes
-        await files.rename(self.inode, b"data", parent, name, 0 if overwrite else RENAME_NOREPLACE)
+        flags = rename_flags(overwrite=overwrite, condition=condition)
+        await files.rename(self.inode, b"data", parent, name, flags, condition=condition)
+        with suppress(errors.StaleError):
+            # The rename has changed the version. Never report one with bytes that another writer added since.
+            named = (await files.getattr(inode)).attributes
+            if (named.mtime_ns, named.size_bytes) == (made.mtime_ns, made.size_bytes):
+                made = named
         await self.abort()
         return made
 
     async def abort(self) -> None:
         """Remove all that is left of the upload."""
         await _remove(self.place, self.key)
+
+
+def rename_flags(*, overwrite: bool, condition: Condition | None) -> int:
+    """For the rename that gives a file its name. If-Match names the file to replace, so it may overwrite."""
+    return 0 if overwrite or (condition is not None and condition.match is not None) else RENAME_NOREPLACE
 
 
 async def _hidden_directories(place: Place) -> dict[str, Attributes]:
@@ -263,15 +317,21 @@ async def _removed_on_failure(place: Place, key: str) -> AsyncIterator[None]:
         raise
 
 
-async def _replaced(place: Place, parent: int, name: bytes, *, overwrite: bool) -> Attributes | None:
-    """What has the name now. Raises ExistsError or IsADirectoryWormError if it may not be replaced."""
-    try:
+async def _replaced(
+    place: Place, parent: int, name: bytes, *, overwrite: bool, condition: Condition | None
+) -> Attributes | None:
+    """What has the name now. Raises ExistsError, IsADirectoryWormError, ConditionError if it must stay.
+
+    This only spares a transfer that would fail: the master decides at the rename.
+    """
+    found = None
+    with suppress(errors.NotFoundError):
         found = (await place.checked.lookup(parent, name)).attributes
-    except errors.NotFoundError:
-        return None
-    if stat.S_ISDIR(found.mode):
+    if found is not None and stat.S_ISDIR(found.mode):
         raise errors.IsADirectoryWormError
-    if not overwrite:
+    if condition is not None:
+        check_condition(condition, found)
+    if found is not None and rename_flags(overwrite=overwrite, condition=condition):
         raise errors.ExistsError
     return found
 

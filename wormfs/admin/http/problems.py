@@ -29,6 +29,7 @@ _OF_GRPC = {
 }
 _OF_CLASS: dict[type[WormError], int] = {
     errors.PaymentError: 402,
+    errors.ConditionError: 412,
     errors.TooLargeError: 413,
     errors.TooManyAttemptsError: 429,
     errors.ProtocolError: 502,
@@ -43,6 +44,7 @@ _REMEDIES = {
     404: "check the name; somebody may have moved or removed the item",
     405: "/api/v1/openapi.json names the methods of each path",
     409: "choose another name or place, or first remove what is in the way",
+    412: "get the file and its ETag again, and decide anew",
     413: "send less at once",
     416: "ask for a range within the file",
     429: "wait, then try again",

@@ -13,16 +13,21 @@ from wormfs.client.own.answers import OwnAnswers
 from wormfs.client.requests.attributes import AttributeChanges
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.client.requests.known_listings import KnownListings, page_of
+from wormfs.core.conditions import Condition
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.records import Inode
 from wormfs.core.renaming import RENAME_EXCHANGE, RENAME_WHITEOUT
 from wormfs.rpc import methods
+from wormfs.rpc.condition_messages import from_condition
 from wormfs.rpc.stream_client import CallReply
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 
 
 class Names:
-    """See the module. Answers from the caches where they can; else the master decides."""
+    """See the module. Answers from the caches where they can; else the master decides.
+
+    The master checks each `condition`. Raises ConditionError, or ProtocolError if the master is too old.
+    """
 
     def __init__(
         self,
@@ -178,45 +183,64 @@ class Names:
             change.done(self._session.cacheable_s(reply.pushes_seen, parent))
         return self._inodes.entry(reply.message.attributes, reply.pushes_seen, parent)
 
-    async def unlink(self, parent: int, name: bytes) -> None:
+    async def unlink(self, parent: int, name: bytes, *, condition: Condition | None = None) -> None:
         """Remove a name; the content stays while it is open or has other names."""
-        if await self._own.attempt(partial(self._own.unlink, parent, name), parent):
+        if condition is None and await self._own.attempt(partial(self._own.unlink, parent, name), parent):
             return
-        request = filesystem_pb2.UnlinkRequest(parent=parent, name=name)
+        request = filesystem_pb2.UnlinkRequest(parent=parent, name=name, condition=from_condition(condition))
+        method = methods.METADATA_UNLINK if condition is None else methods.METADATA_UNLINK_IF
         request.caller.SetInParent()
         with self._directories.change(parent, removes=name) as change:
-            reply = await self._session.command(methods.METADATA_UNLINK, request)
+            reply = await self._session.command(method, request)
             self._names_changed(reply, change)
 
-    async def rmdir(self, parent: int, name: bytes) -> None:
+    async def rmdir(self, parent: int, name: bytes, *, condition: Condition | None = None) -> None:
         """Remove an empty directory."""
-        if await self._own.attempt(partial(self._own.rmdir, parent, name), parent):
+        if condition is None and await self._own.attempt(partial(self._own.rmdir, parent, name), parent):
             return
-        request = filesystem_pb2.RemoveDirRequest(parent=parent, name=name)
+        request = filesystem_pb2.RemoveDirRequest(
+            parent=parent, name=name, condition=from_condition(condition)
+        )
+        method = methods.METADATA_REMOVE_DIR if condition is None else methods.METADATA_REMOVE_DIR_IF
         request.caller.SetInParent()
         with self._directories.change(parent, removes=name) as change:
-            reply = await self._session.command(methods.METADATA_REMOVE_DIR, request)
+            reply = await self._session.command(method, request)
             self._names_changed(reply, change)
 
-    async def rename(self, parent: int, name: bytes, new_parent: int, new_name: bytes, flags: int) -> None:
-        """Rename, replacing what `new_name` was; `flags` as renameat2(2)."""
+    async def rename(
+        self,
+        parent: int,
+        name: bytes,
+        new_parent: int,
+        new_name: bytes,
+        flags: int,
+        *,
+        condition: Condition | None = None,
+    ) -> None:
+        """Rename, replacing what `new_name` was, if that meets the `condition`; `flags` as renameat2(2)."""
         rename = partial(self._own.rename, parent, name, new_parent, new_name, flags)
-        if await self._own.attempt(rename, parent, new_parent):
+        if condition is None and await self._own.attempt(rename, parent, new_parent):
             return
         request = filesystem_pb2.RenameRequest(
-            parent=parent, name=name, new_parent=new_parent, new_name=new_name, flags=flags
+            parent=parent,
+            name=name,
+            new_parent=new_parent,
+            new_name=new_name,
+            flags=flags,
+            condition=from_condition(condition),
         )
+        method = methods.METADATA_RENAME if condition is None else methods.METADATA_RENAME_IF
         request.caller.SetInParent()
         removes = b"" if flags & (RENAME_EXCHANGE | RENAME_WHITEOUT) else name
         if parent == new_parent:
             with self._directories.change(parent, adds=new_name, removes=removes) as change:
-                reply = await self._session.command(methods.METADATA_RENAME, request)
+                reply = await self._session.command(method, request)
                 self._names_changed(reply, change)
             return
         old_directory = self._directories.change(parent, removes=removes)
         new_directory = self._directories.change(new_parent, adds=new_name)
         with old_directory, new_directory:
-            reply = await self._session.command(methods.METADATA_RENAME, request)
+            reply = await self._session.command(method, request)
             self._names_changed(reply, old_directory, new_directory)
 
     def _names_changed(

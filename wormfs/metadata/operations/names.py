@@ -1,9 +1,11 @@
 """Operations on names: what directories hold, and how it changes."""
 
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from wormfs.core.access import Permission
+from wormfs.core.conditions import check_condition
 from wormfs.core.errors import NotFoundError, StaleError
 from wormfs.core.namespace import (
     Granted,
@@ -13,6 +15,7 @@ from wormfs.core.namespace import (
     decide_remove_dir,
     decide_unlink,
     directory,
+    existing_child,
     existing_inode,
 )
 from wormfs.core.records import Inode
@@ -24,6 +27,7 @@ from wormfs.metadata.operations.record import Operation
 from wormfs.metadata.operations.replies import attr_reply, changed_attributes, opened_file
 from wormfs.metadata.state.listings import page_limit, read_dir, read_tree
 from wormfs.rpc import methods as m
+from wormfs.rpc.condition_messages import to_condition
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md
 
@@ -192,11 +196,28 @@ LINK = Operation(
     program_waits=True,
 )
 
+
+def _check_removed(state: "SqliteState", request: fs.UnlinkRequest | fs.RemoveDirRequest) -> None:
+    """Check a removal's condition. For a missing name NotFoundError comes first, as in HTTP."""
+    if request.HasField("condition"):
+        check_condition(to_condition(request.condition), existing_child(state, request.parent, request.name))
+
+
+def _unlink(state: "SqliteState", at: At, request: fs.UnlinkRequest) -> Decision:
+    _check_removed(state, request)
+    return decide_unlink(state, at, parent=request.parent, name=request.name)
+
+
+def _remove_dir(state: "SqliteState", at: At, request: fs.RemoveDirRequest) -> Decision:
+    _check_removed(state, request)
+    return decide_remove_dir(state, at, parent=request.parent, name=request.name)
+
+
 UNLINK = Operation(
     m.METADATA_UNLINK,
     Permission.WRITE,
     inodes=("parent",),
-    decide=lambda state, at, request: decide_unlink(state, at, parent=request.parent, name=request.name),
+    decide=_unlink,
     early=True,
     reaches=lambda state, request: (state.names.get(request.parent, request.name),),
     describes=lambda request, _: (request.parent,),
@@ -209,7 +230,7 @@ REMOVE_DIR = Operation(
     m.METADATA_REMOVE_DIR,
     Permission.WRITE,
     inodes=("parent",),
-    decide=lambda state, at, request: decide_remove_dir(state, at, parent=request.parent, name=request.name),
+    decide=_remove_dir,
     early=True,
     reaches=lambda state, request: (state.names.get(request.parent, request.name),),
     describes=lambda request, _: (request.parent,),
@@ -220,6 +241,10 @@ REMOVE_DIR = Operation(
 
 
 def _rename(state: "SqliteState", at: At, request: fs.RenameRequest) -> Decision:
+    if request.HasField("condition"):
+        existing_child(state, request.parent, request.name)
+        replaced = state.names.get(request.new_parent, request.new_name)
+        check_condition(to_condition(request.condition), state.inodes.get(replaced) if replaced else None)
     return decide_rename(
         state,
         at,
@@ -246,3 +271,9 @@ RENAME = Operation(
     changes_names=True,
     program_waits=True,
 )
+
+# A request with a condition goes to a method of its own: an older master refuses the method, whereas it would
+# ignore an unknown field, and make the change.
+RENAME_IF = replace(RENAME, method=m.METADATA_RENAME_IF)
+UNLINK_IF = replace(UNLINK, method=m.METADATA_UNLINK_IF)
+REMOVE_DIR_IF = replace(REMOVE_DIR, method=m.METADATA_REMOVE_DIR_IF)

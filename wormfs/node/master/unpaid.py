@@ -22,7 +22,16 @@ from wormfs.metadata.operations import attributes, cloning, content, names
 from wormfs.metadata.operations.record import Operation
 
 RETRY_S = 1.0
-_ALLOWED = frozenset({names.UNLINK, names.REMOVE_DIR, attributes.REMOVE_XATTR, cloning.CLONE_STEP})
+_ALLOWED = frozenset(
+    {
+        names.UNLINK,
+        names.UNLINK_IF,
+        names.REMOVE_DIR,
+        names.REMOVE_DIR_IF,
+        attributes.REMOVE_XATTR,
+        cloning.CLONE_STEP,
+    }
+)
 _SAVING = frozenset({content.COMMIT_WRITE, content.ALLOCATE_STRIPES})
 
 

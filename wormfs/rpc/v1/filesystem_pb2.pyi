@@ -298,40 +298,72 @@ class LinkRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ...) -> None: ...
 
 class RenameRequest(_message.Message):
-    __slots__ = ("caller", "parent", "name", "new_parent", "new_name", "flags")
+    __slots__ = ("caller", "parent", "name", "new_parent", "new_name", "flags", "condition")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     PARENT_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     NEW_PARENT_FIELD_NUMBER: _ClassVar[int]
     NEW_NAME_FIELD_NUMBER: _ClassVar[int]
     FLAGS_FIELD_NUMBER: _ClassVar[int]
+    CONDITION_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     parent: int
     name: bytes
     new_parent: int
     new_name: bytes
     flags: int
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ..., new_parent: _Optional[int] = ..., new_name: _Optional[bytes] = ..., flags: _Optional[int] = ...) -> None: ...
+    condition: EntryCondition
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ..., new_parent: _Optional[int] = ..., new_name: _Optional[bytes] = ..., flags: _Optional[int] = ..., condition: _Optional[_Union[EntryCondition, _Mapping]] = ...) -> None: ...
+
+class EntryVersion(_message.Message):
+    __slots__ = ("inode", "ctime_ns", "size_bytes")
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    CTIME_NS_FIELD_NUMBER: _ClassVar[int]
+    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    inode: int
+    ctime_ns: int
+    size_bytes: int
+    def __init__(self, inode: _Optional[int] = ..., ctime_ns: _Optional[int] = ..., size_bytes: _Optional[int] = ...) -> None: ...
+
+class EntryVersions(_message.Message):
+    __slots__ = ("listed", "every")
+    LISTED_FIELD_NUMBER: _ClassVar[int]
+    EVERY_FIELD_NUMBER: _ClassVar[int]
+    listed: _containers.RepeatedCompositeFieldContainer[EntryVersion]
+    every: bool
+    def __init__(self, listed: _Optional[_Iterable[_Union[EntryVersion, _Mapping]]] = ..., every: _Optional[bool] = ...) -> None: ...
+
+class EntryCondition(_message.Message):
+    __slots__ = ("match", "none_match")
+    MATCH_FIELD_NUMBER: _ClassVar[int]
+    NONE_MATCH_FIELD_NUMBER: _ClassVar[int]
+    match: EntryVersions
+    none_match: EntryVersions
+    def __init__(self, match: _Optional[_Union[EntryVersions, _Mapping]] = ..., none_match: _Optional[_Union[EntryVersions, _Mapping]] = ...) -> None: ...
 
 class UnlinkRequest(_message.Message):
-    __slots__ = ("caller", "parent", "name")
+    __slots__ = ("caller", "parent", "name", "condition")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     PARENT_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
+    CONDITION_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     parent: int
     name: bytes
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ...) -> None: ...
+    condition: EntryCondition
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ..., condition: _Optional[_Union[EntryCondition, _Mapping]] = ...) -> None: ...
 
 class RemoveDirRequest(_message.Message):
-    __slots__ = ("caller", "parent", "name")
+    __slots__ = ("caller", "parent", "name", "condition")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     PARENT_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
+    CONDITION_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     parent: int
     name: bytes
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ...) -> None: ...
+    condition: EntryCondition
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ..., condition: _Optional[_Union[EntryCondition, _Mapping]] = ...) -> None: ...
 
 class SetXattrRequest(_message.Message):
     __slots__ = ("caller", "inode", "name", "value", "flags")

@@ -118,6 +118,21 @@ class MetadataStub:
                 request_serializer=wormfs_dot_v1_dot_filesystem__pb2.RemoveDirRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_metadata__pb2.DirectoriesReply.FromString,
                 _registered_method=True)
+        self.RenameIf = channel.unary_unary(
+                '/wormfs.v1.Metadata/RenameIf',
+                request_serializer=wormfs_dot_v1_dot_filesystem__pb2.RenameRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_metadata__pb2.DirectoriesReply.FromString,
+                _registered_method=True)
+        self.UnlinkIf = channel.unary_unary(
+                '/wormfs.v1.Metadata/UnlinkIf',
+                request_serializer=wormfs_dot_v1_dot_filesystem__pb2.UnlinkRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_metadata__pb2.DirectoriesReply.FromString,
+                _registered_method=True)
+        self.RemoveDirIf = channel.unary_unary(
+                '/wormfs.v1.Metadata/RemoveDirIf',
+                request_serializer=wormfs_dot_v1_dot_filesystem__pb2.RemoveDirRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_metadata__pb2.DirectoriesReply.FromString,
+                _registered_method=True)
         self.SetXattr = channel.unary_unary(
                 '/wormfs.v1.Metadata/SetXattr',
                 request_serializer=wormfs_dot_v1_dot_filesystem__pb2.SetXattrRequest.SerializeToString,
@@ -352,6 +367,27 @@ class MetadataServicer:
 
     def RemoveDir(self, request, context):
         """removes an empty directory
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RenameIf(self, request, context):
+        """with a `condition`, which an older Rename ignores
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def UnlinkIf(self, request, context):
+        """the same for Unlink
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RemoveDirIf(self, request, context):
+        """the same for RemoveDir
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -608,6 +644,21 @@ def add_MetadataServicer_to_server(servicer, server):
             ),
             'RemoveDir': grpc.unary_unary_rpc_method_handler(
                     servicer.RemoveDir,
+                    request_deserializer=wormfs_dot_v1_dot_filesystem__pb2.RemoveDirRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_metadata__pb2.DirectoriesReply.SerializeToString,
+            ),
+            'RenameIf': grpc.unary_unary_rpc_method_handler(
+                    servicer.RenameIf,
+                    request_deserializer=wormfs_dot_v1_dot_filesystem__pb2.RenameRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_metadata__pb2.DirectoriesReply.SerializeToString,
+            ),
+            'UnlinkIf': grpc.unary_unary_rpc_method_handler(
+                    servicer.UnlinkIf,
+                    request_deserializer=wormfs_dot_v1_dot_filesystem__pb2.UnlinkRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_metadata__pb2.DirectoriesReply.SerializeToString,
+            ),
+            'RemoveDirIf': grpc.unary_unary_rpc_method_handler(
+                    servicer.RemoveDirIf,
                     request_deserializer=wormfs_dot_v1_dot_filesystem__pb2.RemoveDirRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_metadata__pb2.DirectoriesReply.SerializeToString,
             ),
@@ -1164,6 +1215,87 @@ class Metadata:
             request,
             target,
             '/wormfs.v1.Metadata/RemoveDir',
+            wormfs_dot_v1_dot_filesystem__pb2.RemoveDirRequest.SerializeToString,
+            wormfs_dot_v1_dot_metadata__pb2.DirectoriesReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RenameIf(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Metadata/RenameIf',
+            wormfs_dot_v1_dot_filesystem__pb2.RenameRequest.SerializeToString,
+            wormfs_dot_v1_dot_metadata__pb2.DirectoriesReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def UnlinkIf(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Metadata/UnlinkIf',
+            wormfs_dot_v1_dot_filesystem__pb2.UnlinkRequest.SerializeToString,
+            wormfs_dot_v1_dot_metadata__pb2.DirectoriesReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RemoveDirIf(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Metadata/RemoveDirIf',
             wormfs_dot_v1_dot_filesystem__pb2.RemoveDirRequest.SerializeToString,
             wormfs_dot_v1_dot_metadata__pb2.DirectoriesReply.FromString,
             options,
