@@ -234,6 +234,9 @@ fold_after: 10m
 pack_after: 30d
 # Read on the master. When a file with `dedup: on` has not changed for so long, its stripes are compared with others.
 dedup_after: 10m
+# Read on the master. After `wormfs metadata backup`, the chunks that this backup needs are kept for so long, or until the next
+# backup, although their files are removed or written anew. A disk with less than 1/8 or 1 GiB free keeps none. 0s: none are kept.
+backup_keep: 2d
 # Read on the master. So often it adds the newest changes to the catalog: the copy of the metadata on the data disks, from
 # which `wormfs rescue` takes names and small files. 0: no catalog is written; one that exists stays, and grows old.
 catalog_every: 5s

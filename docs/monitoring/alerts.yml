@@ -148,6 +148,14 @@ groups:
           summary: "The last metadata backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old"
           description: "Run `wormfs metadata backup FILE`."
 
+      - alert: WormFSBackupStale
+        expr: max by (job) (wormfs_metadata_backup_stale) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last metadata backup of {{ $labels.job }} may not restore whole"
+          description: "`wormfs status` says why. Run `wormfs metadata backup FILE`."
+
       - alert: WormFSCreditsLow
         expr: max by (job) (wormfs_cluster_problems{problem="CreditsLow"}) > 0
         for: 1m

@@ -17,8 +17,11 @@ from tests.cluster.files import LONG_BYTES, SHORT_BYTES, SMALL_BYTES, KnownFiles
 from tests.cluster.test_etcd_migration import node_log
 from tests.conftest import ClusterFactory
 from tests.harness import WORMFS, Cluster, drop_caches, run, run_well, wait_until
+from wormfs.cli.connection import Target, call_master
 from wormfs.cli.dev import spawn_node
 from wormfs.cli.dev_layout import DevFolder
+from wormfs.rpc.methods import MONITORING_NOTE_BACKUP
+from wormfs.rpc.v1.monitoring_pb2 import NoteBackupRequest
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(240)]
 
@@ -90,6 +93,10 @@ class Story:
         self.doomed = doomed.stat().st_ino
 
     def go_on(self) -> None:
+        # A backup as an older program notes it: no chunks are kept for it, nor for the one before.
+        call_master(
+            Target(tuple(self.made.addresses.split(",")), 30), MONITORING_NOTE_BACKUP, NoteBackupRequest()
+        )
         del self.known.digests[self.mount / "doomed"]
         (self.mount / "doomed").unlink()
         later = self.mount / "later"
@@ -97,6 +104,7 @@ class Story:
         self.later = later.stat().st_ino
         self.made.unmount(self.mount)
         wait_until(lambda: no_garbage(self.made) and not chunks_of(self.made, self.doomed), "doomed is gone")
+        assert "chunks that it may need were deleted" in status(self.made)["backup_stale"]
 
     def check(self, sequence: int) -> None:
         """The backup's files are served; fsck tells exactly what is not as it was, and collects if it may."""

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from tests.cluster.test_metadata_backup import backup, lose, no_garbage, problems, restore, status
-from tests.harness import wait_until
+from tests.harness import run, wait_until
 from wormfs.cli.dev import spawn_node
 from wormfs.cli.dev_layout import DevFolder
 
@@ -32,6 +32,15 @@ def digest(made, tmp_path):
     return hashlib.sha256((tmp_path / "file").read_bytes()).hexdigest()
 
 
+def restore_with_etcd(made, tmp_path):
+    for node in (1, 2, 3):
+        made.stop(node)
+    lose(made, "disk-*/metadata", "etcd")
+    spawn_node(DevFolder(made.folder).node(2))
+    done = restore(made, tmp_path / "backup")
+    assert done.returncode == 0, done.stderr
+
+
 def settle(made):
     wait_until(lambda: not running(made) and no_garbage(made), "jobs and the collector are done", 120)
 
@@ -43,6 +52,7 @@ def test_a_resumed_drain_deletes_no_only_copy(cluster, tmp_path):
     made.wormfs("disk drain", "4", "5")
     backup(made, tmp_path / "backup")
     settle(made)
+    assert status(made)["backup_stale"] == ""
     made.stop(1)
     lose(made, "disk-*/metadata")
     assert restore(made, tmp_path / "backup").returncode == 0
@@ -60,16 +70,13 @@ def test_with_etcd_a_late_server_and_a_failover_lose_nothing(cluster, tmp_path):
     made.wormfs("disk drain", *{disk["node"]: str(disk["number"]) for disk in disks}.values())
     backup(made, tmp_path / "backup")
     settle(made)
-    for node in (1, 2, 3):
-        made.stop(node)
-    lose(made, "disk-*/metadata", "etcd")
-    spawn_node(DevFolder(made.folder).node(2))
-    done = restore(made, tmp_path / "backup")
-    assert done.returncode == 0, done.stderr
+    restore_with_etcd(made, tmp_path)
     made.start(1)
     made.start(2)
     wait_until(
-        lambda: "are offline" in made.wormfs("status", "--json"), "the comparison waits for server 3", 90
+        lambda: "that are offline (" in made.wormfs("status", "--json"),
+        "the comparison waits for server 3",
+        90,
     )
     master = made.master()
     made.stop(master, kill=True)
@@ -77,3 +84,28 @@ def test_with_etcd_a_late_server_and_a_failover_lose_nothing(cluster, tmp_path):
     settle(made)
     assert digest(made, tmp_path) == written
     assert problems(made, "--verify-data") == []
+
+
+@pytest.mark.unsampled
+def test_with_etcd_the_next_master_keeps_the_chunks_of_the_backup(cluster, tmp_path):
+    made = cluster(nodes=3, disks=2, policy="2+1", engine="etcd")
+    written = put(made, tmp_path, 1 << 20)
+    backup(made, tmp_path / "backup")
+    made.stop(made.master(), kill=True)
+    wait_until(lambda: run("status", "--cluster", made.addresses).returncode in (0, 4), "a new master", 90)
+    made.up()
+    made.wormfs("rm", "/file")
+    made.wormfs("put", tmp_path / "file", "/newer")
+    chunks = set(made.folder.glob("node-*/disk-*/chunks/*/*/*"))
+    made.wormfs("rm", "/newer")
+    wait_until(
+        lambda: sum(path.exists() for path in chunks) == len(chunks) // 2, "the newer file is gone", 90
+    )
+    assert status(made)["backup_stale"] == ""
+    assert "its chunks are kept until" in made.wormfs("status")
+    restore_with_etcd(made, tmp_path)
+    made.up()
+    settle(made)
+    assert digest(made, tmp_path) == written
+    made.wormfs("rm", "/file")
+    wait_until(lambda: "it is stale" in made.wormfs("status"), "the status says so")

@@ -166,7 +166,7 @@ LOSSES = (
 )
 NEGLECT = (
     "BackupOld SpaceRunsOut CertificateExpires ReceiverFailing DiskFull SpaceLow ProcessStalls "
-    "DiskSuspect DiskFailing",
+    "DiskSuspect DiskFailing BackupStale",
     "MetadataProblem CannotWrite JobStuck",
 )
 DEBTS = ("CreditsLow", "CreditsOut")
@@ -225,6 +225,7 @@ def _age(cluster: Cluster) -> None:
     past = Ledger(
         cluster_id=cluster_id, backup_ns=(now_s - 9 * DAY_S) * 10**9, space=sample_of(status, now_s - DAY_S)
     )
+    past.backup.taken_ns, past.backup.stale = past.backup_ns, "chunks that it may need were deleted"
     (cluster.folder / "node-1/audit/monitoring").write_bytes(past.SerializeToString())
     old = Authority.form(cluster_id, now - datetime.timedelta(days=AUTHORITY_VALID_DAYS - 10))
     identity = Identity(cluster_id, Kind.NODE, "node-1")

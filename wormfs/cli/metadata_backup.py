@@ -170,18 +170,19 @@ def _backup(arguments: argparse.Namespace) -> int:
     elif arguments.json:
         raise InvalidError("the backup goes to standard output: --json has no place there")
     target = target_of(arguments)
+    _begin_backup(target)
     status = call_master(target, methods.CLUSTER_GET_STATUS, cluster_pb2.GetStatusRequest())
     source = Source(usable_addresses(master_of(status.map)), status.sequence, status.map.cluster_id)
     if arguments.file == STDOUT:
         with Progress("backing up") as progress:
             found = trio.run(_fetch, source, sys.stdout.buffer, progress, 1)
         sys.stdout.buffer.flush()
-        _note_backup(target)
+        _note_backup(target, found.sequence)
         print(f"entry {found.sequence}, {found.file_bytes} bytes", file=sys.stderr)
         return 0
     path = Path(arguments.file).absolute()
     info = write_backup(path, source, force=arguments.force)
-    _note_backup(target)
+    _note_backup(target, info.sequence)
     file_bytes = path.stat().st_size
     if arguments.json:
         print_json(
@@ -202,14 +203,26 @@ def _backup(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _note_backup(target: Target) -> None:
-    """For `wormfs status` and the alert BackupOld."""
+def _begin_backup(target: Target) -> None:
+    """Have the master keep the chunks that the backup will name."""
+    with suppress(ProtocolError):  # the master's program is older
+        while not call_master(
+            target, methods.MONITORING_BEGIN_BACKUP, monitoring_pb2.BeginBackupRequest()
+        ).ready:
+            pass
+
+
+def _note_backup(target: Target, sequence: int) -> None:
+    """For `wormfs status`, the alerts about backups, and the chunks that are kept."""
     try:
         with suppress(ProtocolError):  # the master's program is older
-            call_master(target, methods.MONITORING_NOTE_BACKUP, monitoring_pb2.NoteBackupRequest())
+            call_master(
+                target, methods.MONITORING_NOTE_BACKUP, monitoring_pb2.NoteBackupRequest(sequence=sequence)
+            )
     except WormError as error:
         print(
-            f"wormfs: the backup is whole, but the cluster has not noted its time: {error.message}",
+            "wormfs: the backup is whole, but the cluster has not noted it, and may delete its chunks: "
+            f"{error.message}",
             file=sys.stderr,
         )
 

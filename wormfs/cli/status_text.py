@@ -98,7 +98,7 @@ def _figures(reply: cluster_pb2.StatusReply, say: Callable[[str, str], None]) ->
         say("policies", "; ".join(map(_policy_text, reply.policies)))
     say("metadata", _metadata_text(reply))
     if reply.backup_ns:
-        say("backup", f"of the metadata, last on {time_text(reply.backup_ns)}")
+        say("backup", _backup_text(reply))
     for report in reply.jobs:
         if report.job.state == job_pb2.JOB_STATE_RUNNING:
             say("job", job_text(report))
@@ -129,6 +129,17 @@ def _metadata_text(reply: cluster_pb2.StatusReply) -> str:
         return f"{current} of {copies} up to date; {reply.master} is master"
     copies = counted(len(reply.metadata_disks), "copy", "copies")
     return f"{copies} ({reply.metadata_copies_wanted} needed), on {reply.master}"
+
+
+def _backup_text(reply: cluster_pb2.StatusReply) -> str:
+    text = f"of the metadata, last on {time_text(reply.backup_ns)}"
+    if reply.backup_stale:
+        return f"{text}; it is stale, so take a new one: {reply.backup_stale}"
+    if reply.backup_kept_until_ns:
+        return (
+            f"{text}; its chunks are kept until {time_text(reply.backup_kept_until_ns)}, while there is room"
+        )
+    return text
 
 
 def _repair_text(reply: cluster_pb2.StatusReply) -> str:

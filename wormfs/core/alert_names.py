@@ -4,6 +4,7 @@ from typing import Literal, get_args
 
 AlertName = Literal[
     "BackupOld",
+    "BackupStale",
     "CannotWrite",
     "CatalogOld",
     "CertificateExpires",

@@ -33,6 +33,7 @@ from wormfs.node.snapshots.keeper import SnapshotKeeper
 from wormfs.node.trust.file_records import hand_over
 from wormfs.node.trust.going_over import form_authority
 from wormfs.node.upkeep import mover, space_work
+from wormfs.node.upkeep.backup_retention import BackupRetention
 from wormfs.node.upkeep.catalog import Catalog
 from wormfs.node.upkeep.collector import Collector
 from wormfs.node.upkeep.dedup import Dedup
@@ -189,6 +190,9 @@ class MasterRole:
             repair=repair,
             jobs=jobs,
             hosts=hosts,
+            retention=BackupRetention(
+                machine, nodes, repair, parts.monitoring.backups, keep_s=parts.config.backup_keep_s
+            ),
             catalog=catalog,
             disk_watch=disk_watch,
             bookkeeper=Bookkeeper(machine, master, hosting, hosts.kept) if hosts else None,
@@ -210,7 +214,7 @@ class MasterRole:
     def _start_upkeep(self, cluster: Cluster, nursery: trio.Nursery) -> None:
         parts, machine, nodes, master = self._parts, self._machine, self.nodes, cluster.master
         nursery.start_soon(cluster.health.run)
-        parts.monitoring.lead(master, nursery)
+        parts.monitoring.lead(master, nursery, cluster.retention)
         comparison = cluster.repair.comparison
         nursery.start_soon(comparison.run)
         nursery.start_soon(cluster.repair.run)
@@ -228,7 +232,15 @@ class MasterRole:
         nursery.start_soon(Folding(machine, master, parts.seeds).run, parts.config.fold_after_s)
         nursery.start_soon(Routine(machine, nodes, cluster.jobs).run)
         copies = cluster.repair.mover.copies
-        collector = Collector(machine, nodes, cluster.links, master, copies=copies, is_held=comparison.holds)
+        collector = Collector(
+            machine,
+            nodes,
+            cluster.links,
+            master,
+            copies=copies,
+            is_held=comparison.holds,
+            retention=cluster.retention,
+        )
         nursery.start_soon(collector.run)
         nursery.start_soon(self._watch_disks)
         nursery.start_soon(self._sweep)

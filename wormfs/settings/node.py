@@ -295,6 +295,7 @@ class NodeConfig:
     fold_after_s: float = setting(duration(1, 30 * 86400), default=600.0)
     pack_after_s: float = setting(duration(0, 3650 * 86400), default=30 * 86400.0)
     dedup_after_s: float = setting(duration(1, 30 * 86400), default=600.0)
+    backup_keep_s: float = setting(duration(0, 3650 * 86400), default=2 * 86400.0)
     catalog_every_s: float = setting(duration(0, 86400), default=5.0)
     repair_rate_bytes: int = setting(rate(1 << 40), default=256 << 20)
 

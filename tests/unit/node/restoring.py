@@ -10,8 +10,10 @@ from tests.waiting import until
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.state.restored import install
 from wormfs.node.upkeep import collector
+from wormfs.node.upkeep.backup_retention import BackupRetention
 from wormfs.node.upkeep.jobs import Jobs
 from wormfs.rpc.v1 import cluster_pb2
+from wormfs.rpc.v1.monitoring_pb2 import BackupRecord
 
 
 def hurry_collector(monkeypatch):
@@ -47,14 +49,30 @@ def chunk_files(folder):
     return set(folder.glob("chunks-*/chunks/*/*/*"))
 
 
+class Records:
+    """Stands in for the monitoring's ledger. `flushed` is what outlives a crash."""
+
+    def __init__(self):
+        self.backup = self.flushed = BackupRecord()
+
+    def set_backup(self, record):
+        self.backup = record
+
+    async def flush(self):
+        await trio.lowlevel.checkpoint()
+        self.flushed = self.backup
+
+
 class Upkeep:
     """The parts, connected as the master connects them."""
 
-    def __init__(self, world):
+    def __init__(self, world, records=None, keep_s=86400):
         self.world = world
         self.repair = world.repair()
         self.comparison = self.repair.comparison
         self.jobs = Jobs(world.machine, world.nodes, world.links, self.repair)
+        self.records = records or Records()
+        self.retention = BackupRetention(world.machine, world.nodes, self.repair, self.records, keep_s=keep_s)
         self.collector = collector.Collector(
             world.machine,
             world.nodes,
@@ -62,6 +80,7 @@ class Upkeep:
             world.master,
             copies=self.repair.mover.copies,
             is_held=self.comparison.holds,
+            retention=self.retention,
         )
 
     @asynccontextmanager
@@ -71,6 +90,19 @@ class Upkeep:
                 nursery.start_soon(part.run)
             yield self
             nursery.cancel_scope.cancel()
+
+    async def back_up(self, folder):
+        """As `wormfs metadata backup`."""
+        assert await self.retention.begin()
+        self.note(await back_up(self.world, folder))
+
+    def note(self, sequence):
+        self.records.set_backup(self.retention.record_for(sequence, self.world.machine.now_ns()))
+
+    async def collect(self):
+        """One whole round of the collector."""
+        for disk in self.world.machine.garbage.disks():
+            await self.collector._collect(disk)
 
     async def idle(self):
         """Return when no job runs, and no garbage is left on a disk that is online."""

@@ -15,7 +15,7 @@ from wormfs.admin.status import Status, cluster_status
 from wormfs.admin.visitors import CALL_S, LONG_CALL_S
 from wormfs.client.checkpoint_download import MAKE_S, PIECE_S
 from wormfs.core.access import Permission
-from wormfs.core.errors import DataLossError, WormError
+from wormfs.core.errors import DataLossError, ProtocolError, UnavailableError, WormError
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import audit_pb2, cluster_pb2, monitoring_pb2, replication_pb2
 
@@ -89,6 +89,10 @@ async def download_backup(caller: Caller) -> Response:
 
     async def write(writer: Writer) -> None:
         async with caller.at_master() as master:
+            with suppress(ProtocolError, UnavailableError):  # the master's program is older
+                begin, reply = monitoring_pb2.BeginBackupRequest(), monitoring_pb2.BeginBackupReply()
+                while not reply.ready:
+                    reply, _ = await master.call(m.MONITORING_BEGIN_BACKUP, begin, CALL_S)
             status, _ = await master.call(m.CLUSTER_GET_STATUS, cluster_pb2.GetStatusRequest(), CALL_S)
             request = replication_pb2.GetSnapshotRequest(at_least=status.sequence)
             found, _ = await master.call(m.REPLICATION_GET_SNAPSHOT, request, MAKE_S)
@@ -105,8 +109,9 @@ async def download_backup(caller: Caller) -> Response:
                     raise DataLossError(f"the checkpoint ends at {request.offset_bytes} bytes, too early")
                 await writer.write(buffer[:length_bytes])
                 request.offset_bytes += length_bytes
-        with suppress(WormError):  # the backup is good without its date in the status
-            await caller.call(m.MONITORING_NOTE_BACKUP, monitoring_pb2.NoteBackupRequest())
+            with suppress(WormError):  # the backup is good without its date in the status
+                note = monitoring_pb2.NoteBackupRequest(sequence=found.sequence)
+                await master.call(m.MONITORING_NOTE_BACKUP, note, CALL_S)
 
     return WrittenResponse(write)
 

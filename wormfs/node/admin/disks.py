@@ -26,6 +26,8 @@ async def forget_disk(cluster: Cluster, _: Principal, request: pb.ForgetDiskRequ
             "they are repaired (`wormfs status`)"
         )
     cluster.repair.comparison.check_forget(disk)
+    if cluster.retention is not None:
+        await cluster.retention.before_forgetting(disk)
     cluster.nodes.forget_disk(disk)
     await cluster.machine.log.wait_durable(cluster.machine.sequence)
     return Empty()

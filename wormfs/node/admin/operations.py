@@ -42,6 +42,7 @@ from wormfs.node.master.nodes import Nodes
 from wormfs.node.master.service import MasterService
 from wormfs.node.replica.status import ReplicationStatus
 from wormfs.node.snapshots.keeper import SnapshotKeeper
+from wormfs.node.upkeep.backup_retention import BackupRetention
 from wormfs.node.upkeep.catalog import Catalog
 from wormfs.node.upkeep.disk_watch import DiskWatch
 from wormfs.node.upkeep.health import Health
@@ -85,6 +86,7 @@ class Cluster:
     log_members: LogMembers | None = None
     hosts: HostWatch | None = None
     """None: hosting is off."""
+    retention: BackupRetention | None = None
     catalog: Catalog | None = None
     disk_watch: DiskWatch | None = None
     bookkeeper: Bookkeeper | None = None

@@ -63,6 +63,9 @@ def of_status(status: StatusReply, config: AlertsConfig, now_s: float) -> Iterat
     if status.backup_ns and 0 < config.backup_age_s < age_s:
         text = f"the last backup of the metadata is {human_time(age_s)} old"
         yield Alert(name="BackupOld", severity=WARNING, text=text, remedy="`wormfs metadata backup FILE`")
+    if status.backup_stale:
+        text = f"the last backup of the metadata is stale: {status.backup_stale}"
+        yield Alert(name="BackupStale", severity=WARNING, text=text, remedy="`wormfs metadata backup FILE`")
 
 
 def _space(status: StatusReply, config: AlertsConfig) -> Iterator[Alert]:

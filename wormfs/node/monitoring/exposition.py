@@ -170,6 +170,9 @@ def _add_metadata(page: Page, status: StatusReply) -> None:
         page.gauge(
             "metadata_backup_timestamp_seconds", "When the last backup was made.", status.backup_ns / 1e9
         )
+        page.gauge(
+            "metadata_backup_stale", "1 if the last backup may not restore whole.", bool(status.backup_stale)
+        )
     for replica in status.replicas:
         behind = max(0, status.sequence - replica.applied_sequence)
         page.gauge("metadata_replica_lag_entries", "Entries that a replica lacks.", behind, name=replica.name)

@@ -40,6 +40,7 @@ def merged(ours: Ledger, theirs: Ledger, now_ns: int) -> Ledger:
     older, newer = sorted((ours, theirs), key=lambda each: (bool(each.cluster_id), past(each.checked_ns)))
     is_stale = newer.checked_ns - older.checked_ns > STALE_NS
     results = {each.id: each for each in older.receivers}
+    records = (each.backup for each in (ours, theirs) if past(each.backup.taken_ns))
     return Ledger(
         cluster_id=newer.cluster_id,
         cluster_name=newer.cluster_name,
@@ -47,6 +48,7 @@ def merged(ours: Ledger, theirs: Ledger, now_ns: int) -> Ledger:
         receivers=[with_result(each, results.get(each.id)) for each in newer.receivers],
         space=hourly([*newer.space, *older.space], now_ns // NS),
         backup_ns=max(past(ours.backup_ns), past(theirs.backup_ns)),
+        backup=max(records, key=lambda each: (each.taken_ns, each.stale), default=None),
         nodes=newer.nodes or older.nodes,
         checked_by=newer.checked_by,
         checked_ns=newer.checked_ns,

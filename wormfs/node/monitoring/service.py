@@ -9,7 +9,7 @@ import trio
 
 from wormfs.audit.records import RecordKind
 from wormfs.core.access import Permission
-from wormfs.core.errors import WormError
+from wormfs.core.errors import NotMasterError, WormError
 from wormfs.core.timings import BOUNDS_S
 from wormfs.hosting.network.relay import Relay
 from wormfs.metrics.endpoint import METRICS_TYPE, Endpoint, Route
@@ -27,6 +27,7 @@ from wormfs.node.monitoring.ledger import NS
 from wormfs.node.monitoring.neighbours import Neighbours
 from wormfs.node.monitoring.receivers import Receivers
 from wormfs.node.monitoring.shared_ledger import SharedLedger
+from wormfs.node.upkeep.backup_retention import BackupRecords, BackupRetention
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import Registry, RequestContext
 from wormfs.rpc.v1 import cluster_pb2, types_pb2
@@ -66,6 +67,8 @@ class Monitoring:
         self._alerts = Alerts(config.alerts, neighbours, self._shared)
         self._activity = ClusterActivity(neighbours, self._shared)
         self._master: MasterService | None = None
+        self._retention: BackupRetention | None = None
+        self.backups: BackupRecords = self._shared
         self.relay: Relay | None = None
         self._status = cluster_pb2.StatusReply()
         self._status_s = -math.inf
@@ -73,6 +76,7 @@ class Monitoring:
         registry.add(m.MONITORING_GET_ACTIVITY, self._get_activity, permission=Permission.VIEW)
         registry.add(m.MONITORING_LIST_ALERTS, self._list_alerts, permission=Permission.VIEW)
         registry.add(m.MONITORING_TEST_ALERT, self._test_alert, permission=Permission.OPERATE)
+        registry.add(m.MONITORING_BEGIN_BACKUP, self._begin_backup, permission=Permission.ADMINISTER)
         registry.add(m.MONITORING_NOTE_BACKUP, self._note_backup, permission=Permission.ADMINISTER)
         registry.add(m.MONITORING_GET_REPORT, self._get_report, permission=Permission.ADMINISTER)
         registry.add(m.MONITORING_SHARE_LEDGER, self._share_ledger)
@@ -93,21 +97,25 @@ class Monitoring:
             endpoint = Endpoint({"/metrics": Route(METRICS_TYPE, self._metrics)}, config)
             log.info("metrics are served on %s", await nursery.start(endpoint.serve, config.listen))
 
-    def lead(self, master: MasterService, mastership: trio.Nursery) -> None:
+    def lead(
+        self, master: MasterService, mastership: trio.Nursery, retention: BackupRetention | None = None
+    ) -> None:
         """This node is master until that nursery is cancelled."""
-        mastership.start_soon(self._lead, master)
+        mastership.start_soon(self._lead, master, retention)
 
-    async def _lead(self, master: MasterService) -> None:
-        self._master, self._status_s = master, -math.inf
+    async def _lead(self, master: MasterService, retention: BackupRetention | None) -> None:
+        self._master, self._retention, self._status_s = master, retention, -math.inf
         try:
             await trio.sleep_forever()
         finally:
-            self._master = None
+            self._master = self._retention = None
 
     def complete_status(self, status: cluster_pb2.StatusReply) -> None:
         """Add the forecast and the last backup to a status of this master, and keep it for scrapes."""
         add_forecast(status, self._shared.ledger.space, wall_time_ns() // NS)
         status.backup_ns = self._shared.ledger.backup_ns
+        status.backup_stale = self._shared.backup.stale
+        status.backup_kept_until_ns = self._retention.kept_until_ns if self._retention else 0
         self._status, self._status_s = status, trio.current_time()
 
     def _has_status(self) -> bool:
@@ -159,12 +167,22 @@ class Monitoring:
         self._trail.add(RecordKind.ADMIN, context.principal, m.MONITORING_TEST_ALERT.short_name, "")
         return await self._alerts.test(context.principal.short or f"an administrator on {self._config.name}")
 
+    async def _begin_backup(
+        self, _: RequestContext, __: pb.BeginBackupRequest, ___: object
+    ) -> pb.BeginBackupReply:
+        if self._retention is None:
+            raise NotMasterError(f"{self._config.name} is not the master: begin the backup there")
+        return pb.BeginBackupReply(ready=await self._retention.begin())
+
     async def _note_backup(
-        self, context: RequestContext, _: pb.NoteBackupRequest, __: object
+        self, context: RequestContext, request: pb.NoteBackupRequest, _: object
     ) -> types_pb2.Empty:
         self._trail.add(RecordKind.ADMIN, context.principal, m.MONITORING_NOTE_BACKUP.short_name, "")
-        self._shared.ledger.backup_ns = wall_time_ns()
-        await self._shared.exchange()
+        if self._retention is not None and request.sequence:
+            self._shared.set_backup(self._retention.record_for(request.sequence, wall_time_ns()))
+        else:
+            self._shared.set_backup(pb.BackupRecord(taken_ns=wall_time_ns()))
+        await self._shared.flush()
         return types_pb2.Empty()
 
     async def _get_report(

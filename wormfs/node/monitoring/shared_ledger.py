@@ -16,7 +16,7 @@ from wormfs.node.monitoring.ledger import STALE_NS, merged, with_result
 from wormfs.node.monitoring.neighbours import Neighbours
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2
-from wormfs.rpc.v1.monitoring_pb2 import Ledger, LedgerCopy, Receiver
+from wormfs.rpc.v1.monitoring_pb2 import BackupRecord, Ledger, LedgerCopy, Receiver
 from wormfs.security.credentials import own
 from wormfs.settings.clocks import wall_time_ns
 from wormfs.settings.durable import write_file
@@ -44,6 +44,7 @@ class SharedLedger:
         self._cluster_id = cluster_id
         self._started_ns = wall_time_ns()
         self._changed = trio.Event()
+        self._saved = trio.Event()
         self.ledger = Ledger()
         self.is_exchanged = False
         """False: the ledger is as old as the file."""
@@ -66,11 +67,13 @@ class SharedLedger:
         while True:
             await self._changed.wait()
             self._changed = trio.Event()
+            tried, self._saved = self._saved, trio.Event()
             kept = Ledger()
             kept.CopyFrom(self.ledger)
             kept.checked_ns -= kept.checked_ns % (STALE_NS // 4)  # a check alone is not worth a write
             content = kept.SerializeToString()
             if self._file is None or content == saved:
+                tried.set()
                 continue
             try:
                 await trio.to_thread.run_sync(_write, self._file, content, abandon_on_cancel=True)
@@ -79,6 +82,27 @@ class SharedLedger:
             except OSError as error:
                 if trouble.is_news(str(error)):
                     log.warning("%s cannot be written: %s", self._file, error.strerror)
+            tried.set()
+
+    @property
+    def backup(self) -> BackupRecord:
+        """The newest backup. Of one that an older program noted, only the time is known."""
+        is_current = self.ledger.backup.taken_ns == self.ledger.backup_ns
+        return self.ledger.backup if is_current else BackupRecord(taken_ns=self.ledger.backup_ns)
+
+    def set_backup(self, record: BackupRecord) -> None:
+        """Replace the record of the newest backup."""
+        self.ledger.backup_ns = record.taken_ns
+        self.ledger.backup.CopyFrom(record)
+        self._changed.set()
+
+    async def flush(self) -> None:
+        """Exchange copies with all nodes, and wait some seconds at most until the file is written."""
+        saved = self._saved
+        with suppress(WrongClusterError):
+            await self.exchange()
+        with trio.move_on_after(EXCHANGE_S):
+            await saved.wait()
 
     def own_copy(self) -> LedgerCopy:
         """What this node tells another one."""

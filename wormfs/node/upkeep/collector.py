@@ -18,6 +18,7 @@ from wormfs.node.chunks.service import id_from
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.master.service import MasterService
+from wormfs.node.upkeep.backup_retention import BackupRetention
 from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2
 
@@ -89,11 +90,14 @@ class Collector:
         *,
         copies: Collection[tuple[int, int]],
         is_held: Callable[[int], bool] = lambda _: False,
+        retention: BackupRetention | None = None,
     ) -> None:
         """`copies`: disk and stripe id of garbage that the mover is making, and may still use.
 
         `is_held`: whether a disk still waits for its comparison with restored metadata (comparison.py).
+        `retention`: keeps what the newest backup needs.
         """
+        self._retention = retention
         self._is_held = is_held
         self._copies = copies
         self._machine = machine
@@ -104,6 +108,8 @@ class Collector:
 
     async def run(self) -> None:
         """Collect until cancelled."""
+        if self._retention:
+            await self._retention.load()
         async with trio.open_nursery() as nursery:
             while True:
                 await trio.sleep(INTERVAL_S)
@@ -119,14 +125,17 @@ class Collector:
 
     async def _collect(self, disk: int) -> None:
         try:
-            after = 0
-            while found := self._machine.garbage.page(disk, after, BATCH):
+            after, retention = 0, self._retention
+            deletable = retention.deletable if retention else self._machine.garbage.page
+            while found := deletable(disk, after, BATCH):
                 after = found[-1].stripe_id
                 page = [each for each in found if (disk, each.stripe_id) not in self._copies]
                 if not page:
                     continue
                 await self._machine.log.wait_durable(self._machine.sequence)
                 await trio.sleep(DELAY_S if len(page) < BATCH else DELAY_S / 4)
+                if retention:
+                    await retention.before_deleting(disk, page)
                 # Another master may have moved a chunk back to this disk while this process was suspended.
                 await self._machine.log.confirm()
                 request = chunk_pb2.DeleteChunksRequest(
@@ -138,6 +147,8 @@ class Collector:
                 )
                 failed = {chunk.stripe_id for chunk in reply.message.failed}
                 done = [each.stripe_id for each in page if each.stripe_id not in failed]
+                if retention:
+                    retention.deleted(disk, done)
                 if done:
                     self._machine.garbage.collected(disk, done)
         except WormError as error:

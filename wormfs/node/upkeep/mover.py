@@ -12,7 +12,7 @@ is committed, because the old chunks are deleted only when it is durable (collec
 
 import logging
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from random import Random
 
 from wormfs.codec.erasure import codec_for
@@ -56,6 +56,8 @@ class Mover:
         self._session = 0
         self.copies: set[tuple[int, int]] = set()
         """Disk and stripe id of the running copies: garbage that the collector leaves alone."""
+        self.on_moves: Callable[[FileStripe, Sequence[Move]], None] = lambda _each, _moves: None
+        """Called when chunks of a stripe have moved, or have failed to."""
 
     @property
     def users_bytes_s(self) -> int:
@@ -163,7 +165,9 @@ class Mover:
         """
         inode, stripe = each
         self.check_free(stripe.stripe_id, moves)
-        with self.protected({(move.new_disk, stripe.stripe_id) for move in moves}):
+        with ExitStack() as stack:
+            stack.callback(self.on_moves, each, moves)  # garbage that was in the way is collected then
+            stack.enter_context(self.protected({(move.new_disk, stripe.stripe_id) for move in moves}))
             begun = self._machine.change(
                 lambda view: decide_begin_copies(
                     view, inode=inode, index=stripe.index, stripe_id=stripe.stripe_id, moves=moves
@@ -206,3 +210,4 @@ class Mover:
         for move in moves:
             request.moves.add(index=move.index, old_disk=move.old_disk, new_disk=move.new_disk)
         await self._master.move_chunks(request)
+        self.on_moves(each, moves)

@@ -150,6 +150,7 @@ MONITORING_GET_METRICS = Method("wormfs.v1.Monitoring/GetMetrics", monitoring_pb
 MONITORING_GET_ACTIVITY = Method("wormfs.v1.Monitoring/GetActivity", monitoring_pb2.GetActivityRequest, monitoring_pb2.ActivityReply)
 MONITORING_LIST_ALERTS = Method("wormfs.v1.Monitoring/ListAlerts", monitoring_pb2.ListAlertsRequest, monitoring_pb2.AlertsReply)
 MONITORING_TEST_ALERT = Method("wormfs.v1.Monitoring/TestAlert", monitoring_pb2.TestAlertRequest, monitoring_pb2.TestAlertReply)
+MONITORING_BEGIN_BACKUP = Method("wormfs.v1.Monitoring/BeginBackup", monitoring_pb2.BeginBackupRequest, monitoring_pb2.BeginBackupReply)
 MONITORING_NOTE_BACKUP = Method("wormfs.v1.Monitoring/NoteBackup", monitoring_pb2.NoteBackupRequest, types_pb2.Empty)
 MONITORING_GET_REPORT = Method("wormfs.v1.Monitoring/GetReport", monitoring_pb2.GetReportRequest, monitoring_pb2.ReportReply)
 MONITORING_SHARE_LEDGER = Method("wormfs.v1.Monitoring/ShareLedger", monitoring_pb2.LedgerCopy, monitoring_pb2.LedgerCopy)

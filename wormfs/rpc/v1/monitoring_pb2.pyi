@@ -142,9 +142,35 @@ class TestAlertReply(_message.Message):
     receivers: _containers.RepeatedCompositeFieldContainer[Receiver]
     def __init__(self, receivers: _Optional[_Iterable[_Union[Receiver, _Mapping]]] = ...) -> None: ...
 
-class NoteBackupRequest(_message.Message):
+class BeginBackupRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
+
+class BeginBackupReply(_message.Message):
+    __slots__ = ("ready",)
+    READY_FIELD_NUMBER: _ClassVar[int]
+    ready: bool
+    def __init__(self, ready: _Optional[bool] = ...) -> None: ...
+
+class NoteBackupRequest(_message.Message):
+    __slots__ = ("sequence",)
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    sequence: int
+    def __init__(self, sequence: _Optional[int] = ...) -> None: ...
+
+class BackupRecord(_message.Message):
+    __slots__ = ("taken_ns", "next_stripe_id", "last_disk", "generation", "stale")
+    TAKEN_NS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_STRIPE_ID_FIELD_NUMBER: _ClassVar[int]
+    LAST_DISK_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
+    STALE_FIELD_NUMBER: _ClassVar[int]
+    taken_ns: int
+    next_stripe_id: int
+    last_disk: int
+    generation: int
+    stale: str
+    def __init__(self, taken_ns: _Optional[int] = ..., next_stripe_id: _Optional[int] = ..., last_disk: _Optional[int] = ..., generation: _Optional[int] = ..., stale: _Optional[str] = ...) -> None: ...
 
 class GetReportRequest(_message.Message):
     __slots__ = ()
@@ -157,7 +183,7 @@ class ReportReply(_message.Message):
     def __init__(self, report: _Optional[str] = ...) -> None: ...
 
 class Ledger(_message.Message):
-    __slots__ = ("cluster_id", "cluster_name", "entries", "receivers", "space", "backup_ns", "nodes", "checked_by", "checked_ns")
+    __slots__ = ("cluster_id", "cluster_name", "entries", "receivers", "space", "backup_ns", "nodes", "checked_by", "checked_ns", "backup")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
@@ -167,6 +193,7 @@ class Ledger(_message.Message):
     NODES_FIELD_NUMBER: _ClassVar[int]
     CHECKED_BY_FIELD_NUMBER: _ClassVar[int]
     CHECKED_NS_FIELD_NUMBER: _ClassVar[int]
+    BACKUP_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     cluster_name: str
     entries: _containers.RepeatedCompositeFieldContainer[LedgerEntry]
@@ -176,7 +203,8 @@ class Ledger(_message.Message):
     nodes: _containers.RepeatedCompositeFieldContainer[_cluster_pb2.NodeInfo]
     checked_by: str
     checked_ns: int
-    def __init__(self, cluster_id: _Optional[str] = ..., cluster_name: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[LedgerEntry, _Mapping]]] = ..., receivers: _Optional[_Iterable[_Union[Receiver, _Mapping]]] = ..., space: _Optional[_Iterable[_Union[SpaceSample, _Mapping]]] = ..., backup_ns: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[_cluster_pb2.NodeInfo, _Mapping]]] = ..., checked_by: _Optional[str] = ..., checked_ns: _Optional[int] = ...) -> None: ...
+    backup: BackupRecord
+    def __init__(self, cluster_id: _Optional[str] = ..., cluster_name: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[LedgerEntry, _Mapping]]] = ..., receivers: _Optional[_Iterable[_Union[Receiver, _Mapping]]] = ..., space: _Optional[_Iterable[_Union[SpaceSample, _Mapping]]] = ..., backup_ns: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[_cluster_pb2.NodeInfo, _Mapping]]] = ..., checked_by: _Optional[str] = ..., checked_ns: _Optional[int] = ..., backup: _Optional[_Union[BackupRecord, _Mapping]] = ...) -> None: ...
 
 class LedgerEntry(_message.Message):
     __slots__ = ("alert", "told")

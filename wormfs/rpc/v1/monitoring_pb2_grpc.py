@@ -56,6 +56,11 @@ class MonitoringStub:
                 request_serializer=wormfs_dot_v1_dot_monitoring__pb2.TestAlertRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_monitoring__pb2.TestAlertReply.FromString,
                 _registered_method=True)
+        self.BeginBackup = channel.unary_unary(
+                '/wormfs.v1.Monitoring/BeginBackup',
+                request_serializer=wormfs_dot_v1_dot_monitoring__pb2.BeginBackupRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_monitoring__pb2.BeginBackupReply.FromString,
+                _registered_method=True)
         self.NoteBackup = channel.unary_unary(
                 '/wormfs.v1.Monitoring/NoteBackup',
                 request_serializer=wormfs_dot_v1_dot_monitoring__pb2.NoteBackupRequest.SerializeToString,
@@ -105,6 +110,13 @@ class MonitoringServicer:
 
     def TestAlert(self, request, context):
         """sends a test to each receiver; up to 25 s
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def BeginBackup(self, request, context):
+        """call it at the master before a metadata backup
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -160,6 +172,11 @@ def add_MonitoringServicer_to_server(servicer, server):
                     servicer.TestAlert,
                     request_deserializer=wormfs_dot_v1_dot_monitoring__pb2.TestAlertRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_monitoring__pb2.TestAlertReply.SerializeToString,
+            ),
+            'BeginBackup': grpc.unary_unary_rpc_method_handler(
+                    servicer.BeginBackup,
+                    request_deserializer=wormfs_dot_v1_dot_monitoring__pb2.BeginBackupRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_monitoring__pb2.BeginBackupReply.SerializeToString,
             ),
             'NoteBackup': grpc.unary_unary_rpc_method_handler(
                     servicer.NoteBackup,
@@ -291,6 +308,33 @@ class Monitoring:
             '/wormfs.v1.Monitoring/TestAlert',
             wormfs_dot_v1_dot_monitoring__pb2.TestAlertRequest.SerializeToString,
             wormfs_dot_v1_dot_monitoring__pb2.TestAlertReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def BeginBackup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Monitoring/BeginBackup',
+            wormfs_dot_v1_dot_monitoring__pb2.BeginBackupRequest.SerializeToString,
+            wormfs_dot_v1_dot_monitoring__pb2.BeginBackupReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -175,6 +175,7 @@ export function Integrity({ state: { status, repair, jobs } }) {
         ${!jobs.length && html`<${Empty}>No job has run yet.<//>`}
       <//>
       <${Card} title="Metadata" hint="Names and places of all files. ${backup}">
+        ${status.backup_stale && html`<${Notice} tone="warn" text="The last backup is stale: ${status.backup_stale}." />`}
         <div class="row">
           <${Button} needs="administer" icon="download" href=${urlOf("/metadata/backup")} download="">Download a backup<//>
           <${Button} needs="operate" onClick=${check}>Check the file system<//>

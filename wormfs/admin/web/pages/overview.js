@@ -65,13 +65,15 @@ function Space({ status }) {
 
 function Metadata({ status }) {
   const current = status.replicas.filter((replica) => replica.online && !replica.lags).length;
+  const made = ago(status.backup_ns);
+  const backup = status.backup_stale ? html`${made}, <a href="#/integrity">stale: make a new one</a>` : made;
   const facts = {
     Master: status.master,
     Engine: status.engine,
     Copies: status.replicas.length
       ? `${current} of ${status.replicas.length} up to date`
       : `${status.metadata_disks.length} (${status.metadata_copies_wanted} needed)`,
-    "Last backup": +status.backup_ns ? ago(status.backup_ns) : html`<a href="#/integrity">none yet: make one</a>`,
+    "Last backup": +status.backup_ns ? backup : html`<a href="#/integrity">none yet: make one</a>`,
   };
   return html`<${Card} title="Metadata"><${Facts} of=${facts} /><//>`;
 }
