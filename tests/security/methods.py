@@ -43,7 +43,8 @@ FOR_OTHERS = {
     "StorageCredits": "GetBalance Give ListBalances ListPayments ListStatements Purchase SetPayer Transfer",
     "Hosts": "ListHosts Pardon",
     "Proofs": "Prove",
-    "Monitoring": "Deliver GetActivity GetMetrics GetReport ListAlerts NoteBackup ShareLedger TestAlert",
+    "Monitoring": "BeginBackup Deliver GetActivity GetMetrics GetReport ListAlerts NoteBackup ShareLedger "
+    "TestAlert",
     "People": "Admit CallFor LogOut",
     "Snapshots": "Clone CreateSnapshot DeleteSnapshot Diff DiffFile ListSnapshots Restore SetSchedule",
     "Quotas": "ListQuotas SetQuota",
