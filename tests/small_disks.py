@@ -2,6 +2,7 @@
 
 import errno
 import os
+import resource
 import subprocess
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
@@ -59,8 +60,19 @@ def take_inodes(disk):
         folder.mkdir(exist_ok=True)
         for number in count(len(os.listdir(folder))):
             (folder / str(number)).touch()
-    assert os.statvfs(disk).f_favail == 0
     return folder
+
+
+@contextmanager
+def without_descriptors(pid):
+    """The process can open nothing more. It may end meanwhile."""
+    limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+    resource.prlimit(pid, resource.RLIMIT_NOFILE, (3, limits[1]))
+    try:
+        yield
+    finally:
+        with suppress(ProcessLookupError):
+            resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
 
 
 @contextmanager

@@ -1,14 +1,13 @@
 """The metadata and the chunk store on small real file systems, in this process and at 1/64 of the scale."""
 
 import os
-import resource
 import shutil
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, suppress
 from itertools import count
 
 import pytest
 
-from tests.small_disks import EXT4, XFS, small_disk, take_bytes, take_inodes
+from tests.small_disks import EXT4, XFS, small_disk, take_bytes, take_inodes, without_descriptors
 from tests.unit.store.samples import CLUSTER, open_disk, put
 from wormfs.core.errors import DiskError, NoSpaceError, UnavailableError
 from wormfs.core.types import ChunkKey, Policy
@@ -160,22 +159,12 @@ async def test_a_checkpoint_needs_the_size_of_the_state_once_and_cleans_up(make_
         assert take(state_path(disk), [folder]).failed == {}
 
 
-@contextmanager
-def no_descriptors():
-    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
-    try:
-        yield
-    finally:
-        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
-
-
 async def test_no_copy_is_given_up_for_lack_of_descriptors(tmp_path):
     disks = [tmp_path / name for name in "ab"]
     for disk in disks:
         disk.mkdir()
     with opened(disks) as machine:
-        with no_descriptors():
+        with without_descriptors(os.getpid()):
             for number in range(60):  # more than two segments
                 add(machine, number)
             await machine.log.wait_durable(machine.sequence)

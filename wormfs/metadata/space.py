@@ -6,6 +6,7 @@ The *headroom* is the free space beyond those needs. Commands that make the meta
 """
 
 import os
+import shutil
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -23,6 +24,8 @@ INODES_NEEDED = 16
 """For a new segment, a checkpoint and a new state."""
 ETCD_LOG_BYTES = 128 << 20
 """etcd allocates its write-ahead log in files of 64 MB, one file ahead, and exits when it cannot."""
+ETCD_FOLDER_BYTES = 512 << 20
+"""What a busy member's folder grows to. Deletes do not shrink it, so this is set aside from the start."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,9 +106,8 @@ class SpaceBudget:
             growth_bytes = max(0, size.total_bytes - state_path(state_disk).stat().st_size)
             add(state_disk, growth_bytes, 0 if state_disk in devices else self.reserve_bytes)
         if self._etcd is not None:
-            with suppress(FileNotFoundError):  # defragmentation copies its database
-                database_bytes = _bytes_of([self._etcd / "data" / "member" / "snap" / "db"])
-                add(self._etcd, ETCD_LOG_BYTES // 2 + database_bytes, ETCD_LOG_BYTES // 2)
+            with suppress(FileNotFoundError):
+                add(self._etcd, _etcd_needs(self._etcd) - ETCD_LOG_BYTES // 2, ETCD_LOG_BYTES // 2)
         self.rooms = {device: self._with_cause(device, room) for device, room in rooms.items()}
         self._devices = devices
 
@@ -160,9 +162,18 @@ class SpaceBudget:
         return False
 
 
+def _etcd_needs(folder: Path) -> int:
+    """The free space that a member needs: for its log, to grow, and to defragment its database."""
+    member = folder / "data" / "member"
+    used_bytes = _bytes_of(member.glob("*/*"))
+    set_aside_bytes = min(ETCD_FOLDER_BYTES, shutil.disk_usage(folder).total // 2)
+    database_bytes = _bytes_of([member / "snap" / "db"])
+    return max(ETCD_LOG_BYTES, set_aside_bytes - used_bytes, ETCD_LOG_BYTES // 2 + database_bytes)
+
+
 def _bytes_of(paths: Iterable[Path]) -> int:
     total = 0
     for path in paths:
         with suppress(FileNotFoundError):
-            total += os.stat(path).st_size
+            total += os.stat(path).st_blocks * 512  # XFS allocates ahead of growing files
     return total

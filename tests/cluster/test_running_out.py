@@ -1,0 +1,121 @@
+"""Real clusters on small disks: an alert, then ENOSPC; reads, deletes and restarts work; space returns."""
+
+import errno
+import json
+import os
+import resource
+import shutil
+import socket
+from contextlib import ExitStack
+from itertools import count
+
+import pytest
+
+from tests.harness import run, wait_until
+from tests.small_disks import EXT4, XFS, cluster_on_small_disks, without_descriptors
+from wormfs.cli.dev_layout import DevFolder
+
+pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.unsampled, pytest.mark.timeout(1200)]
+PATIENCE_S = 180
+SITES = {
+    "three-nodes": (60_000, {"nodes": 3, "sizes_mib": lambda _: [200, 200]}),
+    "one-node": (60_000, {"nodes": 1, "sizes_mib": lambda _: [176] * 3}),
+    "few-inodes": (70_000, {"nodes": 1, "sizes_mib": lambda _: [1024] * 3, "mkfs": (*EXT4, "-N512")}),
+    "chunks-on-xfs": (4 << 20, {"nodes": 1, "sizes_mib": lambda _: [300] * 3, "mkfs": XFS}),
+    # The master has the most room, and must stop for a follower.
+    "etcd-on-xfs": (
+        60_000,
+        {"nodes": 3, "sizes_mib": lambda _: [700], "mkfs": XFS, "engine": "etcd", "shares_etcd": True},
+    ),
+}
+
+
+def status(cluster):
+    return json.loads(cluster.wormfs("status", "--json"))
+
+
+def alerts(cluster):
+    return {each.get("alert") for each in status(cluster)["problems"]}
+
+
+def has_room(cluster):
+    return not alerts(cluster) & {"CannotWrite", "DiskFull"}
+
+
+def content(number, size_bytes):
+    return number.to_bytes(4) * (size_bytes // 4)
+
+
+def fill(cluster, folder, size_bytes):
+    """Write until ENOSPC; returns how many files are whole, and whether an alert was raised before."""
+    folder.mkdir()
+    was_warned = False
+    for number in count():
+        try:
+            (folder / str(number)).write_bytes(content(number, size_bytes))
+        except OSError as error:
+            assert error.errno == errno.ENOSPC, error  # noqa: PT017
+            return number, was_warned
+        if not was_warned and number % (25 if size_bytes < 1 << 20 else 2) == 0:
+            was_warned = "SpaceLow" in alerts(cluster)
+
+
+def restart(cluster, mount, nodes):
+    cluster.unmount(mount)
+    for node in range(1, nodes + 1):
+        cluster.stop(node, kill=node == 1)
+    return cluster.up().mount()
+
+
+@pytest.mark.parametrize("name", SITES)
+def test_a_full_cluster_comes_back(short_folder, name):
+    size_bytes, site = SITES[name]
+    with cluster_on_small_disks(short_folder(), **site) as cluster:
+        mount = cluster.up().mount()
+        if site.get("shares_etcd"):
+            follower = cluster.master() % 3 + 1
+            with (cluster.disk(follower) / "other").open("wb") as other:
+                os.posix_fallocate(other.fileno(), 0, 150 << 20)
+        cluster.wormfs("snapshot create", "empty")
+        first, was_warned = fill(cluster, mount / "first", size_bytes)
+        print(f"{first} files;", status(cluster)["warnings"])
+        assert was_warned
+        mount = restart(cluster, mount, site["nodes"])
+        for number in range(first):
+            assert (mount / "first" / str(number)).read_bytes() == content(number, size_bytes)
+        cluster.wormfs("snapshot delete", "empty")
+        shutil.rmtree(mount / "first")
+        wait_until(lambda: status(cluster)["garbage_chunk_count"] == 0, "the chunks are deleted", PATIENCE_S)
+        wait_until(lambda: has_room(cluster), "there is room again", PATIENCE_S)
+        second, _ = fill(cluster, mount / "second", size_bytes)
+        print(f"{second} files;", status(cluster)["warnings"])
+        assert second > 0.6 * first
+        cluster.fsck()
+        assert not any("copy on" in line for line in cluster.log_tails(10_000))
+
+
+def test_a_node_short_of_descriptors_warns_refuses_connections_and_goes_on(cluster):
+    made = cluster(nodes=1, disks=3, policy="2+1")
+    mount, pid = made.mount(), made.pid(1)
+    (mount / "before").write_bytes(content(1, 1 << 20))
+    resource.prlimit(pid, resource.RLIMIT_NOFILE, (128, 128))
+    path = DevFolder(made.folder).node(1).addresses().streams.removeprefix("unix:")
+
+    def connect(until_count):
+        for _ in range(until_count - len(os.listdir(f"/proc/{pid}/fd"))):
+            stack.enter_context(socket.socket(socket.AF_UNIX)).connect(path)
+
+    with ExitStack() as stack:
+        connect(100)
+        wait_until(lambda: "file descriptors" in str(status(made)["warnings"]), "status warns")
+        connect(200)
+        wait_until(lambda: "kept for the disks" in str(made.log_tails()), "connections are refused")
+        (mount / "during").write_bytes(content(2, 1 << 20))
+        (mount / "before").unlink()
+    with without_descriptors(pid):
+        (mount / "small").write_bytes(b"small")
+        assert run("status", "--cluster", made.addresses).returncode != 0
+        (mount / "small").unlink()
+    assert (made.remount(mount) / "during").read_bytes() == content(2, 1 << 20)
+    assert len(status(made)["metadata_disks"]) == 2
+    assert "Traceback" not in str(made.log_tails(10_000))
