@@ -9,19 +9,20 @@ import logging
 import os
 import stat
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 import pyfuse3
 import trio
 from pyfuse3 import EntryAttributes, FileInfo, FUSEError, ReaddirToken, RequestContext, SetattrFields
 
-from fuse_client import interrupts
+from fuse_client import interrupts, threads
 from fuse_client.attributes import mode_without_set_id, take_set_id, to_statvfs
 from fuse_client.counters import traffic
 from fuse_client.errno_map import answers_errno
 from fuse_client.first_pages import FirstPages
 from fuse_client.kernel_tables import KernelTables
-from fuse_client.raw_requests import flags_of_write, times_set_to_now
+from fuse_client.raw_requests import flags_of_read, flags_of_write, times_set_to_now
 from fuse_client.reads import Reads
 from fuse_client.tables import Listing, OpenFile
 from wormfs.core.errors import WormError
@@ -239,8 +240,9 @@ class MountOperations(pyfuse3.Operations):
     def keeps_cache(self, opened: OpenFile) -> bool:
         """Whether the kernel may keep its pages of an opened file. May first fill them for a small file."""
         handle = opened.handle
+        keeps = self._filesystem.pages.opened(handle)
         given = self._first_pages is not None and self._first_pages.give(handle)
-        opened.was_cached = given or handle.keep_cache
+        opened.was_cached = given or keeps
         return opened.was_cached
 
     async def _close_unheard(self, handle: "Handle") -> None:
@@ -276,10 +278,15 @@ class MountOperations(pyfuse3.Operations):
     async def read(self, fh: int, off: int, size: int) -> bytes:
         """Return file bytes, fewer only at the end. The result may be any kind of buffer."""
         opened = self._files.get(fh)
-        handle = opened.handle
+        handle, pages = opened.handle, self._filesystem.pages
         self.reads.note(opened)
         with self._pages.hold(handle.inode):
-            content = await self._filesystem.read(handle, off, size)
+            if pages.may_fill(handle):
+                content = await self._filesystem.read(handle, off, size)
+            else:
+                maps_file = partial(threads.may_map, interrupts.caller_thread(), handle.inode)
+                async with pages.filling(handle, off, size, flags_of_read() or handle.flags, maps_file):
+                    content = await self._filesystem.read(handle, off, size)
         traffic.read_bytes += len(content)
         return content  # type: ignore[return-value]
 

@@ -78,6 +78,7 @@ class InodeHandlers:
             request.inode, mode & ~umask, request.uid, request.gid, flags & ~os.O_EXCL
         )
         self._tables.lookups.add(handle.inode)
+        self._filesystem.pages.opened(handle)
         number = self._tables.files.add(OpenFile(handle, request.uid != 0))
         return Packer(self._filesystem.access_times).entry(entry) + _OPEN_OUT.pack(number, 0, 0)
 

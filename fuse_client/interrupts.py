@@ -47,6 +47,11 @@ def end(task: trio.lowlevel.Task) -> None:
     _given_up.discard(task)
 
 
+def caller_thread() -> int:
+    """The thread whose request the current worker handles; 0 if that is not known."""
+    return _running.get(trio.lowlevel.current_task(), (0, 0, 0))[1]
+
+
 def is_any_running() -> bool:
     """Whether any pyfuse3 handler is at work."""
     return bool(_running)

@@ -26,15 +26,16 @@ from fuse_client.notify import KernelNotifier
 from fuse_client.stale_names import Invalidation
 from fuse_client.threads import is_blocked
 from fuse_client.used_inodes import UsedInodes
+from wormfs.client.content.entries import WHOLE_FILE
 
 _log = logging.getLogger(__name__)
 _LOCKED_WAIT_S = 0.1
 _LOCKED_LOOK_S = 0.001
 _HELD_PAGES_WAIT_S = 0.005  # a request here locks them: it may end soon, or wait for this recall
 _PAGES_WAIT_S = 2.0  # no request of this mount locks the pages: they may have to be written back first
-_WRITE_PAGES_WAIT_S = 10.0  # the kernel waits for our replies to these writes
 _BEGUN_LOOK_S = 0.0003  # about the time until a thread is blocked on a page
 _THREADS = 64
+_PAGE_THREADS = 256  # each read that waits for a lease may block one of them
 # The kernel may not know an inode yet although the reply with the inode was sent: the program that asked must
 # run first. So an invalidation is repeated after these pauses, 0.25 s in all.
 _UNKNOWN_PAUSES_S = tuple(0.002 * 2**count for count in range(7))
@@ -51,13 +52,14 @@ class MountKernelCache:
         self._tables = tables
         self._notifier: KernelNotifier | None = None
         self._threads = trio.CapacityLimiter(_THREADS)
+        self._page_threads = trio.CapacityLimiter(_PAGE_THREADS)
         tables.drop_attributes = self.drop_attributes
         self._used = UsedInodes(tables.lookups, point, self._threads)
 
     def attach(self, notifier: KernelNotifier | None) -> None:
         """The kernel is connected. None: the mount has ended, and the kernel has dropped its cache."""
         before, self._notifier = self._notifier, notifier
-        if before is not None and self._threads.borrowed_tokens == 0:
+        if before is not None and not (self._threads.borrowed_tokens or self._page_threads.borrowed_tokens):
             before.close()
 
     def is_heard(self) -> bool:
@@ -89,11 +91,20 @@ class MountKernelCache:
             if inode not in tables.lookups:  # the kernel has forgotten the inode
                 return
 
-    async def write_pages(self, inode: int) -> None:
-        """Make the kernel write back pages that programs changed through mmap; wait until that is done."""
+    async def write_pages(self, inode: int, ranges: Sequence[tuple[int, int]] = WHOLE_FILE) -> None:
+        """Write back pages that programs changed through mmap, and drop all pages in these ranges."""
         notifier = self._notifier
-        if notifier is not None and inode in self._tables.lookups:
-            await self._wait(partial(notifier.invalidate_inode, inode, data=True), _WRITE_PAGES_WAIT_S)
+        if notifier is None or inode not in self._tables.lookups:
+            return
+
+        def run() -> None:
+            for start, end in ranges:
+                notifier.invalidate_range(inode, start, end - start)
+
+        try:
+            await trio.to_thread.run_sync(run, abandon_on_cancel=True, limiter=self._page_threads)
+        except OSError:
+            _log.exception("the kernel refused an invalidation")
 
     async def invalidate_written(self, inode: int) -> None:
         """As `invalidate_inode`, from within a WRITE of the inode: returns once it is done or surely begun.
@@ -195,16 +206,3 @@ class MountKernelCache:
     async def find_used(self, inodes: Sequence[int]) -> Sequence[int]:
         """Return the nameless inodes that programs may still use. Makes the kernel forget the others."""
         return () if self._notifier is None else await self._used.find(self._notifier, inodes)
-
-    async def _wait(self, notify: Callable[[], bool], wait_s: float) -> bool | None:
-        """Run `notify` in a thread and return its result; None if it needs longer and continues alone."""
-        result: bool | None = None
-        with trio.move_on_after(wait_s):
-            try:
-                result = await trio.to_thread.run_sync(notify, abandon_on_cancel=True, limiter=self._threads)
-            except OSError:
-                _log.exception("the kernel refused an invalidation")
-                result = True
-        if result is None:
-            _log.debug("an invalidation waits for a lock of the kernel; it continues in the background")
-        return result

@@ -16,6 +16,7 @@ from fuse_client import threads
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import Opcode, RawRequest, answers, watches
 from wormfs.client.leases.file_locks import FileLocks
+from wormfs.client.leases.page_leases import PageLeases
 from wormfs.core.locks import Lock, LockOwner
 
 _LOCK_IN = struct.Struct("=QQQQIIII")  # struct fuse_lk_in: fh, owner, start, end, type, pid, flags, padding
@@ -29,7 +30,8 @@ _LOOKS, _LOOK_PAUSE_S = 20, 0.0005  # while /proc shows the thread as running
 class LockHandlers:
     """See the module."""
 
-    def __init__(self, locks: FileLocks, tables: KernelTables) -> None:
+    def __init__(self, locks: FileLocks, pages: PageLeases, tables: KernelTables) -> None:
+        self._pages = pages
         self._locks = locks
         self._files = tables.files
 
@@ -42,7 +44,11 @@ class LockHandlers:
             return await self._done()
         waits = request.opcode == Opcode.SETLKW
         is_posix = None if lock.owner.flock else partial(_waits_for_posix_lock, request.pid)
-        await self._locks.lock(self._files.get(fh).handle, lock, wait=waits, is_posix=is_posix)
+        handle = self._files.get(fh).handle
+        await self._locks.lock(handle, lock, wait=waits, is_posix=is_posix)
+        if lock.exclusive:
+            with trio.CancelScope(shield=True):  # the program has the lock, and must learn that
+                await self._pages.locked(handle)
         return await self._done()  # an exclusive lock may have become a shared one
 
     async def _done(self) -> bytes:

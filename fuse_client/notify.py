@@ -46,6 +46,10 @@ class KernelNotifier:
         """
         return self._send(_INVAL_INODE, _INODE.pack(inode, 0 if data else -1, 0))
 
+    def invalidate_range(self, inode: int, offset_bytes: int, length_bytes: int) -> bool:
+        """As `invalidate_inode` with `data`, for the pages of a range."""
+        return self._send(_INVAL_INODE, _INODE.pack(inode, offset_bytes, length_bytes))
+
     def store(self, inode: int, content: bytes) -> bool:
         """Store a file's content in the kernel's page cache; False if the kernel does not know the inode.
 

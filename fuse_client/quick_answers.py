@@ -46,6 +46,7 @@ class QuickAnswers:
         self._pack = Packer(filesystem.access_times)
         self._lacks = filesystem.known_missing
         self._keeps_cache = operations.keeps_cache
+        self._may_fill = filesystem.pages.may_fill
         self._reads = operations.reads
         self._forget = operations.forget_now
         self._lookups = tables.lookups
@@ -89,6 +90,8 @@ class QuickAnswers:
         """Read bytes that are in memory, or a few that a fast node has."""
         number, offset_bytes, length_bytes = _READ_IN.unpack_from(body)
         opened = self._files.get(number)
+        if not self._may_fill(opened.handle):
+            return None
         content: bytes | memoryview | None = None
         if opened.handle.state.stripes:
             content = self._filesystem.read_now(opened.handle, offset_bytes, length_bytes, others_wait)

@@ -125,6 +125,11 @@ def flags_of_write() -> int | None:
     return None if native.requests is None else native.requests.flags_of_write()
 
 
+def flags_of_read() -> int | None:
+    """The open flags that count for the current read. As `flags_of_write`: both requests have one layout."""
+    return flags_of_write()
+
+
 def find_missing() -> str:
     """Say what this mount cannot do, and why; "" if nothing is missing. Call this after the first reply."""
     if native.requests is None:

@@ -136,7 +136,7 @@ def _raw_handlers(
     """Handlers for requests that pyfuse3 does not support, or answers too slowly (raw_requests.py)."""
     handlers: list[object] = [
         HoleHandlers(filesystem, tables, kernel),
-        LockHandlers(filesystem.locks, tables),
+        LockHandlers(filesystem.locks, filesystem.pages, tables),
         InodeHandlers(filesystem, tables),
     ]
     if options.request_reader and native.requests is not None:

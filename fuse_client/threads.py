@@ -3,12 +3,17 @@
 import os
 from pathlib import Path
 
+import trio
+
 # System calls that resolve a path without a directory's lock: the stat, access and readlink families, chdir
 # and execve. Then openat, which takes the lock only with O_CREAT.
 _READING_CALLS, _OPENAT = {
     "x86_64": (frozenset((4, 5, 6, 21, 59, 80, 89, 262, 267, 269, 332, 439)), 257),
     "aarch64": (frozenset((48, 49, 78, 79, 80, 221, 291, 439)), 56),
 }.get(os.uname().machine, (frozenset(), None))
+# read, pread64, readv, preadv
+_READS = {"x86_64": (0, 17, 19, 295), "aarch64": (63, 67, 65, 69)}.get(os.uname().machine, ())
+_MAPS_S = 1.0  # a page fault that waits for the mount can block the list of mappings
 
 
 def is_blocked(thread: int) -> bool:
@@ -40,3 +45,24 @@ def locks_no_directory(thread: int) -> bool:
     if not call:
         return False
     return call[0] in _READING_CALLS or (call[0] == _OPENAT and not call[3] & os.O_CREAT)
+
+
+async def may_map(thread: int, inode: int) -> bool:
+    """Whether a thread's READ may come from a shared mapping of the inode. True if /proc does not tell."""
+    call = system_call(thread)
+    if call == []:  # as in a page fault
+        return True
+    if call and call[0] in _READS:
+        return False
+    with trio.move_on_after(_MAPS_S):
+        return await trio.to_thread.run_sync(_has_shared_mapping, thread, inode, abandon_on_cancel=True)
+    return True
+
+
+def _has_shared_mapping(thread: int, inode: int) -> bool:
+    try:
+        lines = Path(f"/proc/{thread}/maps").read_bytes().splitlines()
+    except OSError:
+        return True
+    fields = (line.split(maxsplit=5) for line in lines)
+    return any(each[1].endswith(b"s") and int(each[4]) == inode for each in fields)

@@ -29,6 +29,7 @@ from wormfs.client.leases.credits import Credits
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.leases.open_inodes import OpenInodes
+from wormfs.client.leases.page_leases import PageLeases
 from wormfs.client.leases.recalls import Recalls
 from wormfs.client.leases.session_events import SessionEvents
 from wormfs.client.leases.write_back import WriteBack
@@ -99,13 +100,14 @@ class FileSystem:
         self.writer = writer = FileWriter(self.merger, commits, reader, session, pool, nursery, options)
 
         # Open files, and the leases that they are held under.
-        self.inodes = inodes = OpenInodes(session, maps, reader, writer, self.stripe_writer, kernel)
+        self.inodes = inodes = OpenInodes(session, maps, reader, writer, self.stripe_writer)
         self.forget = inodes.forget
         self.leases = leases = WriteLeases(session, inodes, maps, writer, commits, kernel, nursery, options)
         self.write_back = WriteBack(writer, nursery, options, leases.ready_to_save, session.sync)
-        self.locks = locks = FileLocks(session, nursery, inodes.write_pages, deadline_s=options.deadline_s)
+        self.locks = locks = FileLocks(session, nursery, deadline_s=options.deadline_s)
         self._losses = losses = LostChanges()
-        recalls = Recalls(inodes, leases, caches, reader, locks, kernel)
+        self.pages = pages = PageLeases(leases, locks, kernel, nursery, deadline_s=options.deadline_s)
+        recalls = Recalls(inodes, pages, caches, reader, locks, kernel)
         self.credits = credits = Credits(session, inodes, nursery)
         self._grants = grants = Grants(session, caches.holdings, nursery)
         self.own = OwnAnswers(session, grants, caches, inodes.states, writer, keys, losses, credits)

@@ -67,7 +67,7 @@ class SimKernel:
     async def invalidate_written(self, inode: int) -> None:
         """As KernelCache."""
 
-    async def write_pages(self, inode: int) -> None:
+    async def write_pages(self, inode: int, ranges: Sequence[tuple[int, int]] = ()) -> None:
         """As KernelCache."""
 
     async def invalidate_entry(self, parent: int, name: bytes) -> None:

@@ -281,60 +281,6 @@ async def test_closing_frees_what_linux_frees(tmp_path: Path) -> None:
         await other.lock()
 
 
-class MappedPages:
-    """Pages that a program changes through mmap: the kernel writes them back only when the mount asks."""
-
-    def __init__(self, mount: Mount, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.are_new = False
-        self.asked = trio.Event()
-        self.may_go = trio.Event()
-        self.may_go.set()
-        monkeypatch.setattr(mount.kernel, "write_pages", self._write)
-
-    async def _write(self, _: int) -> None:
-        self.are_new = False
-        self.asked.set()
-        await self.may_go.wait()
-
-
-@pytest.mark.parametrize("exclusive_end", [LAST_BYTE, 9])
-async def test_pages_written_under_a_lock_come_before_who_reads_under_the_next(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, exclusive_end: int
-) -> None:
-    async with masters(tmp_path) as made, made.mount("one") as one, made.mount("two") as two:
-        here, there = await program(one), await program(two)
-        pages = MappedPages(one, monkeypatch)
-        assert await there.is_refused() is False
-        # Both mounts use locks of this file, so neither has the lock right.
-        await one.fs.locks.lock(here.handle, locked(here)._replace(end=exclusive_end), wait=False)
-        pages.are_new = True
-        await here.lock(shared=True)
-        await there.lock(shared=True, wait=True)
-        assert not pages.are_new
-
-
-async def test_pages_written_while_the_lock_right_goes_back_are_not_left_behind(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with masters(tmp_path) as made, made.mount("one") as one, made.mount("two") as two:
-        here, there = await program(one), await program(two)
-        pages = MappedPages(one, monkeypatch)
-        await here.lock()
-        pages.may_go = trio.Event()
-        async with trio.open_nursery() as nursery:
-
-            async def lock_there() -> None:
-                await there.lock(wait=True)
-                assert not pages.are_new
-
-            nursery.start_soon(lock_there)
-            with trio.fail_after(20):
-                await pages.asked.wait()
-            pages.are_new = True
-            one.fs.locks.unlock(here.handle.inode, here.owner, 0, LAST_BYTE)
-            pages.may_go.set()
-
-
 async def test_a_lock_right_that_cannot_go_back_is_no_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -22,7 +22,7 @@ async def test_an_unlock_is_done_whatever_interrupts_it(tmp_path: Path) -> None:
     async with masters(tmp_path) as made, made.mount("one") as one, made.mount("two") as two:
         here, there = await program(one), await program(two)
         tables = KernelTables()
-        handlers = LockHandlers(one.fs.locks, tables)
+        handlers = LockHandlers(one.fs.locks, one.fs.pages, tables)
         number = tables.files.add(OpenFile(here.handle, take_set_id=False))
 
         def asked(kind: int) -> RawRequest:

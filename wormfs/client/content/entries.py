@@ -9,8 +9,11 @@ from typing import Protocol, cast
 from wormfs.client.content.file_reader import ReadPattern
 from wormfs.client.content.inode_state import InodeState
 from wormfs.core.errors import CallerGoneError
+from wormfs.core.limits import FILE_SIZE_MAX_BYTES
 from wormfs.core.records import Inode
 from wormfs.rpc.v1 import types_pb2
+
+WHOLE_FILE = ((0, FILE_SIZE_MAX_BYTES),)
 
 
 @dataclass(slots=True)  # not frozen: that triples the time to make one
@@ -113,8 +116,11 @@ class KernelCache(Protocol):
     async def invalidate_written(self, inode: int) -> None:
         """Drop attributes and pages of an inode during a write to it. Returns once this has begun."""
 
-    async def write_pages(self, inode: int) -> None:
-        """Make the kernel write back pages that programs changed through mmap, and drop the pages."""
+    async def write_pages(self, inode: int, ranges: Sequence[tuple[int, int]] = WHOLE_FILE) -> None:
+        """Write back pages that programs changed through mmap, and drop all pages. `ranges`: start and end.
+
+        Returns when that is done. The caller sets a time limit.
+        """
 
     async def invalidate_entry(self, parent: int, name: bytes) -> None:
         """Drop a directory entry."""
@@ -156,7 +162,7 @@ class NoKernelCache:
     async def invalidate_written(self, inode: int) -> None:
         """Nothing to drop."""
 
-    async def write_pages(self, inode: int) -> None:
+    async def write_pages(self, inode: int, ranges: Sequence[tuple[int, int]] = WHOLE_FILE) -> None:
         """Nothing to write."""
 
     async def invalidate_entry(self, parent: int, name: bytes) -> None:

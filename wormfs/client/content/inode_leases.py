@@ -41,6 +41,7 @@ class InodeLeases:
         "base_change",
         "marks",
         "open_count",
+        "own_change",
         "read",
         "read_until_s",
         "recalls",
@@ -57,6 +58,7 @@ class InodeLeases:
         self.marks = 0  # counts how often the attributes became stale
         self.write = WriteLease.NONE
         self.base_change = 0  # in DOUBTFUL only, else 0
+        self.own_change = 0  # the file's `change` after this mount's last commit
         self.recalls = 0  # of the write lease, without an answer yet
 
     # --- opens --------------------------------------------------------------------------------
@@ -156,6 +158,7 @@ class InodeLeases:
 
     def own_commit(self, change: int) -> None:
         """The file came to `change` by a commit of this mount, not of another."""
+        self.own_change = max(self.own_change, change)
         if self.write is WriteLease.DOUBTFUL:
             self.base_change = max(self.base_change, change)
 

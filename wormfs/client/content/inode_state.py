@@ -19,6 +19,7 @@ import trio
 
 from wormfs.client.content.inode_gate import InodeGate
 from wormfs.client.content.inode_leases import InodeLeases
+from wormfs.client.content.kernel_pages import KernelPages
 from wormfs.client.content.patch_map import NO_PATCHES, Patches, PatchPage
 from wormfs.client.content.pieces import DirtyStripe, Piece, lay_spans, overlay, total_bytes
 from wormfs.core.errors import WormError
@@ -106,6 +107,7 @@ class InodeState:
         "failure",
         "gate",
         "inode",
+        "kernel_pages",
         "leases",
         "lost",
         "map_version",
@@ -127,6 +129,7 @@ class InodeState:
         self.inode = attributes.inode
         self.leases = InodeLeases()
         self.gate = InodeGate()
+        self.kernel_pages: KernelPages | None = None  # if programs may have mapped the file
         self.attributes = attributes  # as the master sent them last
         self.size_bytes = attributes.size_bytes  # including unsaved bytes
         self.credit_bytes = 0  # it may grow to this size: leases/credits.py
@@ -187,7 +190,19 @@ class InodeState:
 
     def write_lease_ended(self) -> None:
         """The write lease was returned or lost: unsaved bytes are committed only if the file is as it was."""
+        if self.kernel_pages is not None and self.leases.can_write:
+            self.kernel_pages.lease_ended(self.attributes.change)
         self.leases.write_ended(self.attributes.change, unsaved=self.has_dirty)
+
+    def pages_recalled(self) -> None:
+        """The read lease no longer covers the kernel's pages."""
+        if self.kernel_pages is not None:
+            self.kernel_pages.read_lease_ended(self.attributes.change)
+
+    def write_lease_offered(self, change: int) -> None:
+        """A reply has the write lease, for the file at `change`. Call this before `leases` takes it."""
+        if self.kernel_pages is not None and not self.leases.can_write:
+            self.kernel_pages.lease_granted(change, self.leases.own_change)
 
     def take_loss(self) -> WormError | None:
         """Return why bytes or changes are lost, if nobody reported it yet. The caller reports it."""

@@ -71,27 +71,16 @@ class _Wanted:
 class FileLocks:
     """See the module. Methods without `async` never wait."""
 
-    def __init__(
-        self,
-        session: LockSession,
-        nursery: trio.Nursery,
-        write_pages: Callable[[int], Awaitable[None]],
-        *,
-        deadline_s: float,
-    ) -> None:
-        """`write_pages` makes the kernel write back pages of an inode that programs changed through mmap.
-
-        `deadline_s`: a lock request fails after this time without a master.
-        """
+    def __init__(self, session: LockSession, nursery: trio.Nursery, *, deadline_s: float) -> None:
+        """`deadline_s`: a lock request fails after this time without a master."""
         self._session = session
         self._nursery = nursery
-        self._write_pages = write_pages
         self._deadline_s = deadline_s
         self._held: dict[int, InodeLocks] = {}
         self._rights: dict[int, None] = {}  # inodes, oldest first
         self._used: dict[int, dict[LockOwner, set[LockableFile]]] = {}  # files used to take locks
         self._lost: dict[int, InodeLocks] = {}
-        self._reports = LockReports(session, nursery, write_pages, self._held)
+        self._reports = LockReports(session, nursery, self._held)
         self._asking: Counter[int] = Counter()  # lock requests without a reply, by inode
         self._answered = trio.Event()  # set when one of them was answered
         self._tickets = 0
@@ -119,9 +108,6 @@ class FileLocks:
             # As flock(2) does: else two programs that make a shared lock exclusive would wait for each other.
             self.unlock(inode, lock.owner, 0, LAST_BYTE)
         while not await self._decide(inode, lock, wait=wait):
-            held = self._held.get(inode, InodeLocks())
-            if not lock.exclusive and held.excludes(lock.owner, lock.start, lock.end):
-                await self._write_pages(inode)  # others may read these bytes once the lock is shared
             finds_circles = wait and is_posix is not None and await is_posix()
             self._tickets += 1
             wanted = _Wanted(inode, lock, self._tickets, finds_circles)
@@ -144,7 +130,7 @@ class FileLocks:
             if held.covers(lock):
                 if not lock.exclusive and held.excludes(lock.owner, lock.start, lock.end):
                     held.put(lock)
-                    self._changed(inode, lock, wrote=True)
+                    self._changed(inode, lock)
                 return True
             if inode not in self._rights:
                 if not self._session.master_is_older:
@@ -172,15 +158,18 @@ class FileLocks:
         held = self._held.get(inode)
         if held is None:
             return
-        wrote = held.excludes(owner, start, end)
         if held.release(owner, start, end):
-            self._changed(inode, Lock(owner, start, end, exclusive=False), unlock=True, wrote=wrote)
+            self._changed(inode, Lock(owner, start, end, exclusive=False), unlock=True)
             if not held:
                 del self._held[inode]
 
     def has_any(self, inode: int) -> bool:
         """Whether programs here have, had or have lost locks of an inode that a close must free."""
         return inode in self._used or inode in self._held or inode in self._lost
+
+    def has_exclusive(self, inode: int) -> bool:
+        """Whether a program here holds an exclusive lock of any bytes of an inode."""
+        return any(lock.exclusive for lock in self._held.get(inode, ()))
 
     def closed_by(self, inode: int, owner: LockOwner) -> None:
         """A process closed any descriptor of the file: all its POSIX locks of the file are gone."""
@@ -209,7 +198,7 @@ class FileLocks:
         def make() -> metadata_pb2.FindLockRequest:
             return metadata_pb2.FindLockRequest(inode=inode, lock=from_lock(lock))
 
-        reply = await self._ask_master(methods.METADATA_FIND_LOCK, make, inode)
+        reply = await self._ask_master(methods.METADATA_FIND_LOCK, make)
         return to_lock(reply.lock, 0) if reply is not None and reply.HasField("lock") else None
 
     def has_lost(self, file: LockableFile) -> bool:
@@ -265,7 +254,7 @@ class FileLocks:
 
         while not is_over():
             try:
-                reply = await self._ask_master(methods.METADATA_ACQUIRE_LOCK, make, inode)
+                reply = await self._ask_master(methods.METADATA_ACQUIRE_LOCK, make)
             except WormError as error:
                 wanted.error = error
                 wanted.over.set()
@@ -303,14 +292,12 @@ class FileLocks:
             wanted.given_up = True
         return wanted.granted
 
-    async def _ask_master(
-        self, method: methods.Method[Any, Rep], make: Callable[[], Any], inode: int
-    ) -> Rep | None:
+    async def _ask_master(self, method: methods.Method[Any, Rep], make: Callable[[], Any]) -> Rep | None:
         """Ask until there is a reply, or `make` returns None. UnavailableError: no master for too long."""
         give_up_s = trio.current_time() + self._deadline_s
         while True:
             try:
-                await self._reports.send(inode)
+                await self._reports.send()
                 return await self._session.ask_now(method, make)
             except UnavailableError:
                 if trio.current_time() >= give_up_s:
@@ -334,22 +321,22 @@ class FileLocks:
         """Return a lock right to the master, and report it. If that fails, the next resume reports it."""
         await self._give_right_back(inode)
         try:
-            await self._reports.send(inode)
+            await self._reports.send()
         except WormError as error:
             log.debug("inode %d: the lock right goes back when the session resumes: %s", inode, error.message)
 
     async def _give_right_back(self, inode: int) -> None:
-        """Give up a lock right. Write back pages first: freed locks may have covered writes through mmap."""
+        """Give up a lock right, once all requests that may have granted locks have their replies."""
         while inode in self._rights and inode in self._asking:
             await self._answered.wait()
         if inode in self._rights:
             del self._rights[inode]
             self._reports.right_returned(inode)
 
-    def _changed(self, inode: int, lock: Lock, *, unlock: bool = False, wrote: bool = False) -> None:
+    def _changed(self, inode: int, lock: Lock, *, unlock: bool = False) -> None:
         """Report a change to the master, unless the mount has the lock right."""
         if inode not in self._rights:
-            self._reports.changed(inode, lock, unlock=unlock, wrote=wrote)
+            self._reports.changed(inode, lock, unlock=unlock)
 
     @property
     def is_reported(self) -> bool:

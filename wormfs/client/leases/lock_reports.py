@@ -1,12 +1,11 @@
-"""Reports changed locks to the master, in order, after the pages written under them are saved.
+"""Reports changed locks to the master, in order.
 
 If a reply is lost, the mount closes the connection. The session then resumes and sends a list of all its
 locks, which replaces the reports.
 """
 
 import logging
-from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Mapping
 from typing import Protocol, TypeVar
 
 import trio
@@ -56,56 +55,41 @@ class LockSession(Protocol):
 class LockReports:
     """See the module. Methods without `async` never wait."""
 
-    def __init__(
-        self,
-        session: LockSession,
-        nursery: trio.Nursery,
-        write_pages: Callable[[int], Awaitable[None]],
-        held: Mapping[int, InodeLocks],
-    ) -> None:
+    def __init__(self, session: LockSession, nursery: trio.Nursery, held: Mapping[int, InodeLocks]) -> None:
         """`held`: the locks of this mount's programs, by inode."""
         self._session = session
         self._nursery = nursery
-        self._write_pages = write_pages
         self._held = held
         self._returned: dict[int, None] = {}  # lock rights given up, not reported yet
         self._changes: dict[int, list[metadata_pb2.LockChange]] = {}  # not reported yet
-        self._writing: Counter[int] = Counter()  # inodes whose reports wait for pages to be written back
-        self._written = trio.Event()  # set when one of these waits ends
         self._sending = trio.Lock()
         self._unsent: dict[trio.Event, None] = {}  # one for each change; set when the master knows it
 
-    def changed(self, inode: int, lock: Lock, *, unlock: bool, wrote: bool) -> None:
-        """Report a change of locks. `wrote`: programs may have written under the lock, also through mmap."""
+    def changed(self, inode: int, lock: Lock, *, unlock: bool) -> None:
+        """Report a change of locks."""
         if inode not in self._returned:  # else the returned right's list has the change
             change = metadata_pb2.LockChange(inode=inode, lock=from_lock(lock), unlock=unlock)
             self._changes.setdefault(inode, []).append(change)
-        if wrote:
-            self._writing[inode] += 1
         sent = trio.Event()
         self._unsent[sent] = None
-        self._nursery.start_soon(self._report_change, inode, wrote, sent)
+        self._nursery.start_soon(self._report_change, inode, sent)
 
     def right_returned(self, inode: int) -> None:
         """The mount gives up a lock right. The report has all locks that it granted."""
         self._returned[inode] = None
-        self._writing[inode] += 1
-        self._nursery.start_soon(self._write_first, inode)
 
     def right_granted(self, inode: int) -> None:
         """The mount has the lock right: the master does not track the inode's locks any more."""
         self._changes.pop(inode, None)
 
     def clear(self) -> None:
-        """Drop all reports: the session resumes, and lists all locks."""
+        """Drop all reports: they are sent, or the session resumes and lists all locks."""
         self._changes.clear()
         self._returned.clear()
 
-    async def _report_change(self, inode: int, wrote: bool, sent: trio.Event) -> None:
+    async def _report_change(self, inode: int, sent: trio.Event) -> None:
         try:
-            if wrote:
-                await self._write_first(inode)
-            await self.send(inode)
+            await self.send()
         except UnavailableError as error:
             log.debug("inode %d: the unlock is reported when the session resumes: %s", inode, error.message)
         except WormError as error:
@@ -114,39 +98,21 @@ class LockReports:
             self._unsent.pop(sent, None)
             sent.set()
 
-    async def _write_first(self, inode: int) -> None:
-        """Write back mapped pages: the next owner of the lock must find what was written under it."""
-        try:
-            await self._write_pages(inode)
-        finally:
-            self._writing[inode] -= 1
-            if not self._writing[inode]:
-                del self._writing[inode]
-            self._written.set()
-            self._written = trio.Event()
-
-    async def send(self, inode: int) -> None:
-        """Report changed locks: those of this inode, and all others that do not wait for pages.
-
-        UnavailableError: the session reports them when it resumes.
-        """
-        while inode in self._writing:
-            await self._written.wait()
+    async def send(self) -> None:
+        """Report all changed locks. UnavailableError: the session reports them when it resumes."""
         if self._changes or self._returned or self._sending.locked():
             async with self._sending:
                 await self._session.ask_now(methods.METADATA_CHANGE_LOCKS, self._make_report)
 
     def _make_report(self) -> metadata_pb2.ChangeLocksRequest | None:
-        returned = [inode for inode in self._returned if inode not in self._writing]
-        changed = [inode for inode in self._changes if inode not in self._writing]
-        if not returned and not changed:
+        if not self._returned and not self._changes:
             return None
-        for inode in returned:
-            del self._returned[inode]
-        return metadata_pb2.ChangeLocksRequest(
-            returned=[from_held(inode, self._held.get(inode, ())) for inode in returned],
-            changes=[change for inode in changed for change in self._changes.pop(inode)],
+        report = metadata_pb2.ChangeLocksRequest(
+            returned=[from_held(inode, self._held.get(inode, ())) for inode in self._returned],
+            changes=[change for changes in self._changes.values() for change in changes],
         )
+        self.clear()
+        return report
 
     @property
     def is_sent(self) -> bool:

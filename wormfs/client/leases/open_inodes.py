@@ -3,7 +3,7 @@
 from collections import OrderedDict
 from collections.abc import Sequence
 
-from wormfs.client.content.entries import Entry, Handle, KernelCache
+from wormfs.client.content.entries import Entry, Handle
 from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.file_writer import FileWriter
@@ -29,14 +29,12 @@ class OpenInodes:
         reader: FileReader,
         writer: FileWriter,
         stripe_writer: StripeWriter,
-        kernel: KernelCache,
     ) -> None:
         self._session = session
         self._maps = maps
         self._reader = reader
         self._writer = writer
         self._stripe_writer = stripe_writer
-        self._kernel = kernel
         self.states: dict[int, InodeState] = {}
         self.returns = LeaseReturns()
         self.reports = OpenReports(session)
@@ -71,6 +69,7 @@ class OpenInodes:
             or self.returns.is_doubtful(inode, returned)
         )
         if reply.message.write_lease and not recalled:
+            state.write_lease_offered(attributes.change)
             state.leases.write_granted_at_open()
         return Handle(state, flags, keep_cache=keep_cache)
 
@@ -112,11 +111,6 @@ class OpenInodes:
     def give_back_placements(self, inode: int) -> None:
         """Drop unused placements: the file's policy may have changed since."""
         self._stripe_writer.done_with(inode)
-
-    async def write_pages(self, inode: int) -> None:
-        """Make the kernel write back what programs changed through mmap."""
-        if inode in self.states:
-            await self._kernel.write_pages(inode)
 
     def forget(self, inodes: Sequence[int]) -> None:
         """The kernel dropped these inodes. Their read leases lapse by themselves."""

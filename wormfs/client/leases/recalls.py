@@ -5,7 +5,7 @@ from wormfs.client.content.entries import KernelCache
 from wormfs.client.content.file_reader import FileReader
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.open_inodes import OpenInodes
-from wormfs.client.leases.write_leases import WriteLeases
+from wormfs.client.leases.page_leases import PageLeases
 from wormfs.rpc.v1 import metadata_pb2
 
 
@@ -15,14 +15,14 @@ class Recalls:
     def __init__(
         self,
         inodes: OpenInodes,
-        leases: WriteLeases,
+        pages: PageLeases,
         caches: Caches,
         reader: FileReader,
         locks: FileLocks,
         kernel: KernelCache,
     ) -> None:
         self._inodes = inodes
-        self._leases = leases
+        self._pages = pages
         self._caches = caches
         self._reader = reader
         self._locks = locks
@@ -40,6 +40,7 @@ class Recalls:
             state.leases.recalled(write=recall.write_lease, data=recall.data)
             if recall.data:
                 state.gate.map_recalled()
+                state.pages_recalled()
         elif recall.write_lease:
             self._inodes.returns.recalled(recall.inode)
 
@@ -49,8 +50,7 @@ class Recalls:
             await self._locks.return_right(recall.inode)
             return
         state = self._inodes.states.get(recall.inode)
-        if state is not None and recall.write_lease:
-            await self._leases.give_back(state)
+        has_no_pages = state is not None and recall.write_lease and await self._pages.give_back(state)
         if state is not None and recall.data:
             if not state.has_dirty:
                 self._reader.drop(state.inode)
@@ -60,7 +60,7 @@ class Recalls:
             if not recall.names_are_new or self._kernel.may_cache_old_entry(recall.inode, name):
                 await self._kernel.invalidate_entry(recall.inode, name)
         if recall.data or recall.attributes:
-            await self._kernel.invalidate_inode(recall.inode, recall.data)
+            await self._kernel.invalidate_inode(recall.inode, recall.data and not has_no_pages)
 
     def ended(self, recall: metadata_pb2.Recall) -> None:
         """The master knows that the recall is done, or the session is lost."""

@@ -106,6 +106,7 @@ class SessionEvents:
         for inode in inodes:
             state = self._inodes.states.get(inode)
             if state is not None and state.has_dirty:
+                state.write_lease_ended()
                 state.leases.void()
                 state.lost = LockLostError(f"inode {inode}: bytes were written under a lock that was lost")
 
@@ -143,6 +144,8 @@ class SessionEvents:
             state.drop_map()
             if state.leases.in_doubt:
                 state.leases.void()  # the file may have changed
+            if state.kernel_pages is not None and state.kernel_pages.leftovers:
+                state.kernel_pages.stale = True
 
     def on_resumed(self, write_leases: frozenset[int]) -> None:
         """As SessionOwner."""
@@ -152,6 +155,9 @@ class SessionEvents:
         """Trust nothing cached any more, pages of open files included. Only these write leases are left."""
         self._caches.clear()
         for state in self._inodes.states.values():
+            state.pages_recalled()
+            if state.inode not in kept_write_leases:
+                state.write_lease_ended()
             state.leases.session_changed(
                 state.attributes.change,
                 keeps_write=state.inode in kept_write_leases,

@@ -89,6 +89,7 @@ class WriteLeases:
             if reply.message.write_lease and self._session.lease_left_s() > 0:
                 # Valid even if a new recall is under way: that recall waits for the lock, which this task
                 # holds.
+                state.write_lease_offered(change)
                 leases.write_granted()
             elif reply.message.write_lease:
                 await self._session.have_leases()

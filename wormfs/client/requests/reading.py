@@ -66,7 +66,8 @@ class Reading:
             return known
         check_open_for_reading(handle)
         state = handle.state
-        await state.gate.wait_map_recalls(RECALLED_WAIT_S)
+        if state.kernel_pages is None or not state.leases.can_write:  # else a recall waits for this read
+            await state.gate.wait_map_recalls(RECALLED_WAIT_S)
         await self._maps.ensure(state, offset_bytes // state.stripe_size_bytes)
         length_bytes = min(length_bytes, max(0, state.size_bytes - offset_bytes))
         if length_bytes == 0:

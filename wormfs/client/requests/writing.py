@@ -13,7 +13,7 @@ from wormfs.client.leases.write_back import WriteBack
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
-from wormfs.core.errors import BadHandleError, TooLargeError
+from wormfs.core.errors import BadHandleError, DataLossError, TooLargeError
 from wormfs.core.inode_flags import check_writable
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES
 
@@ -37,6 +37,22 @@ def _check_writable(handle: Handle, offset_bytes: int) -> None:
         # As on ext4: a handle without O_APPEND, opened before the file became append-only, writes anywhere.
         appends = offset_bytes >= state.size_bytes or not handle.flags & os.O_APPEND
         check_writable(state.inode, state.attributes.flags, appends=appends)
+
+
+def _note_pages(state: InodeState, *, written_back: bool) -> None:
+    """Note that write(2) may have put pages into the kernel's cache. Raises DataLossError for stale pages."""
+    pages = state.kernel_pages
+    if pages is None:
+        return
+    if not written_back:
+        pages.refilled = True
+        return
+    pages.is_mapped = True
+    if pages.stale:
+        raise DataLossError(
+            f"inode {state.inode}: the write lease was lost while mapped pages were dirty, "
+            "and the file has changed since; these pages are dropped"
+        )
 
 
 class Writing:
@@ -91,6 +107,7 @@ class Writing:
                 self._locks.check(handle)
                 if flags:  # 0 for pages that the kernel writes back: they were allowed before
                     _check_writable(handle, offset_bytes)
+                _note_pages(handle.state, written_back=not flags)
                 await self._take(handle.state, offset_bytes, data, synced)
         return len(data)
 
@@ -103,6 +120,8 @@ class Writing:
         if flags & _FLAGS_THAT_WAIT or not handle.open or not handle.writable or state.attributes.flags:
             return False
         if gate.lock.locked() or gate.returning is not None or not state.leases.can_write:
+            return False
+        if state.kernel_pages is not None and (state.kernel_pages.returns or state.kernel_pages.stale):
             return False
         if not self._maps.trusted(state) or not state.has_map(offset_bytes // state.stripe_size_bytes):
             return False
@@ -129,6 +148,7 @@ class Writing:
                 check_open_for_writing(handle)
                 self._locks.check(handle)
                 _check_writable(handle, end_bytes)
+                _note_pages(state, written_back=False)
                 await self._take(state, end_bytes, data, synced)
                 if end_bytes != kernel_offset_bytes:
                     # The kernel's pages have the bytes at the wrong offset: drop these pages before the

@@ -1,0 +1,122 @@
+"""What a mount knows about the kernel's pages of a file that programs may change through mmap.
+
+leases/page_leases.py has the rules.
+"""
+
+import mmap
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from math import inf
+from typing import Protocol
+
+import trio
+
+from wormfs.core.limits import FILE_SIZE_MAX_BYTES
+
+
+class _OpenFile(Protocol):
+    open: bool
+
+
+class KernelPages:
+    """See the module. A file gets one at its first open for reading and writing."""
+
+    __slots__ = (
+        "_changed",
+        "_handles",
+        "_on_leftovers",
+        "_waiting",
+        "base_change",
+        "dropped",
+        "filled_s",
+        "fills",
+        "is_mapped",
+        "leftovers",
+        "refilled",
+        "returns",
+        "shared",
+        "stale",
+        "takeovers",
+    )
+
+    def __init__(self, on_leftovers: Callable[["KernelPages"], None]) -> None:
+        """`on_leftovers` starts a task that drops the pages, and sets `leftovers` to 0."""
+        self._on_leftovers = on_leftovers
+        self._handles: list[_OpenFile] = []
+        self._waiting: list[tuple[int, int]] = []  # start and end of reads that wait for the write lease
+        self._changed: trio.Event | None = None  # made by the task that waits for it
+        self.is_mapped = False  # a page fault or a written-back page has shown a mapping
+        self.takeovers = 0  # how often a read has taken the write lease
+        self.shared = False  # the kernel has pages that were read without the write lease
+        self.fills = 0  # reads under way that had to wait for the lease, or began during its recall
+        self.filled_s = -inf  # when the last of them ended
+        self.returns = 0  # recalls of the write lease that drop the pages now
+        self.dropped = False  # the kernel has dropped the pages for such a recall
+        self.refilled = False  # it may have got new pages since it began to drop them
+        self.leftovers = 0  # leases that ended while the kernel had pages, until these are dropped
+        self.base_change = 0  # the file's `change` when the last of these leases ended
+        self.stale = False  # another mount has changed the file since: these pages must not be written
+
+    def add(self, handle: _OpenFile) -> None:
+        """Programs can map the file through this handle. A mapping keeps its handle open."""
+        self._handles = [*(each for each in self._handles if each.open), handle]
+
+    @property
+    def may_be_mapped(self) -> bool:
+        """Whether a program may have a writable shared mapping of the file."""
+        return any(each.open for each in self._handles)
+
+    def lease_ended(self, change: int) -> None:
+        """The write lease ended when the file was at `change`."""
+        if self.may_be_mapped and (self.refilled or not self.dropped):
+            self._leave(change)
+
+    def read_lease_ended(self, change: int) -> None:
+        """Another mount may change the file, which is at `change`."""
+        if self.shared and self.may_be_mapped:
+            self._leave(change)
+        self.shared = False
+
+    def _leave(self, change: int) -> None:
+        self.leftovers += 1
+        self.base_change = change
+        if self.leftovers == 1:
+            self._on_leftovers(self)
+
+    def lease_granted(self, change: int, own_change: int) -> None:
+        """The write lease was granted at `change`. `own_change`: that of this mount's last commit."""
+        self.shared = False
+        if self.leftovers and change != max(self.base_change, own_change):
+            self.stale = True
+
+    @contextmanager
+    def waiting(self, offset_bytes: int, length_bytes: int) -> Iterator[None]:
+        """A block in which a read waits. The kernel keeps its pages locked, and they have no content."""
+        span = (offset_bytes, offset_bytes + length_bytes)
+        self._waiting.append(span)
+        self.wake()
+        try:
+            yield
+        finally:
+            self._waiting.remove(span)
+
+    def unlocked_ranges(self) -> list[tuple[int, int]]:
+        """Start and end of the parts of the file whose pages no waiting read has locked."""
+        ranges, start = [], 0
+        for low, high in sorted(self._waiting):
+            if start < low - low % mmap.PAGESIZE:
+                ranges.append((start, low - low % mmap.PAGESIZE))
+            start = max(start, high + -high % mmap.PAGESIZE)
+        return [*ranges, (start, FILE_SIZE_MAX_BYTES)] if start < FILE_SIZE_MAX_BYTES else ranges
+
+    def next_change(self) -> trio.Event:
+        """An event that is set when one more read waits, or when reads may go on."""
+        if self._changed is None:
+            self._changed = trio.Event()
+        return self._changed
+
+    def wake(self) -> None:
+        """Set the event of `next_change`."""
+        if self._changed is not None:
+            self._changed.set()
+            self._changed = None
