@@ -1,5 +1,6 @@
 """The changes between two snapshots: as the master lists them, and as people read them."""
 
+import hashlib
 import os
 import stat
 from collections.abc import Iterable, Iterator
@@ -7,10 +8,12 @@ from typing import NamedTuple
 
 from wormfs.cli.gateway import Gateway
 from wormfs.cli.progress import Progress
+from wormfs.cli.tree import Tree
 from wormfs.core.errors import UnavailableError
 from wormfs.core.snapshot_inodes import real_inode
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import snapshots_pb2 as pb
+from wormfs.rpc.v1 import types_pb2
 
 REPLY_TIMEOUT_S = 120.0
 """The master's time for each reply. It may have to wait until a dead mount has lost its leases."""
@@ -58,7 +61,34 @@ def lines_of(changes: Iterable[pb.PathChange]) -> Iterator[Line]:
             moved_along = above in sources and source.path == os.path.join(sources[above].path, name)
             if not moved_along:
                 yield Line("renamed", path, is_directory, source.path)
-            # A rename changes the inode, too: then only a write can be told from it.
-            is_written = source.old.mtime_ns != change.new.mtime_ns
-            if is_written or (moved_along and source.old.change != change.new.change):
+            if _is_modified(source.old, change) or (moved_along and source.old.change != change.new.change):
                 yield Line("modified", path, is_directory)
+
+
+def visible_attributes(has: types_pb2.Attributes) -> tuple[int, ...]:
+    """What a rename and a restore keep. Equal values prove no equal content: programs set times."""
+    return has.mode, has.uid, has.gid, has.size_bytes, has.mtime_ns
+
+
+def has_old_content(tree: Tree, change: pb.PathChange) -> bool:
+    """Whether a path holds now what it did in the old snapshot. Reads both files, unless the master knows."""
+    old, now = change.old.inode, real_inode(change.new.inode)
+    if stat.S_ISLNK(change.new.mode):
+        return tree.read_link(old) == tree.read_link(now)
+    if not stat.S_ISREG(change.new.mode):
+        return change.old.rdev == change.new.rdev
+    size_bytes = change.new.size_bytes
+    return change.same_content or _digest(tree, old, size_bytes) == _digest(tree, now, size_bytes)
+
+
+def _digest(tree: Tree, inode: int, size_bytes: int) -> bytes:
+    digest = hashlib.sha256()
+    for piece in tree.read_file(inode, size_bytes):
+        assert isinstance(piece, bytes)
+        digest.update(piece)
+    return digest.digest()
+
+
+def _is_modified(before: types_pb2.Attributes, renamed: pb.PathChange) -> bool:
+    """A rename changes the inode's `change`, too, so that tells nothing here."""
+    return renamed.rewritten or visible_attributes(before) != visible_attributes(renamed.new)

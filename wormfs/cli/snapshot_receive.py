@@ -21,7 +21,7 @@ from wormfs.cli.output import printable
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import Progress
-from wormfs.cli.snapshot_changes import REPLY_TIMEOUT_S, changes_between
+from wormfs.cli.snapshot_changes import REPLY_TIMEOUT_S, changes_between, has_old_content, visible_attributes
 from wormfs.cli.snapshot_stream import OWN_XATTR, StreamReader, order_of, token_of
 from wormfs.cli.snapshot_writer import TreeWriter
 from wormfs.cli.tree import Tree, clean_path, is_directory
@@ -177,13 +177,10 @@ def _make_empty(tree: Tree, path: bytes) -> None:
 
 
 def _check_unchanged(gateway: Gateway, name: str, path: bytes) -> None:
-    """Compare attributes, not inode numbers: a restore makes new inodes, but keeps modification times."""
+    """Compare attributes and content, not inode numbers: a restore makes new inodes."""
     for change in changes_between(gateway, snapshots_pb2.DiffRequest(old=name, path=path)):
-        old, new = (
-            (each.mode, each.uid, each.gid, each.size_bytes, each.mtime_ns)
-            for each in (change.old, change.new)
-        )
-        if old != new:
+        is_alike = visible_attributes(change.old) == visible_attributes(change.new)
+        if not is_alike or not has_old_content(Tree(gateway), change):
             raise InvalidError(
                 f"{printable(posixpath.join(path, change.path))} was changed since the last receive: "
                 f"`wormfs snapshot restore {name} {printable(path)}` takes that back"

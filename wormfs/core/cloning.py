@@ -9,7 +9,16 @@ from wormfs.core.copying import plan_copy
 from wormfs.core.errors import BusyError, CrossShareError, ExistsError, NotFoundError
 from wormfs.core.inode_flags import check_changeable, check_not_immutable
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
-from wormfs.core.namespace import check_name, decide_unlink, directory, existing_inode, made_inode
+from wormfs.core.namespace import (
+    check_linkable,
+    check_name,
+    check_removable,
+    decide_unlink,
+    directory,
+    existing_inode,
+    made_inode,
+    relinked,
+)
 from wormfs.core.overlays import has_room
 from wormfs.core.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.records import Inode
@@ -38,6 +47,40 @@ def check_restorable(view: StateView, parent: int, old: Inode | None, new: Inode
         )
 
 
+def check_clonable(view: StateView, source: Inode, holder: Inode, name: bytes, old: Inode | None) -> None:
+    """Check ahead that a copy of `source` can take the place of `old`. Raises as decide_clone."""
+    check_not_immutable(holder)
+    _share_of_copy(view, source, holder)
+    if old is None:
+        check_not_reserved(name)
+    else:
+        check_removable(holder, old)
+
+
+def _share_of_copy(view: StateView, source: Inode, holder: Inode) -> int:
+    """A copy's share number selects its key, which must fit the stripes. Raises CrossShareError."""
+    share, key = share_below(view, holder), newest_key(view, source.share)
+    if key and source.is_file and not share and not share_of(view, source):
+        return source.share  # the files of a removed share stay encrypted, and so do their copies
+    if source.allocated_bytes and key != newest_key(view, share):
+        raise CrossShareError("a file cannot share its data across the border of an encrypted share: use cp")
+    return share
+
+
+def _free_name(view: StateView, at: At, holder: Inode, name: bytes, *, replace: bool) -> Decision:
+    """The removal that frees a name, if any. It is logged together with what takes the name."""
+    check_name(name)
+    check_not_immutable(holder)
+    if not holder.nlink:
+        raise NotFoundError(f"directory {holder.inode} was removed")
+    if view.names.get(holder.inode, name) is None:
+        check_not_reserved(name)
+        return Decision((), touched=(Touch(holder.inode, (name,)),))
+    if not replace:
+        raise ExistsError(f"{name!r} in directory {holder.inode} exists")
+    return decide_unlink(view, at, parent=holder.inode, name=name)
+
+
 def decide_clone(
     view: StateView, at: At, *, source: int, parent: int, name: bytes, replace: bool
 ) -> Decision:
@@ -47,26 +90,30 @@ def decide_clone(
     its own key.
     """
     row, holder = existing_inode(view, source), directory(view, parent)
-    check_name(name)
-    check_not_immutable(holder)
-    if not holder.nlink:
-        raise NotFoundError(f"directory {parent} was removed")
-    share = share_below(view, holder)
-    if row.allocated_bytes and newest_key(view, row.share) != newest_key(view, share):
-        raise CrossShareError("a file cannot share its data across the border of an encrypted share: use cp")
-    removal = Decision((), touched=(Touch(parent, (name,)),))
-    if view.names.get(parent, name) is not None:
-        if not replace:
-            raise ExistsError(f"{name!r} in directory {parent} exists")
-        removal = decide_unlink(view, at, parent=parent, name=name)
-    else:
-        check_not_reserved(name)
+    removal = _free_name(view, at, holder, name, replace=replace)
+    share = _share_of_copy(view, row, holder)
     owner = row.mode, row.uid, row.gid
     layout = row.stripe_size_bytes, row.policy, share
     made = ev.InodeMade(view.inodes.next_number, parent, name, *owner, row.rdev, row.target, *layout)
     copy = made_inode(made, at)
     rest = () if row.is_dir else _step(view, at, row, copy, 0)
     return Decision((*removal.events, made, *rest), copy, removal.touched, created=True)
+
+
+def decide_clone_link(
+    view: StateView, at: At, *, inode: int, parent: int, name: bytes, replace: bool
+) -> Decision:
+    """Give a copy one more of its source's names. Unlike link(2), also if it has become immutable by now.
+
+    Raises as decide_link and decide_unlink.
+    """
+    row, holder = existing_inode(view, inode), directory(view, parent)
+    if view.names.get(parent, name) == inode:
+        return Decision((), row)
+    removal = _free_name(view, at, holder, name, replace=replace)
+    check_linkable(view, row, holder)
+    events = (*removal.events, ev.EntryLinked(inode, parent, name))
+    return Decision(events, relinked(row, 1, at), (*removal.touched, Touch(inode)))
 
 
 def decide_clone_more(view: StateView, at: At, *, source: int, inode: int, first_index: int) -> Decision:

@@ -265,18 +265,23 @@ def decide_link(view: StateView, at: At, *, inode: int, parent: int, name: bytes
     check_not_reserved(name)
     if not holder.nlink:
         raise NotFoundError(f"directory {parent} was removed")
-    if row.is_dir:
-        raise NotPermittedError(f"inode {inode} is a directory: it has one name")
-    if not row.nlink and not row.parent:
-        raise NotFoundError(f"inode {inode} has no name left to link from")
-    check_not_immutable(holder)
+    check_linkable(view, row, holder)
     check_changeable(row)
-    if share_of(view, row) != share_below(view, holder):
-        raise CrossShareError(f"inode {inode} and directory {parent} are in different shares")
-    if row.nlink >= LINK_MAX:
-        raise TooManyLinksError(f"inode {inode} has {LINK_MAX} links already")
     event = EntryLinked(inode, parent, name)
     return Decision((event,), relinked(row, 1, at), (Touch(parent, (name,)), Touch(inode)))
+
+
+def check_linkable(view: StateView, row: Inode, holder: Inode) -> None:
+    """Check that an inode can have one more name in a directory, whatever its own flags are."""
+    if row.is_dir:
+        raise NotPermittedError(f"inode {row.inode} is a directory: it has one name")
+    if not row.nlink and not row.parent:
+        raise NotFoundError(f"inode {row.inode} has no name left to link from")
+    check_not_immutable(holder)
+    if share_of(view, row) != share_below(view, holder):
+        raise CrossShareError(f"inode {row.inode} and directory {holder.inode} are in different shares")
+    if row.nlink >= LINK_MAX:
+        raise TooManyLinksError(f"inode {row.inode} has {LINK_MAX} links already")
 
 
 def decide_unlink(view: StateView, at: At, *, parent: int, name: bytes) -> Decision:

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from wormfs.core.access import Permission
-from wormfs.core.cloning import decide_clone, decide_clone_more, next_index
+from wormfs.core.cloning import decide_clone, decide_clone_link, decide_clone_more, next_index
 from wormfs.core.events import RangeCopied
 from wormfs.core.namespace import existing_inode
 from wormfs.core.state import At, Decision
@@ -17,6 +17,10 @@ if TYPE_CHECKING:
 
 def _decide(state: "SqliteState", at: At, request: pb.CloneStepRequest) -> Decision:
     source = request.source
+    if request.inode and request.parent:
+        return decide_clone_link(
+            state, at, inode=request.inode, parent=request.parent, name=request.name, replace=request.replace
+        )
     if request.inode:
         return decide_clone_more(
             state, at, source=source, inode=request.inode, first_index=request.first_index
@@ -44,7 +48,10 @@ CLONE_STEP = Operation(
     decide=_decide,
     make_reply=_reply,
     grows=True,
-    reaches=lambda state, request: (request.inode or state.names.get(request.parent, request.name),),
+    reaches=lambda state, request: (
+        request.inode or None,
+        state.names.get(request.parent, request.name) if request.parent else None,
+    ),
     describes=lambda request, _: (request.inode or request.parent,),
 )
 """Only clones and restores, inside the master, ask for this."""

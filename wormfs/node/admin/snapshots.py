@@ -12,7 +12,7 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace import check_content, directory, existing_inode
 from wormfs.core.records import Inode, Snapshot
 from wormfs.core.shares import share_with
-from wormfs.core.snapshot_inodes import MADE_UP, Shown, parts_of, slot_of
+from wormfs.core.snapshot_inodes import MADE_UP, Shown, parts_of, real_inode, slot_of
 from wormfs.core.snapshot_schedule import stored_schedule, time_name
 from wormfs.core.snapshots import TEMPORARY, snapshot_named
 from wormfs.core.state import Decision
@@ -21,7 +21,7 @@ from wormfs.metadata.state.convert import fill_attributes
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import check_all_files, resolve
 from wormfs.node.admin.operations import Cluster, operation, stream_operation
-from wormfs.node.snapshots.comparing import Pacer, Pair, changed_ranges, pairs
+from wormfs.node.snapshots.comparing import Pacer, Pair, changed_ranges, has_same_content, pairs
 from wormfs.node.snapshots.tree_copy import TreeCopy
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import snapshots_pb2 as pb
@@ -88,6 +88,8 @@ async def diff(
         for pair, change in _changes(machine, old, new, details=request.details):
             compared += not pair.leaves
             if change is not None:
+                if old is not None and not request.details:
+                    await _compare_content(machine, pacer, parts_of(old.inode).slot, pair, change)
                 reply.changes.append(change)
             if await pacer.rest_if_due() or (change is not None and reply.ByteSize() > _REPLY_BYTES):
                 reply.compared = compared
@@ -95,6 +97,25 @@ async def diff(
                 reply = pb.DiffReply()
         reply.compared, reply.end = compared, True
         yield reply
+
+
+async def _compare_content(
+    machine: Machine, pacer: Pacer, old_slot: int, pair: Pair, change: pb.PathChange
+) -> None:
+    """Tell what equal sizes and times leave open: any program can put a file's mtime back."""
+    old, new = pair.old, pair.new
+    if new is None or not new.is_file:
+        return
+
+    def looks_alike(row: Inode) -> bool:
+        return row.is_file and (row.size_bytes, row.mtime_ns) == (new.size_bytes, new.mtime_ns)
+
+    if old is not None and looks_alike(old):
+        change.same_content = await has_same_content(machine, pacer, old, new)
+    if old is None or real_inode(old.inode) != real_inode(new.inode):
+        before = machine.read(lambda state: state.inodes.get(Shown(real_inode(new.inode), old_slot).number))
+        if before is not None and before.change != new.change and looks_alike(before):
+            change.rewritten = not await has_same_content(machine, pacer, before, new)
 
 
 def _changes(

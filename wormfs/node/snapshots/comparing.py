@@ -114,6 +114,27 @@ class Pacer:
         return True
 
 
+async def has_same_content(machine: Machine, pacer: Pacer, old: Inode, new: Inode) -> bool:
+    """Whether two files in snapshots consist of the same stripes and extents. Raises StaleError.
+
+    False proves no difference: equal bytes may have been written again, folded or packed.
+    """
+    if (old.size_bytes, old.stripe_size_bytes) != (new.size_bytes, new.stripe_size_bytes):
+        return False
+
+    def compare(state: SqliteState) -> tuple[list[Span], int]:
+        return changed_ranges(
+            state, existing_inode(state, old.inode), existing_inode(state, new.inode), offset
+        )
+
+    offset = 0
+    while True:
+        ranges, offset = machine.read(compare)
+        if ranges or not offset:
+            return not ranges
+        await pacer.rest_if_due()
+
+
 def changed_ranges(
     state: SqliteState, old: Inode | None, new: Inode, offset_bytes: int
 ) -> tuple[list[Span], int]:

@@ -74,7 +74,7 @@ class Xattr(_message.Message):
     def __init__(self, name: _Optional[bytes] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class PathChange(_message.Message):
-    __slots__ = ("path", "old", "new", "target", "xattrs", "stays", "leaves")
+    __slots__ = ("path", "old", "new", "target", "xattrs", "stays", "leaves", "same_content", "rewritten")
     PATH_FIELD_NUMBER: _ClassVar[int]
     OLD_FIELD_NUMBER: _ClassVar[int]
     NEW_FIELD_NUMBER: _ClassVar[int]
@@ -82,6 +82,8 @@ class PathChange(_message.Message):
     XATTRS_FIELD_NUMBER: _ClassVar[int]
     STAYS_FIELD_NUMBER: _ClassVar[int]
     LEAVES_FIELD_NUMBER: _ClassVar[int]
+    SAME_CONTENT_FIELD_NUMBER: _ClassVar[int]
+    REWRITTEN_FIELD_NUMBER: _ClassVar[int]
     path: bytes
     old: _types_pb2.Attributes
     new: _types_pb2.Attributes
@@ -89,7 +91,9 @@ class PathChange(_message.Message):
     xattrs: _containers.RepeatedCompositeFieldContainer[Xattr]
     stays: bool
     leaves: bool
-    def __init__(self, path: _Optional[bytes] = ..., old: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., new: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., target: _Optional[bytes] = ..., xattrs: _Optional[_Iterable[_Union[Xattr, _Mapping]]] = ..., stays: _Optional[bool] = ..., leaves: _Optional[bool] = ...) -> None: ...
+    same_content: bool
+    rewritten: bool
+    def __init__(self, path: _Optional[bytes] = ..., old: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., new: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., target: _Optional[bytes] = ..., xattrs: _Optional[_Iterable[_Union[Xattr, _Mapping]]] = ..., stays: _Optional[bool] = ..., leaves: _Optional[bool] = ..., same_content: _Optional[bool] = ..., rewritten: _Optional[bool] = ...) -> None: ...
 
 class DiffReply(_message.Message):
     __slots__ = ("changes", "compared", "end")

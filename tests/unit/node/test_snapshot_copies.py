@@ -1,0 +1,94 @@
+"""Clones and restores keep hard links and encrypted files, and remove nothing that they cannot replace."""
+
+import pytest
+
+from tests.unit.node.test_share_gate import ADMIN, FOLDER, shared
+from tests.unit.node.test_share_keys import encrypt
+from wormfs.core.events import FileWritten
+from wormfs.core.inode_flags import APPEND_ONLY, IMMUTABLE
+from wormfs.core.records import Extent
+from wormfs.core.sealing import EXTENT_OVERHEAD_BYTES, SealedBytes
+from wormfs.core.share_keys import is_encrypted
+from wormfs.core.state import Decision
+from wormfs.node.admin.shares import create_share, remove_share
+from wormfs.node.admin.snapshots import clone, restore
+from wormfs.rpc.v1 import filesystem_pb2 as fs
+from wormfs.rpc.v1 import shares_pb2
+from wormfs.rpc.v1 import snapshots_pb2 as pb
+from wormfs.security.cluster_keys import ClusterKeys
+
+
+def rows(world, directory):
+    return dict(world.served.machine.read(lambda state: state.names.listing(directory, b"", 99)))
+
+
+async def problems_of_restore(world, path):
+    request = pb.RestoreRequest(name="s", path=path)
+    return [line async for each in restore(world.cluster, ADMIN, request) for line in each.problems]
+
+
+@pytest.mark.parametrize("flags", [0, IMMUTABLE, APPEND_ONLY])
+async def test_a_clone_keeps_hard_links(tmp_path, flags):
+    async with shared(tmp_path) as world:
+        top = world.make(1, b"top", FOLDER)
+        file = world.make(top, b"a")
+        for name in (b"b", b"c"):
+            world.served.machine.execute(fs.LinkRequest(inode=file, parent=top, name=name))
+        world.served.machine.execute(fs.SetAttrRequest(inode=file, flags=flags))
+        request = pb.CloneRequest(source=b"/top", target=b"/copy")
+        assert not [line async for each in clone(world.cluster, ADMIN, request) for line in each.problems]
+        copies = rows(world, rows(world, 1)[b"copy"].inode)
+        ((inode, nlink, kept),) = {(row.inode, row.nlink, row.flags) for row in copies.values()}
+        assert (len(copies), inode != file, nlink, kept) == (3, True, 3, flags)
+
+
+async def removed_share(world):
+    """The former encrypted share /private: the snapshot has `old`, and now it has `new` instead."""
+    machine = world.served.machine
+    await encrypt(world, "private")
+    world.mark()
+    top = rows(world, 1)[b"private"].inode
+    file = world.make(top, b"old")
+    extent = Extent(0, SealedBytes(bytes(EXTENT_OVERHEAD_BYTES + 5)))
+    machine.change(lambda _: Decision((FileWritten(file, (), (extent,), 5, 0),)))
+    await world.cluster.snapshots.take("s")
+    await remove_share(world.cluster, ADMIN, shares_pb2.RemoveShareRequest(name="private"))
+    machine.execute(fs.UnlinkRequest(parent=top, name=b"old"))
+    world.make(top, b"new")
+    return top
+
+
+async def test_files_of_a_removed_encrypted_share_come_back_encrypted(tmp_path):
+    async with shared(tmp_path, ClusterKeys(tmp_path / "security")) as world:
+        top = await removed_share(world)
+        assert await problems_of_restore(world, b"/private") == []
+        ((name, row),) = rows(world, top).items()
+        assert (name, row.size_bytes) == (b"old", 5)
+        assert world.served.machine.read(lambda state: is_encrypted(state, row.inode))
+
+
+async def test_a_restore_that_cannot_bring_back_an_encrypted_file_removes_nothing(tmp_path):
+    async with shared(tmp_path, ClusterKeys(tmp_path / "security")) as world:
+        top = await removed_share(world)
+        await create_share(
+            world.cluster, ADMIN, shares_pb2.CreateShareRequest(name="plain", path=b"/private")
+        )
+        world.mark()
+        problems = await problems_of_restore(world, b"/private")
+        assert list(rows(world, top)) == [b"new"]
+        assert "nothing newer is removed, because /private/old cannot be brought back" in problems[0]
+
+
+async def test_a_file_that_cannot_go_back_into_an_immutable_directory_keeps_its_new_name(tmp_path):
+    async with shared(tmp_path) as world:
+        machine, top = world.served.machine, world.make(1, b"top", FOLDER)
+        locked = world.make(top, b"locked", FOLDER)
+        file = world.make(locked, b"photo")
+        world.make(top, b"removed")
+        await world.cluster.snapshots.take("s")
+        machine.execute(fs.RenameRequest(parent=locked, name=b"photo", new_parent=top, new_name=b"a"))
+        machine.execute(fs.SetAttrRequest(inode=locked, flags=IMMUTABLE))
+        machine.execute(fs.UnlinkRequest(parent=top, name=b"removed"))
+        assert await problems_of_restore(world, b"/top")
+        assert list(rows(world, top)) == [b"a", b"locked", b"removed"]
+        assert rows(world, top)[b"a"].inode == file
