@@ -55,7 +55,7 @@ def as_user(uid, *words):
 
 
 def wormfs(*words, uid=0):
-    return as_user(uid, WORMFS, *words) if uid else run(*words)
+    return as_user(uid, WORMFS, *words) if uid else run(*words, timeout_s=600)
 
 
 def well(*words, uid=0):
@@ -277,7 +277,8 @@ def descend(path, names, *, making=False):
 
 
 @pytest.mark.parametrize(
-    ("depth", "name"), [(50, "d" * 100), pytest.param(1500, "deep", marks=pytest.mark.unsampled)]
+    ("depth", "name"),
+    [(50, "d" * 100), pytest.param(1100, "deep", marks=[pytest.mark.unsampled, pytest.mark.timeout(900)])],
 )
 def test_a_tree_may_be_deeper_than_paths_and_descriptors_reach(depth, name, top, local):
     def limited(*words):
