@@ -7,6 +7,7 @@ from wormfs.cli.job_text import job_text
 from wormfs.cli.output import table, time_text
 from wormfs.cli.savings_text import savings_text, snapshots_text
 from wormfs.cli.terminal import PLAIN, Paint, wrapped
+from wormfs.core.escaping import escaped
 from wormfs.core.room import space_of
 from wormfs.core.wording import counted, human_bytes, human_time
 from wormfs.rpc.v1 import cluster_pb2, job_pb2
@@ -30,11 +31,11 @@ def status_text(reply: cluster_pb2.StatusReply, *, paint: Paint = PLAIN, width: 
         say("survives", survival_text(reply))
     elif reply.master:  # the master runs an older program
         for warning in reply.warnings:
-            say("problem", warning)
+            say("problem", escaped(warning))
     for problem in reply.problems:
-        say("note" if reply.health == "healthy" else "problem", problem.text)
+        say("note" if reply.health == "healthy" else "problem", escaped(problem.text))
         if problem.remedy:
-            say("  remedy", problem.remedy, "bold")
+            say("  remedy", escaped(problem.remedy), "bold")
     if reply.master:
         _figures(reply, say)
     old = not reply.master

@@ -6,17 +6,25 @@ import sys
 import pytest
 
 from tests.unit.cli.test_main import _run_raising
+from tests.unit.cli.test_status_text import status
 from wormfs.cli.alerts import alerts_text
 from wormfs.cli.job_text import job_text
 from wormfs.cli.locate import locate_text
 from wormfs.cli.output import table
 from wormfs.cli.policy import policy_text
 from wormfs.cli.progress import Progress
+from wormfs.cli.status_text import status_text
 from wormfs.core.errors import NotFoundError
 from wormfs.core.escaping import escaped
 from wormfs.rpc.v1 import cluster_pb2, job_pb2, monitoring_pb2
 
 NAME, SHOWN = "a\x1b[2J\x9b\rb", r"a\x1b[2J\xc2\x9b\x0db"
+
+
+def with_problem():
+    reply = status()
+    reply.problems.add(text=NAME, remedy=NAME)
+    return status_text(reply)
 
 
 TEXTS = {
@@ -25,6 +33,7 @@ TEXTS = {
     "policy": lambda: policy_text(cluster_pb2.DirectoryPolicy(path=b"/"), NAME),
     "job": lambda: job_text(job_pb2.JobReport(job={"path": NAME.encode(), "left_bytes": 1, "problem": NAME})),
     "alerts": lambda: alerts_text(monitoring_pb2.AlertsReply(firing=[{"text": NAME, "remedy": NAME}])),
+    "status": with_problem,
 }
 
 

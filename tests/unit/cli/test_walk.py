@@ -100,6 +100,14 @@ def test_a_deep_copy_does_not_climb_out_of_a_directory_that_was_moved(tmp_path):
     assert len(os.listdir("/proc/self/fd")) <= descriptors
 
 
+class Unconditional(MemoryFileSystem):
+    async def unlink(self, parent, name, condition=None):
+        await super().unlink(parent, name)
+
+    async def rmdir(self, parent, name, condition=None):
+        await super().rmdir(parent, name)
+
+
 class UsersGateway:
     """Answers as a node does for an ordinary user."""
 
@@ -124,7 +132,7 @@ class UsersGateway:
 
 def test_a_user_removes_a_tree_with_more_inodes_than_the_node_remembers(monkeypatch):
     monkeypatch.setattr(user_filesystem, "REACHED_MAX", 8)
-    filesystem = MemoryFileSystem()
+    filesystem = Unconditional()
 
     def make(parent, name, kind):
         return trio.run(filesystem.make_node, parent, name, kind | 0o700, 1000, 1000).attributes.inode
