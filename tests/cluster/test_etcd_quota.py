@@ -21,11 +21,15 @@ NODES = (1, 2, 3)
 
 
 @pytest.fixture
-def three(cluster, tmp_path, monkeypatch):
-    """Managed members. `etcd_with_quota(tmp_path / "bin", ...)` changes their quota at the next start."""
-    program = etcd_with_quota(tmp_path / "bin", QUOTA_BYTES)
-    monkeypatch.setenv("PATH", f"{program.parent}:{os.environ['PATH']}")
-    return cluster(nodes=3, policy="2+1", engine="etcd")
+def managed(cluster, tmp_path, monkeypatch):
+    """Makes a cluster. `etcd_with_quota(tmp_path / "bin", ...)` changes its quota at the next start."""
+
+    def make(nodes, quota_bytes):
+        program = etcd_with_quota(tmp_path / "bin", quota_bytes)
+        monkeypatch.setenv("PATH", f"{program.parent}:{os.environ['PATH']}")
+        return cluster(nodes=nodes, disks=3 // nodes, policy="2+1", engine="etcd")
+
+    return make
 
 
 @contextmanager
@@ -43,8 +47,8 @@ def alerts(cluster):
     return {each["alert"] for each in json.loads(done.stdout)["problems"]} if done.stdout else {"NoMaster"}
 
 
-def logs(cluster, name="log"):
-    return "".join((cluster.folder / f"node-{node}" / name).read_text(encoding="utf-8") for node in NODES)
+def had_alarm(cluster):
+    return any(b"NOSPACE" in log.read_bytes() for log in cluster.folder.glob("node-*/etcd/etcd.log"))
 
 
 def write(path):
@@ -58,21 +62,26 @@ def write(path):
     return 0
 
 
-def test_twice_the_quota_of_small_files_raises_no_alarm(three):
-    mount = three.mount()
-    for number in range(600):
+@pytest.mark.parametrize(
+    ("nodes", "quota_bytes", "count"),
+    [(1, 8 << 20, 200), pytest.param(3, QUOTA_BYTES, 600, marks=pytest.mark.unsampled)],
+)
+def test_more_small_files_than_the_quota_holds_raise_no_alarm(managed, nodes, quota_bytes, count):
+    made = managed(nodes, quota_bytes)
+    mount = made.mount()
+    for number in range(count):
         (mount / str(number)).write_bytes(DATA)
-    mount = three.remount(mount)
-    assert [number for number in range(600) if (mount / str(number)).read_bytes() != DATA] == []
-    assert all(map(three.running, NODES))
-    assert "NOSPACE" not in logs(three, "etcd/etcd.log")
+    mount = made.remount(mount)
+    assert [number for number in range(count) if (mount / str(number)).read_bytes() != DATA] == []
+    assert all(map(made.running, NODES[:nodes]))
+    assert not had_alarm(made)
+    assert f'"quota-size-bytes":{quota_bytes}' in (made.folder / "node-1/etcd/etcd.log").read_text("utf-8")
 
 
 @pytest.mark.unsampled
-def test_a_cluster_starts_although_its_own_log_is_longer_than_the_quota(three, tmp_path):
+def test_a_cluster_starts_although_its_own_log_is_longer_than_the_quota(managed, tmp_path):
     """No master can be elected before entries are deleted. One of the replicas lacks them."""
-    with stopped(three):
-        etcd_with_quota(tmp_path / "bin", 1 << 30)
+    three = managed(3, 1 << 30)
     mount = three.mount()
     three.stop(3)
     for number in range(200):
@@ -82,7 +91,7 @@ def test_a_cluster_starts_although_its_own_log_is_longer_than_the_quota(three, t
         three.stop(node)
     etcd_with_quota(tmp_path / "bin", 8 << 20)
     mount = three.up().mount()
-    assert "NOSPACE" in logs(three, "etcd/etcd.log")
+    assert had_alarm(three)
     assert [number for number in range(200) if (mount / str(number)).read_bytes() != DATA] == []
     wait_until(lambda: write(mount / "new") == 0, "a file is written", 60)
     wait_until(lambda: run("metadata", "verify", "--cluster", three.addresses).returncode == 0, "equal", 60)

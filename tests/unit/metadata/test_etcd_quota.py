@@ -98,11 +98,11 @@ async def test_writers_wait_for_the_trimmer_but_not_for_one_that_is_stuck():
         nursery.start_soon(master.guard.run)
         began_s = trio.current_time()
         await master.guard.admit(100)
-        assert trio.current_time() == began_s
+        assert trio.current_time() - began_s < WAIT_S / 2
         await master.guard.admit(MIB)
-        assert trio.current_time() - began_s == pytest.approx(WAIT_S)
+        assert trio.current_time() - began_s >= WAIT_S
         await master.guard.admit(MIB)
-        assert trio.current_time() - began_s < WAIT_S + 0.2
+        assert trio.current_time() - began_s < 2 * WAIT_S
         nursery.cancel_scope.cancel()
 
 

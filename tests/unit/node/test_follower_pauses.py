@@ -19,7 +19,8 @@ class Stuck:
     """As a replica whose log in etcd has a hole soon after the follower's start."""
 
     sequence = 1
-    log = SimpleNamespace(durable_sequence=1)
+    durable_sequence = 1
+    keeper = SimpleNamespace(space=SimpleNamespace(outgrown="", shortage="", warning=""))
 
     def __init__(self) -> None:
         self.asked = -1  # the first time there is no hole yet

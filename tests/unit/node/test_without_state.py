@@ -33,7 +33,7 @@ class Etcd:
     def __init__(self, values: dict[bytes, bytes]) -> None:
         self._values = values
 
-    async def range(self, key: bytes, *, keys_only: bool = False) -> Any:
+    async def range(self, key: bytes, *_: bytes, **__: object) -> Any:
         return SimpleNamespace(kvs=[SimpleNamespace(value=self._values[key])] if key in self._values else [])
 
 
