@@ -284,8 +284,15 @@ def test_a_download_has_one_version_of_the_file_or_fails(site: Site, mount: Path
             with pytest.raises(httpx.TransportError):
                 answer.read()
     with site.admin.stream("GET", "/files/content?path=/changing") as answer:
+        before = (mount / "changing").stat()
+        with (mount / "changing").open("r+b") as file:
+            os.pwrite(file.fileno(), b"one", 63 << 20)
+        os.utime(mount / "changing", ns=(before.st_atime_ns, before.st_mtime_ns))
+        with pytest.raises(httpx.TransportError):
+            answer.read()
+    with site.admin.stream("GET", "/files/content?path=/changing") as answer:
         (mount / "changing").unlink()
-        assert answer.read().strip(b"\0") == b"new"
+        assert answer.read().strip(b"\0") == b"one"
 
 
 def test_a_share_that_cannot_be_deleted_keeps_its_files(site: Site) -> None:

@@ -105,5 +105,12 @@ async def fetch(
     async with _turn(_FETCHING):
         spool.write(await filesystem.read(handle, wanted.start, len(wanted)))
     now = (await filesystem.getattr(handle.inode)).attributes
-    if (now.mtime_ns, now.size_bytes, spool.size_bytes) != (before.mtime_ns, before.size_bytes, len(wanted)):
+    if spool.size_bytes != len(wanted) or _may_be_rewritten(before, now):
         raise BusyError("the file was changed during its download: try again, or download a copy of it")
+
+
+def _may_be_rewritten(before: Attributes, now: Attributes) -> bool:
+    """A writer can put the mtime back, but not the ctime. A file that is removed meanwhile stays readable."""
+    if (now.mtime_ns, now.size_bytes) != (before.mtime_ns, before.size_bytes):
+        return True
+    return now.ctime_ns != before.ctime_ns and now.nlink == before.nlink
