@@ -3,15 +3,19 @@ SHELL := /bin/bash
 unexport VIRTUAL_ENV PYTHONPATH PYTHONHOME PYTHONSTARTUP PYTHONDONTWRITEBYTECODE
 export PYTHONNOUSERSITE := 1
 python := .venv/bin/python
-# Arguments for pytest: without any, everything runs, and core and codec must be covered.
-PYTEST ?= --durations=20 --cov=wormfs.core --cov=wormfs.codec --cov-report=term:skip-covered --cov-fail-under=95
+# Arguments for pytest, such as a file: without any, everything runs.
+PYTEST ?=
+workers := --dist loadfile --no-loadscope-reorder --durations=10
+# Tracing doubles the processor time of a test, so only `make test-all` measures the coverage.
+coverage := --cov=wormfs.core --cov=wormfs.codec --cov-report=term:skip-covered --cov-fail-under=95
 
-.PHONY: help setup demo demo-cluster test test-all check format sim fuzz bench bench-peers bench-scale bench-etcd proto clean
+.PHONY: help setup demo demo-cluster test test-unit test-all check format sim fuzz bench bench-peers bench-scale bench-etcd proto clean
 
 help:
 	@echo 'make demo      a six-node cluster on this machine, shown working (3 minutes)'
 	@echo 'make demo-cluster  the same on etcd: its metadata master is killed in the middle of a copy'
-	@echo 'make test      the tests, the long ones sampled (15 to 30 minutes)'
+	@echo 'make test-unit  the unit tests that start no process (under 2 minutes)'
+	@echo 'make test      the tests, with one short round of every promise (under 15 minutes)'
 	@echo 'make test-all  all rounds of all tests (an hour or more)'
 	@echo 'make check     ruff, mypy --strict, import-linter, stale stubs'
 	@echo 'make format    let ruff format and mend what it can'
@@ -51,11 +55,14 @@ setup-browser:
 screenshots: setup-browser
 	@$(python) scripts/run_tests.py --limit 1200 -- tests/web/screenshots.py
 
+test-unit: setup
+	@$(python) scripts/run_tests.py --limit 600 -- -n 3 $(workers) -m 'not process and not long' $(or $(PYTEST),tests/unit)
+
 test: setup-browser
-	@$(python) scripts/run_tests.py --limit 2700 -- -n 4 --dist loadfile --no-loadscope-reorder $(PYTEST)
+	@$(python) scripts/run_tests.py --limit 2700 -- -n 5 $(workers) $(PYTEST)
 
 test-all: setup-browser
-	@WORMFS_ROUNDS=all $(python) scripts/run_tests.py --limit 21600 -- $(PYTEST)
+	@WORMFS_ROUNDS=all $(python) scripts/run_tests.py --limit 21600 -- -n 2 $(workers) $(or $(PYTEST),$(coverage))
 
 check: setup
 	@.venv/bin/ruff check

@@ -12,13 +12,12 @@ from typing import Any
 import hypothesis
 import pytest
 
-from tests import own_namespaces, sampling
+from tests import own_namespaces, process_guard, sampling
 from tests.harness import FORKED, Cluster
 from tests.leftovers import TOKEN_VARIABLE, Leftovers, run_folder, worker_token
 
 ClusterFactory = Callable[..., Cluster]
 _RUN = pytest.StashKey[Leftovers]()
-_RERUN_CHARACTERS = 2000
 _FIRST = ("tests/web/", "tests/storm/")
 """The longest files: at the end they would run alone."""
 _LAST = ("tests/unit/codec/", "tests/unit/core/", "tests/unit/settings/", "tests/unit/store/")
@@ -95,15 +94,19 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
-    # A second attempt may fail only because the first one left a shared cluster half changed.
-    for report in terminalreporter.stats.get("rerun", ()):
-        terminalreporter.section(f"first attempt of {report.nodeid}", yellow=True)
-        terminalreporter.write_line(report.longreprtext[-_RERUN_CHARACTERS:])
     found = config.stash[_RUN].found
     if found:
         terminalreporter.section("left behind (killed and unmounted now; the run fails)", red=True)
         for line in found:
             terminalreporter.write_line(line)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item):
+    """Keep `make test-unit` free of subprocesses."""
+    is_unit = item.nodeid.startswith("tests/unit/") and not item.get_closest_marker("process")
+    with process_guard.forbidding(is_unit):
+        return (yield)
 
 
 @pytest.fixture(scope="session")

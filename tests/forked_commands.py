@@ -6,6 +6,7 @@ its own, with its command line, environment, folder and network. `make test-all`
 
 import json
 import os
+import resource
 import select
 import signal
 import socket
@@ -26,6 +27,15 @@ _PROGRAMS = (
 )
 """How a command begins, and the module whose `main` it runs."""
 _Popen = subprocess.Popen
+
+
+def _inherited(environment):
+    """What a fork has from the server, and cannot change afterwards."""
+    variables = {name: value for name, value in environment.items() if name.startswith(("PYTHON", "LD_"))}
+    return variables, resource.getrlimit(resource.RLIMIT_NOFILE)
+
+
+_SERVER_HAS = _inherited(os.environ)
 
 
 class ForkedProcess:
@@ -77,7 +87,7 @@ class ForkedCommands:
         self._server = None
 
     def popen(self, command, **given):
-        """As subprocess.Popen, which starts the programs of others, and those with pipes."""
+        """As subprocess.Popen, which starts the programs of others, and those that a fork cannot serve."""
         words = [os.fspath(word) for word in command]
         network = "/proc/thread-self/ns/net"
         if words[0] == "nsenter" and words[1].startswith("--net="):
@@ -85,14 +95,16 @@ class ForkedCommands:
         found = [(len(first), module) for first, module in _PROGRAMS if words[: len(first)] == first]
         streams = [given.get(name, number) for number, name in enumerate(("stdin", "stdout", "stderr"))]
         known = {"stdin", "stdout", "stderr", "pass_fds", "cwd", "env", "start_new_session"}
-        if not found or subprocess.PIPE in streams or not known.issuperset(given):
+        environment = dict(given.get("env", os.environ))
+        is_plain = known.issuperset(given) and _inherited(environment) == _SERVER_HAS
+        if not found or not is_plain or subprocess.PIPE in streams:
             return _Popen(command, **given)
         kept = given.get("pass_fds", ())
         request = {
             "command": words,
             "module": found[0][1],
             "arguments": words[found[0][0] :],
-            "environment": dict(given.get("env", os.environ)),
+            "environment": environment,
             "folder": os.fspath(given.get("cwd", os.getcwd())),
             "new_session": given.get("start_new_session", False),
             "numbers": [0, 1, 2, *kept],

@@ -11,6 +11,8 @@ import pytest
 from tests.leftovers import TOKEN_VARIABLE, mounts_under, records_under
 from wormfs.cli.processes import find_process
 
+pytestmark = pytest.mark.process
+
 _ROOT = Path(__file__).parents[2]
 _LEAVES_A_PROCESS = """
 import pathlib, subprocess

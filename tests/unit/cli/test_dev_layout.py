@@ -29,6 +29,7 @@ def test_made_configurations_are_valid_and_distinct(tmp_path: Path) -> None:
     assert client.cluster == tuple(f"unix:{config.unix_socket}" for config in configs)
 
 
+@pytest.mark.long
 def test_no_two_of_a_cluster_listen_on_one_port(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nodes, their gRPC servers, etcd members and these members' peers: twelve of few ports."""
     monkeypatch.setattr(dev_layout, "_PORTS", range(9_940, 9_970))

@@ -89,6 +89,7 @@ def test_help_is_a_command_too(capsys: pytest.CaptureFixture[str]) -> None:
         assert capsys.readouterr().out.startswith("usage: wormfs ls ")
 
 
+@pytest.mark.process
 @pytest.mark.parametrize("arguments", [["--help"], ["--version"], [], ["stauts"]])
 def test_help_and_version_import_no_command(arguments: list[str]) -> None:
     """Importing all command modules takes most of a second."""
@@ -179,6 +180,7 @@ def run(tmp_path: Path) -> Callable[..., "subprocess.CompletedProcess[str]"]:
     return start
 
 
+@pytest.mark.process
 @pytest.mark.parametrize("command", [["ls"], ["status"], ["fsck"], ["get", "/a", "b"], ["locate", "/a"]])
 def test_no_cluster_named_is_said_with_what_to_do(
     command: list[str], run: Callable[..., "subprocess.CompletedProcess[str]"]
@@ -189,6 +191,7 @@ def test_no_cluster_named_is_said_with_what_to_do(
     assert done.stderr.count("\n") == 1
 
 
+@pytest.mark.process
 def test_a_cluster_that_is_not_there_is_code_3(
     run: Callable[..., "subprocess.CompletedProcess[str]"],
 ) -> None:
@@ -198,6 +201,7 @@ def test_a_cluster_that_is_not_there_is_code_3(
     assert done.stderr.count("\n") == 1
 
 
+@pytest.mark.process
 def test_a_closed_pipe_leaves_no_traceback(tmp_path: Path) -> None:
     reading, writing = os.pipe()
     os.close(reading)
@@ -213,6 +217,7 @@ def test_a_closed_pipe_leaves_no_traceback(tmp_path: Path) -> None:
     assert b"Traceback" not in done.stderr
 
 
+@pytest.mark.process
 def test_closed_standard_streams_are_no_traceback(tmp_path: Path) -> None:
     shell = 'exec "$0" -m wormfs.cli.main "$@" <&- >&-'
     command = ["/bin/sh", "-c", shell, sys.executable, "ls", "--cluster", "127.0.0.1:1"]
@@ -237,6 +242,7 @@ def test_stop_makes_no_folder(tmp_path: Path, capsys: pytest.CaptureFixture[str]
     assert not (tmp_path / "c").exists()
 
 
+@pytest.mark.process
 def test_output_to_a_full_disk_is_one_line_of_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
     with open("/dev/full", "wb") as full:
@@ -246,6 +252,7 @@ def test_output_to_a_full_disk_is_one_line_of_error(monkeypatch: pytest.MonkeyPa
     assert (done.returncode, done.stderr) == (1, b"wormfs: No space left on device\n")
 
 
+@pytest.mark.process
 @pytest.mark.parametrize("limit", ["-1", "nan", "3 parsecs"])
 def test_a_wrong_limit_of_a_quota_gets_an_example(limit: str) -> None:
     done = subprocess.run(

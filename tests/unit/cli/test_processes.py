@@ -18,6 +18,8 @@ from wormfs.cli.processes import (
     spawn_detached,
 )
 
+pytestmark = pytest.mark.process
+
 _IGNORE_TERM = (
     "import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN);print('ready', flush=True); signal.pause()"
 )

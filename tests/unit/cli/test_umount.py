@@ -13,7 +13,7 @@ import pytest
 from wormfs.cli import mount, mounts
 from wormfs.cli.mounts import KernelMount, clear_dead_mount, record_of_process
 
-pytestmark = pytest.mark.timeout(30)
+pytestmark = [pytest.mark.timeout(30), pytest.mark.process]
 
 # Stands for a mount process: once unmounted it is busy writing back, and says when it is done.
 _WRITES_BACK = """

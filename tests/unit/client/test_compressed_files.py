@@ -43,6 +43,7 @@ async def stored(place: Place, handle: Handle, data: bytes) -> list[Stripe]:
     return place.made.machine.content.file_stripes(handle.inode, 0, 99)
 
 
+@pytest.mark.long
 @both_ways
 @pytest.mark.parametrize("seed", range(4))
 async def test_random_changes_give_what_a_plain_file_has(tmp_path: Path, seed: int, encrypted: bool) -> None:

@@ -133,6 +133,7 @@ async def change_at_random(
     assert not list(place.made.machine.check_namespace())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 async def test_random_changes_give_what_a_plain_file_has(tmp_path: Path, seed: int) -> None:
     random = Random(seed)

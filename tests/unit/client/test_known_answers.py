@@ -188,6 +188,7 @@ async def test_a_writer_is_not_made_to_commit_by_a_scan(tmp_path: Path) -> None:
         await maker.fs.release(handle)
 
 
+@pytest.mark.long
 async def test_two_mounts_never_see_what_is_old(tmp_path: Path) -> None:
     """Random changes and scans through two mounts, compared with a dictionary."""
     random = Random(11)
@@ -272,6 +273,7 @@ async def test_many_empty_directories_are_listed_with_few_questions(tmp_path: Pa
         assert questions(made) <= FEW
 
 
+@pytest.mark.long
 async def test_trees_listed_through_two_mounts_are_never_old(tmp_path: Path) -> None:
     random = Random(12)
     async with scanned(tmp_path, 0) as (_, maker, scanner, top):

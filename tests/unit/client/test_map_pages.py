@@ -156,6 +156,7 @@ async def test_an_append_that_waits_for_the_map_writes_behind_what_was_appended_
         assert bytes(await two.fs.read(seen, SECOND_PAGE, 100)) == b"twoone"
 
 
+@pytest.mark.long
 async def test_holes_that_were_filled_while_a_mount_was_cut_off_are_no_holes_to_it(tmp_path: Path) -> None:
     """The mount knows a page of the file map without stripes. The page that it requests first is the same."""
     async with masters(tmp_path) as made, made.mount("one") as one, made.mount("two") as two:

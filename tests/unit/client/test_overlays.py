@@ -132,6 +132,7 @@ async def world_in(folder: Path, seed: int = 0, *, encrypted: bool = False) -> A
         assert list(made.machine.check_namespace()) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("encrypted", [False, True])
 async def test_writes_truncation_holes_and_copies(
     tmp_path: Path, encrypted: bool, rounds: Callable[[int, int], int]

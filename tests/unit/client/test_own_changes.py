@@ -36,6 +36,7 @@ async def test_unsaved_bytes_survive_a_failover_behind_changes_of_our_own(tmp_pa
                 assert bytes(await one.fs.read(handle, 0, 100)) == b"mine: " + name
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("asked_in_time", [True, False])
 async def test_names_changed_right_behind_a_failover_cost_no_unsaved_bytes(
     tmp_path: Path, asked_in_time: bool

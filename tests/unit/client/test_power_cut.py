@@ -71,6 +71,7 @@ def names_left(disks: list[SimDisk], after: Path) -> set[bytes]:
     return found - {b"other", b"other-folder"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("how", "left"),
     [("file", CHANGED), ("folder", CHANGED), ("write", CHANGED), ("nothing", set())],

@@ -62,6 +62,7 @@ class Churn:
             await fs.write(handle, handle.state.size_bytes, bytes(random.randrange(4000)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(rounds(1, 40)))
 async def test_no_quota_is_ever_passed_while_files_move_and_connections_break(
     tmp_path: Path, seed: int

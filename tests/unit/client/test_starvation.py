@@ -30,6 +30,7 @@ async def look(reader: Mount, how: str, handle: Handle) -> None:
         await reader.fs.listxattrs(handle.inode)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["open", "read", "stat", "listxattr"])
 async def test_a_writer_gets_its_turn(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: str) -> None:
     async with masters(tmp_path) as made, made.mount("one") as one, made.mount("two") as two:

@@ -216,6 +216,7 @@ def operation(random: Random, path: Callable[[], str]) -> tuple[Any, ...]:
     )
 
 
+@pytest.mark.process
 async def test_random_operations_are_allowed_as_by_the_kernel(
     tmp_path: Path, rounds: Callable[[int, int], int]
 ) -> None:

@@ -63,6 +63,7 @@ async def test_a_sync_of_any_directory_saves_all_files(tmp_path: Path) -> None:
         assert machine.log.durable_sequence == machine.sequence
 
 
+@pytest.mark.long
 async def test_a_steady_writer_costs_few_commits(tmp_path: Path) -> None:
     async with masters(tmp_path) as made, mounted(made, Stripes()) as fs:
         handle = await new_file(fs)

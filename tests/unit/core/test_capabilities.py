@@ -82,6 +82,7 @@ def test_garbage_is_refused(garbage: bytes) -> None:
     assert not good(garbage)
 
 
+@pytest.mark.long
 @given(first=st.tuples(u64, u64, st.text(max_size=5)), second=st.tuples(u64, u64, st.text(max_size=5)))
 def test_no_two_stripes_have_the_same_capability(
     first: tuple[int, int, str], second: tuple[int, int, str]

@@ -183,6 +183,7 @@ def test_directories_have_no_holes(world: HoledWorld) -> None:
         decide_punch(world.state, world.next(), inode=1, offset_bytes=0, length_bytes=1, size_bytes=0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_random_changes_read_as_those_of_plain_bytes(world: HoledWorld, seed: int) -> None:
     random = Random(seed)

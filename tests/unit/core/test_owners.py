@@ -282,6 +282,7 @@ def test_one_event_copies_a_bounded_part(world: SharingWorld, monkeypatch: pytes
     world.check()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(12))
 def test_any_sequence_of_changes_leaves_right_bytes_and_right_garbage(seed: int) -> None:
     world, random = SharingWorld(), Random(seed)

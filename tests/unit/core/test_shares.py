@@ -153,6 +153,7 @@ def test_a_file_cannot_be_in_two_shares(world: World) -> None:
         share(world, "second", second)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(5))
 def test_a_tree_that_changes_while_it_is_marked_is_marked_whole(world: World, seed: int) -> None:
     random = Random(seed)

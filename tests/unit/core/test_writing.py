@@ -317,6 +317,7 @@ def test_events_of_another_history_are_refused(world: FileWorld) -> None:
     apply(world.state, ChunksCollected(1, (5,)), world.next())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 def test_random_writes_and_cuts_read_back(world: FileWorld, seed: int) -> None:
     """The map, read by its rule, equals a plain bytearray; stripes hold the bytes they were given."""

@@ -40,6 +40,8 @@ from wormfs.etcd.member.process import EtcdProcess
 from wormfs.etcd.tls import TlsFiles, files_of
 from wormfs.settings.node import MetadataConfig, peer_address
 
+pytestmark = pytest.mark.process
+
 LIMIT_S = 60.0
 PART = "wormfs.etcd.member"
 

@@ -26,6 +26,8 @@ from wormfs.security.credentials import Credentials, use
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import MetadataConfig, peer_address
 
+pytestmark = pytest.mark.process
+
 CLUSTER = "0bba5e32"
 NOW = datetime.datetime.now(datetime.UTC)
 

@@ -135,6 +135,7 @@ async def test_first_name_of_a_listing_waits_for_one_page_only(mounting: MountFa
         assert len(mounted.tables.lookups) <= LISTING_PAGE_DEFAULT
 
 
+@pytest.mark.process
 async def test_listing_gives_the_dots(mounting: MountFactory) -> None:
     async with mounting() as mounted:
         done = await trio.run_process(["ls", "-a", str(mounted.point)], capture_stdout=True)
@@ -152,6 +153,7 @@ async def test_forgotten_inodes_are_told(mounting: MountFactory) -> None:
         assert inode not in mounted.tables.lookups
 
 
+@pytest.mark.process
 @pytest.mark.skipif(os.getuid() != 0, reason="needs root to become another user")
 async def test_set_id_bits_are_taken_by_writes_and_chown(mounting: MountFactory) -> None:
     async with mounting() as mounted:

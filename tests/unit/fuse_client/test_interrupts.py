@@ -17,7 +17,7 @@ from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem, MemoryHan
 from tests.unit.fuse_client.memory_mount import Mounted, MountFactory
 from tests.waiting import until
 
-pytestmark = [pytest.mark.fuse, pytest.mark.timeout(60)]
+pytestmark = [pytest.mark.fuse, pytest.mark.timeout(60), pytest.mark.process]
 
 
 class SilentFileSystem(MemoryFileSystem):

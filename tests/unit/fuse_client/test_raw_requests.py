@@ -72,6 +72,7 @@ async def wait_for_lock(file: Path) -> trio.Process:
     )
 
 
+@pytest.mark.process
 async def test_an_interrupt_ends_a_handler_that_waits(mounting: MountFactory) -> None:
     handlers = Handlers()
     async with mounting(raw_handlers=[handlers]) as mounted:
@@ -106,6 +107,7 @@ class FailingHandlers:
             raise UnavailableError("a node died")
 
 
+@pytest.mark.process
 async def test_a_handler_that_fails_as_it_is_interrupted_does_not_end_the_mount(
     mounting: MountFactory,
 ) -> None:
@@ -120,6 +122,7 @@ async def test_a_handler_that_fails_as_it_is_interrupted_does_not_end_the_mount(
         assert await mounted.call(os.listdir, mounted.point) == ["f"]
 
 
+@pytest.mark.process
 async def test_the_end_of_a_mount_ends_handlers_that_wait(mounting: MountFactory) -> None:
     handlers = Handlers()
     with trio.fail_after(40):
@@ -154,6 +157,7 @@ with mmap.mmap(descriptor, 0) as mapped:
 """
 
 
+@pytest.mark.process
 async def test_each_write_comes_with_its_own_flags(mounting: MountFactory) -> None:
     async with mounting() as mounted:
         with trio.fail_after(40):  # in another process: a page fault in this one would block the mount itself

@@ -128,6 +128,7 @@ def test_nobody_fills_the_metadata_with_payments(books: Books) -> None:
     books.pay(ANNA, BEN, 1)
 
 
+@pytest.mark.long
 def test_history_ends_after_400_days_but_no_receipt_pays_twice(books: Books) -> None:
     books.pay(CLUSTER, ANNA, 1)
     books.pay(PROVIDER, BEN, 5, "order")

@@ -336,6 +336,7 @@ DAMAGES = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("damage", DAMAGES, ids=lambda damage: damage.__name__)
 def test_what_cannot_be_applied_is_lost_and_ends_no_mastership(
     made: Masters, lost: Lost, damage: Callable[[bytes], bytes], caplog: pytest.LogCaptureFixture

@@ -14,6 +14,8 @@ from wormfs.metadata.log.election import GIVE_UP_S, LEASE_TTL_S, RESIGN_TIMEOUT_
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.rpc.v1 import replication_pb2
 
+pytestmark = pytest.mark.process
+
 _WAIT_S = 30.0
 
 

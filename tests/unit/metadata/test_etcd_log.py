@@ -26,7 +26,7 @@ from wormfs.rpc.v1 import metadata_pb2, replication_pb2, types_pb2
 from wormfs.settings.clocks import boot_time_s
 
 POLICY = Policy(2, 1, 65536)
-pytestmark = pytest.mark.timeout(60)
+pytestmark = [pytest.mark.timeout(60), pytest.mark.process]
 
 
 @pytest.fixture(scope="module")

@@ -23,7 +23,7 @@ from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import replication_pb2
 
 KEYS = EtcdKeys("moved")
-pytestmark = pytest.mark.timeout(60)
+pytestmark = [pytest.mark.timeout(60), pytest.mark.process]
 
 
 @pytest.fixture

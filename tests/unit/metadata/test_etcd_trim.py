@@ -24,7 +24,7 @@ from wormfs.metadata.state.convert import event_record
 from wormfs.rpc.v1 import event_pb2, replication_pb2
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 
-pytestmark = pytest.mark.timeout(60)
+pytestmark = [pytest.mark.timeout(60), pytest.mark.process]
 NAMES = ("node-1", "node-2", "node-3", "node-4")
 NO_TAIL = TrimLimits(tail_entries=1, tail_bytes=0)
 

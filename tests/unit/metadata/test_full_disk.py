@@ -16,6 +16,7 @@ from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import types_pb2
 
 pytestmark = [
+    pytest.mark.process,
     pytest.mark.skipif(os.geteuid() != 0, reason="mounts file systems"),
     pytest.mark.timeout(120),
 ]

@@ -394,6 +394,7 @@ async def test_run_commits_syncs_and_ends(owner: Owner) -> None:
     assert owner.machine.log.durable_sequence == owner.machine.sequence
 
 
+@pytest.mark.process
 def test_what_was_answered_survives_sigkill(tmp_path: Path) -> None:
     disks = [tmp_path / "a", tmp_path / "b"]
     for disk in disks:

@@ -68,6 +68,7 @@ def test_the_gateway_asks_for_the_permission_that_the_master_asks_for() -> None:
             assert served.permission is operation.permission, served.method.name
 
 
+@pytest.mark.process
 def test_a_mount_reads_the_records_without_loading_sqlite() -> None:
     check = "import sys, wormfs.client.filesystem; sys.exit('sqlite3' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", check], check=False, timeout=60).returncode == 0

@@ -1,5 +1,7 @@
 """Going through all stripes while files come to share them."""
 
+import pytest
+
 from tests.unit.core.memory_state import STRIPE_BYTES
 from tests.unit.core.test_owners import SharingWorld
 from wormfs.core.limits import NUMBER_MAX
@@ -30,6 +32,7 @@ def test_every_stripe_comes_once_whoever_shares_it() -> None:
     assert pages(world, copy_after=0) == [ids[2], ids[0], ids[1], ids[3]]
 
 
+@pytest.mark.long
 def test_a_page_of_stripes_with_many_owners_is_quick() -> None:
     """The master answers nobody meanwhile."""
     world = SharingWorld()

@@ -24,7 +24,7 @@ from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.replica import Replica
 from wormfs.metadata.state.files import state_path
 
-pytestmark = pytest.mark.timeout(60)
+pytestmark = [pytest.mark.timeout(60), pytest.mark.process]
 
 
 @pytest.fixture

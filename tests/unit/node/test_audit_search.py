@@ -24,7 +24,7 @@ from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import audit_pb2, cluster_pb2, filesystem_pb2
 
-pytestmark = pytest.mark.timeout(60)
+pytestmark = [pytest.mark.timeout(60), pytest.mark.process]
 ASK = audit_pb2.CheckAuditRequest()
 ADMIN = Principal("test", permissions=EVERYTHING)
 

@@ -31,7 +31,7 @@ from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import types_pb2
 
-pytestmark = pytest.mark.timeout(60)
+pytestmark = [pytest.mark.timeout(60), pytest.mark.process]
 
 
 @pytest.fixture(scope="module")

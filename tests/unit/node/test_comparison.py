@@ -67,6 +67,7 @@ async def waits_for(world, disks):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("job", JOBS)
 async def test_a_job_that_is_resumed_after_a_restore_loses_nothing(tmp_path, job):
     inode, _ = await restored_behind(tmp_path, JOBS[job])
@@ -101,6 +102,7 @@ async def test_garbage_of_the_backup_that_is_the_only_copy_now_is_adopted(tmp_pa
         assert await world.read(inode) == CONTENT
 
 
+@pytest.mark.long
 async def test_a_disk_that_is_offline_is_compared_when_it_is_back_also_by_the_next_master(tmp_path):
     inode, stripes = await restored_behind(tmp_path, announced=True)
     before = chunk_files(tmp_path)

@@ -18,6 +18,7 @@ from wormfs.rpc.v1 import metadata_pb2
 pytestmark = pytest.mark.timeout(120)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("encrypted", [False, True])
 async def test_equal_stripes_are_stored_once_and_files_stay_apart(tmp_path: Path, encrypted: bool) -> None:
     async with space_world(tmp_path) as world:

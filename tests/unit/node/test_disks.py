@@ -24,7 +24,7 @@ from wormfs.store import disk as disk_module
 from wormfs.store import layout, mounting
 from wormfs.store.disk import Disk
 
-pytestmark = pytest.mark.timeout(60)
+pytestmark = [pytest.mark.timeout(60), pytest.mark.process]
 Mount = Callable[[Path], None]
 
 

@@ -12,7 +12,7 @@ from wormfs.node.admin.log_members import LogMembers
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.settings.node import MetadataConfig
 
-pytestmark = pytest.mark.timeout(90)
+pytestmark = [pytest.mark.timeout(90), pytest.mark.process]
 
 
 @pytest.fixture

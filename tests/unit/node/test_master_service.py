@@ -204,6 +204,7 @@ async def test_a_session_that_stays_away_ends(tmp_path: Path) -> None:
         assert not served.master.leases.lapsed
 
 
+@pytest.mark.process
 async def test_a_session_ends_at_once_when_its_process_is_gone(tmp_path: Path) -> None:
     async with serving(tmp_path, lease_s=30.0) as served, served.mount() as one:
         await one.getattr(1)

@@ -16,7 +16,7 @@ from wormfs.node.audit import past_keeper
 from wormfs.node.audit.past_keeper import PastKeeper
 from wormfs.rpc.v1 import audit_pb2
 
-pytestmark = pytest.mark.timeout(60)
+pytestmark = [pytest.mark.timeout(60), pytest.mark.process]
 
 
 async def test_segments_are_condensed_and_missing_parts_fetched(

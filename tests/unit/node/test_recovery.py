@@ -25,6 +25,7 @@ def members(tmp_path: Path) -> Iterator[EtcdMembers]:
         yield started
 
 
+@pytest.mark.process
 async def test_entries_are_durable_here_before_etcd_drops_them(
     tmp_path: Path, members: EtcdMembers, monkeypatch: pytest.MonkeyPatch
 ) -> None:

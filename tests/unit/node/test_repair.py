@@ -34,7 +34,7 @@ from wormfs.settings.machine import machine_id
 from wormfs.store.chunk_store import ChunkStore
 from wormfs.store.disk import Disk
 
-pytestmark = pytest.mark.timeout(60)
+pytestmark = [pytest.mark.timeout(60), pytest.mark.process]
 
 STRIPES = 5
 STRIPE_BYTES = 2 * 65536

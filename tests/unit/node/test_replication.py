@@ -30,7 +30,7 @@ from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import replication_pb2 as pb
 
-pytestmark = pytest.mark.timeout(60)
+pytestmark = [pytest.mark.timeout(60), pytest.mark.process]
 NAMES = ("node-1", "node-2")
 
 

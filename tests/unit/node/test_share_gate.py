@@ -115,6 +115,7 @@ def name_inodes(message: Any, operation: Operation[Any, Any], inode: int) -> Non
             getattr(target, last).append(inode)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "operation",
     [each for each in OPERATIONS if each.method in m.METHODS and each.inodes],

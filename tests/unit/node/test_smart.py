@@ -67,6 +67,7 @@ def test_attributes_mean_what_the_drive_database_says(number, name, value, shown
     assert parse_smart(output) == Smart("", "", bad, pending)
 
 
+@pytest.mark.process
 async def test_smartctl_is_optional() -> None:
     assert await ask_smartctl("no-such-smartctl", "/dev/sda") == Smart("`no-such-smartctl` is not installed")
 

@@ -42,6 +42,8 @@ from wormfs.etcd.types import (
 )
 from wormfs.etcd.watch import EtcdWatch
 
+pytestmark = pytest.mark.process
+
 PUT, DELETE = EtcdEventKind.PUT, EtcdEventKind.DELETE
 TEST_S = 60.0  # the longest that any of these may take
 PASSWORD = "pass-word-7391"

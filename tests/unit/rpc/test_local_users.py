@@ -30,6 +30,7 @@ sock.recv(1)
 ADDRESSES: dict[str, Any] = {"AF_UNIX": "\0wormfs-test", "AF_INET": ("127.0.0.1", 0), "AF_INET6": ("::1", 0)}
 
 
+@pytest.mark.process
 @pytest.mark.parametrize("family", ["AF_UNIX", "AF_INET", "AF_INET6"])
 @pytest.mark.parametrize(("uid", "groups"), [(0, []), (12345, [12346])])
 def test_the_user_behind_a_connection(family: str, uid: int, groups: list[int]) -> None:

@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 from wormfs.core.errors import ERRORS_BY_NAME
 from wormfs.rpc import errors_wire
 from wormfs.rpc.methods import METHODS, PUSHED
@@ -28,6 +30,7 @@ def test_error_of_a_newer_version_keeps_its_errno() -> None:
     assert errors_wire.from_reply(newer).errno == 28
 
 
+@pytest.mark.process
 def test_stream_client_does_not_load_grpc() -> None:
     check = (
         "import sys, wormfs.rpc.stream_client, wormfs.rpc.stream_server;"

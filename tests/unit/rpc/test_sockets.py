@@ -65,6 +65,7 @@ async def test_a_unix_socket_names_the_process_and_its_user(tmp_path: Path) -> N
     assert str(found) == f"pid {os.getpid()} uid {os.geteuid()}"
 
 
+@pytest.mark.process
 def test_a_certificate_names_the_client(tmp_path: Path) -> None:
     files = make_certificates(tmp_path, name="URI:wormfs://home/client/laptop")
     assert files.cert_file is not None

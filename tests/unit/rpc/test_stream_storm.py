@@ -93,6 +93,7 @@ async def get_and_check(connection: StreamConnection, length: int, seed: int, ti
     assert room == pattern(length, seed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("address", ["unix", "127.0.0.1:0"])
 @pytest.mark.parametrize("seed", [1, 2])
 async def test_storm_of_calls_cut_off_at_random(address: str, seed: int, tmp_path: Path) -> None:

@@ -233,6 +233,7 @@ def _pair(node: Credentials, laptop: Credentials) -> tuple[ssl.SSLSocket, ssl.SS
         return dialed, accepted.result()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(20))
 async def test_frames_that_were_withdrawn_from_a_full_socket_leave_no_trace(
     node: Credentials, laptop: Credentials, seed: int

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.process
+
 ROOT = Path(__file__).parents[3]
 # The demo itself, with a `run` that goes wrong in the way its argument says.
 PROGRAM = """

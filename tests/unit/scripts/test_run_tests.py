@@ -26,6 +26,7 @@ def test_wormfs_variables_and_arguments_are_handed_over() -> None:
     assert command == [*own, "--limit", "5", "--", "-k", "a b"]
 
 
+@pytest.mark.process
 def test_a_user_runs_the_tests_with_sudo(short_folder: Callable[[], Path]) -> None:
     folder = short_folder()
     folder.chmod(0o755)

@@ -81,6 +81,7 @@ def test_an_open_cluster_trusts_no_authority() -> None:
     assert split_pem(b"") == []
 
 
+@pytest.mark.long
 def test_an_identity_can_be_read_while_another_process_replaces_it(
     tmp_path: Path, authority: Authority
 ) -> None:

@@ -25,6 +25,7 @@ def test_a_socket_is_reached_in_the_folder_that_the_node_has_it_in(tmp_path: Pat
     assert not machine.reaches(f"unix:{tmp_path}/gone/sock", told)
 
 
+@pytest.mark.process
 @pytest.mark.skipif(os.getuid() != 0, reason="mounts")
 def test_containers_of_one_kernel_do_not_take_each_others_sockets_for_their_own(tmp_path: Path) -> None:
     """Both have their own /run/wormfs/node.sock."""

@@ -111,6 +111,7 @@ async def fill(store: ChunkStore) -> int:
     raise AssertionError("an 8 MiB disk took 100 MiB")
 
 
+@pytest.mark.process
 @pytest.mark.parametrize("reserve", [0, 2 << 20])
 async def test_a_full_disk_refuses_but_stays_online(small_disk: Path, reserve: int) -> None:
     store = ChunkStore([open_disk(small_disk, reserve_bytes=reserve)], cluster_id=CLUSTER)
@@ -295,6 +296,7 @@ def write_and_kill(folder: Path, lines: int) -> list[str]:
     return [line for line in told if line.endswith("\n")]  # the kill may have cut the last one
 
 
+@pytest.mark.process
 @pytest.mark.parametrize("lines", [1, 60, 200])
 async def test_a_killed_writer_loses_nothing_it_acknowledged(tmp_path: Path, lines: int) -> None:
     folder = tmp_path / "disk-1"
