@@ -33,6 +33,7 @@ checks.not_a_server_error.expected-statuses = ["2xx", "4xx", "503"]
 """
 
 
+@pytest.mark.unsampled
 def test_200_readers_and_50_uploads_fit_into_150_mib(site: Site) -> None:
     data = random.randbytes(rounds(3, 20) << 20)
     ok(site.admin.get("/openapi.json"))
@@ -57,6 +58,7 @@ def test_200_readers_and_50_uploads_fit_into_150_mib(site: Site) -> None:
     assert site.peak_mib() < 150
 
 
+@pytest.mark.unsampled
 def test_a_reader_that_falls_behind_is_cut_off_and_others_go_on(site: Site) -> None:
     folder = f"/{chr(1) * 255}" * 15  # JSON needs six bytes for each of these
     mkdir(site.admin, folder)

@@ -41,6 +41,7 @@ def replies_of(response: httpx.Response) -> list[Any]:
     return replies
 
 
+@pytest.mark.unsampled
 def test_long_operations_reach_the_master(site: Site, tmp_path: Path) -> None:
     (tmp_path / "backup").write_bytes(ok(site.admin.get("/metadata/backup")))
     assert json.loads(run_well("metadata", "check", "--json", tmp_path / "backup"))["stripes"] == 1

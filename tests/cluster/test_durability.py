@@ -99,8 +99,8 @@ def seen(folder: Path) -> dict[str, str]:
     ("mount_dies", "nodes_die"),
     [
         pytest.param(True, False, id="mount"),
-        pytest.param(False, True, id="all-nodes", marks=pytest.mark.unsampled),
-        pytest.param(True, True, id="mount-and-all-nodes", marks=pytest.mark.unsampled),
+        pytest.param(False, True, id="all-nodes"),
+        pytest.param(True, True, id="mount-and-all-nodes"),
     ],
 )
 def test_what_was_closed_or_renamed_and_never_synced_survives_sigkill(
@@ -161,7 +161,7 @@ def close_if_open(file: FileIO) -> None:
     ("lost", "size"),
     [
         pytest.param((2, 3, 4, 5), LONG_BYTES, id="chunks"),
-        pytest.param((1,), SMALL_BYTES, id="metadata", marks=pytest.mark.unsampled),
+        pytest.param((1,), SMALL_BYTES, id="metadata"),
     ],
 )
 def test_an_fsync_that_failed_tries_again_until_the_last_close(

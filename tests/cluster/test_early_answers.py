@@ -67,7 +67,6 @@ def kill(pid: int) -> None:
     os.kill(pid, signal.SIGKILL)
 
 
-@pytest.mark.unsampled
 def test_what_was_answered_before_the_master_died_is_there_afterwards(
     etcd_cluster: Cluster, rounds: Callable[[int, int], int]
 ) -> None:

@@ -156,7 +156,6 @@ def git(*arguments: str | Path) -> str:
     return subprocess.run(command, check=True, capture_output=True, text=True, timeout=120).stdout
 
 
-@pytest.mark.unsampled
 def test_programs_end_without_an_error_when_the_master_dies_under_them(
     etcd_cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -198,7 +197,6 @@ def test_programs_end_without_an_error_when_the_master_dies_under_them(
     assert git("-C", clone, "status", "--porcelain") == ""
 
 
-@pytest.mark.unsampled
 def test_two_nodes_killed_at_once_lose_nothing(etcd_cluster: Cluster) -> None:
     """Master and another node are killed: files and names are still there, and new ones come."""
     mount = etcd_cluster.mount()

@@ -89,7 +89,6 @@ print("ready", flush=True)
 """
 
 
-@pytest.mark.unsampled
 def test_work_goes_on_after_a_silence_longer_than_the_lease(
     cluster: ClusterFactory, rounds: Callable[[int, int], int]
 ) -> None:

@@ -42,7 +42,6 @@ def test_any_two_nodes_lost_change_nothing(
     six.fsck()
 
 
-@pytest.mark.unsampled
 def test_a_third_lost_node_costs_eio_within_ten_seconds_until_it_returns(cluster: ClusterFactory) -> None:
     six = cluster(nodes=6, policy="4+2")
     mount = six.mount()

@@ -75,7 +75,6 @@ def test_overlays_survive_sigkill_and_are_folded_when_cold(cluster: ClusterFacto
     one.fsck()
 
 
-@pytest.mark.unsampled
 def test_overlays_through_lost_nodes_repair_scrub_conversion_and_drain(cluster: ClusterFactory) -> None:
     six = cluster(nodes=6, policy="4+2")
     table = Table(six)
@@ -120,7 +119,6 @@ def test_overlays_through_lost_nodes_repair_scrub_conversion_and_drain(cluster: 
     }
 
 
-@pytest.mark.unsampled
 def test_a_backup_has_the_patches(cluster: ClusterFactory, tmp_path: Path) -> None:
     one = cluster(nodes=1, disks=6)
     table = Table(one)
@@ -137,7 +135,6 @@ def test_a_backup_has_the_patches(cluster: ClusterFactory, tmp_path: Path) -> No
     one.fsck()
 
 
-@pytest.mark.unsampled
 def test_synced_writes_leave_the_metadata_and_survive_a_failover(cluster: ClusterFactory) -> None:
     three = cluster(nodes=3, disks=2, engine="etcd")
     table = Table(three)

@@ -243,7 +243,6 @@ def described(folder: Path) -> dict[str, object]:
     }
 
 
-@pytest.mark.unsampled
 def test_rsync_finds_no_difference(place: Place, tmp_path: Path) -> None:
     make_tree(tmp_path / "tree", 300, Random(1))
     target = place.one / "rsync"
@@ -282,7 +281,6 @@ FIND_EXPRESSIONS = [
 ]
 
 
-@pytest.mark.unsampled
 def test_find_touch_and_stat_agree_with_a_local_copy(place: Place, tmp_path: Path) -> None:
     make_tree(tmp_path / "tree", 80, Random(2))
     target = place.one / "find"
@@ -312,7 +310,6 @@ def test_find_touch_and_stat_agree_with_a_local_copy(place: Place, tmp_path: Pat
             assert seen.startswith("2001-02-03 04:05:0")
 
 
-@pytest.mark.unsampled
 def test_tar_keeps_modes_links_and_times(place: Place, tmp_path: Path) -> None:
     make_tree(tmp_path / "tree", 100, Random(3))
     copied = 'tar -C "$1" --format=posix -cf - . | tar -C "$2" -xpf -'
@@ -328,7 +325,6 @@ def test_tar_keeps_modes_links_and_times(place: Place, tmp_path: Path) -> None:
         assert described(tree) == expected
 
 
-@pytest.mark.unsampled
 def test_git_commits_clones_and_finds_nothing_wrong(place: Place, tmp_path: Path) -> None:
     # Without GIT_PROGRESS_DELAY git prints its progress on a slow machine.
     who = {"GIT_CONFIG_NOSYSTEM": "1", "HOME": str(tmp_path), "GIT_PROGRESS_DELAY": "3600"}
@@ -384,7 +380,6 @@ os.close(descriptor)
 """
 
 
-@pytest.mark.unsampled
 def test_what_was_written_by_mmap_is_there_for_the_other_mount_after_close(place: Place) -> None:
     expected = bytearray(Random(5).randbytes(6_000_001))
     (place.one / "mapped").write_bytes(expected)
@@ -417,7 +412,6 @@ os.close(descriptor)
 """
 
 
-@pytest.mark.unsampled
 def test_records_appended_by_two_processes_are_all_there_and_whole(place: Place) -> None:
     log = place.one / "log"
 
@@ -460,7 +454,6 @@ for offset in map(int, offsets):
 """
 
 
-@pytest.mark.unsampled
 def test_a_sparse_file_of_five_gib_reads_back_through_the_other_mount(place: Place) -> None:
     size_bytes, around_bytes = 5 * GIB, 50_000
     path = place.one / "sparse"

@@ -247,6 +247,7 @@ def test_a_backup_brings_the_ledger_back(site: Site, tmp_path: Path) -> None:
     assert cluster.wormfs("credits", "--account", "emil") == "user/emil has 2.5 credits.\n"
 
 
+@pytest.mark.unsampled
 def test_a_killed_master_books_nothing_twice(cluster: ClusterFactory) -> None:
     made, hour_s = cluster(nodes=3, policy="2+1", engine="etcd"), 0.2
     began_s = time.monotonic()

@@ -173,7 +173,6 @@ def test_programs_on_two_mounts_take_turns_through_shared_memory(mounts, rounds)
     assert content[1::PAGE] == content[2::PAGE] == bytes([count % 256]) * pages
 
 
-@pytest.mark.unsampled
 def test_sqlite_in_wal_mode_keeps_the_commits_of_two_mounts(mounts, rounds):
     count = rounds(25, 300)
     with closing(sqlite3.connect(mounts[0] / "wal.db", isolation_level=None)) as database:

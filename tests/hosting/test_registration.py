@@ -178,6 +178,7 @@ def test_a_limit_counts_a_network_and_ends() -> None:
     limit.check("2001:db8::3", 100)
 
 
+@pytest.mark.unsampled
 @pytest.mark.fuse
 def test_the_masters_setting_decides_and_mounts_see_a_new_share_at_once(cluster: ClusterFactory) -> None:
     made = cluster(nodes=2, disks=2, policy="2+1", admin=True)

@@ -89,6 +89,7 @@ def test_a_stranger_registers_is_warned_buys_and_transfers(tab: Tab, site: Hoste
     check_on_a_phone(tab)
 
 
+@pytest.mark.unsampled
 def test_a_host_sees_what_it_earns_and_why_and_an_administrator_sees_all(tab: Tab, site: HostedSite) -> None:
     ok(put(site.admin, "/private/film", DATA))
     hanna = site.owner("hanna")

@@ -63,6 +63,7 @@ def tab(shared_tab: Tab) -> Iterator[Tab]:
     assert errors == []
 
 
+@pytest.mark.unsampled
 def test_every_page_fits_a_phone_and_names_its_controls(tab: Tab) -> None:
     tab.page.set_viewport_size({"width": 360, "height": 700})
     for address in PAGES_AND_TABS:

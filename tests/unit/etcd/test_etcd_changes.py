@@ -57,8 +57,8 @@ def test_a_quorum_is_more_than_half() -> None:
 
 def test_a_member_is_known_by_name_id_and_addresses() -> None:
     state = cluster("hh")[1]
-    assert all(map(state.known_as, ("10.0.0.1:2379", "10.0.0.1:2380", "a1")))
-    assert not any(map(state.known_as, ("", "10.0.0.1", "a0", "http://10.0.0.1:2379")))
+    assert all(map(state.known_as, ("10.0.0.1:2379", "10.0.0.1:2380", "10.0.0.1", "a1")))
+    assert not any(map(state.known_as, ("", "10.0.0.0", "a0", "http://10.0.0.1:2379")))
     assert [each.leads for each in cluster("hh")] == [True, False]
 
 
