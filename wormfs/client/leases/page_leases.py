@@ -74,7 +74,7 @@ class PageLeases:
             return handle.keep_cache
         state = handle.state
         if state.kernel_pages is None:
-            state.kernel_pages = KernelPages(partial(self._nursery.start_soon, self._clean, state.inode))
+            state.kernel_pages = KernelPages(partial(self._start_cleaning, state.inode))
         state.kernel_pages.add(handle)
         return handle.keep_cache and state.leases.can_write and not state.leases.recalls
 
@@ -189,6 +189,9 @@ class PageLeases:
             pages.returns -= 1
             pages.dropped = False
             pages.wake()
+
+    def _start_cleaning(self, inode: int, pages: KernelPages) -> None:
+        self._nursery.start_soon(self._clean, inode, pages)
 
     async def _clean(self, inode: int, pages: KernelPages) -> None:
         while leftovers := pages.leftovers:
