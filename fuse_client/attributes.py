@@ -1,4 +1,4 @@
-"""Converts the cluster's attributes for the kernel. Also has the rules for set-id bits.
+"""Converts the cluster's attributes for the kernel.
 
 The kernel may keep an entry for as long as the client says: while its lease lasts, unless recalled.
 """
@@ -15,10 +15,9 @@ from wormfs.core.limits import NAME_MAX_BYTES
 from wormfs.core.records import Inode
 from wormfs.core.times import unpack_time
 from wormfs.rpc.v1.filesystem_pb2 import StatFsReply
-from wormfs.rpc.v1.types_pb2 import Attributes
 
 if TYPE_CHECKING:
-    from wormfs.client.filesystem import Entry, FileSystem
+    from wormfs.client.filesystem import Entry
 
 _IO_SIZE_BYTES = 1 << 20
 _LISTING_BYTES = 1 << 17
@@ -87,25 +86,3 @@ def to_statvfs(reply: StatFsReply) -> StatvfsData:
     made.f_ffree = made.f_favail = reply.free_inodes
     made.f_namemax = NAME_MAX_BYTES
     return made
-
-
-def mode_without_set_id(attributes: Attributes) -> int | None:
-    """The permission bits after a write or chown removed the set-id bits. None if there are none to remove.
-
-    As Linux does (should_remove_suid): set-uid always, set-gid where the group may execute, and only on
-    regular files. libfuse turns FUSE_CAP_HANDLE_KILLPRIV on, so the mount must remove these bits.
-    """
-    mode = attributes.mode
-    if not stat.S_ISREG(mode):
-        return None
-    taken = mode & stat.S_ISUID
-    if mode & stat.S_ISGID and mode & stat.S_IXGRP:
-        taken |= stat.S_ISGID
-    return stat.S_IMODE(mode & ~taken) if taken else None
-
-
-async def take_set_id(filesystem: "FileSystem", inode: int) -> None:
-    """Remove a file's set-id bits, because an unprivileged user changes the content."""
-    mode = mode_without_set_id((await filesystem.getattr(inode)).attributes)
-    if mode is not None:
-        await filesystem.setattr(inode, mode=mode)

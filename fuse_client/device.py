@@ -18,6 +18,7 @@ _log = logging.getLogger(__name__)
 _READ_AHEAD_KB = 4096
 _MAX_BACKGROUND = 64  # asynchronous requests (readahead, mmap write-back) the kernel keeps in flight
 _CONGESTION = 48
+_UNKNOWN_TO_LIBFUSE = {"nodiratime"}  # the mount keeps access times itself: reads.py
 
 
 def mount_options(source: str, *, read_only: bool, flags: Collection[str] = ()) -> set[str]:
@@ -31,7 +32,7 @@ def mount_options(source: str, *, read_only: bool, flags: Collection[str] = ()) 
         options |= {"allow_other", "suid", "dev"}
     if read_only:
         options.add("ro")
-    return (options - {flag.removeprefix("no") for flag in flags}) | set(flags)
+    return (options - {flag.removeprefix("no") for flag in flags}) | (set(flags) - _UNKNOWN_TO_LIBFUSE)
 
 
 def check_device() -> None:

@@ -8,7 +8,7 @@ import errno
 import logging
 import os
 import stat
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -17,15 +17,17 @@ import trio
 from pyfuse3 import EntryAttributes, FileInfo, FUSEError, ReaddirToken, RequestContext, SetattrFields
 
 from fuse_client import interrupts, threads
-from fuse_client.attributes import mode_without_set_id, take_set_id, to_statvfs
+from fuse_client.attached_names import leads_to_submount_or_cwd
+from fuse_client.attributes import to_statvfs
 from fuse_client.counters import traffic
 from fuse_client.errno_map import answers_errno
 from fuse_client.first_pages import FirstPages
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import flags_of_read, flags_of_write, times_set_to_now
 from fuse_client.reads import Reads
+from fuse_client.set_id import mode_after_setattr, take_set_id
 from fuse_client.tables import Listing, OpenFile
-from wormfs.core.errors import WormError
+from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.limits import LISTING_PAGE_DEFAULT, ROOT_INODE
 from wormfs.core.times import pack_time
 
@@ -53,8 +55,14 @@ class MountOperations(pyfuse3.Operations):
     enable_acl = False
 
     def __init__(
-        self, filesystem: "FileSystem", tables: KernelTables, first_pages: FirstPages | None = None
+        self,
+        filesystem: "FileSystem",
+        tables: KernelTables,
+        first_pages: FirstPages | None = None,
+        flags: Collection[str] = (),
     ) -> None:
+        """`flags`: the options of mount(8)."""
+        self.syncs_names = "dirsync" in flags or "sync" in flags  # the kernel leaves that to the file system
         self._filesystem = filesystem
         self._first_pages = first_pages
         self._changing = tables.changing
@@ -65,7 +73,12 @@ class MountOperations(pyfuse3.Operations):
         self._pages = tables.pages
         self._stale_names = tables.stale_names
         self._last_changed = tables.last_changed
-        self.reads = Reads(filesystem, tables.drop_attributes, tables.stale_names.barriers)
+        self.reads = Reads(
+            filesystem,
+            tables.drop_attributes,
+            tables.stale_names.barriers,
+            of_directories="nodiratime" not in flags,
+        )
         self.entries_at_once = LISTING_PAGE_DEFAULT
         """A reply to READDIRPLUS has no more entries, even if it has room for many pages."""
 
@@ -75,13 +88,28 @@ class MountOperations(pyfuse3.Operations):
         self._lookups.add(entry.attributes.inode)
         return self.reads.show(entry)
 
+    async def _named(self, entry: "Entry") -> EntryAttributes:
+        """As `_given`, for an inode that has just got a name."""
+        await self._sync_names()
+        return self._given(entry)
+
+    async def _sync_names(self) -> None:
+        if self.syncs_names:
+            await self._filesystem.session.sync()
+
     # --- names
 
     @answers_errno
     async def lookup(self, parent_inode: int, name: bytes, ctx: RequestContext) -> EntryAttributes:
         """Find a name."""
         with self._directories.hold(parent_inode):
-            return self._given(await self._filesystem.lookup(parent_inode, name))
+            try:
+                return self._given(await self._filesystem.lookup(parent_inode, name))
+            except UnavailableError:
+                # The kernel drops a name whose lookup fails, and detaches all below it, except after EINTR.
+                if await leads_to_submount_or_cwd(name):
+                    raise FUSEError(errno.EINTR) from None
+                raise
 
     async def forget(self, inode_list: Sequence[tuple[int, int]]) -> None:
         """The kernel dropped inodes from its cache. Never fails."""
@@ -109,7 +137,7 @@ class MountOperations(pyfuse3.Operations):
             made = await self._filesystem.make_node(
                 parent_inode, name, mode & ~ctx.umask, ctx.uid, ctx.gid, rdev=rdev
             )
-            return self._given(made)
+            return await self._named(made)
 
     @answers_errno
     async def mkdir(self, parent_inode: int, name: bytes, mode: int, ctx: RequestContext) -> EntryAttributes:
@@ -117,7 +145,7 @@ class MountOperations(pyfuse3.Operations):
         wanted = stat.S_IFDIR | (mode & _PERMISSIONS & ~ctx.umask)
         with self._directories.hold(parent_inode), self._changing(parent_inode):
             made = await self._filesystem.make_node(parent_inode, name, wanted, ctx.uid, ctx.gid)
-            return self._given(made)
+            return await self._named(made)
 
     @answers_errno
     async def symlink(
@@ -128,7 +156,7 @@ class MountOperations(pyfuse3.Operations):
             made = await self._filesystem.make_node(
                 parent_inode, name, stat.S_IFLNK | 0o777, ctx.uid, ctx.gid, target=target
             )
-            return self._given(made)
+            return await self._named(made)
 
     @answers_errno
     async def link(
@@ -136,7 +164,7 @@ class MountOperations(pyfuse3.Operations):
     ) -> EntryAttributes:
         """Give an inode one more name."""
         with self._directories.hold(new_parent_inode), self._changing(inode, new_parent_inode):
-            return self._given(await self._filesystem.link(inode, new_parent_inode, new_name))
+            return await self._named(await self._filesystem.link(inode, new_parent_inode, new_name))
 
     @answers_errno
     async def unlink(self, parent_inode: int, name: bytes, ctx: RequestContext) -> None:
@@ -144,6 +172,7 @@ class MountOperations(pyfuse3.Operations):
         removed = ((parent_inode, name),)
         with self._directories.hold(parent_inode), self._changing(parent_inode, names=removed):
             await self._filesystem.unlink(parent_inode, name)
+            await self._sync_names()
 
     @answers_errno
     async def rmdir(self, parent_inode: int, name: bytes, ctx: RequestContext) -> None:
@@ -151,6 +180,7 @@ class MountOperations(pyfuse3.Operations):
         removed = ((parent_inode, name),)
         with self._directories.hold(parent_inode), self._changing(parent_inode, names=removed):
             await self._filesystem.rmdir(parent_inode, name)
+            await self._sync_names()
 
     @answers_errno
     async def rename(
@@ -167,6 +197,7 @@ class MountOperations(pyfuse3.Operations):
         moved = ((parent_inode_old, name_old), (parent_inode_new, name_new))
         with self._directories.hold(*parents), self._changing(*parents, names=moved):
             await self._filesystem.rename(parent_inode_old, name_old, parent_inode_new, name_new, flags)
+            await self._sync_names()
 
     @answers_errno
     async def readlink(self, inode: int, ctx: RequestContext) -> bytes:
@@ -201,9 +232,15 @@ class MountOperations(pyfuse3.Operations):
         self, inode: int, attr: EntryAttributes, fields: SetattrFields, ctx: RequestContext, *, touch: bool
     ) -> EntryAttributes:
         mode = attr.st_mode & _PERMISSIONS if fields.update_mode else None
-        owner_changes = fields.update_uid or fields.update_gid
-        if mode is None and (owner_changes or (fields.update_size and ctx.uid != 0)):
-            mode = await self._mode_without_set_id(inode)
+        sets_owner = fields.update_uid or fields.update_gid
+        sets_times = fields.update_atime or fields.update_mtime or fields.update_ctime
+        if mode is None:
+            may_lose_bits = sets_owner or (ctx.uid != 0 and (fields.update_size or not sets_times))
+        else:
+            may_lose_bits = bool(mode & stat.S_ISGID) and ctx.uid != 0
+        if may_lose_bits:
+            found = (await self._filesystem.getattr(inode)).attributes
+            mode = mode_after_setattr(found, ctx, mode, sets_owner=sets_owner, sets_size=fields.update_size)
         entry = await self._filesystem.setattr(
             inode,
             mode=mode,
@@ -216,9 +253,6 @@ class MountOperations(pyfuse3.Operations):
             touch=touch,
         )
         return self.reads.show(entry)
-
-    async def _mode_without_set_id(self, inode: int) -> int | None:
-        return mode_without_set_id((await self._filesystem.getattr(inode)).attributes)
 
     @answers_errno
     async def access(self, inode: int, mode: int, ctx: RequestContext) -> bool:
@@ -256,8 +290,8 @@ class MountOperations(pyfuse3.Operations):
         """Open an inode; O_TRUNC and O_APPEND are passed on."""
         loses_set_id = ctx.uid != 0 and flags & os.O_ACCMODE != os.O_RDONLY
         with self._changing(*((inode,) if flags & os.O_TRUNC else ())):
-            if loses_set_id and flags & os.O_TRUNC:
-                await take_set_id(self._filesystem, inode)
+            if flags & os.O_TRUNC:
+                await take_set_id(self._filesystem, inode, ctx)
             handle = await self._filesystem.open(inode, flags)
         await self._close_unheard(handle)
         return self._opened(OpenFile(handle, loses_set_id))
@@ -271,6 +305,11 @@ class MountOperations(pyfuse3.Operations):
         named = ((parent_inode, name),)  # it may have been there, and be truncated
         with self._directories.hold(parent_inode), self._changing(parent_inode, names=named):
             entry, handle = await self._filesystem.create(parent_inode, name, wanted, ctx.uid, ctx.gid, flags)
+            try:
+                await self._sync_names()
+            except WormError:
+                await self._filesystem.release(handle)
+                raise
             await self._close_unheard(handle)
             return self._opened(OpenFile(handle, ctx.uid != 0)), self._given(entry)
 
@@ -333,7 +372,7 @@ class MountOperations(pyfuse3.Operations):
         """Fill one reply with entries and their attributes. "." and ".." are not counted as lookups."""
         listing = self._listings.get(fh)
         if start_id == 0:
-            self.reads.note_inode(listing.inode)
+            self.reads.note_listing(listing.inode)
         with self._directories.hold(listing.inode):
             for number in range(start_id, len(DOTS)):
                 if not _give_dot(token, listing.inode, number):

@@ -7,10 +7,10 @@ import os
 import struct
 from typing import TYPE_CHECKING
 
-from fuse_client.attributes import take_set_id
 from fuse_client.kernel_cache import MountKernelCache
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import Opcode, RawRequest, answers
+from fuse_client.set_id import take_set_id
 
 if TYPE_CHECKING:
     from wormfs.client.filesystem import FileSystem
@@ -38,8 +38,7 @@ class HoleHandlers:
         """fallocate(2). The kernel has written back its pages of the range and drops them after the reply."""
         number, offset, length, mode = _FALLOCATE_IN.unpack(request.body)
         opened = self._tables.files.get(number)
-        if request.uid != 0:
-            await take_set_id(self._filesystem, opened.handle.inode)
+        await take_set_id(self._filesystem, opened.handle.inode, request)
         with self._tables.pages.hold(request.inode), self._tables.changing(request.inode):
             await self._filesystem.allocate(opened.handle, mode, offset, length)
         return b""
@@ -61,8 +60,7 @@ class HoleHandlers:
         number, offset, _, target_number, target_offset, length, _ = _COPY_IN.unpack(request.body)
         source = self._tables.files.get(number).handle
         target = self._tables.files.get(target_number).handle
-        if request.uid != 0:
-            await take_set_id(self._filesystem, target.inode)
+        await take_set_id(self._filesystem, target.inode, request)
         if self._may_be_mapped(source.inode):
             await self._kernel.invalidate_inode(source.inode, data=True)
         with self._tables.pages.hold(target.inode), self._tables.changing(target.inode):

@@ -8,11 +8,12 @@ import errno
 import struct
 from typing import TYPE_CHECKING
 
-from fuse_client.attributes import Packer, mode_without_set_id
+from fuse_client.attributes import Packer
 from fuse_client.counters import traffic
 from fuse_client.handlers import CAPABILITY, MountOperations
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import Opcode, answers_at_once, flags_of_write
+from fuse_client.set_id import mode_after_write
 from fuse_client.tables import Listing, OpenFile
 from fuse_client.turns import others_wait
 from wormfs.core.errors import WormError
@@ -109,7 +110,7 @@ class QuickAnswers:
         opened = self._files.get(number)
         flags = flags_of_write()
         if opened.take_set_id and (known := self._filesystem.known_attributes(inode)):
-            opened.take_set_id = mode_without_set_id(known.attributes) is not None
+            opened.take_set_id = mode_after_write(known.attributes) is not None
         if opened.take_set_id or flags is None:
             return None
         data = memoryview(body)[_WRITE_IN_BYTES:]

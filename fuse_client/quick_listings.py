@@ -52,7 +52,7 @@ class QuickListings:
         if not count and not listing.used_up:
             return None
         if offset == 0:
-            self._reads.note_inode(inode)
+            self._reads.note_listing(inode)
         found = []
         for number in range(offset, len(DOTS)):
             dot = _pack_name(UNKNOWN_INODE if number else inode, stat.S_IFDIR, number + 1, DOTS[number])

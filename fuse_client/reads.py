@@ -17,9 +17,18 @@ class Reads:
     """`drop_attributes(inode)` drops cached attributes. After a READ the kernel does this by itself."""
 
     def __init__(
-        self, filesystem: "FileSystem", drop_attributes: Callable[[int], None], uncached: Container[int]
+        self,
+        filesystem: "FileSystem",
+        drop_attributes: Callable[[int], None],
+        uncached: Container[int],
+        *,
+        of_directories: bool = True,
     ) -> None:
-        """`uncached`: the inodes whose attributes the kernel may not cache now."""
+        """`uncached`: the inodes whose attributes the kernel may not cache now.
+
+        `of_directories=False` works as the mount option nodiratime.
+        """
+        self._of_directories = of_directories
         self._uncached = uncached
         self._filesystem = filesystem
         self._drop_attributes = drop_attributes
@@ -46,6 +55,11 @@ class Reads:
         opened.was_read = True
         if self._filesystem.access_times.read(handle.state.attributes):
             self._drop_attributes(handle.inode)
+
+    def note_listing(self, inode: int) -> None:
+        """Note that a directory was listed."""
+        if self._of_directories:
+            self.note_inode(inode)
 
     def note_inode(self, inode: int) -> None:
         """Note that a directory or symlink was read."""

@@ -95,7 +95,9 @@ async def serve_mount(settings: MountSettings, on_ready: Callable[[], None]) -> 
         ) as filesystem:
             await filesystem.getattr(ROOT_INODE)
             scope.deadline = math.inf
-            operations = MountOperations(filesystem, tables, FirstPages(filesystem, kernel.store))
+            operations = MountOperations(
+                filesystem, tables, FirstPages(filesystem, kernel.store), settings.flags
+            )
             device.attach(
                 operations,
                 settings.point,
@@ -140,9 +142,9 @@ def _raw_handlers(
         InodeHandlers(filesystem, tables),
     ]
     if options.request_reader and native.requests is not None:
-        handlers += [
-            kind(filesystem, tables, operations) for kind in (QuickAnswers, QuickChanges, QuickListings)
-        ]
+        handlers += [kind(filesystem, tables, operations) for kind in (QuickAnswers, QuickListings)]
+        if not operations.syncs_names:
+            handlers.append(QuickChanges(filesystem, tables, operations))
     return handlers
 
 

@@ -66,3 +66,12 @@ def _has_shared_mapping(thread: int, inode: int) -> bool:
         return True
     fields = (line.split(maxsplit=5) for line in lines)
     return any(each[1].endswith(b"s") and int(each[4]) == inode for each in fields)
+
+
+def groups(thread: int) -> list[int]:
+    """The supplementary groups of a thread; none if this process cannot see the thread."""
+    try:
+        status = Path(f"/proc/{thread}/status").read_bytes()
+    except OSError:
+        return []
+    return [int(word) for word in status.partition(b"\nGroups:")[2].partition(b"\n")[0].split()]

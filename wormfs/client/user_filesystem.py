@@ -231,7 +231,8 @@ class UserFileSystem:
             rules.check_owner(user, found)
             mode = rules.mode_after_chmod(user, mode, found.gid if gid is None else gid)
         elif size_bytes is not None or uid is not None or gid is not None:
-            changed = rules.mode_after_change(user, found.mode)
+            rule = rules.mode_after_write if uid is None and gid is None else rules.mode_after_chown
+            changed = rule(user, found)
             mode = stat.S_IMODE(changed) if changed != found.mode else None
         if "ctime_ns" in times_ns:
             raise NotPermittedError(f"inode {inode}: only root sets the time of the last change")
@@ -299,7 +300,7 @@ class UserFileSystem:
         rules.check_access(self._user, found, wanted | (WRITE if flags & os.O_TRUNC else 0))
         if flags & os.O_NOATIME:
             rules.check_owner(self._user, found)
-        if wanted & WRITE and rules.mode_after_change(self._user, found.mode) != found.mode:
-            mode = stat.S_IMODE(rules.mode_after_change(self._user, found.mode))
-            await self._all.setattr(inode, mode=mode)
+        mode = rules.mode_after_write(self._user, found)
+        if (wanted & WRITE or flags & os.O_TRUNC) and mode != found.mode:
+            await self._all.setattr(inode, mode=stat.S_IMODE(mode))
         return await self._all.open(inode, flags)

@@ -123,12 +123,20 @@ def mode_after_chmod(user: User, mode: int, gid: int) -> int:
     return mode if user.is_root or gid in user.groups else mode & ~stat.S_ISGID
 
 
-def mode_after_change(user: User, mode: int) -> int:
-    """The mode after a user wrote a file or changed its owner: without set-id bits."""
-    if user.is_root or not stat.S_ISREG(mode):
-        return mode
-    runs_as_group = mode & stat.S_IXGRP
-    return mode & ~stat.S_ISUID & ~(stat.S_ISGID if runs_as_group else 0)
+def mode_after_write(user: User, found: Owned) -> int:
+    """The mode after a user changed a file's content or size. Only root keeps all set-id bits."""
+    return found.mode if user.is_root or not stat.S_ISREG(found.mode) else mode_after_chown(user, found)
+
+
+def mode_after_chown(user: User, found: Owned) -> int:
+    """The mode after a user changed the owner or group of `found`. Directories keep their set-id bits.
+
+    Set-gid stays only if the group may not execute the file, and the user is root or in that (old) group.
+    """
+    if stat.S_ISDIR(found.mode):
+        return found.mode
+    mode = found.mode & ~stat.S_ISUID
+    return mode & ~stat.S_ISGID if mode & stat.S_IXGRP else mode_after_chmod(user, mode, found.gid)
 
 
 def check_xattr(user: User, found: Owned, name: bytes, *, write: bool) -> None:

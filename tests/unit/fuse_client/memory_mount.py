@@ -40,16 +40,17 @@ async def mount_memory(
     raw_handlers: Sequence[object] = (),
     *,
     answers_at_once: bool = False,
+    flags: Sequence[str] = (),
 ) -> AsyncIterator[Mounted]:
     """Mount at `point` during the block. `answers_at_once`: also answer through the `known_` methods."""
     device.check_device()
     made = filesystem or MemoryFileSystem()
     tables = KernelTables()
     kernel = MountKernelCache(tables, point)
-    operations = MountOperations(made.port, tables)
+    operations = MountOperations(made.port, tables, flags=flags)
     if answers_at_once:
         raw_handlers = (*raw_handlers, QuickAnswers(made.port, tables, operations))
-    device.attach(operations, point, source="wormfs:memory", read_only=False)
+    device.attach(operations, point, source="wormfs:memory", read_only=False, flags=flags)
     ready = trio.Event()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_serve, point, kernel, ready.set, raw_handlers)

@@ -1,5 +1,6 @@
 """A name that another mount removed is never found again, and names that did not change are left alone."""
 
+import ctypes
 import os
 import stat
 import threading
@@ -11,6 +12,7 @@ import trio
 from fuse_client import interrupts
 from fuse_client.threads import is_blocked
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem
+from wormfs.core.errors import UnavailableError
 from wormfs.core.limits import ROOT_INODE
 
 CACHED_S = 3600.0
@@ -122,3 +124,20 @@ async def test_a_new_name_is_not_invalidated_unless_this_mount_has_just_removed_
         await mounted.call(os.unlink, mounted.point / "f")
         assert mounted.kernel.may_cache_old_entry(ROOT_INODE, b"f")
         assert not mounted.kernel.may_cache_old_entry(ROOT_INODE, b"g")
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="only root mounts a tmpfs")
+async def test_a_lookup_without_a_master_leaves_submounts_attached(mounting):
+    libc = ctypes.CDLL(None)
+    async with mounting() as mounted:
+        scratch = mounted.point / "my project/scratch"
+        await mounted.call(os.makedirs, scratch)
+        assert await mounted.call(libc.mount, b"none", bytes(scratch), b"tmpfs", 0, None) == 0
+        await mounted.call(make, scratch / "kept")
+        mounted.filesystem.failure = UnavailableError("no master")
+        with pytest.raises(OSError, match="Input/output error"):
+            await mounted.call(os.stat, mounted.point / "elsewhere")
+        with pytest.raises(InterruptedError):  # after other errors, Linux 6.12 drops the name
+            await mounted.call(os.stat, scratch / "kept")
+        mounted.filesystem.failure = None
+        assert await mounted.call(os.listdir, scratch) == ["kept"]
