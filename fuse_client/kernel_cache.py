@@ -123,6 +123,8 @@ class MountKernelCache:
         with trio.move_on_after(_PAGES_WAIT_S):
             await self._tables.pages.wait_held(inode)
             await trio.sleep(_HELD_PAGES_WAIT_S)
+            return
+        _log.info("inode %d: the wait for the kernel to drop its pages timed out", inode)
 
     async def _begin(
         self, notify: Callable[[], bool], patience: Callable[[], Awaitable[None]]

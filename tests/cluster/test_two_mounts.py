@@ -3,7 +3,6 @@
 import os
 import subprocess
 import threading
-import time
 from pathlib import Path
 from random import Random
 
@@ -20,6 +19,12 @@ MIB = 1 << 20
 def two(module_cluster: ClusterFactory) -> tuple[Path, Path]:
     cluster = module_cluster(nodes=1, disks=6, policy="4+2")
     return cluster.mount("one"), cluster.mount("two")
+
+
+def _timeouts(mounts: tuple[Path, Path]) -> int:
+    """How many waits of recalls have run into their time limits so far."""
+    logs = [next(mount.parent.glob(f"*/{mount.name}.log")) for mount in mounts]
+    return sum(log.read_text().count(" timed out\n") for log in logs)
 
 
 def test_unflushed_writes_are_seen_through_the_other_mount(two: tuple[Path, Path]) -> None:
@@ -125,12 +130,11 @@ def test_one_append_of_any_length_stays_whole(
     threads = [
         threading.Thread(target=append, args=(mount, mark)) for mount, mark in zip(two, b"ax", strict=True)
     ]
-    begun_s = time.monotonic()
+    timeouts = _timeouts(two)
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join(timeout=120)
-    took_s = time.monotonic() - begun_s
     for mount in two:
         lines = (mount / name).read_bytes().split(b"\n")
         assert lines.pop() == b""
@@ -139,7 +143,7 @@ def test_one_append_of_any_length_stays_whole(
         for own in (b"ab", b"xy"):  # each mount's records in its own order
             marks = [line[0] for line in lines if line[0] in own]
             assert marks == [own[number % 2] for number in range(records_each)]
-    assert took_s < 2 * records_each * 0.05  # waiting for what does not come would cost 0.1 s a record
+    assert _timeouts(two) - timeouts <= 2 + records_each // 4  # not one for each hand-over
 
 
 def test_a_read_after_an_append_of_ones_own_is_whole(two: tuple[Path, Path]) -> None:
@@ -168,13 +172,12 @@ def test_appends_through_fresh_opens_all_arrive_soon(two: tuple[Path, Path]) -> 
     threads = [
         threading.Thread(target=append, args=(mount, mark)) for mount, mark in zip(two, "ab", strict=True)
     ]
-    begun_s = time.monotonic()
+    timeouts = _timeouts(two)
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join(timeout=120)
-    # A hand-over that waits for a lock of the kernel would cost 0.1 to 2 s, not milliseconds.
-    assert time.monotonic() - begun_s < 2 * opens_each * 0.05
+    assert _timeouts(two) - timeouts <= opens_each // 20  # hand-overs do not wait for locks of the kernel
     lines = (two[0] / "fresh-log").read_text().splitlines()
     assert sorted(lines) == [f"{mark}{number:05d}" for mark in "ab" for number in range(opens_each)]
 

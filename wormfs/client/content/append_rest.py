@@ -6,9 +6,12 @@ the write lease while it expects another piece, the *rest*. If a write(2) ends a
 client cannot know at once that nothing follows: then a recall waits for a moment.
 """
 
+import logging
 import math
 
 import trio
+
+log = logging.getLogger(__name__)
 
 PAGE_BYTES = 4096
 """The smallest page size. With larger pages, a recall sometimes waits in vain."""
@@ -75,4 +78,6 @@ class AppendRest:
             while self.expected:
                 with trio.move_on_at(self._until_s):
                     await self._changed.wait()
+                    continue
+                log.info("the wait for the rest of an append timed out")
         self.end()
