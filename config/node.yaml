@@ -20,6 +20,7 @@ mounted_disks: true
 
 # The folder where the node records its disks and their cluster; it must not be on one of these disks. When
 # the recorded disks are missing, the node waits for them, and does not form a new cluster. Empty: no records.
+# While no disk has room for the metadata's state, it is kept here (docs/running-out.md).
 # If this folder belongs to the user wormfs, as with the Debian package, the node runs as this user.
 home: /var/lib/wormfs
 

@@ -126,11 +126,12 @@ groups:
 
       - alert: WormFSSpaceLow
         expr: min by (job) (wormfs_cluster_free_bytes / wormfs_cluster_size_bytes) < 0.1
+          or max by (job) (wormfs_cluster_problems{problem="SpaceLow"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Only {{ $value | humanizePercentage }} of the disks of {{ $labels.job }} is free"
-          description: "Add disks, or delete files."
+          summary: "{{ $labels.job }} is low on space, inodes or file descriptors"
+          description: "`wormfs status` says where. Add disks, or delete files."
 
       - alert: WormFSSpaceRunsOut
         expr: min by (job) (wormfs_cluster_until_full_seconds) < 7 * 86400
