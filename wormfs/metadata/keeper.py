@@ -461,12 +461,12 @@ class StateKeeper:
             if joining:
                 await self.checkpoint(joining)
             await self._move_wal()
+            if self._log.log_bytes > max(CHECKPOINT_LOG_BYTES, self.read(SqliteState.size).total_bytes):
+                await self.checkpoint()
         except (WormError, OSError, sqlite3.Error):  # the disk may be full
             await self.mind_space()
             raise
         await self.mind_space()
-        if self._log.log_bytes > max(CHECKPOINT_LOG_BYTES, self.space.budget.size.total_bytes):
-            await self.checkpoint()
         await self.count_totals(COUNTING_S)
 
     async def count_totals(self, limit_s: float) -> bool:

@@ -7,8 +7,8 @@ The *headroom* is the free space beyond those needs. Commands that make the meta
 
 import os
 import shutil
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -17,6 +17,7 @@ from wormfs.metadata.log import spare_disks
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.state.files import staged_path, state_path
 from wormfs.metadata.state.sqlite_state import StateSize
+from wormfs.settings.descriptors import is_shortage
 
 RESERVE_PART = 8
 """The reserve grows with the state, by one part in so many: deleting a file writes to log and state."""
@@ -99,15 +100,16 @@ class SpaceBudget:
 
         self.size = size
         for disk in self._log.used_disks():
-            with suppress(FileNotFoundError):  # the next check of the copies drops it
+            with _unless_failing():
                 begun_bytes = min(size.used_bytes, self._unfinished_bytes(disk))
                 add(disk, size.used_bytes - begun_bytes, self.reserve_bytes)
-        with suppress(FileNotFoundError):  # the file grows when the write-ahead log is moved into it
+        with _unless_failing():  # the file grows when the write-ahead log is moved into it
             growth_bytes = max(0, size.total_bytes - state_path(state_disk).stat().st_size)
             add(state_disk, growth_bytes, 0 if state_disk in devices else self.reserve_bytes)
         if self._etcd is not None:
-            with suppress(FileNotFoundError):
-                add(self._etcd, _etcd_needs(self._etcd) - ETCD_LOG_BYTES // 2, ETCD_LOG_BYTES // 2)
+            with _unless_failing():
+                needed_bytes = _etcd_needs(self._etcd, is_shared=spare_disks.device(self._etcd) in rooms)
+                add(self._etcd, needed_bytes - ETCD_LOG_BYTES // 2, ETCD_LOG_BYTES // 2)
         self.rooms = {device: self._with_cause(device, room) for device, room in rooms.items()}
         self._devices = devices
 
@@ -162,11 +164,21 @@ class SpaceBudget:
         return False
 
 
-def _etcd_needs(folder: Path) -> int:
-    """The free space that a member needs: for its log, to grow, and to defragment its database."""
+@contextmanager
+def _unless_failing() -> Iterator[None]:
+    """A folder that cannot be read is left out: the keeper's other checks deal with failing disks."""
+    try:
+        yield
+    except OSError as error:
+        if is_shortage(error):
+            raise
+
+
+def _etcd_needs(folder: Path, *, is_shared: bool) -> int:
+    """The free space that a member needs: for its log, to defragment, and to grow beside the metadata."""
     member = folder / "data" / "member"
     used_bytes = _bytes_of(member.glob("*/*"))
-    set_aside_bytes = min(ETCD_FOLDER_BYTES, shutil.disk_usage(folder).total // 2)
+    set_aside_bytes = min(ETCD_FOLDER_BYTES, shutil.disk_usage(folder).total // 2) if is_shared else 0
     database_bytes = _bytes_of([member / "snap" / "db"])
     return max(ETCD_LOG_BYTES, set_aside_bytes - used_bytes, ETCD_LOG_BYTES // 2 + database_bytes)
 

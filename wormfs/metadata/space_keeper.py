@@ -192,7 +192,8 @@ class SpaceKeeper:
         if 4 * free_bytes > size.total_bytes and budget.is_worth(free_bytes, room) and budget.fits(disk):
             targets.append(disk)
         if not targets and room.is_exhausted and not self.is_spilled:
-            targets.extend(self.spill_folder())
+            device = spare_disks.device(disk)
+            targets.extend(each for each in self.spill_folder() if spare_disks.device(each) != device)
         if targets:
             await self._keeper.relocate_state(targets[0])
         return bool(targets)
