@@ -20,6 +20,7 @@ from wormfs.node.admin import log_members
 from wormfs.node.master import early_answers
 from wormfs.node.master import service as master_service
 from wormfs.node.monitoring.service import Monitoring
+from wormfs.node.monitoring.shared_ledger import SharedLedger
 from wormfs.node.node import run_node
 from wormfs.rpc.v1 import replication_pb2
 from wormfs.settings.node import (
@@ -209,8 +210,8 @@ def faked_surroundings(etcd: SimEtcd, answered: Callable[[str, int], None]) -> I
     open_replica, confirming = Replica.open, early_answers.confirming
     lead, follow = Replica.lead, Replica.follow
 
-    def open_noted(disks: Any) -> Replica:
-        replica = open_replica(disks, segment_bytes=SEGMENT_BYTES)
+    def open_noted(disks: Any, **given: Any) -> Replica:
+        replica = open_replica(disks, segment_bytes=SEGMENT_BYTES, **given)
         _node_process().replica = replica
         return replica
 
@@ -253,6 +254,7 @@ def faked_surroundings(etcd: SimEtcd, answered: Callable[[str, int], None]) -> I
         (log_members, "member_states", member_states),
         (Monitoring, "start", unmonitored),
         (Monitoring, "lead", lambda *_: None),
+        (SharedLedger, "flush", unmonitored),
         (Replica, "open", open_noted),
         (Replica, "lead", lead_noted),
         (Replica, "follow", follow_noted),

@@ -24,6 +24,7 @@ from wormfs.hosting.network import uplinks
 from wormfs.rpc import stream_client, stream_server
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.sockets import TcpAddress, UnixAddress, parse_address
+from wormfs.settings import descriptors
 from wormfs.settings.node import NodeConfig
 from wormfs.sim.network import Network
 from wormfs.sim.processes import Process, current_process
@@ -305,6 +306,7 @@ def faked_sockets(sockets: SimSockets) -> Iterator[None]:
         (stream_server, "listen", sockets.listen),
         (stream_server, "admit", partial(_admit, sockets)),
         (stream_server, "address_of", _address_of),
+        (descriptors, "is_reserved", lambda _: False),  # ours are far above the limit of real ones
         (uplinks, "find_addresses", _find_addresses),
         (trio.lowlevel, "wait_readable", sockets._wait_readable),
         (trio.lowlevel, "wait_writable", sockets._wait_writable),
