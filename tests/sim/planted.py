@@ -1,7 +1,8 @@
 """Bugs put into the code on purpose: the simulator must find each of them.
 
-`python -m tests.sim.planted SEEDS [NAME]` prints for each bug, or for that one, the first of so many seeds
-that finds it: by a wrong result, where the code without the bug has none.
+Each bug has a scripted schedule of faults (schedules.py). The seed decides only what the programs do, and how
+the processes interleave. `python -m tests.sim.planted SEEDS [NAME]` prints for each bug, or for that one, the
+first of so many seeds that finds it: by a wrong result, where the code without the bug has none.
 """
 
 import sqlite3
@@ -14,6 +15,7 @@ from typing import Any, NamedTuple
 
 import trio
 
+from tests.sim import schedules as faults
 from wormfs.client.caches.holdings import Holdings
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_leases import InodeLeases
@@ -51,7 +53,7 @@ from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.own_commands import OwnCommandService
 from wormfs.node.master.requests import Requests
 from wormfs.sim.__main__ import guarded
-from wormfs.sim.faults import LEASE_S
+from wormfs.sim.faults import LEASE_S, Fault
 from wormfs.sim.runs import LOCKING_FROM, OWNING_FROM, Report, Size
 from wormfs.sim.seams import replaced
 
@@ -191,133 +193,164 @@ PERFORM = Requests._perform
 RESUME = LeaseTable.resume
 RESUME_LOCKS = LockTable.resume
 
-NAMES = Size(files=0)
+NAMES = Size(files=0, operations=24)
 CONTENT = Size(names=1, operations=2, files=3, changes=40, reads=2)
 LOCKS = Size.of(LOCKING_FROM)
 OWN = Size.of(OWNING_FROM)
-OWN_CUT_OFF = replace(OWN, faults=("lose_own_commands",), fault_mean=3)
-MISSES_A_MASTER = Size(names=1, files=0, operations=40, reads=200, faults=("miss_a_master",), fault_mean=3)
-"""While the only mount that changes anything is away, a master serves the reader."""
-
+ONE_WRITER = Size(names=1, files=0, operations=40, reads=200)
+"""Only one mount changes anything. While it is away, a master serves the reader."""
 OVERLAYS = replace(CONTENT, overlays=True)
-LAPSES = replace(CONTENT, changes=60, faults=("lose_client",), fault_mean=4)
-
-
-def _under(size: Size, *faults: str) -> Size:
-    """Runs with only these kinds of faults: some bugs show after a rare one only."""
-    return replace(size, faults=faults)
 
 
 class Bug(NamedTuple):
-    """`value` takes the place of `owner.attribute`. Seeds from `first_seed` on, with `size`, are searched."""
+    """`value` takes the place of `owner.attribute`. It shows in a world of `size`, under `script`."""
 
     owner: Any
     attribute: str
     value: Any
-    size: Size = NAMES
-    first_seed: int = 0
+    size: Size
+    script: tuple[Fault, ...]
+
+    @property
+    def world(self):
+        return replace(self.size, script=self.script, length_s=faults.LENGTH_S)
 
 
 PLANTED: dict[str, Bug] = {
-    "no epoch in the append's compares": Bug(etcd_log, "compare_value", _compare_no(b"/epoch"), NAMES, 4),
+    "no epoch in the append's compares": Bug(
+        etcd_log, "compare_value", _compare_no(b"/epoch"), NAMES, faults.USURPERS
+    ),
     "no head in the append's compares": Bug(
-        etcd_log,
-        "compare_value",
-        _compare_no(b"/head"),
-        _under(NAMES, "flap_etcd", "cut_etcd_one_way", "usurp"),
-        7,
+        etcd_log, "compare_value", _compare_no(b"/head"), NAMES, faults.ETCD_REPLIES_LOST
     ),
-    "answers before the commit": Bug(EtcdLog, "confirm", _confirm_uncommitted),
+    "answers before the commit": Bug(
+        EtcdLog, "confirm", _confirm_uncommitted, NAMES, faults.MASTER_DIES_WITH_ANSWERS
+    ),
     "reads after the lease": Bug(
-        Mastership,
-        "is_sure",
-        lambda mastership: not mastership.ended,
-        _under(NAMES, "usurp", "freeze", "cut_etcd"),
+        Mastership, "is_sure", lambda mastership: not mastership.ended, NAMES, faults.MASTER_DEPOSED
     ),
-    "answers do not wait at all": Bug(EtcdLog, "confirm", _at_once, NAMES, 3),
-    "replies forgotten": Bug(Sessions, "put_reply", _forget, NAMES, 3),
-    "replicas apply a change twice": Bug(replica, "apply_record", _apply_attributes_twice),
-    "a deposed master keeps its state": Bug(Replica, "follow", _keep_what_was_not_committed, NAMES, 10),
+    "answers do not wait at all": Bug(EtcdLog, "confirm", _at_once, NAMES, faults.MASTER_DEPOSED),
+    "replies forgotten": Bug(Sessions, "put_reply", _forget, NAMES, faults.FAILOVERS),
+    "replicas apply a change twice": Bug(
+        replica, "apply_record", _apply_attributes_twice, NAMES, faults.NO_FAULT
+    ),
+    "a deposed master keeps its state": Bug(
+        Replica, "follow", _keep_what_was_not_committed, NAMES, faults.MASTER_DEPOSED
+    ),
     "late attempts are done": Bug(
-        admission, "check_connection", _forget, Size(files=0, operations=40, faults=("cut_client",)), 24
+        admission, "check_connection", _forget, NAMES, faults.cut_off(0, 3.0, mounts=3)
     ),
-    "a failed commit changes nothing": Bug(StateKeeper, "commit", _commit_or_not, _under(NAMES, "full_disk")),
-    "a lost state stays lost": Bug(StateKeeper, "_make_again", _forget, _under(NAMES, "full_disk")),
-    "entries adopted behind a gap": Bug(handover, "may_follow", _follows_always, MISSES_A_MASTER),
-    "early answers over others' entries": Bug(EtcdLog, "answers_early", _early_for_all),
-    "entries are not handed over": Bug(KeptEntries, "all", lambda _: []),
-    "entries settled too early": Bug(KeptEntries, "settle", _settle_too_much, NAMES, 24),
-    "pushed entries are lost": Bug(KeptEntries, "keep", _keep_all_but_the_last),
-    "entries adopted twice": Bug(Handover, "_is_done", _never_done, NAMES, 3),
+    "a failed commit changes nothing": Bug(
+        StateKeeper, "commit", _commit_or_not, NAMES, faults.MASTERS_DISK_FULL
+    ),
+    "a lost state stays lost": Bug(StateKeeper, "_make_again", _forget, NAMES, faults.MASTERS_DISK_FULL),
+    "entries adopted behind a gap": Bug(
+        handover, "may_follow", _follows_always, ONE_WRITER, faults.MOUNT_MISSES_A_MASTER
+    ),
+    "early answers over others' entries": Bug(
+        EtcdLog, "answers_early", _early_for_all, NAMES, faults.MASTER_DIES_WITH_ANSWERS
+    ),
+    "entries are not handed over": Bug(
+        KeptEntries, "all", lambda _: [], ONE_WRITER, faults.MASTER_DIES_WITH_ANSWERS
+    ),
+    "entries settled too early": Bug(
+        KeptEntries, "settle", _settle_too_much, ONE_WRITER, faults.MASTER_DIES_WITH_ANSWERS
+    ),
+    "pushed entries are lost": Bug(
+        KeptEntries, "keep", _keep_all_but_the_last, ONE_WRITER, faults.MASTER_DIES_WITH_ANSWERS
+    ),
+    "entries adopted twice": Bug(Handover, "_is_done", _never_done, ONE_WRITER, faults.FAILOVERS),
     "entries adopted when others were served": Bug(
-        ev, "Independent", (ev.Independent, ev.NumbersSkipped), MISSES_A_MASTER
+        ev, "Independent", (ev.Independent, ev.NumbersSkipped), ONE_WRITER, faults.MOUNT_MISSES_A_MASTER
     ),
     "numbers told are given out again": Bug(
-        handover, "skip_told", lambda _: ev.NumbersSkipped(0), _under(NAMES, "die_with_answers"), 9
+        handover, "skip_told", lambda _: ev.NumbersSkipped(0), NAMES, faults.MOUNT_DIES_WITH_THE_MASTER
     ),
-    "entries are not adopted": Bug(SessionAdmission, "adopt", _adopt_nothing),
-    "no grace after an election": Bug(LeaseTable, "must_wait", _no_grace, NAMES, 15),
-    "changes do not wait for recalls": Bug(Requests, "_perform", _owe_nothing),
+    "entries are not adopted": Bug(
+        SessionAdmission, "adopt", _adopt_nothing, ONE_WRITER, faults.MASTER_DIES_WITH_ANSWERS
+    ),
+    "no grace after an election": Bug(LeaseTable, "must_wait", _no_grace, NAMES, faults.failover_without(3)),
+    "changes do not wait for recalls": Bug(Requests, "_perform", _owe_nothing, NAMES, faults.NO_FAULT),
     "others are told while caches still deny it": Bug(
-        LeaseTable, "untold_to", lambda *_, **__: set(), _under(NAMES, "cut_client")
+        LeaseTable, "untold_to", lambda *_, **__: set(), NAMES, faults.cut_off(3, 3.0)
     ),
     "readers are forgotten as they resume": Bug(
-        LeaseTable, "resume", _forget_readers, _under(NAMES, "forget_connections"), 27
+        LeaseTable, "resume", _forget_readers, NAMES, faults.connections_reset(3)
     ),
-    "caches are not waited for after an election": Bug(LeaseTable, "resume", _caches_not_told, NAMES, 15),
-    "caches outlive the lease": Bug(session_lease, "LEASE_MARGIN_S", -LEASE_S, _under(NAMES, "cut_client")),
+    "caches are not waited for after an election": Bug(
+        LeaseTable, "resume", _caches_not_told, NAMES, faults.FAILOVERS
+    ),
+    "caches outlive the lease": Bug(
+        session_lease, "LEASE_MARGIN_S", -LEASE_S, NAMES, faults.lease_expires(3)
+    ),
     "what was recalled on its way is cached": Bug(
-        Session, "cacheable_s", lambda session, *_: session.lease_left_s(), NAMES, 27
+        Session, "cacheable_s", lambda session, *_: session.lease_left_s(), NAMES, faults.NO_FAULT
     ),
-    "a punched stripe keeps its bytes": Bug(holes, "punch_stripe", lambda stripe, *_: stripe, CONTENT),
+    "a punched stripe keeps its bytes": Bug(
+        holes, "punch_stripe", lambda stripe, *_: stripe, CONTENT, faults.NO_FAULT
+    ),
     "a shared stripe is garbage with the first file that lets go": Bug(
-        owners, "release", _release_for_all, _under(CONTENT, "checkpoint")
+        owners, "release", _release_for_all, CONTENT, faults.NO_FAULT
     ),
-    "locks are granted in the grace": Bug(LeaseTable, "must_wait", lambda *_: False, LOCKS),
-    "locks are forgotten by a failover": Bug(LockTable, "resume", _forget_locks, LOCKS),
-    "lost locks are not told": Bug(LockTable, "resume", _lose_locks_silently, _under(LOCKS, "lose_client")),
-    "lock rights are not recalled": Bug(LockTable, "foreign_right", lambda *_: 0, LOCKS),
+    "locks are granted in the grace": Bug(LeaseTable, "must_wait", lambda *_: False, LOCKS, faults.FAILOVERS),
+    "locks are forgotten by a failover": Bug(LockTable, "resume", _forget_locks, LOCKS, faults.FAILOVERS),
+    "lost locks are not told": Bug(
+        LockTable, "resume", _lose_locks_silently, LOCKS, faults.lease_expires(1, mounts=3)
+    ),
+    "lock rights are not recalled": Bug(LockTable, "foreign_right", lambda *_: 0, LOCKS, faults.NO_FAULT),
     "locks are trusted past the lease": Bug(
-        SessionLease, "left_s", lambda _: 1.0, _under(LOCKS, "lose_client")
+        SessionLease, "left_s", lambda _: 1.0, LOCKS, faults.lease_expires(1, mounts=3)
     ),
     "late requests are granted locks": Bug(
-        admission, "check_connection", _forget, _under(LOCKS, "cut_client"), 36
+        admission, "check_connection", _forget, LOCKS, faults.cut_off(1, 3.0, mounts=3)
     ),
-    "a recall is answered before the bytes are saved": Bug(WriteLeases, "give_back", _at_once, CONTENT, 2),
-    "what is recalled is trusted on": Bug(recalls.Recalls, "arrived", _forget),
+    "a recall is answered before the bytes are saved": Bug(
+        WriteLeases, "give_back", _at_once, CONTENT, faults.NO_FAULT
+    ),
+    "what is recalled is trusted on": Bug(recalls.Recalls, "arrived", _forget, NAMES, faults.NO_FAULT),
     "what was cached before a lapse is trusted on": Bug(
-        SessionEvents, "_distrust", _forget, _under(CONTENT, "lose_client"), 11
+        SessionEvents, "_distrust", _forget, CONTENT, faults.lease_expires(1, mounts=3)
     ),
-    "bytes are saved over others' changes": Bug(InodeLeases, "may_commit_over", lambda *_: True, LAPSES, 29),
-    "fsync saves nothing": Bug(
-        Saving, "_commit_dirty", _at_once, replace(CONTENT, changes=60, faults=("kill_client",)), 16
+    "bytes are saved over others' changes": Bug(
+        InodeLeases, "may_commit_over", lambda *_: True, CONTENT, faults.lease_expires(1, mounts=3)
     ),
-    "exclusive leases are not recalled": Bug(exclusive.Exclusive, "recall_for", lambda *_: [], OWN),
+    "fsync saves nothing": Bug(Saving, "_commit_dirty", _at_once, CONTENT, faults.mounts_killed(1, mounts=3)),
+    "exclusive leases are not recalled": Bug(
+        exclusive.Exclusive, "recall_for", lambda *_: [], OWN, faults.NO_FAULT
+    ),
     "exclusive leases are granted over others' leases": Bug(
-        LeaseTable, "can_grant_exclusive", lambda *_: True, replace(OWN_CUT_OFF, reads=20)
+        LeaseTable, "can_grant_exclusive", lambda *_: True, replace(OWN, reads=20), faults.OWN_COMMANDS_LOST
     ),
-    "exclusive leases are trusted after a resume": Bug(Holdings, "clear", _forget, OWN_CUT_OFF),
+    "exclusive leases are trusted after a resume": Bug(
+        Holdings, "clear", _forget, OWN, faults.OWN_COMMANDS_LOST
+    ),
     "others are served before own commands come again": Bug(
-        LeaseTable, "resume", _claim_no_exclusive, OWN_CUT_OFF, 7
+        LeaseTable, "resume", _claim_no_exclusive, OWN, faults.OWN_COMMANDS_LOST
     ),
-    "requests pass own commands that come again": Bug(Session, "_waited_for_own", _no_wait, OWN_CUT_OFF),
+    "requests pass own commands that come again": Bug(
+        Session, "_waited_for_own", _no_wait, OWN, faults.OWN_COMMANDS_LOST
+    ),
     "own commands are not performed again": Bug(
-        OwnCommandService, "_perform_again", _perform_nothing, OWN_CUT_OFF
+        OwnCommandService, "_perform_again", _perform_nothing, OWN, faults.OWN_COMMANDS_LOST
     ),
-    "own answers pass ordinary commands": Bug(Holdings, "is_busy", lambda *_: False, OWN, 31),
-    "held inodes miss ordinary commands": Bug(Holdings, "_learn", _forget, OWN),
+    "own answers pass ordinary commands": Bug(Holdings, "is_busy", lambda *_: False, OWN, faults.NO_FAULT),
+    "held inodes miss ordinary commands": Bug(Holdings, "_learn", _forget, OWN, faults.NO_FAULT),
     "granted numbers are given out again": Bug(
-        exclusive, "NumbersSkipped", lambda last: ev.NumbersSkipped(last - 60), OWN
+        exclusive, "NumbersSkipped", lambda last: ev.NumbersSkipped(last - 60), OWN, faults.FAILOVERS
     ),
-    "an own commit is not sent": Bug(OwnAnswers, "_send", _send_no_commit, OWN),
+    "an own commit is not sent": Bug(OwnAnswers, "_send", _send_no_commit, OWN, faults.NO_FAULT),
     "an own commit comes again without its bytes": Bug(
-        OwnCommands, "_question", _ask_again_without_bytes, OWN_CUT_OFF
+        OwnCommands, "_question", _ask_again_without_bytes, OWN, faults.OWN_COMMANDS_LOST
     ),
-    "holes leave patches": Bug(overlays, "without", lambda packed, *_: packed, OVERLAYS, 10),
-    "a mount forgets its own patches": Bug(InodeState, "committed_overlay", _forget, OVERLAYS, 75),
-    "lost changes are not told": Bug(SessionEvents, "on_lost", _forget, MISSES_A_MASTER),
+    "holes leave patches": Bug(overlays, "without", lambda packed, *_: packed, OVERLAYS, faults.NO_FAULT),
+    "a mount forgets its own patches": Bug(
+        InodeState, "committed_overlay", _forget, OVERLAYS, faults.NO_FAULT
+    ),
+    "lost changes are not told": Bug(
+        SessionEvents, "on_lost", _forget, ONE_WRITER, faults.MOUNT_MISSES_A_MASTER
+    ),
     "bytes that could not be saved are dropped": Bug(
-        FileWriter, "_take_back_failed", _drop_failed, _under(CONTENT, "full_disk"), 201
+        FileWriter, "_take_back_failed", _drop_failed, CONTENT, faults.MASTERS_DISK_FULL
     ),
 }
 
@@ -341,14 +374,19 @@ def _without_bugs(seed: int, size: Size) -> tuple[str, ...]:
     return tuple(guarded(seed, size).problems)
 
 
+def attempt(name, seed):
+    """What one run with the bug's script finds."""
+    bug = PLANTED[name]
+    with planted(name):
+        return _wrong_result(guarded(seed, bug.world))
+
+
 def search(name: str, seeds: int) -> str:
     """What the first of so many seeds finds."""
     bug = PLANTED[name]
-    for seed in range(bug.first_seed, bug.first_seed + seeds):
-        with planted(name):
-            found = _wrong_result(guarded(seed, bug.size))
-        if found:
-            without = _without_bugs(seed, bug.size)
+    for seed in range(seeds):
+        if found := attempt(name, seed):
+            without = _without_bugs(seed, bug.world)
             return f"seed {seed} fails without it: {without[0]}" if without else f"seed {seed}: {found}"
     return "not found"
 

@@ -22,7 +22,7 @@ from wormfs.sim.runs import (
 ROOT = Path(__file__).parents[2]
 FIXED = "1-5"
 FRESH_S, FRESH_ALL_S = "4", "240"
-PLANTED_SEEDS = 30
+PLANTED_SEEDS = 20
 QUICKLY_FOUND = (
     "reads after the lease",
     "a deposed master keeps its state",
@@ -54,41 +54,26 @@ def test_the_fixed_seeds_keep_every_promise() -> None:
     assert re.search(r"\n[1-9]\d* entries that were answered early were replayed", done.stdout)
 
 
-def test_no_lock_is_held_twice() -> None:
-    done = run("wormfs.sim", "--seeds", f"{LOCKING_FROM}-{LOCKING_FROM + 2}")
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert re.search(r"; \d{3} locks taken$", done.stdout, re.MULTILINE)
-
-
-def test_own_answers_keep_every_promise() -> None:
-    done = run("wormfs.sim", "--seeds", f"{OWNING_FROM}-{OWNING_FROM + 2}")
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert re.search(r"; \d{2,} own answers, [1-9]\d* with bytes;", done.stdout)
-
-
-def test_overlays_keep_every_promise() -> None:
-    done = run("wormfs.sim", "--seeds", f"{OVERLAYS_FROM}-{OVERLAYS_FROM}")
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert re.search(r"; [1-9]\d* overlays", done.stdout)
-
-
-@pytest.mark.parametrize("seed", [SNAPSHOT_SEEDS[1], OWNING_SNAPSHOT_SEEDS[1]])
-def test_snapshots_keep_every_promise(seed: int) -> None:
-    done = run("wormfs.sim", "--seeds", f"{seed}-{seed}")
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert re.search(r"; [1-9]\d* snapshots read again", done.stdout)
-
-
-def test_compressed_stripes_keep_every_promise() -> None:
-    done = run("wormfs.sim", "--seeds", f"{COMPRESSED_FROM}-{COMPRESSED_FROM + 1}")
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert re.search(r"; [1-9]\d* compressed stripes", done.stdout)
-
-
-def test_packing_and_dedup_keep_every_promise() -> None:
-    done = run("wormfs.sim", "--seeds", f"{SAVING_FROM}-{SAVING_FROM + 1}")
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert re.search(r"; [1-9]\d* packs, [1-9]\d* stripes merged", done.stdout)
+@pytest.mark.parametrize(
+    ("first", "count", "seen"),
+    [
+        pytest.param(LOCKING_FROM, 3, r"; \d{3} locks taken$", id="locks"),
+        pytest.param(OWNING_FROM, 3, r"; \d{2,} own answers, [1-9]\d* with bytes;", id="own-answers"),
+        pytest.param(OVERLAYS_FROM, 1, r"; [1-9]\d* overlays", id="overlays"),
+        pytest.param(SNAPSHOT_SEEDS[1], 1, r"; [1-9]\d* snapshots read again", id="snapshots"),
+        pytest.param(OWNING_SNAPSHOT_SEEDS[1], 1, r"; [1-9]\d* snapshots read again", id="own-snapshots"),
+        pytest.param(COMPRESSED_FROM, 2, r"; [1-9]\d* compressed stripes", id="compression"),
+        pytest.param(SAVING_FROM, 2, r"; [1-9]\d* packs, [1-9]\d* stripes merged", id="packs-and-dedup"),
+    ],
+)
+def test_a_feature_keeps_every_promise(first, count, seen):
+    """Every seed must pass. What a seed does moves with the code, so go on until one has used the feature."""
+    for start in range(first, first + 5 * count, count):
+        done = run("wormfs.sim", "--seeds", f"{start}-{start + count - 1}")
+        assert done.returncode == 0, done.stdout + done.stderr
+        if re.search(seen, done.stdout, re.MULTILINE):
+            return
+    pytest.fail(f"no seed has used the feature: {done.stdout}")
 
 
 def test_fresh_seeds_keep_every_promise() -> None:

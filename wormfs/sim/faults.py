@@ -1,4 +1,4 @@
-"""Faults: what goes wrong when, drawn from the seed before the run begins, and how it is done."""
+"""Faults: what goes wrong when, scripted or drawn from the seed before the run begins, and how it is done."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
@@ -15,6 +15,7 @@ from wormfs.sim.node import SimNode
 FAULTS_MEAN = 12
 USURP_MAX_S = 6.0
 OWN_ANSWER_MAX_S = 15.0
+STIR_EVERY_S = 0.12
 LEASE_S = 6.0
 """Of a mount, unless a node is configured otherwise."""
 BASE_DELAYS_S = (0.0005, 0.002, 0.02, 0.1)
@@ -352,6 +353,14 @@ class Faults:
         node.disk.fill()
         await trio.sleep(fault.lasts_s)
         node.disk.free()
+
+    async def _stir(self, fault: Fault, _: SimNode) -> None:
+        """Not a fault: in a script, it makes the programs of all mounts act at the right moment."""
+        ends_s = trio.current_time() + fault.lasts_s
+        while trio.current_time() < ends_s:
+            for client in self._clients:
+                client.stir.notify()
+            await trio.sleep(STIR_EVERY_S)
 
     async def _checkpoint(self, _: Fault, node: SimNode) -> None:
         """Not a fault, but a moment when much can go wrong."""

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field, replace
 
-from wormfs.sim.faults import FAULTS_MEAN, KINDS
+from wormfs.sim.faults import FAULTS_MEAN, KINDS, Fault
 
 OWNING_SNAPSHOT_SEEDS = range(1 << 24, 1 << 25)
 SNAPSHOT_SEEDS = range(1 << 25, 1 << 26)
@@ -31,6 +31,7 @@ class Size:
     length_s: float = 45.0  # simulated, until the last fault has begun
     faults: tuple[str, ...] = ()  # their kinds; all, if empty
     fault_mean: int = FAULTS_MEAN  # of their number
+    script: tuple[Fault, ...] = ()  # these faults, in place of random ones
     overlays: bool = False  # even single small writes go into overlays, and files are cold within seconds
     snapshots: bool = False  # they are taken, read and deleted meanwhile
     compression: bool = False  # the files' stripes are compressed

@@ -101,7 +101,7 @@ class World:
         self._snapshots_done = trio.Event()
         self._rates = self._random("clocks")
         mounts = size.owners + size.names + size.locks + size.files + 1
-        self._faults = plan(
+        self._faults = sorted(size.script, key=lambda fault: fault.at_s) or plan(
             self._random("faults"),
             nodes=size.nodes,
             clients=mounts,
