@@ -6,13 +6,13 @@ import os
 import resource
 import shutil
 import socket
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from itertools import count
 
 import pytest
 
 from tests.harness import run, wait_until
-from tests.small_disks import EXT4, XFS, cluster_on_small_disks, without_descriptors
+from tests.small_disks import EXT4, XFS, cluster_on_small_disks, take_bytes, take_inodes, without_descriptors
 from wormfs.cli.dev_layout import DevFolder
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.unsampled, pytest.mark.timeout(1200)]
@@ -92,6 +92,47 @@ def test_a_full_cluster_comes_back(short_folder, name):
         assert second > 0.6 * first
         cluster.fsck()
         assert not any("copy on" in line for line in cluster.log_tails(10_000))
+
+
+def wait_for_log(log, after_bytes, texts):
+    wait_until(lambda: any(text in log.read_bytes()[after_bytes:] for text in texts), str(texts), PATIENCE_S)
+
+
+@contextmanager
+def short_of(resource_name, cluster, node):
+    if resource_name == "descriptors":
+        with without_descriptors(cluster.pid(node)):
+            yield
+        return
+    taken = (take_bytes if resource_name == "bytes" else take_inodes)(cluster.disk(node))
+    yield
+    (shutil.rmtree if taken.is_dir() else os.unlink)(taken)
+
+
+def test_three_servers_go_on_while_something_else_exhausts_the_master(short_folder):
+    site = {"nodes": 3, "sizes_mib": lambda _: [400], "mkfs": (*EXT4, "-m0", "-N2048"), "engine": "etcd"}
+    with cluster_on_small_disks(short_folder(), **site) as cluster:
+        mount = cluster.up().mount()
+        for number, name in enumerate(("bytes", "inodes", "descriptors")):
+            (mount / "old").write_bytes(content(9, 1 << 20))
+            node = cluster.master()
+            log = cluster.folder / f"node-{node}" / "log"
+            log_bytes = log.stat().st_size
+            with short_of(name, cluster, node):
+                said = (
+                    (b"is not kept now", b"starts again") if name == "descriptors" else (b"no longer master",)
+                )
+                wait_for_log(log, log_bytes, said)
+                assert (mount / "old").read_bytes() == content(9, 1 << 20)
+                (mount / "old").unlink()
+                (mount / name).write_bytes(content(number, 1 << 20))
+                cluster.stop(node)
+                assert "message=stopped" in log.read_text().splitlines()[-1]
+                cluster.start(node)
+            wait_until(lambda: status(cluster)["health"] == "healthy", "it is healthy", PATIENCE_S)
+            assert (mount / name).read_bytes() == content(number, 1 << 20)
+        cluster.wormfs("metadata verify")
+        assert "Traceback" not in str(cluster.log_tails(10_000))
 
 
 def test_a_node_short_of_descriptors_warns_refuses_connections_and_goes_on(cluster):

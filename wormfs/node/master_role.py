@@ -289,8 +289,8 @@ class MasterRole:
             try:
                 await hand_over(partial(take_over, self._machine))
                 await mind_authorities(self._machine)
-            except WormError as error:
-                log.debug("what was enrolled is not in the metadata yet: %s", error.message)
+            except (WormError, OSError) as error:
+                log.debug("what was enrolled is not in the metadata yet: %s", error)
             await trio.sleep(HEARTBEAT_S)
 
     async def _sweep(self) -> None:

@@ -35,9 +35,12 @@ from wormfs.node.trust.upkeep import IdentityUpkeep
 from wormfs.node.trust.waiting import READY_S, tell_waiting
 from wormfs.rpc.registry import Registry
 from wormfs.security.credentials import Credentials, use
+from wormfs.settings import descriptors
 from wormfs.settings.node import NodeConfig
 from wormfs.settings.service_manager import tell_ready, tell_stopping
 
+_START_DESCRIPTORS = 32
+_DESCRIPTORS_S = 1.0
 log = logging.getLogger(__name__)
 
 
@@ -47,6 +50,20 @@ async def run_node(config: NodeConfig) -> None:
     Raises ConfigError, WrongClusterError, DiskError and similar errors when the node cannot start or the
     master refuses it.
     """
+    while True:
+        try:
+            return await _run_once(config)
+        except BaseException as error:
+            # Any part may open a file. The reserve of descriptors makes this rare, but cannot rule it out.
+            if not descriptors.is_shortage(error):
+                raise
+        log.error("the node is out of file descriptors, and starts again when some are free")
+        await trio.sleep(_DESCRIPTORS_S)
+        while not descriptors.can_open(_START_DESCRIPTORS):  # noqa: ASYNC110 - the kernel has no event for it
+            await trio.sleep(_DESCRIPTORS_S)
+
+
+async def _run_once(config: NodeConfig) -> None:
     given, config = config, await with_found_cluster(config)
     disks = NodeDisks(config)
     trail = open_trail(config)

@@ -19,8 +19,12 @@ def is_reserved(descriptor: int) -> bool:
 
 
 def is_shortage(error: BaseException) -> bool:
-    """Whether an error says that no descriptor was free. It then says nothing about the disk."""
-    return isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE)
+    """Whether an error, its cause or a part of it says that no descriptor was free: the disk may be sound."""
+    if isinstance(error, BaseExceptionGroup):
+        return any(map(is_shortage, error.exceptions))
+    if isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE):
+        return True
+    return error.__cause__ is not None and is_shortage(error.__cause__)
 
 
 def can_open(count: int) -> bool:

@@ -49,5 +49,5 @@ async def keep_etcd_trust(
                     log.info("all etcd members talk TLS")
             elif member is not None and member.is_outdated:
                 await restart_in_turn(config.metadata, config.cluster.name, member)
-        except WormError as error:
-            log.debug("etcd's members stay as they are for now: %s", error.message)
+        except (WormError, OSError) as error:
+            log.debug("etcd's members stay as they are for now: %s", error)
