@@ -305,11 +305,13 @@ class ReplicaRole:
         if parts.credentials is not None and was_formed(parts.credentials.folder):
             cluster = parts.credentials.identity.cluster_id
             kept = f", and move {parts.credentials.folder} away"
+        # The head first: a restore may write both between the two reads, and no floor must be missed.
+        has_head = bool((await self._client.range(self._keys.head, keys_only=True)).kvs)
         floor = await read_floor(self._client, self._keys)
         if floor > self._replica.sequence:
             await self._rescue(floor, None)
             return False
-        if (await self._client.range(self._keys.head, keys_only=True)).kvs:
+        if has_head:
             return True
         if not cluster:
             return await self._may_form()
