@@ -2,14 +2,21 @@
 
 import hashlib
 import json
+import subprocess
 from random import Random
 
 import pytest
 
-from tests.cluster.test_metadata_backup import backup, lose, no_garbage, problems, restore, status
-from tests.harness import run, wait_until
-from wormfs.cli.dev import spawn_node
-from wormfs.cli.dev_layout import DevFolder
+from tests.cluster.test_metadata_backup import (
+    backup,
+    lose,
+    no_garbage,
+    node_config,
+    problems,
+    restore,
+    status,
+)
+from tests.harness import WORMFS, run, wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 
@@ -36,7 +43,9 @@ def restore_with_etcd(made, tmp_path):
     for node in (1, 2, 3):
         made.stop(node)
     lose(made, "disk-*/metadata", "etcd")
-    spawn_node(DevFolder(made.folder).node(2))
+    command = [WORMFS, "metadata", "start-etcd", "--node-config"]
+    starts = [subprocess.Popen([*command, node_config(made, node)]) for node in (2, 3)]
+    assert [each.wait(120) for each in starts] == [0, 0]
     done = restore(made, tmp_path / "backup")
     assert done.returncode == 0, done.stderr
 
@@ -65,7 +74,7 @@ def test_a_resumed_drain_deletes_no_only_copy(cluster, tmp_path):
 @pytest.mark.unsampled
 def test_with_etcd_a_late_server_and_a_failover_lose_nothing(cluster, tmp_path):
     made = cluster(nodes=3, disks=2, policy="2+1", engine="etcd")
-    written = put(made, tmp_path, 30 << 20)
+    written = put(made, tmp_path, 8 << 20)
     disks = json.loads(made.wormfs("status", "--json"))["disks"]
     made.wormfs("disk drain", *{disk["node"]: str(disk["number"]) for disk in disks}.values())
     backup(made, tmp_path / "backup")

@@ -156,8 +156,9 @@ async def test_a_disk_whose_chunks_could_not_be_checked_is_not_compared_yet(tmp_
 
         monkeypatch.setattr(world.store, "check", fails_at_first)
         upkeep = Upkeep(world)
-        upkeep.jobs.cancel(1)
         async with upkeep.running():
+            await upkeep.comparison.settled()  # jobs wait for a disk that fails only at first
+            assert world.stripes(inode) == stripes
             await upkeep.idle()
         assert world.stripes(inode) == stripes
 

@@ -11,6 +11,7 @@ job: a master that finds the job unfinished compares all disks again.
 
 import logging
 import sqlite3
+from collections import Counter
 from contextlib import suppress
 
 import trio
@@ -32,6 +33,8 @@ log = logging.getLogger(__name__)
 
 RETRY_MIN_S = 2.0
 RETRY_MAX_S = 600.0
+TRIES = 3
+"""Repair and jobs wait for so many passes over a disk that fails: its node may just be starting."""
 
 
 class Comparison:
@@ -48,6 +51,7 @@ class Comparison:
         self.is_done = not self._generation or (job is not None and job.state == JobState.DONE)
         self._compared: set[int] = set()
         self._tried: set[int] = set()  # disks that repair and jobs no longer wait for
+        self._passes = Counter[int]()  # by disk
         self._unreadable: int | None = None  # stripes, as of the last pass
         self._must_count = True
         self._has_passed = False
@@ -109,7 +113,6 @@ class Comparison:
         await self._master.wait_kept_entries()
         retry_s, retry_at_s = RETRY_MIN_S, 0.0
         while not self.is_done:
-            changed = self._changed
             try:
                 is_due = trio.current_time() >= retry_at_s
                 left = self._online() - (self._compared if is_due else self._tried)
@@ -125,7 +128,7 @@ class Comparison:
             except WormError as error:
                 log.warning("the comparison with the disks pauses: %s", error.message)
             with trio.move_on_after(RETRY_MIN_S):
-                await changed.wait()
+                await self._changed.wait()
 
     async def _pass(self) -> None:
         """List all online disks, also those compared before: a stripe's chunks may have changed places."""
@@ -144,7 +147,8 @@ class Comparison:
             self._unreadable = found.unreadable
             self._adopted += found.adopted
         finally:
-            self._tried |= online
+            self._passes.update(online)
+            self._tried = self._compared | {disk for disk, count in self._passes.items() if count >= TRIES}
             self._has_passed = True
             self._wake()
 
