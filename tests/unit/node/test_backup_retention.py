@@ -152,6 +152,17 @@ async def test_a_disk_that_runs_short_gives_the_chunks_up_and_says_so_first(
         assert said == ["chunks that it may need were deleted: disk 2 ran short of space"]
 
 
+async def test_a_full_etcd_costs_no_backup_because_deleting_chunks_does_not_help_it(tmp_path):
+    async with one_node(tmp_path) as world:
+        upkeep = await kept(world, tmp_path)
+        world.machine.keeper.log_full = "etcd is full"
+        await upkeep.collect()
+        assert (len(chunk_files(tmp_path)), upkeep.records.backup.stale) == (6, "")
+        world.machine.keeper.replicas_full = lambda: "the disk of a follower is full"
+        await upkeep.collect()
+        assert not chunk_files(tmp_path)
+
+
 async def test_the_next_master_keeps_the_chunks_until_the_time_is_over(tmp_path):
     async with one_node(tmp_path) as world:
         records = (await kept(world, tmp_path)).records

@@ -162,7 +162,8 @@ class BackupRetention:
     def _why_no_room(self, disk: int) -> str:
         if disk in self._nodes.drained:
             return f"disk {disk} was drained"
-        if self._machine.keeper.short_of_space:
+        keeper = self._machine.keeper
+        if keeper.space.shortage or keeper.replicas_full():  # deleting chunks frees nothing in etcd
             return "the metadata ran short of space"
         for info in self._nodes.map_with_figures().disks:
             if info.number == disk and info.free_bytes < max(
