@@ -26,6 +26,8 @@ IDLE_S = 2.0
 BUSY_S = 0.05
 WAIT_S = 3.0
 """A batch waits at most so long for room. Replies wait behind it, also those to reads."""
+UNMEASURED_S = 30.0
+"""After so long without a measurement no batch waits: some versions of etcd tell their size only to root."""
 SMALL_BATCH_BYTES = 16 << 10
 """Smaller batches never wait: deletions and access times are among them."""
 COMPACT_BYTES = 64 << 20
@@ -71,6 +73,7 @@ class QuotaGuard:
         self._stuck_at = -1  # the trimmer's count when a batch waited in vain
         self._wanted = trio.Event()
         self._measured = trio.Event()
+        self._measured_s = trio.current_time()
 
     def hurry(self) -> None:
         """Measure now: etcd has refused a write."""
@@ -78,7 +81,7 @@ class QuotaGuard:
 
     async def admit(self, size_bytes: int) -> None:
         """Return when etcd has room for a batch, or after WAIT_S."""
-        if size_bytes >= SMALL_BATCH_BYTES:
+        if size_bytes >= SMALL_BATCH_BYTES and trio.current_time() < self._measured_s + UNMEASURED_S:
             with trio.move_on_after(WAIT_S) as waiting:
                 while self._written_bytes >= self._allowance_bytes:
                     self._wanted.set()
@@ -144,6 +147,7 @@ class QuotaGuard:
             self._allowance_bytes = min(self._allowance_bytes, longest_bytes - log_bytes)
         self._measured.set()
         self._measured = trio.Event()
+        self._measured_s = trio.current_time()
 
         text = (
             f"etcd holds {human_bytes(member.used_bytes)} of its quota of {human_bytes(member.quota_bytes)}"

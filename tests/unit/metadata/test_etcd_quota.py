@@ -14,7 +14,6 @@ from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.node.replica.etcd_alarm import AlarmClearer
 from wormfs.rpc.v1 import replication_pb2
 
-pytestmark = pytest.mark.usefixtures("autojump_clock")
 MIB = 1 << 20
 KEYS = EtcdKeys("test")
 
@@ -90,7 +89,7 @@ async def test_etcd_is_compacted_by_the_bytes_that_were_trimmed():
         assert master.etcd.calls.count("compact") == count
 
 
-async def test_writers_wait_for_the_trimmer_but_not_for_one_that_is_stuck():
+async def test_writers_wait_for_the_trimmer_but_not_for_one_that_is_stuck(autojump_clock):
     master = Master()
     master.etcd.used, master.trimmer.log_bytes = 40, 40 * MIB
     await master.guard.look()
@@ -106,7 +105,7 @@ async def test_writers_wait_for_the_trimmer_but_not_for_one_that_is_stuck():
         nursery.cancel_scope.cancel()
 
 
-async def test_an_alarm_is_disarmed_after_one_member_at_a_time_was_defragmented():
+async def test_an_alarm_is_disarmed_after_one_member_at_a_time_was_defragmented(autojump_clock):
     master = Master()
     master.etcd.files, master.etcd.alarmed = {"a": 100, "b": 20, "c": 99}, True
     await master.guard.look()
@@ -114,7 +113,7 @@ async def test_an_alarm_is_disarmed_after_one_member_at_a_time_was_defragmented(
     assert (master.etcd.alarmed, master.refusal) == (False, "")
 
 
-async def test_an_alarm_stays_while_other_keys_fill_the_quota():
+async def test_an_alarm_stays_while_other_keys_fill_the_quota(autojump_clock):
     master = Master()
     master.etcd.used, master.etcd.files, master.etcd.alarmed = 101, dict.fromkeys("abc", 101), True
     with pytest.raises(UnavailableError, match="raise --quota-backend-bytes"):
@@ -135,3 +134,38 @@ async def test_only_entries_that_a_majority_holds_are_deleted_and_never_the_last
     etcd = Etcd()
     await Clearer("a", None, etcd, KEYS).clear()
     assert etcd.calls[0] == (KEYS.log, KEYS.batch(first_kept))
+
+
+async def refused_status(timeout_s):
+    return [EtcdStatus("a", problem="etcdserver: permission denied")]
+
+
+async def test_writers_are_not_slowed_down_for_ever_by_an_etcd_that_hides_its_size(autojump_clock):
+    master = Master()
+    master.etcd.status = refused_status
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(master.guard.run)
+        await trio.sleep(60)
+        with trio.fail_after(WAIT_S):
+            for _ in range(10):
+                await master.guard.admit(MIB)
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_node_that_cannot_see_the_alarm_tries_to_take_a_role_again(autojump_clock):
+    etcd = Etcd()
+    etcd.status = refused_status
+    with trio.fail_after(60):
+        await AlarmClearer("a", None, etcd, KEYS).outlast()
+
+
+async def test_a_forgotten_server_does_not_count_when_the_alarm_is_cleared(monkeypatch):
+    async def peers_of(*_):
+        return [replication_pb2.ReplicaRecord(name=name) for name in ("forgotten", "replaced")]
+
+    monkeypatch.setattr("wormfs.node.replica.etcd_alarm.peers_of", peers_of)
+    state = SimpleNamespace(cluster=SimpleNamespace(nodes=lambda: [SimpleNamespace(name="a")]))
+    replica = SimpleNamespace(durable_sequence=50, keeper=SimpleNamespace(is_lost=False, state=state))
+    etcd = Etcd()
+    await AlarmClearer("a", replica, etcd, KEYS).clear()
+    assert etcd.calls[0] == (KEYS.log, KEYS.batch(51))

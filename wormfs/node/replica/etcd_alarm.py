@@ -60,14 +60,19 @@ class AlarmClearer:
         await self._clear(await self._durable_sequences())
 
     async def outlast(self) -> None:
-        """Return when the alarm has ended; clear it if no master does. For a node without a role."""
-        began_s, failing = trio.current_time(), Lasting()
+        """Return when the alarm has ended; clear it if no master does. For a node without a role.
+
+        Also returns when etcd has not reported its alarms for TURN_S: an admin may have disarmed it.
+        """
+        began_s = seen_s = trio.current_time()
+        failing = Lasting()
         log.warning("etcd is full, and takes no change until space is reclaimed")
-        while True:
+        while trio.current_time() < seen_s + TURN_S:
             await trio.sleep(PAUSE_S)  # etcd raises the alarm only after it has refused a write
             try:
                 if not any(each.alarmed for each in await self.space.measure()):
                     return
+                seen_s = trio.current_time()
                 with suppress(TrimmedError):  # it fetches a checkpoint afterwards
                     await self._replica.catch_up(self._client, self._keys)
                 if (await current_leader(self._client, self._keys))[0] is None:
@@ -92,6 +97,9 @@ class AlarmClearer:
     async def _durable_sequences(self) -> dict[str, int]:
         """The last durable entry of each replica, by name; 0 for those that do not answer."""
         peers = await peers_of(self._client, self._keys, self._name)
+        if not self._replica.keeper.is_lost:  # etcd keeps the records of forgotten nodes
+            members = {node.name for node in self._replica.keeper.state.cluster.nodes()}
+            peers = [peer for peer in peers if peer.name in members]
         found = dict.fromkeys((peer.name for peer in peers), 0)
         found[self._name] = self._replica.durable_sequence
 
