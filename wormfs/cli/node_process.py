@@ -39,7 +39,7 @@ def run(parsed: argparse.Namespace, flags: Mapping[str, str]) -> int:
         config = _load(parsed, flags)
         become_node_user(config, take_folders=not parsed.check)
         if parsed.check:
-            _check_files(config)
+            _check(config)
             print("the configuration is right")
             return 0
         if parsed.forget_missing_disks:
@@ -51,6 +51,8 @@ def run(parsed: argparse.Namespace, flags: Mapping[str, str]) -> int:
         raise_mmap_threshold()
         collect_rarely()
         set_up_logging(config.log.level, as_json=config.log.json, node=config.name)
+        if problem := config.alerts.mute_problem():
+            log.warning("%s; the node ignores that", problem)
         _make_socket_folder(config)
         trio.run(_serve, config)
     except BaseException as error:  # users never see a traceback
@@ -93,8 +95,10 @@ def _take_token(parsed: argparse.Namespace) -> str:
     return take_secret(token, "join token")
 
 
-def _check_files(config: NodeConfig) -> None:
-    """Check the other files that the node reads at its start. Raises ConfigError."""
+def _check(config: NodeConfig) -> None:
+    """Check what a node only warns of, and the other files that it reads at its start. Raises ConfigError."""
+    if problem := config.alerts.mute_problem():
+        raise ConfigError(problem)
     if config.metadata.engine == "etcd":
         check_options(etcd_options(config))
     found = find_identity([config.security_folder] if config.security_folder else [])

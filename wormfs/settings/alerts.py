@@ -31,6 +31,14 @@ _ALERT = replace(
 _BETWEEN_URLS = re.compile(r",\s+")  # a URL may hold a comma, but no space
 
 
+def _muted(value: object) -> str:
+    """An unknown name stays as it is: older releases started with it. See `mute_problem`."""
+    try:
+        return str(_ALERT.parse(value))
+    except ValueError:
+        return str(FULL_TEXT.parse(value))
+
+
 @dataclass(frozen=True, slots=True)
 class EmailConfig:
     """`alerts: email:`."""
@@ -73,7 +81,7 @@ class AlertsConfig:
     email: EmailConfig = section(EmailConfig)  # noqa: RUF009 - it makes a field
     webhook: tuple[str, ...] = setting(list_of(FULL_TEXT, _BETWEEN_URLS.split), default=())
     command: str = setting(optional(FULL_TEXT), default="")
-    mute: tuple[str, ...] = setting(list_of(_ALERT), default=())
+    mute: tuple[str, ...] = setting(list_of(replace(_ALERT, parse=_muted)), default=())
     interval_s: float = setting(duration(0.1, 600), default=5.0)
     after_s: float = setting(duration(0, _DAY_S), default=30.0)
     repeat_s: float = setting(duration(0, 365 * _DAY_S), default=_DAY_S)
@@ -90,6 +98,16 @@ class AlertsConfig:
             shlex.split(self.command)
         except ValueError as error:
             raise ConfigError(f"command: {str(error).lower()}") from None
+
+    def mute_problem(self) -> str:
+        """One line about the names in `mute` that no alert has; empty: there are none."""
+        complaints = []
+        for name in self.mute:
+            try:
+                _ALERT.parse(name)
+            except ValueError as error:
+                complaints.append(f"no alert is named {name!r}" + (f" ({error})" if str(error) else ""))
+        return f"alerts.mute: {', '.join(complaints)}" if complaints else ""
 
 
 def _is_url(text: str) -> bool:

@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from wormfs.cli import node as cli
+from wormfs.cli import node_process
 from wormfs.core.errors import ConfigError
 from wormfs.core.types import Codec, Policy
 from wormfs.node.logging import set_up_logging
@@ -194,6 +195,24 @@ def test_check_reads_the_files_that_the_etcd_client_needs(
         shown = capsys.readouterr().err
         assert str(tmp_path / missing) in shown
         assert shown.count("\n") == 1
+
+
+def test_check_refuses_an_unknown_muted_alert_but_a_node_starts(tmp_path, capsys, caplog, monkeypatch):
+    file, served = tmp_path / "node.yaml", []
+    file.write_text("disks: /srv/a\nalerts: {mute: [SpaceLoww, BackupOld, Xyz]}\n", encoding="utf-8")
+    line = "alerts.mute: no alert is named 'SpaceLoww' (did you mean SpaceLow?), no alert is named 'Xyz'"
+    assert cli.main(["--config", str(file), "--check"]) == 2
+    assert capsys.readouterr().err == f"wormfs-node: {line}\n"
+
+    async def serve(config):
+        served.append(config.alerts.mute)
+
+    monkeypatch.setattr(node_process, "_serve", serve)
+    for name in ("become_node_user", "raise_mmap_threshold", "collect_rarely", "set_up_logging"):
+        monkeypatch.setattr(node_process, name, lambda *_, **__: None)  # they change the whole process
+    assert cli.main(["--config", str(file)]) == 0
+    assert caplog.messages == [f"{line}; the node ignores that"]
+    assert served == [("SpaceLoww", "BackupOld", "Xyz")]
 
 
 def test_the_example_client_configuration_is_right() -> None:

@@ -370,7 +370,7 @@ def test_log_levels(setting, text, expected):
     [
         ("SpaceLow, backupold", ("SpaceLow", "BackupOld")),
         ("WormFSDiskFull", ("DiskFull",)),
-        ("SpaceLoww", Refused("did you mean SpaceLow?")),
+        ("SpaceLoww", ("SpaceLoww",)),  # only `--check` refuses it
     ],
 )
 def test_muted_alerts(setting, text, expected):
