@@ -6,9 +6,9 @@ import os
 
 import pytest
 
-from tests.harness import run, run_well, wait_until
+from tests.harness import run, run_well, spawn, wait_until
 from tests.hosting.hosted_cluster import HostedCluster
-from tests.security.closed_node import closed_node
+from tests.security.closed_node import _NODE, closed_node, free_ports
 
 pytestmark = [pytest.mark.cluster, pytest.mark.unsampled]
 BYTES = os.urandom(3 << 20)
@@ -47,22 +47,39 @@ def test_a_mount_that_joins_for_one_share_to_read_gets_just_that(node, tmp_path)
         run("umount", point)
 
 
+def is_online(node, name):
+    nodes = json.loads(run("status", "--json", "--cluster", node.local).stdout)["nodes"]
+    return any(each["online"] for each in nodes if each["name"] == name)
+
+
 def test_a_hosted_node_reads_no_file_and_goes_offline_when_it_is_revoked(node, tmp_path):
     cluster = HostedCluster(node)
     node.wormfs("user", "add", "anna", "--no-password", "--role", "none")
 
-    def is_online():
-        nodes = json.loads(run("status", "--json", "--cluster", node.local).stdout)["nodes"]
-        return any(each["online"] for each in nodes if each["name"] == host.name)
-
     host = cluster.add_host("anna")
     try:
         host.wait()
-        wait_until(is_online, "the hosted node is online")
+        wait_until(lambda: is_online(node, host.name), "the hosted node is online")
         local = "--config", node.config_of(host.credentials.folder), "--cluster", node.local
         assert "hosted node" in run("get", "/secret", tmp_path / "got", *local).stderr
         assert not (tmp_path / "got").exists()
         node.wormfs("security", "revoke", host.name)
-        wait_until(lambda: not is_online(), "the hosted node is offline")
+        wait_until(lambda: not is_online(node, host.name), "the hosted node is offline")
     finally:
         cluster.kill_hosts()
+
+
+def test_a_second_node_of_the_machine_goes_offline_when_it_is_revoked(node, tmp_path):
+    token = node.wormfs("token", "create", "--role", "node").splitlines()[0]
+    command = [_NODE, "--name", "node-2", "--listen", f"127.0.0.1:{free_ports(1)[0]}"]
+    command += ["--disk", str(tmp_path / "disk"), "--join", token, "--set", f"join={node.streams}"]
+    command += ["--set", f"home={tmp_path / 'home'}", "--set", f"security.folder={tmp_path / 'security'}"]
+    with (tmp_path / "log").open("wb") as log:
+        second = spawn(command, stderr=log)
+    try:
+        wait_until(lambda: is_online(node, "node-2"), "the second node is online")
+        node.wormfs("security", "revoke", "node/node-2")
+        wait_until(lambda: not is_online(node, "node-2"), "the second node is offline")
+    finally:
+        second.kill()
+        second.wait()

@@ -22,6 +22,7 @@ from wormfs.node.node import run_node
 from wormfs.node.replica_role import etcd_options
 from wormfs.node.trust.lost_authority import replace_lost_authority
 from wormfs.node.trust.nearby import announce_server
+from wormfs.rpc.local_identity import as_node
 from wormfs.rpc.memory import collect_rarely, raise_mmap_threshold
 from wormfs.security.credentials import find_identity
 from wormfs.settings.loader import Override
@@ -54,7 +55,8 @@ def run(parsed: argparse.Namespace, flags: Mapping[str, str]) -> int:
         if problem := config.alerts.mute_problem():
             log.warning("%s; the node ignores that", problem)
         _make_socket_folder(config)
-        trio.run(_serve, config)
+        with as_node([f"unix:{config.unix_socket.absolute()}"] if config.unix_socket else []):
+            trio.run(_serve, config)
     except BaseException as error:  # users never see a traceback
         return _report(error)
     return 0

@@ -156,7 +156,8 @@ class GrpcClient:
 
 def _shows(address: str, credentials: Credentials) -> bool:
     """Whether a channel over a unix socket shows this identity."""
-    return must_show(credentials) and not is_of_other_cluster(address.removeprefix("unix:"), credentials)
+    path = address.removeprefix("unix:")
+    return must_show(credentials, address) and not is_of_other_cluster(path, credentials)
 
 
 class _NodesTurn:

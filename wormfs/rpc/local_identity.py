@@ -18,7 +18,8 @@ import errno
 import hashlib
 import socket
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 
 import trio
@@ -35,19 +36,34 @@ FIRST_BYTE = b"I"
 _GREETING_BYTES = 33  # more than the header of a frame, so an older node refuses it at once
 _YES, _NO = b"+", b"-"
 _PROBE_S = 5.0
+_node_addresses: frozenset[str] | None = None
 
 
 class LimitedSocket(socket.socket):
     """A link of an identity that may not read all chunks. The node must check each of its reads."""
 
 
-def must_show(credentials: Credentials) -> bool:
-    """Whether a process shows this identity on a unix socket.
+@contextmanager
+def as_node(addresses: Iterable[str]) -> Iterator[None]:
+    """Within the block, this process is the node whose unix sockets have these addresses."""
+    global _node_addresses  # noqa: PLW0603 - as the identity, it holds for the whole process
+    _node_addresses = frozenset(addresses)
+    try:
+        yield
+    finally:
+        _node_addresses = None
 
-    A server's own identity is left out. Who can read it is root or the node's user, and may do everything
-    there anyway; so they can still repair a server whose certificate has expired.
+
+def must_show(credentials: Credentials, address: str) -> bool:
+    """Whether this process shows its identity on the unix socket at an address.
+
+    Commands and mounts leave a server's identity out. Who can read it is root or the node's user, and may do
+    everything there anyway; so they can still repair a server whose certificate has expired. A node shows
+    it to the other nodes of its machine, or it would stay in the cluster after its revocation.
     """
-    return credentials.identity.kind is not Kind.NODE
+    if credentials.identity.kind is not Kind.NODE:
+        return True
+    return _node_addresses is not None and address not in _node_addresses
 
 
 def _greeting(credentials: Credentials) -> bytes:

@@ -490,7 +490,8 @@ def renew_plain_connections() -> None:
     """
     credentials = own()
     for connection, tries in list(_plain.items()):
-        if connection.is_local and (credentials is None or not local_identity.must_show(credentials)):
+        shows = credentials is not None and local_identity.must_show(credentials, connection.address)
+        if connection.is_local and not shows:
             continue
         if connection.busy and tries < _BUSY_TRIES:
             _plain[connection] = tries + 1
@@ -505,7 +506,7 @@ async def _dial(
         return await dial_relayed(address, tls)
     sock = await dial(address, tls, as_root=as_root)
     credentials = own() if tls is None and isinstance(address, UnixAddress) else None
-    if credentials is not None and local_identity.must_show(credentials):
+    if credentials is not None and local_identity.must_show(credentials, str(address)):
         return await local_identity.show(cast("socket.socket", sock), credentials)
     return sock
 

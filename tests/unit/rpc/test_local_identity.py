@@ -17,6 +17,7 @@ from wormfs.node.access import AccessCopy
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.grpc_client import call
 from wormfs.rpc.grpc_server import serve_grpc
+from wormfs.rpc.local_identity import as_node
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_client import open_connection, renew_plain_connections
 from wormfs.rpc.stream_server import serve_streams
@@ -93,6 +94,19 @@ async def test_the_kernel_names_servers_and_machines_of_other_clusters(tmp_path,
         other = Authority.form("other", datetime.now(UTC))
         use(make_machine(tmp_path, other, Kind.CLIENT, "tv", cluster="other"))
         assert not (await ask(node)).identity
+
+
+async def test_a_node_shows_its_identity_to_other_nodes_only(tmp_path):
+    async with running(tmp_path) as node:
+        node.become(Kind.NODE, "node-2")
+        with as_node([node.address]):
+            assert not (await node.over_streams()).identity
+        with as_node([]):
+            found = await node.over_streams()
+            assert (found.short, Permission.SERVE in found.permissions) == ("node/node-2", True)
+            node.give(Rights("node/node-2", revoked_s=1 << 40))
+            with pytest.raises(NotPermittedError, match="was revoked"):
+                await node.over_streams()
 
 
 @pytest.mark.parametrize("ask", [Node.over_streams, Node.over_grpc])
