@@ -124,11 +124,16 @@ def _show(target: Target, path: str, *, as_json: bool, changed: bool = False) ->
 
 
 def policy_text(found: pb.DirectoryPolicy, path: str, *, changed: bool = False) -> str:
-    """Such as `/photos: 8+3; survives the loss of any 1 server, or of any 3 disks`."""
+    """Such as `/photos: 8+3; new data survives the loss of any 1 server, or of any 3 disks (...)`.
+
+    The figures come from the placement of new chunks. Only `status` counts old ones, and the metadata.
+    """
     own = os.path.normpath(os.fsdecode(found.path)) == os.path.normpath(f"/{path.lstrip('/')}")
     source = "" if own else f" (from {printable(found.path)})"
     then = " for what is made from now on" if changed else ""
-    return f"{escaped(path)}: {_short(found.policy)}{source}{then}; survives {survived(found)}"
+    proviso = " (if the metadata does: see `wormfs status`)" if found.disks else ""
+    policy = f"{escaped(path)}: {_short(found.policy)}{source}{then}"
+    return f"{policy}; new data survives {survived(found)}{proviso}"
 
 
 def survived(found: pb.DirectoryPolicy) -> str:
@@ -161,7 +166,8 @@ def _list(arguments: argparse.Namespace) -> int:
         ]
         for each in reply.policies
     ]
-    print(table(["DIRECTORY", "POLICY", "CHUNK SIZE", "CODEC", "SURVIVES"], rows, right=frozenset({2})))
+    heads = ["DIRECTORY", "POLICY", "CHUNK SIZE", "CODEC", "NEW DATA SURVIVES, IF THE METADATA DOES"]
+    print(table(heads, rows, right=frozenset({2})))
     for report in call_master(target, methods.CLUSTER_LIST_JOBS, pb.ListJobsRequest()).jobs:
         if (report.job.kind, report.job.state) == (job_pb2.JOB_KIND_CONVERT, job_pb2.JOB_STATE_RUNNING):
             print(job_text(report))

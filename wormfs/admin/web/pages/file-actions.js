@@ -58,8 +58,8 @@ export const makeLink = (path) => ask("Share by link", {
 export function changePolicy(path, place) {
   const inherit = { inherit: { label: "Use the policy of the folder above instead", type: "checkbox" } };
   ask(`Policy of ${path}`, {
-    text: `New files get ${policyText(place.policy)} from ${place.path}. They survive the loss of
-      ${counted(place.disks, "disk")}, or of ${counted(place.servers, "server")}.`,
+    text: `New files get ${policyText(place.policy)} from ${place.path}. Their data survives the loss of
+      ${counted(place.disks, "disk")}, or of ${counted(place.servers, "server")}, if the metadata does: see the overview.`,
     fields: {
       k: { label: "Data chunks", type: "number", min: 1, value: place.policy.k, hint: "More of them save space." },
       m: { label: "Parity chunks", type: "number", min: 0, value: place.policy.m, hint: "So many disks may fail." },
