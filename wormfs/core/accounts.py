@@ -39,9 +39,11 @@ class Account(NamedTuple):
         return hash_secret(f"{self.made_ns} {self.password_hash}")[:16]
 
     def with_new_mark(self) -> "Account":
-        """The account with a mark that it never had before.
+        """The account with a new mark, which ends its sharing links.
 
-        The count lies in `made_ns`, so that every release stores it, and computes the same mark.
+        The count lies in `made_ns`, so that every release stores it, and computes the same mark. Nothing but
+        the mark depends on that time: logins and API keys have their own, and credits go by the name. The
+        count only rises, so no mark comes back, except with a restored backup, as old passwords do.
         """
         return self._replace(made_ns=self.made_ns + 1)
 
