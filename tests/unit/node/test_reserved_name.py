@@ -7,6 +7,7 @@ import pytest
 
 from tests.unit.node.serving import FILE
 from tests.unit.node.test_share_gate import FOLDER, shared
+from wormfs.cli import snapshot_receive
 from wormfs.cli.tree import Tree
 from wormfs.cli.undelete import _copies
 from wormfs.core.errors import InvalidError
@@ -18,6 +19,7 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md
 from wormfs.rpc.v1 import snapshots_pb2
+from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead
 
 
 def plant(machine, parent, name):
@@ -82,6 +84,23 @@ async def test_undelete_does_not_take_an_older_entry_for_the_snapshots(tmp_path)
         plant(machine, world.photos, b"forged")
         tree = Tree(SimpleNamespace(call=lambda method, request, **_: answer(machine, method, request)))
         assert [each.path for each in _copies(tree, b"/photos/inside")] == [b"/.snapshots/real/photos/inside"]
+
+
+async def test_receive_does_not_build_on_an_older_entry(tmp_path, monkeypatch):
+    head = StreamHead(cluster_id="c", path=b"/", since={"taken_ns": 1}, snapshot={"taken_ns": 2})
+    last = snapshot_receive.Receipt("c", "/", 0, 1, "", "first", is_taken=True)
+    monkeypatch.setattr(snapshot_receive, "_receipt", lambda *_: last)
+    monkeypatch.setattr(snapshot_receive, "_snapshot_names", lambda _: {"first"})
+    monkeypatch.setattr(snapshot_receive, "_check_unchanged", lambda *_: None)
+    async with shared(tmp_path) as world:
+        machine = world.served.machine
+        await world.cluster.snapshots.take("first")
+        gateway = SimpleNamespace(call=lambda method, request, **_: answer(machine, method, request))
+        assert snapshot_receive._prepare(gateway, head, b"/photos", "second").base_name == "first"
+        world.make(world.make(1, b"forged", FOLDER), b"first", FOLDER)
+        plant(machine, 1, b"forged")
+        with pytest.raises(InvalidError, match="hides the snapshots"):
+            snapshot_receive._prepare(gateway, head, b"/photos", "second")
 
 
 def answer(machine, method, request):
