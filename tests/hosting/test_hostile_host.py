@@ -214,7 +214,9 @@ def restored(cluster: HostedCluster) -> Iterator[None]:
         assert host.process.poll() is None, host.log
         return f"{ENEMY} has joined" in text and "node-1 serves" in text
 
-    with server.log.open("wb") as log, subprocess.Popen(server.process.args, stderr=log) as process:
+    # Else a host that takes 2 s to come back is given up, and its chunks are rebuilt, not adopted.
+    command = [*server.process.args, "--set", "repair_after=1h"]
+    with server.log.open("wb") as log, subprocess.Popen(command, stderr=log) as process:
         try:
             wait_until(partial(is_back, process), "the host is back", 90)
             yield
