@@ -22,7 +22,7 @@ from tests.storm.plan import NODES, REPLICAS, K, M
 from wormfs.core.errors import WormError
 from wormfs.rpc import methods
 from wormfs.rpc.grpc_client import GrpcClient
-from wormfs.rpc.v1 import cluster_pb2
+from wormfs.rpc.v1 import cluster_pb2, replication_pb2
 from wormfs.security.credentials import Credentials
 from wormfs.store.disk import read_identity
 
@@ -104,6 +104,19 @@ class StormCluster(NetCluster):
 
     def send(self, node: int, number: signal.Signals) -> None:
         self._processes[node].send_signal(number)
+
+    def pid(self, node: int) -> int:
+        return self._processes[node].pid
+
+    def ask_for_checkpoint(self, node: int) -> str:
+        """Make the node take a checkpoint, if it has a replica. Returns what came of it."""
+        try:
+            request = replication_pb2.GetSnapshotRequest(at_least=self.status().durable_sequence)
+            with self.client(node) as client:
+                client.call(methods.REPLICATION_GET_SNAPSHOT, request, timeout_s=10)
+        except WormError as error:
+            return error.message
+        return "taken"
 
     def exit_code(self, node: int) -> int | None:
         """None while the node runs."""

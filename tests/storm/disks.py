@@ -34,7 +34,7 @@ class LoopDisk:
         self._image.unlink(missing_ok=True)
         with self._image.open("wb") as image:
             image.truncate(SIZE_BYTES)
-        tool("mkfs.ext4", "-q", "-m0", "-b4096", "-Elazy_journal_init,nodiscard", self._image)
+        tool("mkfs.ext4", "-q", "-m0", "-b4096", "-N8192", "-Elazy_journal_init,nodiscard", self._image)
         self.mount()
 
     def mount(self) -> None:
@@ -60,8 +60,8 @@ class LoopDisk:
             else:
                 entry.unlink(missing_ok=True)
 
-    def fill(self) -> None:
-        """Take every free block, with a file that has no name."""
+    def fill(self, leave_bytes: int = 0) -> None:
+        """Take every free block but `leave_bytes`, with a file that has no name."""
         self._filler = os.open(self.path, os.O_TMPFILE | os.O_WRONLY)
         step_bytes = SIZE_BYTES
         while step_bytes >= 4096:
@@ -71,9 +71,12 @@ class LoopDisk:
                 if error.errno != errno.ENOSPC:
                     raise
                 step_bytes //= 8
+        if leave_bytes:
+            os.ftruncate(self._filler, os.fstat(self._filler).st_size - leave_bytes)
 
     def free(self) -> None:
-        """Undo `fill`."""
+        """Undo `fill`, and small_disks.take_inodes."""
+        shutil.rmtree(self.path / "crowd", ignore_errors=True)
         filler, self._filler = self._filler, -1
         if filler >= 0:
             with suppress(OSError):  # after a power cut

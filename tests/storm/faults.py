@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from random import Random
 
+from tests.small_disks import take_inodes, without_descriptors
 from tests.storm.cluster import StormCluster
 from tests.storm.damage import Damage
 from tests.storm.plan import MASTER, NODES, Fault, Kind, Victim, Wave
@@ -17,6 +18,8 @@ _DAY_S = 86400
 _FAR_JUMPS_S = (5, 3 * 3600, 2 * _DAY_S, 45 * _DAY_S, 400 * _DAY_S)
 """Forward or back. Certificates are valid from an hour ago for 90 days, and are renewed after 30."""
 _NEAR_JUMP_S = 1500
+_LEFT_BYTES = (200 << 10, 2 << 20)
+"""Too little for a checkpoint; or enough, but not for a new segment of the log, too."""
 _DELAYS_S = (0.02, 0.2, 1.0)
 
 
@@ -83,6 +86,17 @@ class RunningWave:
             if fault.kind is Kind.FILL:
                 undo.callback(cluster.disks[node].free)
                 cluster.disks[node].fill()
+                self._count(fault.kind, host)
+            elif fault.kind is Kind.INODES:
+                undo.callback(cluster.disks[node].free)
+                take_inodes(cluster.disks[node].path)
+                self._count(fault.kind, host)
+            elif fault.kind is Kind.CHECKPOINT:
+                undo.callback(cluster.disks[node].free)
+                cluster.disks[node].fill(leave_bytes=random.choice(_LEFT_BYTES))
+                self._count(fault.kind, f"{host}, {cluster.ask_for_checkpoint(node)}")
+            elif fault.kind is Kind.DESCRIPTORS:
+                undo.enter_context(without_descriptors(cluster.pid(node)))
                 self._count(fault.kind, host)
             elif fault.kind is Kind.SLOW:
                 delay_s = random.choice(_DELAYS_S)

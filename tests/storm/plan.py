@@ -33,6 +33,9 @@ class Kind(StrEnum):
     ISOLATE = "isolate"
     WIPE = "wipe"
     FILL = "fill"
+    INODES = "inodes"
+    CHECKPOINT = "checkpoint"
+    DESCRIPTORS = "descriptors"
     SLOW = "slow"
     CLOCK = "clock"
     CORRUPT = "corrupt"
@@ -45,6 +48,8 @@ OUTAGES = (Kind.KILL, Kind.POWER, Kind.STOP, Kind.RESTART, Kind.ISOLATE, Kind.WI
 """A victim suffers one of these ..."""
 TROUBLES = (Kind.FILL, Kind.SLOW, Kind.CLOCK)
 """... and two of these, which begin before the outage and end after it."""
+SHORTAGES = (Kind.FILL, Kind.INODES, Kind.CHECKPOINT, Kind.DESCRIPTORS)
+"""In TROUBLES, FILL stands for each of these in turn."""
 OF_CHUNKS = (Kind.CORRUPT, Kind.TRUNCATE, Kind.DELETE, Kind.SWAP)
 
 
@@ -81,13 +86,15 @@ def waves(seed: int) -> Iterator[Wave]:
     random = Random(seed)
     counts, outages = _dealt(random, (M, M, M, 1)), _dealt(random, OUTAGES)
     spared, of_chunks = _dealt(random, TROUBLES), _dealt(random, OF_CHUNKS)
+    shortages = _dealt(Random(f"shortages {seed}"), SHORTAGES)
 
     def fault(kind: Kind) -> Fault:
         return Fault(kind, random.getrandbits(64))
 
     def victim(node: int) -> Victim:
         without = next(spared)
-        troubles = tuple(fault(kind) for kind in TROUBLES if kind is not without)
+        kinds = [next(shortages) if kind is Kind.FILL else kind for kind in TROUBLES if kind is not without]
+        troubles = tuple(map(fault, kinds))
         for_s = random.choice((random.uniform(0, 1), random.uniform(1, 3), random.uniform(3, 7)))
         return Victim(node, troubles, fault(next(outages)), random.uniform(0.3, 1.5), for_s)
 
