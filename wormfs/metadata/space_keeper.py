@@ -4,20 +4,19 @@ import logging
 import shutil
 import sqlite3
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from wormfs.core.errors import NoSpaceError, UnavailableError
 from wormfs.core.wording import human_bytes
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log import spare_disks
+from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.spare_disks import SpareDisks
 from wormfs.metadata.space import ETCD_LOG_BYTES, Places, Room, SpaceBudget
-
-if TYPE_CHECKING:
-    from wormfs.metadata.keeper import StateKeeper
+from wormfs.metadata.state.sqlite_state import SqliteState
 
 MEASURES_PER_SEGMENT = 16
 """Fast writers would use up the reserve between two care rounds, so the log's growth sets the pace, too."""
@@ -25,10 +24,33 @@ REMEDY = "free some space"
 logger = logging.getLogger(__name__)
 
 
+class Keeper(Protocol):
+    """What a SpaceKeeper needs of its StateKeeper, which describes these."""
+
+    disk: Path
+    has_room: bool
+    is_copying: bool
+    on_loss: Callable[[str], None] | None
+
+    @property
+    def log(self) -> EmbeddedLog:
+        """This node's copies of the log."""
+
+    @property
+    def state(self) -> SqliteState:
+        """The live state."""
+
+    async def checkpoint(self, joining: Sequence[Path] = ()) -> None:
+        """Store a checkpoint, and trim the log."""
+
+    async def relocate_state(self, disk: Path) -> None:
+        """Replace the state by a compact copy on a disk."""
+
+
 class SpaceKeeper:
     """The part of a StateKeeper that looks after free space."""
 
-    def __init__(self, keeper: "StateKeeper", spares: SpareDisks, places: Places) -> None:
+    def __init__(self, keeper: Keeper, spares: SpareDisks, places: Places) -> None:
         self._keeper = keeper
         self._log = keeper.log
         self._spares = spares

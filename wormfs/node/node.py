@@ -57,6 +57,7 @@ async def run_node(config: NodeConfig) -> None:
             # Any part may open a file. The reserve of descriptors makes this rare, but cannot rule it out.
             if not descriptors.is_shortage(error):
                 raise
+        await trio.lowlevel.checkpoint()  # it may have been told to stop
         log.error("the node is out of file descriptors, and starts again when some are free")
         await trio.sleep(_DESCRIPTORS_S)
         while not descriptors.can_open(_START_DESCRIPTORS):  # noqa: ASYNC110 - the kernel has no event for it
