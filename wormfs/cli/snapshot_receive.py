@@ -206,7 +206,7 @@ async def _write_all(
         async def save() -> None:
             await writer.sync()
             saved = asdict(receipt) | {"change": done[0], "offset_bytes": done[1]}
-            await filesystem.setxattr(top, OWN_XATTR, json.dumps(saved).encode(), 0)
+            await filesystem.setxattr(top, OWN_XATTR, json.dumps(saved).encode(), beyond_limits=True)
             await filesystem.fsync_directory(top)
             receipt.change, receipt.offset_bytes = done
 

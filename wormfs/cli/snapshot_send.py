@@ -17,14 +17,14 @@ from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import Progress
 from wormfs.cli.snapshot_changes import changes_between
-from wormfs.cli.snapshot_stream import DATA_BYTES, OWN_XATTR, StreamWriter, place_in
+from wormfs.cli.snapshot_stream import DATA_BYTES, OWN_XATTR, StreamWriter, order_of, place_in
 from wormfs.cli.tree import clean_path
 from wormfs.client.filesystem import FileSystem, Handle, open_filesystem
 from wormfs.core.errors import DataLossError, InvalidError, NotDirectoryError, NotFoundError
 from wormfs.core.snapshot_inodes import real_inode
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import snapshots_pb2 as pb
-from wormfs.rpc.v1.snapshot_stream_pb2 import StreamChange, StreamHead, StreamPlace, StreamRecord
+from wormfs.rpc.v1.snapshot_stream_pb2 import StreamChange, StreamHead, StreamPlace, StreamRecord, StreamXattr
 
 WHOLE_BYTES = 128 << 10
 """Shorter files are sent whole: that costs less than the question what changed in them."""
@@ -84,7 +84,9 @@ def _spool_changes(gateway: Gateway, head: StreamHead, spool: IO[bytes]) -> tupl
     """Write all changes to a file. Also returns, by inode, an unchanged name of files with several."""
     bases: _Bases = {}
     names = {}
-    request = pb.DiffRequest(old=head.since.name, new=head.snapshot.name, path=head.path, details=True)
+    request = pb.DiffRequest(
+        old=head.since.name, new=head.snapshot.name, path=head.path, details=True, may_leave_out_xattrs=True
+    )
     for change in changes_between(gateway, request):
         if change.stays:
             names[change.new.inode] = change.path
@@ -169,7 +171,24 @@ class _Sender:
                     await self._send_content(filesystem, handle, change, place, base)
                 finally:
                     await filesystem.release(handle)
-            await self._add(StreamRecord(after=after, finish=sent))
+            if change.xattrs_left_out:
+                await self._finish_in_pieces(filesystem, change, place)
+            else:
+                await self._add(StreamRecord(after=after, finish=sent))
+
+    async def _finish_in_pieces(
+        self, filesystem: FileSystem, change: pb.PathChange, place: StreamPlace
+    ) -> None:
+        """For an inode with more extended attributes than a record holds. Each record has its own place."""
+        inode, end_bytes = change.new.inode, change.new.size_bytes
+        names = [name for name in await filesystem.listxattrs(inode) if name != OWN_XATTR]
+        places = [StreamPlace(change=place.change, offset_bytes=end_bytes + 1 + n) for n in range(len(names))]
+        places.append(StreamPlace(change=place.change + 1))
+        await self._add(StreamRecord(after=places[0], finish=_for_stream(change)))
+        for name, after in zip(names, places[1:], strict=True):
+            if order_of(after) > order_of(place):
+                xattr = pb.Xattr(name=name, value=await filesystem.getxattr(inode, name))
+                await self._add(StreamRecord(after=after, xattr=StreamXattr(path=change.path, xattr=xattr)))
 
     async def _send_content(
         self, filesystem: FileSystem, handle: Handle, change: pb.PathChange, place: StreamPlace, base: int

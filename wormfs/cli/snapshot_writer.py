@@ -21,7 +21,7 @@ from wormfs.core.errors import (
 from wormfs.core.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.namespace import check_name
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamChange, StreamRecord
-from wormfs.rpc.v1.snapshots_pb2 import PathChange
+from wormfs.rpc.v1.snapshots_pb2 import PathChange, Xattr
 
 
 class TreeWriter:
@@ -44,10 +44,12 @@ class TreeWriter:
                 await self._write(record.content)
             elif record.HasField("finish"):
                 await self._finish(record.finish)
+            elif record.HasField("xattr"):
+                await self._set_xattr(await self._find(self._top, record.xattr.path), record.xattr.xattr)
             else:
                 raise DataLossError("a record of a newer program: upgrade WormFS")
         except WormError as error:
-            path = record.begin.change.path or record.content.path or record.finish.path
+            path = record.begin.change.path or record.content.path or record.finish.path or record.xattr.path
             raise type(error)(f"{path.decode(errors='replace') or '.'}: {error.message}") from error
 
     async def sync(self) -> None:
@@ -143,9 +145,12 @@ class TreeWriter:
             for name in {*await fs.listxattrs(inode)} - {OWN_XATTR, *[each.name for each in change.xattrs]}:
                 await fs.removexattr(inode, name)
         for each in change.xattrs:
-            if each.name != OWN_XATTR:
-                await fs.setxattr(inode, each.name, each.value, 0)
+            await self._set_xattr(inode, each)
         mode = None if stat.S_ISLNK(new.mode) else stat.S_IMODE(new.mode)
         await fs.setattr(
             inode, mode=mode, uid=new.uid, gid=new.gid, atime_ns=new.atime_ns, mtime_ns=new.mtime_ns
         )
+
+    async def _set_xattr(self, inode: int, xattr: Xattr) -> None:
+        if xattr.name != OWN_XATTR:
+            await self._fs.setxattr(inode, xattr.name, xattr.value, beyond_limits=True)

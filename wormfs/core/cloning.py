@@ -4,6 +4,10 @@ A file takes one step for each page of its map that holds data, so most files ap
 directory takes two steps: one before its entries are copied, and one for its attributes after that.
 """
 
+from collections.abc import Iterable, Iterator
+from heapq import merge
+from itertools import groupby
+
 from wormfs.core import events as ev
 from wormfs.core.copying import plan_copy
 from wormfs.core.errors import BusyError, CrossShareError, ExistsError, NotFoundError
@@ -26,6 +30,10 @@ from wormfs.core.share_keys import newest_key
 from wormfs.core.shares import share_below, share_of
 from wormfs.core.snapshot_inodes import check_not_reserved, real_inode
 from wormfs.core.state import At, Decision, StateView, Touch
+
+_NAMES_PAGE = 16
+_STEP_XATTRS_BYTES = 512 << 10
+"""Half of the longest log entry. Only inodes past the limits of core/xattrs.py need more than one step."""
 
 
 def check_restorable(view: StateView, parent: int, old: Inode | None, new: Inode | None) -> None:
@@ -157,16 +165,47 @@ def _step(view: StateView, at: At, row: Inode, copy: Inode, first_index: int) ->
     return (copied, *_attributes(view, at, row, written)) if is_last else (copied,)
 
 
-def _attributes(view: StateView, at: At, row: Inode, copy: Inode) -> tuple[ev.Event, ...]:
+def decide_clone_attributes(view: StateView, at: At, *, source: int, inode: int, after: bytes) -> Decision:
+    """A step for extended attributes that did not fit into the one before. Raises as decide_clone_more."""
+    row, copy = existing_inode(view, source), existing_inode(view, inode)
+    check_changeable(copy)
+    events = _attributes(view, at, row, copy, after)
+    return Decision(events, copy, (Touch(inode),) if events else ())
+
+
+def xattrs_after(events: Iterable[ev.Event]) -> bytes:
+    """The last extended attribute of a step that is full of them; empty if the step had room for all."""
+    changes = [each for each in events if isinstance(each, ev.XattrSet | ev.XattrRemoved)]
+    return changes[-1].name if sum(map(_logged_bytes, changes)) >= _STEP_XATTRS_BYTES else b""
+
+
+def _logged_bytes(event: ev.Event) -> int:
+    """About what the change of an extended attribute adds to a log entry."""
+    return 32 + len(getattr(event, "name", b"")) + len(getattr(event, "value", b""))
+
+
+def _xattr_names(view: StateView, row: Inode, after: bytes) -> Iterator[bytes]:
+    """Read in pages: listing all names costs as much as reading all values."""
+    while page := view.inodes.xattr_names(row.inode, after, _NAMES_PAGE):
+        yield from page
+        after = page[-1]
+
+
+def _attributes(view: StateView, at: At, row: Inode, copy: Inode, after: bytes = b"") -> tuple[ev.Event, ...]:
     """Events that give the copy the source's extended attributes, mode, owner, times and flags."""
     events: list[ev.Event] = []
-    wanted = view.inodes.xattr_names(row.inode)
-    for name in sorted({*wanted, *view.inodes.xattr_names(copy.inode)}):
+    logged_bytes = 0
+    for name, _ in groupby(merge(_xattr_names(view, row, after), _xattr_names(view, copy, after))):
         value = view.inodes.xattr(row.inode, name)
         if value is None:
             events.append(ev.XattrRemoved(copy.inode, name))
         elif value != view.inodes.xattr(copy.inode, name):
             events.append(ev.XattrSet(copy.inode, name, value))
+        else:
+            continue
+        logged_bytes += _logged_bytes(events[-1])
+        if logged_bytes >= _STEP_XATTRS_BYTES:
+            return tuple(events)
     if (row.mode, row.uid, row.gid, row.mtime_ns) != (copy.mode, copy.uid, copy.gid, copy.mtime_ns):
         times = row.atime_ns, row.mtime_ns, at.time_ns
         events.append(ev.AttributesSet(copy.inode, row.mode, row.uid, row.gid, *times))

@@ -4,6 +4,11 @@ NAME_MAX_BYTES = 255
 TARGET_MAX_BYTES = 4095
 XATTR_NAME_MAX_BYTES = 255
 XATTR_VALUE_MAX_BYTES = 64 * 1024
+XATTRS_MAX = 1024
+XATTRS_MAX_BYTES = 256 * 1024
+"""Names and values of all extended attributes of one inode."""
+XATTR_LIST_MAX_BYTES = 64 * 1024
+"""Their names, each with a NUL: listxattr(2) returns no more."""
 LINK_MAX = 65_000
 FILE_SIZE_MAX_BYTES = 1 << 53
 NUMBER_MAX = (1 << 63) - 1

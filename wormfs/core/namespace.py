@@ -51,6 +51,7 @@ from wormfs.core.records import Inode
 from wormfs.core.shares import check_no_share, share_below, share_of
 from wormfs.core.snapshot_inodes import check_not_reserved
 from wormfs.core.state import At, Decision, StateView, Touch
+from wormfs.core.xattrs import check_xattr_room
 
 XATTR_CREATE = 1
 XATTR_REPLACE = 2
@@ -394,9 +395,16 @@ def _check_xattr_name(name: bytes) -> None:
 
 
 def decide_set_xattr(
-    view: StateView, at: At, *, inode: int, name: bytes, value: bytes, flags: int = 0
+    view: StateView,
+    at: At,
+    *,
+    inode: int,
+    name: bytes,
+    value: bytes,
+    flags: int = 0,
+    beyond_limits: bool = False,
 ) -> Decision:
-    """Set an extended attribute."""
+    """Set an extended attribute. `beyond_limits`: to copy an inode that is past those of core/xattrs.py."""
     row = existing_inode(view, inode)
     _check_xattr_name(name)
     check_changeable(row)
@@ -409,6 +417,8 @@ def decide_set_xattr(
         raise ExistsError(f"inode {inode} has an attribute {name!r}")
     if not exists and flags & XATTR_REPLACE:
         raise NoXattrError(f"inode {inode} has no attribute {name!r}")
+    if not beyond_limits:
+        check_xattr_room(view.inodes.xattr_sizes(inode), name, value)
     after = row._replace(ctime_ns=at.time_ns, change=at.sequence)
     return Decision((XattrSet(inode, name, value),), after, (Touch(inode),))
 

@@ -64,8 +64,11 @@ class InodesView(Protocol):
     def xattr(self, inode: int, name: bytes) -> bytes | None:
         """An extended attribute's value."""
 
-    def xattr_names(self, inode: int) -> list[bytes]:
-        """The names of an inode's extended attributes, in byte order."""
+    def xattr_names(self, inode: int, after: bytes = b"", limit: int = -1) -> list[bytes]:
+        """The names of an inode's extended attributes behind `after`, in byte order. `limit` -1: all."""
+
+    def xattr_sizes(self, inode: int) -> dict[bytes, int]:
+        """The length of each extended attribute's value, by name."""
 
 
 class Inodes(InodesView, Protocol):

@@ -154,9 +154,16 @@ class AttributeChanges:
         request = filesystem_pb2.ListXattrsRequest(inode=inode)
         return list((await self._session.query(methods.METADATA_LIST_XATTRS, request)).message.names)
 
-    async def setxattr(self, inode: int, name: bytes, value: bytes, flags: int = 0) -> None:
-        """Set an extended attribute; `flags`: 1 XATTR_CREATE, 2 XATTR_REPLACE."""
-        request = filesystem_pb2.SetXattrRequest(inode=inode, name=name, value=value, flags=flags)
+    async def setxattr(
+        self, inode: int, name: bytes, value: bytes, flags: int = 0, *, beyond_limits: bool = False
+    ) -> None:
+        """Set an extended attribute; `flags`: 1 XATTR_CREATE, 2 XATTR_REPLACE.
+
+        Raises NoSpaceError at the inode's limits, unless an operator copies an inode that is `beyond_limits`.
+        """
+        request = filesystem_pb2.SetXattrRequest(
+            inode=inode, name=name, value=value, flags=flags, beyond_limits=beyond_limits
+        )
         request.caller.SetInParent()
         with self._directories.change(inode):
             await self._session.command(methods.METADATA_SET_XATTR, request)

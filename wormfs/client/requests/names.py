@@ -1,6 +1,7 @@
 """Names: looking them up, listing, making, moving and removing them."""
 
 import stat
+from collections.abc import Callable
 from functools import partial
 
 from wormfs.client.caches.caches import Caches
@@ -185,7 +186,7 @@ class Names:
 
     async def unlink(self, parent: int, name: bytes, *, condition: Condition | None = None) -> None:
         """Remove a name; the content stays while it is open or has other names."""
-        if condition is None and await self._own.attempt(partial(self._own.unlink, parent, name), parent):
+        if await self._done_here(condition, partial(self._own.unlink, parent, name), parent):
             return
         request = filesystem_pb2.UnlinkRequest(parent=parent, name=name, condition=from_condition(condition))
         method = methods.METADATA_UNLINK if condition is None else methods.METADATA_UNLINK_IF
@@ -196,7 +197,7 @@ class Names:
 
     async def rmdir(self, parent: int, name: bytes, *, condition: Condition | None = None) -> None:
         """Remove an empty directory."""
-        if condition is None and await self._own.attempt(partial(self._own.rmdir, parent, name), parent):
+        if await self._done_here(condition, partial(self._own.rmdir, parent, name), parent):
             return
         request = filesystem_pb2.RemoveDirRequest(
             parent=parent, name=name, condition=from_condition(condition)
@@ -219,7 +220,7 @@ class Names:
     ) -> None:
         """Rename, replacing what `new_name` was, if that meets the `condition`; `flags` as renameat2(2)."""
         rename = partial(self._own.rename, parent, name, new_parent, new_name, flags)
-        if condition is None and await self._own.attempt(rename, parent, new_parent):
+        if await self._done_here(condition, rename, parent, new_parent):
             return
         request = filesystem_pb2.RenameRequest(
             parent=parent,
@@ -242,6 +243,15 @@ class Names:
         with old_directory, new_directory:
             reply = await self._session.command(method, request)
             self._names_changed(reply, old_directory, new_directory)
+
+    async def _done_here(
+        self, condition: Condition | None, change: Callable[[], Inode | None], *directories: int
+    ) -> bool:
+        """Try an own answer. A change with a condition is left to the master."""
+        if condition is not None:
+            return False
+        changed = await self._own.attempt(change, *directories)
+        return changed is not None
 
     def _names_changed(
         self,

@@ -118,7 +118,13 @@ SET_XATTR = Operation(
     Permission.WRITE,
     inodes=("inode",),
     decide=lambda state, at, request: decide_set_xattr(
-        state, at, inode=request.inode, name=request.name, value=request.value, flags=request.flags
+        state,
+        at,
+        inode=request.inode,
+        name=request.name,
+        value=request.value,
+        flags=request.flags,
+        beyond_limits=request.beyond_limits,
     ),
     grows=True,
     early=True,

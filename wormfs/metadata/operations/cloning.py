@@ -3,7 +3,14 @@
 from typing import TYPE_CHECKING
 
 from wormfs.core.access import Permission
-from wormfs.core.cloning import decide_clone, decide_clone_link, decide_clone_more, next_index
+from wormfs.core.cloning import (
+    decide_clone,
+    decide_clone_attributes,
+    decide_clone_link,
+    decide_clone_more,
+    next_index,
+    xattrs_after,
+)
 from wormfs.core.events import RangeCopied
 from wormfs.core.namespace import existing_inode
 from wormfs.core.state import At, Decision
@@ -17,6 +24,10 @@ if TYPE_CHECKING:
 
 def _decide(state: "SqliteState", at: At, request: pb.CloneStepRequest) -> Decision:
     source = request.source
+    if request.xattrs_after:
+        return decide_clone_attributes(
+            state, at, source=source, inode=request.inode, after=request.xattrs_after
+        )
     if request.inode and request.parent:
         return decide_clone_link(
             state, at, inode=request.inode, parent=request.parent, name=request.name, replace=request.replace
@@ -32,7 +43,7 @@ def _decide(state: "SqliteState", at: At, request: pb.CloneStepRequest) -> Decis
 
 def _reply(state: "SqliteState", decision: Decision, _: int) -> pb.CloneStepReply:
     assert decision.inode is not None
-    reply = pb.CloneStepReply(inode=decision.inode.inode)
+    reply = pb.CloneStepReply(inode=decision.inode.inode, xattrs_after=xattrs_after(decision.events))
     for event in decision.events:
         if isinstance(event, RangeCopied):
             source = existing_inode(state, event.source)

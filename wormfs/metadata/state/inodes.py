@@ -116,10 +116,14 @@ class Inodes:
         row = self._kept.select(query, (inode, name)).fetchone()
         return None if row is None else row[0]
 
-    def xattr_names(self, inode: int) -> list[bytes]:
-        """Names in byte order."""
-        rows = self._kept.select("SELECT name FROM xattrs WHERE inode = ? ORDER BY name", (inode,))
-        return [row[0] for row in rows]
+    def xattr_names(self, inode: int, after: bytes = b"", limit: int = -1) -> list[bytes]:
+        """Names behind `after`, in byte order. `limit` -1: all."""
+        query = "SELECT name FROM xattrs WHERE inode = ? AND name > ? ORDER BY name LIMIT ?"
+        return [row[0] for row in self._kept.select(query, (inode, after, limit))]
+
+    def xattr_sizes(self, inode: int) -> dict[bytes, int]:
+        """The length of each value, by name."""
+        return dict(self._kept.select("SELECT name, length(value) FROM xattrs WHERE inode = ?", (inode,)))
 
     def put_xattr(self, inode: int, name: bytes, value: bytes) -> None:
         """Make or replace."""

@@ -16,6 +16,7 @@ from wormfs.core.snapshot_inodes import MADE_UP, Shown, parts_of, real_inode, sl
 from wormfs.core.snapshot_schedule import stored_schedule, time_name
 from wormfs.core.snapshots import TEMPORARY, snapshot_named
 from wormfs.core.state import Decision
+from wormfs.core.xattrs import xattrs_bytes
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state.convert import fill_attributes
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -30,6 +31,7 @@ from wormfs.rpc.v1 import types_pb2
 _READS_ALL = Permission.READ | Permission.OPERATE
 _CHANGES_ALL = Permission.READ | Permission.WRITE | Permission.ADMINISTER
 _REPLY_BYTES = 1 << 20
+_XATTRS_BYTES = 2 << 20
 
 
 @operation(m.SNAPSHOTS_CREATE_SNAPSHOT, Permission.OPERATE)
@@ -85,7 +87,7 @@ async def diff(
         if old is None and new is None:
             raise NotFoundError(f"{_shown(request.path)}: no such file or directory in these snapshots")
         reply, pacer, compared = pb.DiffReply(), Pacer(machine), 0
-        for pair, change in _changes(machine, old, new, details=request.details):
+        for pair, change in _changes(machine, old, new, request):
             compared += not pair.leaves
             if change is not None:
                 if old is not None and not request.details:
@@ -119,15 +121,16 @@ async def _compare_content(
 
 
 def _changes(
-    machine: Machine, old: Inode | None, new: Inode | None, *, details: bool
+    machine: Machine, old: Inode | None, new: Inode | None, request: pb.DiffRequest
 ) -> Iterator[tuple[Pair, pb.PathChange | None]]:
     """Every path of two trees, with what a diff says about it."""
+    details = request.details
     last_path = None  # of the last change; a directory is named again only if something in it was named
     for pair in pairs(machine, old, new):
         holds_last = last_path is not None and (last_path + b"/").startswith(posixpath.join(pair.path, b""))
         if (details and holds_last) if pair.leaves else pair.differs:
             last_path = pair.path
-            yield pair, machine.read(partial(_change, pair=pair, details=details))
+            yield pair, machine.read(partial(_change, pair=pair, request=request))
         elif details and not pair.is_dir and pair.new is not None and pair.new.nlink > 1:
             yield pair, pb.PathChange(path=pair.path, stays=True, new={"inode": pair.new.inode})
         else:
@@ -250,15 +253,17 @@ def _row_at(cluster: Cluster, snapshot: Snapshot, path: bytes) -> Inode | None:
     return cluster.machine.read(walk)
 
 
-def _change(state: SqliteState, pair: Pair, *, details: bool) -> pb.PathChange:
+def _change(state: SqliteState, pair: Pair, request: pb.DiffRequest) -> pb.PathChange:
     change = pb.PathChange(path=pair.path, leaves=pair.leaves)
     if pair.old is not None:
         fill_attributes(change.old, pair.old)
     if pair.new is not None:
         fill_attributes(change.new, pair.new)
-        if details:
+        if request.details:
             change.target = existing_inode(state, pair.new.inode).target
-            for name in state.inodes.xattr_names(pair.new.inode):
+            sizes = state.inodes.xattr_sizes(pair.new.inode)
+            change.xattrs_left_out = request.may_leave_out_xattrs and xattrs_bytes(sizes) > _XATTRS_BYTES
+            for name in () if change.xattrs_left_out else sorted(sizes):
                 change.xattrs.add(name=name, value=state.inodes.xattr(pair.new.inode, name))
     return change
 

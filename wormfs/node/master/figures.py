@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
+from wormfs.core.access import Permission
 from wormfs.core.errors import NotPermittedError, NoXattrError, UnavailableError
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.namespace import existing_inode
@@ -63,11 +64,13 @@ class Figures:
         return handle
 
     def setting(self, handler: Any) -> Any:
-        """Serve SetXattr by `handler`, but not for the names of totals."""
+        """Serve SetXattr by `handler`, but not for the names of totals. Only operators pass the limits."""
 
         async def handle(context: RequestContext, request: filesystem_pb2.SetXattrRequest, data: Any) -> Any:
             if request.name.startswith(XATTR_PREFIX):
                 raise NotPermittedError(f"{request.name!r} is computed; `wormfs quota set` sets quotas")
+            if Permission.OPERATE not in context.principal.permissions:
+                request.beyond_limits = False
             return await handler(context, request, data)
 
         return handle

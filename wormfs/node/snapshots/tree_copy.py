@@ -157,7 +157,7 @@ class TreeCopy:
         elif new is None:
             await self._remove(parent, name, is_dir=pair.leaves)
         elif pair.leaves:
-            await self._perform(CLONE_STEP, pb.CloneStepRequest(source=new.inode, inode=left))
+            await self._steps(pb.CloneStepRequest(source=new.inode, inode=left))
         elif new.nlink == 1 or not await self._link(new, parent, name, replace=old is not None):
             made = await self._clone(new, parent, name, replace=old is not None)
             if new.nlink > 1:
@@ -174,12 +174,24 @@ class TreeCopy:
 
     async def _clone(self, source: Inode, parent: int, name: bytes, *, replace: bool) -> int:
         request = pb.CloneStepRequest(source=source.inode, parent=parent, name=name, replace=replace)
-        step = await self._perform(CLONE_STEP, request)
-        while step.next_index:
-            await trio.lowlevel.checkpoint()
-            request = pb.CloneStepRequest(source=source.inode, inode=step.inode, first_index=step.next_index)
-            step = await self._perform(CLONE_STEP, request)
+        made = await self._steps(request)
         self._progress.changed += 1
+        return made
+
+    async def _steps(self, request: pb.CloneStepRequest) -> int:
+        """Perform a step, and all that it leaves to do. Returns the copy."""
+        step = await self._perform(CLONE_STEP, request)
+        pacer = Pacer(self._machine)
+        while step.next_index or step.xattrs_after:
+            await pacer.rest_if_due()  # else many long steps keep the master from renewing its lease
+            await trio.lowlevel.checkpoint()
+            request = pb.CloneStepRequest(
+                source=request.source,
+                inode=step.inode,
+                first_index=step.next_index,
+                xattrs_after=step.xattrs_after,
+            )
+            step = await self._perform(CLONE_STEP, request)
         return step.inode
 
     async def _link(self, source: Inode, parent: int, name: bytes, *, replace: bool) -> bool:

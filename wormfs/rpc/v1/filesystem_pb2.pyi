@@ -366,18 +366,20 @@ class RemoveDirRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ..., condition: _Optional[_Union[EntryCondition, _Mapping]] = ...) -> None: ...
 
 class SetXattrRequest(_message.Message):
-    __slots__ = ("caller", "inode", "name", "value", "flags")
+    __slots__ = ("caller", "inode", "name", "value", "flags", "beyond_limits")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     FLAGS_FIELD_NUMBER: _ClassVar[int]
+    BEYOND_LIMITS_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     inode: int
     name: bytes
     value: bytes
     flags: int
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., name: _Optional[bytes] = ..., value: _Optional[bytes] = ..., flags: _Optional[int] = ...) -> None: ...
+    beyond_limits: bool
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., name: _Optional[bytes] = ..., value: _Optional[bytes] = ..., flags: _Optional[int] = ..., beyond_limits: _Optional[bool] = ...) -> None: ...
 
 class GetXattrRequest(_message.Message):
     __slots__ = ("caller", "inode", "name")

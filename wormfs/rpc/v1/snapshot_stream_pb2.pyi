@@ -50,18 +50,28 @@ class StreamBytes(_message.Message):
     zero_bytes: int
     def __init__(self, path: _Optional[bytes] = ..., offset_bytes: _Optional[int] = ..., data: _Optional[bytes] = ..., zero_bytes: _Optional[int] = ...) -> None: ...
 
+class StreamXattr(_message.Message):
+    __slots__ = ("path", "xattr")
+    PATH_FIELD_NUMBER: _ClassVar[int]
+    XATTR_FIELD_NUMBER: _ClassVar[int]
+    path: bytes
+    xattr: _snapshots_pb2.Xattr
+    def __init__(self, path: _Optional[bytes] = ..., xattr: _Optional[_Union[_snapshots_pb2.Xattr, _Mapping]] = ...) -> None: ...
+
 class StreamRecord(_message.Message):
-    __slots__ = ("after", "head", "begin", "content", "finish", "end")
+    __slots__ = ("after", "head", "begin", "content", "finish", "end", "xattr")
     AFTER_FIELD_NUMBER: _ClassVar[int]
     HEAD_FIELD_NUMBER: _ClassVar[int]
     BEGIN_FIELD_NUMBER: _ClassVar[int]
     CONTENT_FIELD_NUMBER: _ClassVar[int]
     FINISH_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
+    XATTR_FIELD_NUMBER: _ClassVar[int]
     after: StreamPlace
     head: StreamHead
     begin: StreamChange
     content: StreamBytes
     finish: _snapshots_pb2.PathChange
     end: bool
-    def __init__(self, after: _Optional[_Union[StreamPlace, _Mapping]] = ..., head: _Optional[_Union[StreamHead, _Mapping]] = ..., begin: _Optional[_Union[StreamChange, _Mapping]] = ..., content: _Optional[_Union[StreamBytes, _Mapping]] = ..., finish: _Optional[_Union[_snapshots_pb2.PathChange, _Mapping]] = ..., end: _Optional[bool] = ...) -> None: ...
+    xattr: StreamXattr
+    def __init__(self, after: _Optional[_Union[StreamPlace, _Mapping]] = ..., head: _Optional[_Union[StreamHead, _Mapping]] = ..., begin: _Optional[_Union[StreamChange, _Mapping]] = ..., content: _Optional[_Union[StreamBytes, _Mapping]] = ..., finish: _Optional[_Union[_snapshots_pb2.PathChange, _Mapping]] = ..., end: _Optional[bool] = ..., xattr: _Optional[_Union[StreamXattr, _Mapping]] = ...) -> None: ...

@@ -54,16 +54,18 @@ class SetScheduleRequest(_message.Message):
     def __init__(self, schedule: _Optional[str] = ...) -> None: ...
 
 class DiffRequest(_message.Message):
-    __slots__ = ("old", "new", "path", "details")
+    __slots__ = ("old", "new", "path", "details", "may_leave_out_xattrs")
     OLD_FIELD_NUMBER: _ClassVar[int]
     NEW_FIELD_NUMBER: _ClassVar[int]
     PATH_FIELD_NUMBER: _ClassVar[int]
     DETAILS_FIELD_NUMBER: _ClassVar[int]
+    MAY_LEAVE_OUT_XATTRS_FIELD_NUMBER: _ClassVar[int]
     old: str
     new: str
     path: bytes
     details: bool
-    def __init__(self, old: _Optional[str] = ..., new: _Optional[str] = ..., path: _Optional[bytes] = ..., details: _Optional[bool] = ...) -> None: ...
+    may_leave_out_xattrs: bool
+    def __init__(self, old: _Optional[str] = ..., new: _Optional[str] = ..., path: _Optional[bytes] = ..., details: _Optional[bool] = ..., may_leave_out_xattrs: _Optional[bool] = ...) -> None: ...
 
 class Xattr(_message.Message):
     __slots__ = ("name", "value")
@@ -74,12 +76,13 @@ class Xattr(_message.Message):
     def __init__(self, name: _Optional[bytes] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class PathChange(_message.Message):
-    __slots__ = ("path", "old", "new", "target", "xattrs", "stays", "leaves", "same_content", "rewritten")
+    __slots__ = ("path", "old", "new", "target", "xattrs", "xattrs_left_out", "stays", "leaves", "same_content", "rewritten")
     PATH_FIELD_NUMBER: _ClassVar[int]
     OLD_FIELD_NUMBER: _ClassVar[int]
     NEW_FIELD_NUMBER: _ClassVar[int]
     TARGET_FIELD_NUMBER: _ClassVar[int]
     XATTRS_FIELD_NUMBER: _ClassVar[int]
+    XATTRS_LEFT_OUT_FIELD_NUMBER: _ClassVar[int]
     STAYS_FIELD_NUMBER: _ClassVar[int]
     LEAVES_FIELD_NUMBER: _ClassVar[int]
     SAME_CONTENT_FIELD_NUMBER: _ClassVar[int]
@@ -89,11 +92,12 @@ class PathChange(_message.Message):
     new: _types_pb2.Attributes
     target: bytes
     xattrs: _containers.RepeatedCompositeFieldContainer[Xattr]
+    xattrs_left_out: bool
     stays: bool
     leaves: bool
     same_content: bool
     rewritten: bool
-    def __init__(self, path: _Optional[bytes] = ..., old: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., new: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., target: _Optional[bytes] = ..., xattrs: _Optional[_Iterable[_Union[Xattr, _Mapping]]] = ..., stays: _Optional[bool] = ..., leaves: _Optional[bool] = ..., same_content: _Optional[bool] = ..., rewritten: _Optional[bool] = ...) -> None: ...
+    def __init__(self, path: _Optional[bytes] = ..., old: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., new: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., target: _Optional[bytes] = ..., xattrs: _Optional[_Iterable[_Union[Xattr, _Mapping]]] = ..., xattrs_left_out: _Optional[bool] = ..., stays: _Optional[bool] = ..., leaves: _Optional[bool] = ..., same_content: _Optional[bool] = ..., rewritten: _Optional[bool] = ...) -> None: ...
 
 class DiffReply(_message.Message):
     __slots__ = ("changes", "compared", "end")
@@ -162,7 +166,7 @@ class CopyProgress(_message.Message):
     def __init__(self, compared: _Optional[int] = ..., changed: _Optional[int] = ..., problems: _Optional[_Iterable[str]] = ..., before: _Optional[str] = ..., end: _Optional[bool] = ...) -> None: ...
 
 class CloneStepRequest(_message.Message):
-    __slots__ = ("caller", "source", "parent", "name", "replace", "inode", "first_index")
+    __slots__ = ("caller", "source", "parent", "name", "replace", "inode", "first_index", "xattrs_after")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     PARENT_FIELD_NUMBER: _ClassVar[int]
@@ -170,6 +174,7 @@ class CloneStepRequest(_message.Message):
     REPLACE_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     FIRST_INDEX_FIELD_NUMBER: _ClassVar[int]
+    XATTRS_AFTER_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     source: int
     parent: int
@@ -177,12 +182,15 @@ class CloneStepRequest(_message.Message):
     replace: bool
     inode: int
     first_index: int
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., source: _Optional[int] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ..., replace: _Optional[bool] = ..., inode: _Optional[int] = ..., first_index: _Optional[int] = ...) -> None: ...
+    xattrs_after: bytes
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., source: _Optional[int] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ..., replace: _Optional[bool] = ..., inode: _Optional[int] = ..., first_index: _Optional[int] = ..., xattrs_after: _Optional[bytes] = ...) -> None: ...
 
 class CloneStepReply(_message.Message):
-    __slots__ = ("inode", "next_index")
+    __slots__ = ("inode", "next_index", "xattrs_after")
     INODE_FIELD_NUMBER: _ClassVar[int]
     NEXT_INDEX_FIELD_NUMBER: _ClassVar[int]
+    XATTRS_AFTER_FIELD_NUMBER: _ClassVar[int]
     inode: int
     next_index: int
-    def __init__(self, inode: _Optional[int] = ..., next_index: _Optional[int] = ...) -> None: ...
+    xattrs_after: bytes
+    def __init__(self, inode: _Optional[int] = ..., next_index: _Optional[int] = ..., xattrs_after: _Optional[bytes] = ...) -> None: ...
