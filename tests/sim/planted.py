@@ -193,13 +193,15 @@ PERFORM = Requests._perform
 RESUME = LeaseTable.resume
 RESUME_LOCKS = LockTable.resume
 
-NAMES = Size(files=0, operations=24)
-CONTENT = Size(names=1, operations=2, files=3, changes=40, reads=2)
-LOCKS = Size.of(LOCKING_FROM)
-OWN = Size.of(OWNING_FROM)
-ONE_WRITER = Size(names=1, files=0, operations=40, reads=200)
+NAMES = Size(files=0, operations=24, length_s=faults.LENGTH_S)
+CONTENT = replace(NAMES, names=1, operations=2, files=3, changes=40, reads=2)
+LOCKS = replace(Size.of(LOCKING_FROM), length_s=faults.LENGTH_S)
+OWN = replace(Size.of(OWNING_FROM), length_s=faults.LENGTH_S)
+ONE_WRITER = replace(NAMES, names=1, operations=40, reads=200)
 """Only one mount changes anything. While it is away, a master serves the reader."""
-OVERLAYS = replace(CONTENT, overlays=True)
+SCRIPTED = replace(CONTENT, changes=150, length_s=3000.0)
+"""Its programs pause for so long that they act only when the script says so."""
+OVERLAYS = replace(SCRIPTED, overlays=True)
 
 
 class Bug(NamedTuple):
@@ -213,7 +215,7 @@ class Bug(NamedTuple):
 
     @property
     def world(self):
-        return replace(self.size, script=self.script, length_s=faults.LENGTH_S)
+        return replace(self.size, script=self.script)
 
 
 PLANTED: dict[str, Bug] = {
@@ -227,18 +229,22 @@ PLANTED: dict[str, Bug] = {
         EtcdLog, "confirm", _confirm_uncommitted, NAMES, faults.MASTER_DIES_WITH_ANSWERS
     ),
     "reads after the lease": Bug(
-        Mastership, "is_sure", lambda mastership: not mastership.ended, NAMES, faults.MASTER_DEPOSED
+        Mastership, "is_sure", lambda mastership: not mastership.ended, ONE_WRITER, faults.MASTER_FROZEN
     ),
     "answers do not wait at all": Bug(EtcdLog, "confirm", _at_once, NAMES, faults.MASTER_DEPOSED),
     "replies forgotten": Bug(Sessions, "put_reply", _forget, NAMES, faults.FAILOVERS),
     "replicas apply a change twice": Bug(
-        replica, "apply_record", _apply_attributes_twice, NAMES, faults.NO_FAULT
+        replica, "apply_record", _apply_attributes_twice, NAMES, faults.MODES_CHANGED
     ),
     "a deposed master keeps its state": Bug(
         Replica, "follow", _keep_what_was_not_committed, NAMES, faults.MASTER_DEPOSED
     ),
     "late attempts are done": Bug(
-        admission, "check_connection", _forget, NAMES, faults.cut_off(0, 3.0, mounts=3)
+        admission,
+        "check_connection",
+        _forget,
+        replace(NAMES, operations=250, length_s=3000.0),
+        faults.UNLINK_COMES_LATE,
     ),
     "a failed commit changes nothing": Bug(
         StateKeeper, "commit", _commit_or_not, NAMES, faults.MASTERS_DISK_FULL
@@ -278,13 +284,17 @@ PLANTED: dict[str, Bug] = {
         LeaseTable, "resume", _forget_readers, NAMES, faults.connections_reset(3)
     ),
     "caches are not waited for after an election": Bug(
-        LeaseTable, "resume", _caches_not_told, NAMES, faults.FAILOVERS
+        LeaseTable, "resume", _caches_not_told, replace(NAMES, operations=40), faults.MASTER_HANDS_OVER
     ),
     "caches outlive the lease": Bug(
         session_lease, "LEASE_MARGIN_S", -LEASE_S, NAMES, faults.lease_expires(3)
     ),
     "what was recalled on its way is cached": Bug(
-        Session, "cacheable_s", lambda session, *_: session.lease_left_s(), NAMES, faults.NO_FAULT
+        Session,
+        "cacheable_s",
+        lambda session, *_: session.lease_left_s(),
+        replace(NAMES, operations=80, reads=150, length_s=3000.0),
+        faults.REPLY_AND_RECALL_COME_TOGETHER,
     ),
     "a punched stripe keeps its bytes": Bug(
         holes, "punch_stripe", lambda stripe, *_: stripe, CONTENT, faults.NO_FAULT
@@ -302,19 +312,23 @@ PLANTED: dict[str, Bug] = {
         SessionLease, "left_s", lambda _: 1.0, LOCKS, faults.lease_expires(1, mounts=3)
     ),
     "late requests are granted locks": Bug(
-        admission, "check_connection", _forget, LOCKS, faults.cut_off(1, 3.0, mounts=3)
+        admission,
+        "check_connection",
+        _forget,
+        replace(LOCKS, operations=80),
+        faults.requests_come_late(1, mounts=3),
     ),
     "a recall is answered before the bytes are saved": Bug(
         WriteLeases, "give_back", _at_once, CONTENT, faults.NO_FAULT
     ),
     "what is recalled is trusted on": Bug(recalls.Recalls, "arrived", _forget, NAMES, faults.NO_FAULT),
     "what was cached before a lapse is trusted on": Bug(
-        SessionEvents, "_distrust", _forget, CONTENT, faults.lease_expires(1, mounts=3)
+        SessionEvents, "_distrust", _forget, SCRIPTED, faults.WRITTEN_WHILE_A_READER_IS_AWAY
     ),
     "bytes are saved over others' changes": Bug(
-        InodeLeases, "may_commit_over", lambda *_: True, CONTENT, faults.lease_expires(1, mounts=3)
+        InodeLeases, "may_commit_over", lambda *_: True, SCRIPTED, faults.WRITTEN_WHILE_A_WRITER_IS_AWAY
     ),
-    "fsync saves nothing": Bug(Saving, "_commit_dirty", _at_once, CONTENT, faults.mounts_killed(1, mounts=3)),
+    "fsync saves nothing": Bug(Saving, "_commit_dirty", _at_once, SCRIPTED, faults.KILLED_AFTER_FSYNC),
     "exclusive leases are not recalled": Bug(
         exclusive.Exclusive, "recall_for", lambda *_: [], OWN, faults.NO_FAULT
     ),
@@ -333,7 +347,9 @@ PLANTED: dict[str, Bug] = {
     "own commands are not performed again": Bug(
         OwnCommandService, "_perform_again", _perform_nothing, OWN, faults.OWN_COMMANDS_LOST
     ),
-    "own answers pass ordinary commands": Bug(Holdings, "is_busy", lambda *_: False, OWN, faults.NO_FAULT),
+    "own answers pass ordinary commands": Bug(
+        Holdings, "is_busy", lambda *_: False, OWN, faults.OWNERS_REPLIES_ARE_LATE
+    ),
     "held inodes miss ordinary commands": Bug(Holdings, "_learn", _forget, OWN, faults.NO_FAULT),
     "granted numbers are given out again": Bug(
         exclusive, "NumbersSkipped", lambda last: ev.NumbersSkipped(last - 60), OWN, faults.FAILOVERS
@@ -342,15 +358,17 @@ PLANTED: dict[str, Bug] = {
     "an own commit comes again without its bytes": Bug(
         OwnCommands, "_question", _ask_again_without_bytes, OWN, faults.OWN_COMMANDS_LOST
     ),
-    "holes leave patches": Bug(overlays, "without", lambda packed, *_: packed, OVERLAYS, faults.NO_FAULT),
+    "holes leave patches": Bug(
+        overlays, "without", lambda packed, *_: packed, OVERLAYS, faults.PATCHED_AND_PUNCHED
+    ),
     "a mount forgets its own patches": Bug(
-        InodeState, "committed_overlay", _forget, OVERLAYS, faults.NO_FAULT
+        InodeState, "committed_overlay", _forget, OVERLAYS, faults.PATCHED_AND_READ
     ),
     "lost changes are not told": Bug(
         SessionEvents, "on_lost", _forget, ONE_WRITER, faults.MOUNT_MISSES_A_MASTER
     ),
     "bytes that could not be saved are dropped": Bug(
-        FileWriter, "_take_back_failed", _drop_failed, CONTENT, faults.MASTERS_DISK_FULL
+        FileWriter, "_take_back_failed", _drop_failed, SCRIPTED, faults.WRITTEN_WITHOUT_ENOUGH_DISKS
     ),
 }
 

@@ -16,6 +16,7 @@ FAULTS_MEAN = 12
 USURP_MAX_S = 6.0
 OWN_ANSWER_MAX_S = 15.0
 STIR_EVERY_S = 0.12
+ALL_CLIENTS = -1
 LEASE_S = 6.0
 """Of a mount, unless a node is configured otherwise."""
 BASE_DELAYS_S = (0.0005, 0.002, 0.02, 0.1)
@@ -31,6 +32,7 @@ class Fault:
     client: int
     lasts_s: float
     amount: float  # between 0 and 1, for the fault to make something of
+    operation: str = ""  # of "stir": the kind of operations that the programs do from then on
 
 
 KINDS = {
@@ -355,10 +357,13 @@ class Faults:
         node.disk.free()
 
     async def _stir(self, fault: Fault, _: SimNode) -> None:
-        """Not a fault: in a script, it makes the programs of all mounts act at the right moment."""
+        """Not a fault: a script makes the programs of a mount, or of ALL_CLIENTS, act at the right moment."""
+        clients = self._clients if fault.client == ALL_CLIENTS else [self._clients[fault.client]]
+        for client in clients:
+            client.scripted = fault.operation
         ends_s = trio.current_time() + fault.lasts_s
         while trio.current_time() < ends_s:
-            for client in self._clients:
+            for client in clients:
                 client.stir.notify()
             await trio.sleep(STIR_EVERY_S)
 

@@ -60,7 +60,7 @@ class FilesMount(SimMount):
     async def act(self, program: int) -> None:
         """Do one random operation."""
         random = self._random
-        kind = random.choices(list(self.kinds), list(self.kinds.values()))[0]
+        kind = self.choose(self.kinds)
         first = random.randrange(BLOCKS)
         if kind == "read":
             await self.read(first)

@@ -4,7 +4,7 @@ Subclasses define what the programs do. Requests and results go into a history, 
 history.py. Some programs are interrupted, and never get the result of their request.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from random import Random
 from typing import Any, NoReturn, TypeVar, cast
@@ -110,6 +110,7 @@ class SimMount:
         self.done = trio.Event()  # set when all programs are done
         self.stir = Signal()
         """Notified: act now."""
+        self.scripted = ""  # the kind of operation that a script wants; empty: any
         self.suspicion = Signal()
         """Notified: look at what other mounts may have changed."""
         self.answered_itself = Signal()
@@ -176,6 +177,12 @@ class SimMount:
     async def act(self, program: int) -> None:
         """Run the next operation of one program."""
         raise NotImplementedError
+
+    def choose(self, weights: Mapping[str, int]) -> str:
+        """The kind of the next operation."""
+        if self.scripted in weights:
+            return self.scripted
+        return self._random.choices(list(weights), list(weights.values()))[0]
 
     async def _work(self, program: int, think_s: float) -> None:
         """Do the operations of one program, some close together. The pauses end when there is a hurry."""

@@ -41,7 +41,7 @@ class NamesMount(SimMount):
     async def act_on(self, parent: int, name: bytes, other: int, new_name: bytes) -> None:
         """Do one random operation with this name. A rename moves it to the other one."""
         random = self._random
-        kind = random.choices(list(_KINDS), list(_KINDS.values()))[0]
+        kind = self.choose(_KINDS)
         if kind in ("link", "setattr", "getattr") and not self._files:
             kind = "create"
         mode = random.randrange(0o1000)
