@@ -15,6 +15,7 @@ from wormfs.admin.services import Services
 from wormfs.cli.node_user import become_node_user
 from wormfs.core.errors import ConfigError, WormError
 from wormfs.node.logging import set_up_logging
+from wormfs.rpc.local_identity import as_node
 from wormfs.rpc.memory import raise_mmap_threshold
 from wormfs.rpc.sockets import listen
 from wormfs.settings.node import NodeConfig, load_node_config
@@ -35,7 +36,8 @@ def main() -> int:
         become_node_user(config, take_folders=False)
         set_up_logging(config.log.level, as_json=config.log.json, node=config.name)
         raise_mmap_threshold(_REUSED_MAX_BYTES)
-        trio.run(_run, config, arguments.from_node)
+        with as_node(config.stream_addresses()):
+            trio.run(_run, config, arguments.from_node)
     except WormError as error:
         print(f"wormfs admin process: {error.message}", file=sys.stderr)
         return error.exit_code
