@@ -15,6 +15,7 @@ from pathlib import Path
 
 from tests.leftovers import TOKEN_VARIABLE, run_folder
 from tests.storm.cluster import storm_cluster
+from tests.storm.etcd_alarm import shrink_quota
 from tests.storm.model import BrokenPromiseError
 from tests.storm.storm import Storm
 
@@ -28,6 +29,12 @@ def main() -> int:
     )
     parser.add_argument("--folder", type=Path, help="an empty folder for the logs (a temporary one)")
     parser.add_argument("--json", action="store_true", help="print the figures as JSON")
+    parser.add_argument(
+        "--alarm-every",
+        type=int,
+        metavar="N",
+        help="fill etcd before every Nth wave (10 with over 1,000 faults, else 0: never)",
+    )
     options = parser.parse_args()
     if os.geteuid() != 0:
         parser.error("the storm makes namespaces and mounts: run it as root")
@@ -36,9 +43,14 @@ def main() -> int:
     (folder / "c").mkdir(parents=True)
     prefix = run_folder(os.environ.get(TOKEN_VARIABLE, secrets.token_hex(4))).name
     print(f"storm: seed {options.seed}, {options.faults:,} faults, logs in {folder}", file=sys.stderr)
+    if options.alarm_every is None:
+        options.alarm_every = 10 if options.faults > 1000 else 0
+    if options.alarm_every:
+        shrink_quota(folder / "bin")
     try:
         with storm_cluster(folder / "c", f"{prefix}-storm") as cluster:
-            figures = Storm(cluster, options.seed, folder / "faults.log").run(options.faults)
+            storm = Storm(cluster, options.seed, folder / "faults.log", options.alarm_every)
+            figures = storm.run(options.faults)
     except BrokenPromiseError as error:
         print(
             f"storm: FAILED: {error}\nstorm: seed {options.seed}; the logs are in {folder}", file=sys.stderr

@@ -12,6 +12,7 @@ from pathlib import Path
 from random import Random
 
 from tests.storm.cluster import StormCluster
+from tests.storm.etcd_alarm import raise_alarm
 from tests.storm.faults import RunningWave
 from tests.storm.healing import Healing, check_cluster, check_logs
 from tests.storm.load import Load, check_tree
@@ -35,7 +36,9 @@ HANG_S = 240.0
 class Storm:
     """`journal` gets a line for each fault of a node and each call that failed, with the true time."""
 
-    def __init__(self, cluster: StormCluster, seed: int, journal: Path) -> None:
+    def __init__(self, cluster: StormCluster, seed: int, journal: Path, alarm_every: int = 0) -> None:
+        """`alarm_every`: etcd is filled once in so many waves; 0: never."""
+        self._alarm_every = alarm_every
         self._cluster = cluster
         self._seed = seed
         self._journal = journal
@@ -113,6 +116,9 @@ class Storm:
             running = RunningWave(
                 self._cluster, wave, self._healing.master, committed, self._counts, self._note
             )
+            if self._alarm_every and not number % self._alarm_every:
+                raise_alarm(self._cluster)
+                self._note("etcd has raised its NOSPACE alarm")
             running.run()
             calm_s = time.monotonic()
             try:
