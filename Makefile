@@ -62,6 +62,7 @@ test: setup-browser
 	@$(python) scripts/run_tests.py --limit 2700 -- -n 5 $(workers) $(PYTEST)
 
 test-all: setup-browser
+	@$(if $(PYTEST),,WORMFS_TEST_RELEASE=0.3.0 $(MAKE) --no-print-directory test-release)
 	@WORMFS_ROUNDS=all $(python) scripts/run_tests.py --limit 21600 -- -n 2 $(workers) $(or $(PYTEST),$(coverage))
 
 check: setup

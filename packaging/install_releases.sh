@@ -5,7 +5,9 @@
 #                        and with etcd 3.4 of Debian 12, as it was shipped
 . "$(dirname "$0")/common.sh"
 
-read -r old_version commit <packaging/last-release
+# WORMFS_TEST_RELEASE chooses an earlier line of the file.
+read -r old_version commit < <(grep "^${WORMFS_TEST_RELEASE:-}" packaging/last-release) ||
+  fail "packaging/last-release has no release $WORMFS_TEST_RELEASE"
 releases=$PWD/build/releases
 has_commit() { git cat-file -e "$commit^{commit}" 2>/dev/null; }
 

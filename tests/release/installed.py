@@ -55,7 +55,8 @@ class Release:
         return point
 
 
-OLD = Release((ROOT / "packaging/last-release").read_text().split()[0], ROOT / "build/releases/old")
+_LAST = (ROOT / "packaging/last-release").read_text().split()[0]
+OLD = Release(os.environ.get("WORMFS_TEST_RELEASE") or _LAST, ROOT / "build/releases/old")
 NEW = Release(package_version(), ROOT / "build/releases/new")
 
 

@@ -112,6 +112,7 @@ def test_upgrade_and_downgrade_under_load(engine: str, short_folder: Callable[[]
     )
 
 
+@pytest.mark.skipif(OLD.version != "0.3.0", reason="later releases know overlays: make test-all has 0.3.0")
 def test_overlays_wait_for_the_last_older_program(short_folder: Callable[[], Path]) -> None:
     content, random = bytearray(16 << 20), Random(1)
 
