@@ -1,8 +1,7 @@
-"""Finds the names whose loss would detach a submount or a working directory."""
+"""Finds the names whose loss would detach a submount."""
 
 import os
 import re
-from contextlib import suppress
 from pathlib import Path
 
 import trio
@@ -12,8 +11,8 @@ from wormfs.cli.mounts import kernel_mounts
 _ESCAPE = re.compile(rb"\\([0-7]{3})")  # in mountinfo, see proc(5)
 
 
-async def leads_to_submount_or_cwd(name: bytes) -> bool:
-    """Whether a submount or a working directory in a WormFS mount has this name in its path. Slow.
+async def leads_to_submount(name: bytes) -> bool:
+    """Whether a submount in a WormFS mount has this name in its path.
 
     It sees the submounts of this process's mount namespace only.
     """
@@ -25,9 +24,6 @@ def _names() -> set[str]:
         Path(os.fsdecode(_ESCAPE.sub(lambda found: bytes((int(found[1], 8),)), line.split(b" ")[4])))
         for line in Path("/proc/self/mountinfo").read_bytes().splitlines()
     ]
-    for process in filter(str.isdigit, os.listdir("/proc")):
-        with suppress(OSError):  # it has ended, or belongs to another user
-            paths.append(Path(os.readlink(f"/proc/{process}/cwd")))
     points = [mount.point for mount in kernel_mounts()]
     below = (path.relative_to(point) for path in paths for point in points if path.is_relative_to(point))
     return {name for path in below for name in path.parts}

@@ -17,7 +17,7 @@ import trio
 from pyfuse3 import EntryAttributes, FileInfo, FUSEError, ReaddirToken, RequestContext, SetattrFields
 
 from fuse_client import interrupts, threads
-from fuse_client.attached_names import leads_to_submount_or_cwd
+from fuse_client.attached_names import leads_to_submount
 from fuse_client.attributes import to_statvfs
 from fuse_client.counters import traffic
 from fuse_client.errno_map import answers_errno
@@ -107,7 +107,7 @@ class MountOperations(pyfuse3.Operations):
                 return self._given(await self._filesystem.lookup(parent_inode, name))
             except UnavailableError:
                 # The kernel drops a name whose lookup fails, and detaches all below it, except after EINTR.
-                if await leads_to_submount_or_cwd(name):
+                if await leads_to_submount(name):
                     raise FUSEError(errno.EINTR) from None
                 raise
 

@@ -1,11 +1,17 @@
 """What other mounts do in one directory leaves submounts and working directories elsewhere alone."""
 
+import errno
 import os
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import chdir, contextmanager
 
 import pytest
+import trio
+
+from fuse_client.attached_names import leads_to_submount
+from tests.cluster.test_durability import mount_with_deadline
+from tests.harness import wait_until
 
 pytestmark = [pytest.mark.fuse, pytest.mark.timeout(300)]
 
@@ -58,4 +64,29 @@ def test_two_mounts_that_are_busy_in_one_directory(mounts, rounds):
             assert worker.result() == []
             assert home.parent.exists()
             assert os.getcwd() == str(home)
+        assert kept.exists()
+
+
+def errno_of_stat(path):
+    try:
+        path.stat()
+    except OSError as error:
+        return error.errno
+    return 0
+
+
+def test_an_outage_keeps_submounts_and_ends_other_lookups_with_eio(cluster):
+    """Programs repeat a call after EINTR without end, so only the path to a submount may get it."""
+    made = cluster(nodes=1, disks=3, policy="2+1")
+    point = mount_with_deadline(made)
+    (point / "home").mkdir()
+    with submount(point / "scratch") as kept:
+        with chdir(point / "home"):
+            assert [trio.run(leads_to_submount, name) for name in (b"scratch", b"home")] == [True, False]
+        made.stop(1, kill=True)
+        wait_until(lambda: errno_of_stat(point / "home") != 0, "the cached names have expired")
+        assert errno_of_stat(point / "home") == errno.EIO
+        assert errno_of_stat(kept) in (errno.EINTR, errno.EIO)  # EIO if the kernel first asks for the root
+        made.start(1)
+        wait_until(lambda: errno_of_stat(point / "home") == 0, "the mount works again")
         assert kept.exists()
