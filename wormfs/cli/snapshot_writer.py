@@ -136,8 +136,12 @@ class TreeWriter:
     async def _finish(self, change: PathChange) -> None:
         new, fs = change.new, self._fs
         is_new = self._open is not None and not change.HasField("old")
+        written = self._open[1].inode if self._open is not None and self._open[0] == change.path else 0
         await self._close()
-        found = await (fs.lookup(*await self._place(change.path)) if change.path else fs.getattr(self._top))
+        if written or not change.path:  # not by its name, which a user may have given to another file
+            found = await fs.getattr(written or self._top)
+        else:
+            found = await fs.lookup(*await self._place(change.path))
         inode = found.attributes.inode
         if stat.S_ISREG(new.mode) and found.attributes.size_bytes != new.size_bytes:
             await fs.setattr(inode, size_bytes=new.size_bytes)
