@@ -298,10 +298,12 @@ def test_a_download_has_one_version_of_the_file_or_fails(site: Site, mount: Path
 def test_a_share_that_cannot_be_deleted_keeps_its_files(site: Site) -> None:
     mkdir(site.admin, "/above/share")
     ok(site.admin.post("/shares", json={"name": "stays", "path": "/above/share"}))
-    ok(put(site.admin, "/above/share/f"))
+    for path in ("/above/share/f", "/above/a", "/above/z"):
+        ok(put(site.admin, path))
     for path in ("/above/share", "/above"):
         assert "share" in refused(site.admin.delete("/files", params={"path": path, "recursive": True}), 409)
         assert names(site.admin, "/above/share") == ["f"]
+        assert names(site.admin, "/above") == ["a", "share", "z"]
 
 
 def test_a_new_password_ends_the_links_of_a_thief(site: Site) -> None:

@@ -106,14 +106,11 @@ class Place:
         """Remove a name. `recursive`: also a directory with all that is in it."""
         left = [(parent, name, (await self.checked.lookup(parent, name)).attributes)]
         share = (await self.checked.getattr(parent)).attributes.share
+        await self._refuse_shares(name, left[0][2], share, recursive=recursive)
         while left:
             parent, name, found = left.pop()
             if not stat.S_ISDIR(found.mode):
                 await self.checked.unlink(parent, name)
-            elif found.share and found.share != share:  # the master would refuse only after it is empty
-                raise errors.BusyError(
-                    f"{name_text(name)} is the directory of a share: remove the share first"
-                )
             elif (
                 recursive
                 and (page := await self.checked.readdir(found.inode, b"", LISTING_PAGE_DEFAULT)).entries
@@ -122,6 +119,27 @@ class Place:
                 left += [(found.inode, below, entry.attributes) for below, entry in page.entries]
             else:
                 await self.checked.rmdir(parent, name)
+
+    async def _refuse_shares(self, name: bytes, top: Attributes, share: int, *, recursive: bool) -> None:
+        """Raise BusyError if a tree has a share's directory. The master refuses only once it is empty."""
+        left = [(name, top)] if stat.S_ISDIR(top.mode) else []
+        while left:
+            name, found = left.pop()
+            if found.share and found.share != share:
+                raise errors.BusyError(
+                    f"{name_text(name)} is the directory of a share: remove the share first"
+                )
+            after = b""
+            while (
+                recursive
+                and (page := await self.checked.readdir(found.inode, after, LISTING_PAGE_DEFAULT)).entries
+            ):
+                left += [
+                    (below, entry.attributes)
+                    for below, entry in page.entries
+                    if stat.S_ISDIR(entry.attributes.mode)
+                ]
+                after = page.entries[-1][0]
 
     async def sync(self) -> None:
         """Make the changes of names durable."""
