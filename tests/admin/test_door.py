@@ -142,7 +142,10 @@ def test_clients_that_vanish_leave_nothing_behind(site: Site) -> None:
                 assert sock.recv(100).startswith((b"HTTP/1.1 200", b"HTTP/1.1 101"))
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))  # a reset
     wait_until(lambda: site.descriptor_count() <= before, "all connections are closed", 20)
-    assert not [name for name in names(site.admin, "/") if name.startswith((".", "half"))]
+    wait_until(  # an upload is removed after its connection has closed
+        lambda: not [name for name in names(site.admin, "/") if name.startswith((".", "half"))],
+        "nothing is left",
+    )
     assert site.pid == pid
 
 

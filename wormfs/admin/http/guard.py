@@ -81,6 +81,7 @@ class _Exchange:
         self._send = send
         self._received_bytes = 0
         self.has_more = True
+        self._is_stuck = False
 
     async def receive(self) -> Message:
         with trio.move_on_after(_SILENT_S if self.has_more else math.inf):
@@ -97,6 +98,8 @@ class _Exchange:
         return message
 
     async def send(self, message: Message) -> None:
+        if self._is_stuck:  # anycorn takes no body after a start that was cut short
+            return
         if message["type"] == "http.response.start":
             # Many clients read no response before they have sent their whole body.
             with trio.move_on_after(_DRAIN_S):
@@ -108,5 +111,6 @@ class _Exchange:
             for name, value in _HEADERS.items():
                 headers.setdefault(name, value)
         # With an unread body in its queue, anycorn would wait for ever at the end of the response.
-        with trio.move_on_after(_DRAIN_S if self.has_more else math.inf):
+        with trio.move_on_after(_DRAIN_S if self.has_more else math.inf) as patience:
             await self._send(message)
+        self._is_stuck = patience.cancelled_caught
