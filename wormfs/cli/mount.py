@@ -17,6 +17,7 @@ from pathlib import Path
 from wormfs.cli.connection import add_cluster_options, target_of, wait_for_master
 from wormfs.cli.joining import join_cluster
 from wormfs.cli.mounts import (
+    KernelMount,
     MountRecord,
     absolute_point,
     clear_dead_mount,
@@ -146,7 +147,7 @@ def run_umount(arguments: argparse.Namespace) -> int:
     else:
         _unmount_within(point, _WRITTEN_S)
     if record is not None:
-        _wait_written(point, record, mounted.device if mounted is not None else "")
+        _wait_written(point, record, mounted)
     return 0
 
 
@@ -169,9 +170,9 @@ def _unmount_within(point: Path, limit_s: float) -> None:
         raise failure[0]
 
 
-def _wait_written(point: Path, record: MountRecord, device: str) -> None:
+def _wait_written(point: Path, record: MountRecord, mounted: KernelMount | None) -> None:
     gone = record.process.wait_gone(_HELD_CHECK_S)
-    holder = 0 if gone else holder_elsewhere(device)
+    holder = 0 if gone or mounted is None else holder_elsewhere(mounted.device, mounted.source)
     if holder:
         raise DeadlineError(
             f"{point} is unmounted here, but process {holder} in another mount namespace (a container?) "

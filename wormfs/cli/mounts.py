@@ -70,10 +70,11 @@ def find_kernel_mount(point: Path) -> KernelMount | None:
     return next((mount for mount in reversed(kernel_mounts()) if mount.point == point), None)
 
 
-def holder_elsewhere(device: str) -> int:
+def holder_elsewhere(device: str, source: str | None = None) -> int:
     """A process whose mount namespace, not ours, has that device mounted; 0 when there is none.
 
-    A container keeps a copy of what was mounted when it started, also after our umount.
+    A container keeps a copy of what was mounted when it started, also after our umount. The kernel gives a
+    free device number to the next mount at once, so `source` must match, too.
     """
     seen = {os.readlink("/proc/self/ns/mnt")}
     for entry in Path("/proc").iterdir():
@@ -84,7 +85,8 @@ def holder_elsewhere(device: str) -> int:
             if namespace in seen:
                 continue
             seen.add(namespace)
-            if any(mount.device == device for mount in kernel_mounts(entry / "mountinfo")):
+            mounts = kernel_mounts(entry / "mountinfo")
+            if any(mount.device == device and source in (None, mount.source) for mount in mounts):
                 return int(entry.name)
         except OSError:
             continue  # it ended, or is not ours to look at

@@ -120,3 +120,13 @@ def _failing(number: int) -> Callable[[object], None]:
         raise OSError(number, os.strerror(number))
 
     return fail
+
+
+@pytest.mark.process
+def test_a_new_mount_with_the_same_device_number_is_no_holder(monkeypatch):
+    monkeypatch.setattr(mounts, "kernel_mounts", lambda _: [mounts.KernelMount(Path("/m"), "0:99", "b:7400")])
+    command = ["unshare", "--mount", "sh", "-c", "echo; read -r _"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
+        other.stdout.readline()
+        assert mounts.holder_elsewhere("0:99", "b:7400") != 0
+        assert mounts.holder_elsewhere("0:99", "a:7400") == 0
