@@ -46,7 +46,7 @@ def opened(disks, spill=None):
 
 
 def add(machine, number):
-    machine.execute(fs.SetXattrRequest(inode=2, name=b"user.%d" % number, value=VALUE))
+    machine.execute(fs.SetXattrRequest(inode=2, name=b"user.%d" % number, value=VALUE, beyond_limits=True))
 
 
 async def remove_all(machine, numbers):

@@ -56,7 +56,7 @@ def request(handle: int, offset: int, size: int) -> bytes:
 async def test_a_listing_in_pieces_gives_each_entry_once() -> None:
     await trio.lowlevel.checkpoint()
     tables, folder = KernelTables(), KnownFolder()
-    operations = SimpleNamespace(reads=SimpleNamespace(note_inode=lambda _: None))
+    operations = SimpleNamespace(reads=SimpleNamespace(note_listing=lambda _: None))
     quick = QuickListings(cast(Any, folder), tables, cast(Any, operations))
     handle = tables.listings.add(Listing(FOLDER))
     folder.known = False
@@ -79,7 +79,7 @@ async def test_a_listing_in_pieces_gives_each_entry_once() -> None:
 async def test_what_changed_since_it_was_fetched_is_left_to_the_other_way() -> None:
     await trio.lowlevel.checkpoint()
     tables, folder = KernelTables(), KnownFolder()
-    operations = SimpleNamespace(reads=SimpleNamespace(note_inode=lambda _: None))
+    operations = SimpleNamespace(reads=SimpleNamespace(note_listing=lambda _: None))
     quick = QuickListings(cast(Any, folder), tables, cast(Any, operations))
     handle = tables.listings.add(Listing(FOLDER))
     first = quick.readdirplus(FOLDER, request(handle, 0, 1000))
@@ -97,7 +97,7 @@ async def test_the_end_of_an_empty_directory_is_not_its_beginning() -> None:
     """The kernel sends one more request after "..". It must be answered without fetching the listing."""
     await trio.lowlevel.checkpoint()
     tables, folder = KernelTables(), KnownFolder(files=0)
-    operations = SimpleNamespace(reads=SimpleNamespace(note_inode=lambda _: None))
+    operations = SimpleNamespace(reads=SimpleNamespace(note_listing=lambda _: None))
     quick = QuickListings(cast(Any, folder), tables, cast(Any, operations))
     handle = tables.listings.add(Listing(FOLDER))
     dots = quick.readdirplus(FOLDER, request(handle, 0, 1000))

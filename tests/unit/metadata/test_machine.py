@@ -469,7 +469,9 @@ async def test_the_write_ahead_log_begins_anew(owner: Owner) -> None:
     value = b"v" * 65536
     inode = owner.make(b"f")
     for number in range(150):
-        request = fs.SetXattrRequest(caller=owner.caller(), inode=inode, name=b"%d" % number, value=value)
+        request = fs.SetXattrRequest(
+            caller=owner.caller(), inode=inode, name=b"%d" % number, value=value, beyond_limits=True
+        )
         owner.machine.execute(request)
     owner.machine.keeper.state.commit()
     wal = state_path(owner.disks[0]).with_name("state.db-wal")

@@ -158,7 +158,9 @@ def test_the_history_holds_no_contents_and_no_more_than_it_may(owner: Owner) -> 
     value = b"never seen again" * 100
     for number in range(300):
         name = b"user.%d" % number
-        owner.machine.execute(fs.SetXattrRequest(caller=owner.caller(), inode=inode, name=name, value=value))
+        owner.machine.execute(
+            fs.SetXattrRequest(caller=owner.caller(), inode=inode, name=name, value=value, beyond_limits=True)
+        )
     checkpoint(owner)
     folder = owner.disks[0].parent / "past"
     assert len(search(owner, path="/file")) == 301
