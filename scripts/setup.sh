@@ -11,7 +11,7 @@ export PYTHONNOUSERSITE=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 
 packages=(build-essential e2fsprogs fuse3 git iproute2 libfuse3-dev make nftables openssl pkg-config procps rsync
           python3 python3-dev python3-venv util-linux xfsprogs)
-[ "${1:-}" != --browser ] || packages+=(chromium curl fonts-inter)  # for the tests of the web page
+[ "${1:-}" != --browser ] || packages+=(chromium-headless-shell curl fonts-inter)  # for the tests of the web page
 stamp=.venv/wormfs-setup
 say() { printf 'setup: %s\n' "$*"; }
 fail() { printf 'setup: %s\n' "$*" >&2; exit 1; }

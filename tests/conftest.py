@@ -18,7 +18,7 @@ from tests.leftovers import TOKEN_VARIABLE, Leftovers, run_folder, worker_token
 
 ClusterFactory = Callable[..., Cluster]
 _RUN = pytest.StashKey[Leftovers]()
-_FIRST = ("tests/web/", "tests/storm/")
+_FIRST = ("tests/web/", "tests/storm/", "tests/sim/test_seeds")
 """The longest files: at the end they would run alone."""
 _LAST = ("tests/unit/codec/", "tests/unit/core/", "tests/unit/settings/", "tests/unit/store/")
 """Short tests that never wait: they keep all workers busy to the end."""

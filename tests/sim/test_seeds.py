@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.sampling import rounds, runs_unsampled
 from tests.sim.planted import PLANTED
 from wormfs.sim.runs import (
     COMPRESSED_FROM,
@@ -20,16 +21,15 @@ from wormfs.sim.runs import (
 )
 
 ROOT = Path(__file__).parents[2]
-FIXED = "1-5"
+FIXED = rounds(2, 5)
 FRESH_S, FRESH_ALL_S = "4", "240"
 PLANTED_SEEDS = 20
 QUICKLY_FOUND = (
     "reads after the lease",
-    "a deposed master keeps its state",
-    "early answers over others' entries",
-    "entries adopted twice",
+    "no epoch in the append's compares",
+    "entries are not adopted",
+    "fsync saves nothing",
     "lock rights are not recalled",
-    "a shared stripe is garbage with the first file that lets go",
 )
 pytestmark = pytest.mark.timeout(300)
 
@@ -48,27 +48,31 @@ def run(*arguments: str, hash_seed: str = "0") -> subprocess.CompletedProcess[st
 
 
 def test_the_fixed_seeds_keep_every_promise() -> None:
-    done = run("wormfs.sim", "--seeds", FIXED)
+    done = run("wormfs.sim", "--seeds", f"1-{FIXED}")
     assert done.returncode == 0, done.stdout + done.stderr
-    assert re.match(r"5 seeds, \d{3,4} commands, \d\d+ faults,", done.stdout)
-    assert re.search(r"\n[1-9]\d* entries that were answered early were replayed", done.stdout)
+    assert re.match(rf"{FIXED} seeds, \d{{3,4}} commands, \d\d+ faults,", done.stdout)
 
 
 @pytest.mark.parametrize(
     ("first", "count", "seen"),
     [
-        pytest.param(LOCKING_FROM, 3, r"; \d{3} locks taken$", id="locks"),
-        pytest.param(OWNING_FROM, 3, r"; \d{2,} own answers, [1-9]\d* with bytes;", id="own-answers"),
+        pytest.param(6, 1, r"^[1-9]\d* entries that were answered early were replayed", id="early-answers"),
+        pytest.param(LOCKING_FROM, rounds(1, 3), rf"; \d{{{rounds(2, 3)},}} locks taken$", id="locks"),
+        pytest.param(
+            OWNING_FROM, rounds(1, 3), r"; \d{2,} own answers, [1-9]\d* with bytes;", id="own-answers"
+        ),
         pytest.param(OVERLAYS_FROM, 1, r"; [1-9]\d* overlays", id="overlays"),
         pytest.param(SNAPSHOT_SEEDS[1], 1, r"; [1-9]\d* snapshots read again", id="snapshots"),
         pytest.param(OWNING_SNAPSHOT_SEEDS[1], 1, r"; [1-9]\d* snapshots read again", id="own-snapshots"),
-        pytest.param(COMPRESSED_FROM, 2, r"; [1-9]\d* compressed stripes", id="compression"),
-        pytest.param(SAVING_FROM, 2, r"; [1-9]\d* packs, [1-9]\d* stripes merged", id="packs-and-dedup"),
+        pytest.param(COMPRESSED_FROM, rounds(1, 2), r"; [1-9]\d* compressed stripes", id="compression"),
+        pytest.param(
+            SAVING_FROM, rounds(1, 2), r"; [1-9]\d* packs, [1-9]\d* stripes merged", id="packs-and-dedup"
+        ),
     ],
 )
 def test_a_feature_keeps_every_promise(first, count, seen):
     """Every seed must pass. What a seed does moves with the code, so go on until one has used the feature."""
-    for start in range(first, first + 5 * count, count):
+    for start in range(first, first + 10 * count, count):
         done = run("wormfs.sim", "--seeds", f"{start}-{start + count - 1}")
         assert done.returncode == 0, done.stdout + done.stderr
         if re.search(seen, done.stdout, re.MULTILINE):
@@ -90,7 +94,7 @@ def test_a_seed_is_one_run() -> None:
         "from wormfs.sim.world import simulate\n"
         "for seed in sys.argv[1:]: print(simulate(int(seed)).trace_digest)"
     )
-    seeds = "3", str(LOCKING_FROM)
+    seeds = ("3", str(LOCKING_FROM)) if runs_unsampled() else (str(OVERLAYS_FROM), str(OWNING_FROM))
     done = subprocess.run(
         [sys.executable, "-c", code, *seeds],
         cwd=ROOT,

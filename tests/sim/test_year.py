@@ -7,7 +7,8 @@ from wormfs.sim.year.world import simulate_year
 
 
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("days", [120, pytest.param(365, marks=pytest.mark.unsampled)])
+@pytest.mark.unsampled
+@pytest.mark.parametrize("days", [120, 365])
 def test_no_byte_is_lost_and_cheats_earn_less(days: int) -> None:
     outcome = simulate_year(1, days)
     assert outcome.problems == []

@@ -16,6 +16,7 @@ FAULTS = 340
 """Four waves, which have every kind of fault."""
 
 
+@pytest.mark.unsampled
 def test_a_storm_loses_nothing(short_folder: Callable[[], Path]) -> None:
     folder, faults = short_folder(), max(FAULTS, rounds(FAULTS, 1000))
     command = [sys.executable, "-m", "tests.storm", "--json", "--seed=3", f"--faults={faults}"]

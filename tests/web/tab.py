@@ -11,13 +11,14 @@ from playwright.sync_api import Browser, ConsoleMessage, Locator, Page, expect, 
 from tests.admin_site import Site
 
 WAIT_MS = 45_000
+BROWSERS = ("chromium-headless-shell", "chromium")  # the first one needs much less processor time
 PAGES = ("overview", "nodes", "files", "snapshots", "integrity", "performance", "alerts", "access/shares")
 PAGES_AND_TABS = (*PAGES, "access/machines", "access/users", "access/audit")
 
 
 @contextmanager
 def open_browser() -> Iterator[Browser]:
-    program = os.environ.get("WORMFS_TEST_CHROMIUM") or shutil.which("chromium")
+    program = os.environ.get("WORMFS_TEST_CHROMIUM") or next(filter(None, map(shutil.which, BROWSERS)), "")
     assert program, "Chromium is missing: run `make setup-browser`, or set WORMFS_TEST_CHROMIUM"
     expect.set_options(timeout=WAIT_MS)
     with sync_playwright() as playwright:
@@ -106,6 +107,7 @@ def open_tab(browser: Browser, site: Site) -> Iterator[Tab]:
         viewport={"width": 1280, "height": 800},
         permissions=["clipboard-read", "clipboard-write"],
         locale="en-GB",
+        reduced_motion="reduce",  # without a GPU, a spinner keeps a core busy
     ) as context:
         tab = Tab(context.new_page(), site)
         try:
