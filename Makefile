@@ -56,7 +56,7 @@ screenshots: setup-browser
 	@$(python) scripts/run_tests.py --limit 1200 -- tests/web/screenshots.py
 
 test-unit: setup
-	@$(python) scripts/run_tests.py --limit 600 -- -n 3 $(workers) -m 'not process and not long' $(or $(PYTEST),tests/unit)
+	@$(python) scripts/run_tests.py --limit 600 -- -n 5 $(workers) -m 'not process and not long' $(or $(PYTEST),tests/unit)
 
 test: setup-browser
 	@$(python) scripts/run_tests.py --limit 2700 -- -n 4 $(workers) $(PYTEST)

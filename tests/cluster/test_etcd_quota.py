@@ -123,12 +123,16 @@ def test_an_alert_comes_first_then_enospc_and_all_else_goes_on(shared):
     mount = cluster.mount()
     assert [write(mount / name) for name in ("kept", "removed")] == [0, 0]
     cluster.wormfs("snapshot create", "monday")
-    while "EtcdSpaceLow" not in alerts(cluster):
-        assert other.store(1 << 20)
-        assert write(mount / "early") == 0
-    while "CannotWrite" not in alerts(cluster):
-        assert other.store(400_000)
-        wait_until(lambda: write(mount / "late") in (0, errno.ENOSPC), "an answer")
+
+    def fill_to(share):  # by etcd's own figure: the master measures only every 2 s
+        while max(each.db_size_in_use_bytes for each in other.status()) < share * QUOTA_BYTES:
+            assert other.store(400_000)
+
+    fill_to(0.6)
+    wait_until(lambda: "EtcdSpaceLow" in alerts(cluster), "the alert comes")
+    assert write(mount / "early") == 0
+    fill_to(0.77)
+    wait_until(lambda: "CannotWrite" in alerts(cluster), "the status says that writers are stopped")
     wait_until(lambda: write(mount / "late") == errno.ENOSPC, "writers get ENOSPC")
     assert other.store(1 << 20)  # a new master measures anew: stay clear of the threshold
     with stopped(cluster):

@@ -87,9 +87,15 @@ def test_a_full_cluster_comes_back(short_folder, name):
         shutil.rmtree(mount / "first")
         wait_until(lambda: status(cluster)["garbage_chunk_count"] == 0, "the chunks are deleted", PATIENCE_S)
         wait_until(lambda: has_room(cluster), "there is room again", PATIENCE_S)
-        second, _ = fill(cluster, mount / "second", size_bytes)
-        print(f"{second} files;", status(cluster)["warnings"])
-        assert second > 0.6 * first
+        refilled = []
+
+        def is_full_again():  # a fast writer meets ENOSPC until a checkpoint without the old files is written
+            if has_room(cluster):
+                refilled.append(fill(cluster, mount / f"again-{len(refilled)}", size_bytes)[0])
+            return sum(refilled) > 0.6 * first
+
+        wait_until(is_full_again, "the freed space is used again", PATIENCE_S)
+        print(f"{refilled} files;", status(cluster)["warnings"])
         cluster.fsck()
         assert not any("copy on" in line for line in cluster.log_tails(10_000))
 
