@@ -61,6 +61,11 @@ def kernel_mounts(table: Path = _MOUNT_TABLE) -> list[KernelMount]:
     return found
 
 
+def all_mount_points() -> list[Path]:
+    """The mount points of our mount namespace, of every type of file system."""
+    return [Path(_unescaped(line.split(b" ")[4])) for line in _MOUNT_TABLE.read_bytes().splitlines()]
+
+
 def _unescaped(field: bytes) -> str:
     return os.fsdecode(_ESCAPE.sub(lambda match: bytes((int(match[1], 8),)), field))
 
