@@ -12,11 +12,12 @@ from wormfs.core.identities import Identity, Kind
 from wormfs.node.trust.first_servers import serve_first
 from wormfs.node.trust.first_start import note_formed
 from wormfs.node.trust.going_over import form_authority
+from wormfs.node.trust.service import register_trust
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import Registry, RequestContext
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 from wormfs.security.authority import Authority, PrivateKey, new_key, signing_request
-from wormfs.security.credentials import note_authority, use
+from wormfs.security.credentials import Credentials, note_authority, use
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import NodeConfig
 
@@ -94,3 +95,23 @@ async def test_a_cluster_that_replaced_a_lost_authority_admits_nobody_by_address
     serve_first(again, ENDPOINTS)
     with pytest.raises(RefusedError, match="this server needs a token"):
         await ask(again, "10.0.0.2", "server-2", new_key())
+
+
+@pytest.mark.usefixtures("registry")
+async def test_a_server_shows_the_new_authority_while_the_metadata_name_the_lost_one(tmp_path: Path) -> None:
+    lost = Authority.form("c1", datetime.datetime.now(datetime.UTC))
+    identity = Identity("c1", Kind.NODE, "server-1")
+    old = give_identity(tmp_path / "lost", lost, identity, datetime.datetime.now(datetime.UTC))
+    served = Registry()
+    register_trust(served, old.trusted_pem.decode)
+
+    async def shown():
+        context = RequestContext(None, "stream", Principal("10.0.0.3:700"))
+        reply = await served.named(m.ENROLLMENT_GET_TRUSTED.name).handler(
+            context, pb.GetTrustedRequest(), None
+        )
+        return b"".join(reply.certificates)
+
+    assert await shown() == old.trusted_pem
+    note_authority(tmp_path, unknown=True)
+    assert await shown() == Credentials(tmp_path).trusted_pem

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from wormfs.core.access import Permission
 from wormfs.core.errors import RefusedError, UnavailableError
 from wormfs.core.identities import Kind, parse_identity
+from wormfs.node.trust.lost_authority import is_newer_than
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import enrollment_pb2 as pb
@@ -20,7 +21,11 @@ def register_trust(registry: Registry, trusted: Callable[[], str]) -> None:
         credentials = own()
         if credentials is None:
             return pb.TrustedReply()
-        return pb.TrustedReply(certificates=split_pem(trusted().encode("ascii") or credentials.trusted_pem))
+        named = trusted()
+        is_own = not named or is_newer_than(credentials, named)
+        return pb.TrustedReply(
+            certificates=split_pem(credentials.trusted_pem if is_own else named.encode("ascii"))
+        )
 
     registry.add(m.ENROLLMENT_GET_TRUSTED, get_trusted, permission=Permission.ENROLL)
     registry.add(m.ENROLLMENT_GET_AUTHORITY, _get_authority, permission=Permission.SERVE)
