@@ -16,7 +16,7 @@ from tests.waiting import until
 from wormfs.client.filesystem import Handle
 from wormfs.core.errors import DataLossError, NotFoundError
 from wormfs.core.limits import ROOT_INODE
-from wormfs.rpc.methods import METADATA_COMMIT_WRITE
+from wormfs.rpc.methods import METADATA_COMMIT_WRITE, METADATA_MAKE_NODE
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 pytestmark = pytest.mark.timeout(60)
@@ -271,3 +271,26 @@ async def test_an_fsync_of_a_session_that_is_gone_is_of_the_next_one(tmp_path: P
             await one.fs.fsync(handle)
         assert one.fs.session.session_id != before
         assert list(made.service.leases.sessions) == [one.fs.session.session_id]
+
+
+async def test_a_new_file_is_not_freed_before_its_maker_has_the_reply(tmp_path: Path) -> None:
+    async with (
+        masters(tmp_path) as made,
+        made.mount("maker") as maker,
+        made.mount("other") as other,
+        trio.open_nursery() as nursery,
+    ):
+        await made.lead(0, lose_answers_of=METADATA_MAKE_NODE)
+        handles = []
+
+        async def create():
+            handles.append((await maker.fs.create(ROOT_INODE, b"a", 0o644, 0, 0, os.O_RDWR))[1])
+
+        nursery.start_soon(create)
+        await made.lost.wait()
+        inode = (await other.fs.lookup(ROOT_INODE, b"a")).attributes.inode
+        await other.fs.unlink(ROOT_INODE, b"a")
+        assert inode in await made.service.removed.find_used([inode])
+        await made.lead(1)
+        await until(lambda: handles, "the file is open")
+        assert handles[0].inode == inode

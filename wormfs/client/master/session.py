@@ -45,6 +45,7 @@ from wormfs.rpc.methods import (
     METADATA_CLOSE_SESSION,
     METADATA_COMMIT_WRITE,
     METADATA_CONFIRM_OWN,
+    METADATA_MAKE_NODE,
     METADATA_OPEN_SESSION,
     METADATA_RECALL_DONE,
     METADATA_RENEW_SESSION,
@@ -103,6 +104,7 @@ class Session:
         self._watch = LinkWatch(peers)
         self.clock = MasterClock()
         self._operations = Operations()
+        self._making: set[trio.Event] = set()  # one for each MakeNode without a reply
         self._kept = KeptEntries()
         self.own = OwnCommands(self, self._operations)
         self.recalls = RecallOrder()
@@ -155,7 +157,9 @@ class Session:
         """
         operation = self._operations.begin()
         busy = self.owner.command_begins(request)
-        message, refused = None, False
+        message, refused, ended = None, False, trio.Event()
+        if method is METADATA_MAKE_NODE:
+            self._making.add(ended)
         try:
             caller: types_pb2.Caller = request.caller  # type: ignore[attr-defined]
             caller.operation = operation
@@ -175,6 +179,13 @@ class Session:
         finally:
             self.owner.command_ended(busy, request, message, refused=refused)
             self._operations.end(operation)
+            self._making.discard(ended)
+            ended.set()
+
+    async def wait_made(self) -> None:
+        """Wait for the replies to all MakeNode commands so far. Only these tell the new inodes' numbers."""
+        for ended in list(self._making):
+            await ended.wait()
 
     async def sync(self) -> None:
         """Wait until everything that the master answered is durable."""
