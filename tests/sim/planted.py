@@ -47,9 +47,11 @@ from wormfs.metadata.master.handover import Handover
 from wormfs.metadata.replica import Replica
 from wormfs.metadata.state.entries import read_entry
 from wormfs.metadata.state.files import apply_record
+from wormfs.metadata.state.kept_entry import read_kept
 from wormfs.metadata.state.sessions import Sessions
 from wormfs.node.master import admission, exclusive
 from wormfs.node.master.admission import SessionAdmission
+from wormfs.node.master.early_answers import EarlyAnswers
 from wormfs.node.master.own_commands import OwnCommandService
 from wormfs.node.master.requests import Requests
 from wormfs.sim.__main__ import guarded
@@ -104,12 +106,20 @@ def _follows_always(_: object, __: object) -> bool:
     return True
 
 
-def _early_for_all(entries: Any, session: int) -> bool:
-    return session > 0 and bool(entries._mastership.is_sure())
+_ENTRIES = EarlyAnswers._entries
 
 
-def _never_done(_: object, __: object) -> bool:
-    return False
+def _push_only_new(answers, keeper):
+    """Leave out the entries of other sessions that came before the session's own."""
+    pushed = _ENTRIES(answers, keeper)
+    pushed.settled_sequence = pushed.first_sequence = pushed.first_sequence + max(0, len(pushed.entries) - 1)
+    pushed.settled_sequence -= 1
+    del pushed.entries[:-1]
+    return pushed
+
+
+def _all_missing(_handover, _session, kept):
+    return map(read_kept, kept)
 
 
 def _settle_too_much(kept: Any, sequence: int) -> None:
@@ -254,7 +264,7 @@ PLANTED: dict[str, Bug] = {
         handover, "may_follow", _follows_always, ONE_WRITER, faults.MOUNT_MISSES_A_MASTER
     ),
     "early answers over others' entries": Bug(
-        EtcdLog, "answers_early", _early_for_all, NAMES, faults.MASTER_DIES_WITH_ANSWERS
+        EarlyAnswers, "_entries", _push_only_new, NAMES, faults.MASTER_DIES_WITH_ANSWERS
     ),
     "entries are not handed over": Bug(
         KeptEntries, "all", lambda _: [], ONE_WRITER, faults.MASTER_DIES_WITH_ANSWERS
@@ -265,7 +275,7 @@ PLANTED: dict[str, Bug] = {
     "pushed entries are lost": Bug(
         KeptEntries, "keep", _keep_all_but_the_last, ONE_WRITER, faults.MASTER_DIES_WITH_ANSWERS
     ),
-    "entries adopted twice": Bug(Handover, "_is_done", _never_done, ONE_WRITER, faults.FAILOVERS),
+    "entries adopted twice": Bug(Handover, "_missing", _all_missing, ONE_WRITER, faults.FAILOVERS),
     "entries adopted when others were served": Bug(
         ev, "Independent", (ev.Independent, ev.NumbersSkipped), ONE_WRITER, faults.MOUNT_MISSES_A_MASTER
     ),

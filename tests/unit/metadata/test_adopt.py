@@ -269,9 +269,9 @@ def test_a_masters_own_change_of_files_comes_too_soon(made: Masters, lost: Lost)
     assert not machine.handover.adopt(lost.session, lost.kept)
 
 
-def not_its_own(payload: bytes) -> bytes:
+def of_no_session(payload: bytes) -> bytes:
     entry = event_pb2.LogEntry.FromString(payload)
-    entry.operation.session_id += 1
+    entry.operation.session_id = 0
     return entry.SerializeToString()
 
 
@@ -324,8 +324,8 @@ def no_message(_: bytes) -> bytes:
 
 
 DAMAGES = {
-    not_its_own: "an entry that is not its own",
-    nobodys: "an entry that is not its own",
+    of_no_session: "an entry that no session may keep",
+    nobodys: "an entry that no session may keep",
     of_a_newer_program: "an entry of a newer program: upgrade WormFS",
     upkeep_of_a_newer_program: "an entry of a newer program: upgrade WormFS",
     in_no_directory: "the log names inode 777",

@@ -171,3 +171,28 @@ async def test_a_session_that_was_given_up_is_not_told_of_a_loss_of_what_the_log
         again = metadata_pb2.OpenSessionRequest(session_id=MINE, label="test", kept_entries=kept.entries)
         reply = await mine.call(m.METADATA_OPEN_SESSION, again)
         assert (reply.resumed, reply.entries_lost) == (False, False)
+
+
+async def test_a_session_replays_what_it_saw_of_a_dead_one(kept: Kept) -> None:
+    async with serving(kept.folder, lease_s=0.5) as served, mounts(served) as (_, other):
+        assert not (await resume(other, OTHER, kept.entries)).entries_lost
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(other.keep_alive)
+            assert await other.lookup(b"two") == kept.told[1]
+            nursery.cancel_scope.cancel()
+
+
+async def test_entries_of_a_session_that_has_ended_are_not_replayed(kept: Kept) -> None:
+    """Its allocated stripes are garbage by then."""
+    async with serving(kept.folder) as served, mounts(served) as (_, other):
+        served.master.sessions.end(MINE)
+        assert (await resume(other, OTHER, kept.entries)).entries_lost
+
+
+@pytest.mark.parametrize("replayed", [0, 1, 2])
+async def test_a_late_session_learns_whether_the_entries_of_another_are_in_the_log(kept, replayed):
+    async with serving(kept.folder, lease_s=0.5) as served, mounts(served) as (mine, other):
+        await resume(mine, MINE, kept.entries[:replayed])
+        await served.master.admit()
+        served.master.sessions.end(MINE)
+        assert (await resume(other, OTHER, kept.entries)).entries_lost == (replayed < 2)

@@ -409,6 +409,7 @@ class Session:
             write_leases=self.owner.write_leases(),
             cached_ms=int(max(0.0, self.lease.trusted_until_s - trio.current_time()) * 1000) + 1,
             keeps_entries=self._options.early_answers,
+            keeps_others=self._options.early_answers,
             has_kernel=self.owner.has_kernel,
             reads_holes=True,
             reads_shared=True,

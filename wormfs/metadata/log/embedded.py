@@ -264,6 +264,11 @@ class EmbeddedLog:
         """True: a crash of this process takes back no entry."""
         return True
 
+    def answers_with_others(self, kept: int) -> bool:
+        """As `answers_early`."""
+        del kept
+        return True
+
     def unsettled(self, after: int) -> Sequence[LogRecord]:
         """Empty: no entry can be taken back."""
         return ()

@@ -4,10 +4,9 @@ An entry is committed when etcd has it. `append` only queues the entry; one tran
 queued entries. Committed entries go to the node's own copy of the log (an EmbeddedLog); restarts, checkpoints
 and reads of old entries use that copy.
 
-Early answers (docs/many-servers.md): while all pending entries are operations of one session, the master may
-answer that session before etcd has them. The client keeps these entries, and replays them to the next master
-if this one dies. So the entries with early answers are always the first pending ones, without a gap, and of
-one session.
+Early answers (docs/many-servers.md): while all pending entries are operations of sessions, the master may
+answer a session before etcd has them. The client keeps all pending entries, and replays them to the next
+master if this one dies. So each client's entries are the first pending ones, without a gap.
 """
 
 import logging
@@ -43,6 +42,9 @@ EARLY_MAX_BYTES = ENTRY_MAX_BYTES - 4096  # a replayed entry is a little longer,
 """With more pending bytes than this, or more entries than EARLY_MAX_ENTRIES, answers wait for the commit:
 little may depend on a client's survival. At half of either limit the next transaction begins at once, before
 answers have to wait."""
+OTHERS_MAX_ENTRIES = 64
+OTHERS_MAX_BYTES = 128 << 10
+"""One early answer brings at most so much of other sessions. Beyond that, waiting for etcd costs less."""
 log = logging.getLogger(__name__)
 
 
@@ -183,15 +185,19 @@ class EtcdLog:
 
     def answers_early(self, session: int) -> bool:
         """True if a reply may show the current state to this session, which keeps the `unsettled` entries."""
-        if not self._mastership.is_sure():
+        own_count = self._pending_of[session] + self._pending_of[UPKEEP] if session > 0 else 0
+        return own_count == len(self._pending) and self._may_answer()
+
+    def answers_with_others(self, kept: int) -> bool:
+        """As `answers_early`, for a session that keeps others' entries too, and has those up to `kept`."""
+        if self._pending_of[0] or self.last_sequence - max(kept, self._committed) > OTHERS_MAX_ENTRIES:
             return False
-        return not self._pending or (
-            session > 0
-            and self._pending_of[session] + self._pending_of[UPKEEP]
-            == len(self._pending)
-            <= EARLY_MAX_ENTRIES
-            and self._pending_bytes <= EARLY_MAX_BYTES
-        )
+        new_bytes = sum([len(record.payload) for record in self.unsettled(kept)])
+        return new_bytes <= OTHERS_MAX_BYTES and self._may_answer()
+
+    def _may_answer(self) -> bool:
+        is_little = len(self._pending) <= EARLY_MAX_ENTRIES and self._pending_bytes <= EARLY_MAX_BYTES
+        return is_little and self._mastership.is_sure()
 
     def unsettled(self, after: int) -> Sequence[LogRecord]:
         """Entries behind `after` that etcd may not have, in order."""

@@ -63,6 +63,9 @@ class EventLog(Protocol):
     def answers_early(self, session: int) -> bool:
         """True if a reply may show the current state to this session, which keeps the `unsettled` entries."""
 
+    def answers_with_others(self, kept: int) -> bool:
+        """As `answers_early`, for a session that keeps others' entries too, and has those up to `kept`."""
+
     def unsettled(self, after: int) -> Sequence[LogRecord]:
         """Entries behind `after` that a crash of this process may take back, in order."""
 

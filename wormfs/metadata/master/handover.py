@@ -4,20 +4,24 @@ A new master replays them before it serves requests (docs/many-servers.md, early
 """
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import islice
 
 from wormfs.core import events as ev
-from wormfs.core.ordering import SKIPPED_STRIPES, is_included, may_follow, skip_told
+from wormfs.core.errors import DataLossError
+from wormfs.core.ordering import EARLY_MAX_ENTRIES, SKIPPED_STRIPES, Place, is_included, may_follow, skip_told
 from wormfs.core.records import Stripe
 from wormfs.core.state import Decision
 from wormfs.core.types import Codec
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.master.sequencer import Sequencer
-from wormfs.metadata.state.entries import Entry
+from wormfs.metadata.state.entries import Entry, read_entry
 from wormfs.metadata.state.kept_entry import UnusableEntryError, read_kept
 from wormfs.metadata.state.sqlite_state import SqliteState
 
 logger = logging.getLogger(__name__)
+
+_SEARCHED_ENTRIES = 3 * EARLY_MAX_ENTRIES
 
 
 class Handover:
@@ -50,13 +54,13 @@ class Handover:
 
     def _adopt(self, session_id: int, kept: Sequence[bytes]) -> bool:
         try:
-            for payload in kept:
-                entry = read_kept(session_id, payload)
-                if self._is_done(entry):
-                    continue
-                if not may_follow(self._keeper.state.head.tail, entry.place):
+            for entry in self._missing(session_id, kept):
+                state = self._keeper.state
+                maker = entry.done.session_id if entry.done is not None else session_id
+                # The stripes of a session that has ended are garbage: no file may get them now.
+                if not may_follow(state.head.tail, entry.place) or not state.sessions.has(maker):
                     return False
-                self._sequencer.order_anew(session_id, entry)
+                self._sequencer.order_anew(maker, entry)
         except UnusableEntryError as error:
             logger.error("session %d replays %s: lost, with all entries behind it", session_id, error.message)
             return False
@@ -68,24 +72,41 @@ class Handover:
 
     def _has_kept(self, session_id: int, kept: Sequence[bytes]) -> bool:
         try:
-            entries = [read_kept(session_id, payload) for payload in kept]
-            return all(self._is_done(entry) for entry in entries)
+            return next(self._missing(session_id, kept), None) is None
         except UnusableEntryError as error:
             logger.error("session %d replays %s: lost", session_id, error.message)
             return False
 
-    def _is_done(self, entry: Entry) -> bool:
-        state = self._keeper.state
-        if is_included(state.head.tail, entry.place):
-            return True
-        if entry.done is None:
-            return entry.place.epoch < state.head.tail.epoch  # upkeep, which a later master does again
-        session_id, operation = entry.done.session_id, entry.done.operation
-        sessions = state.sessions
-        return (
-            operation <= sessions.acknowledged(session_id)
-            or sessions.reply(session_id, operation) is not None
-        )
+    def _missing(self, session_id: int, kept: Sequence[bytes]) -> Iterator[Entry]:
+        """The kept entries that the log lacks, each looked up when it is asked for."""
+        logged: set[Place] | None = None
+        for payload in kept:
+            entry, state = read_kept(payload), self._keeper.state
+            tail, done = state.head.tail, entry.done
+            if is_included(tail, entry.place):
+                continue
+            if done is None:
+                is_done = entry.place.epoch < tail.epoch  # upkeep, which a later master does again
+            elif done.session_id == session_id:
+                is_done = (
+                    done.operation <= state.sessions.acknowledged(session_id)
+                    or state.sessions.reply(session_id, done.operation) is not None
+                )
+            elif entry.place.epoch == tail.epoch:
+                is_done = False
+            else:  # the other session also acknowledges commands that it was told are lost
+                logged = self._logged_from(entry.place.sequence) if logged is None else logged
+                is_done = entry.place in logged
+            if not is_done:
+                yield entry
+
+    def _logged_from(self, sequence: int) -> set[Place]:
+        """The first places of the log's entries from `sequence` on, as far as replayed ones can lie."""
+        records = islice(self._keeper.source.read(sequence - 1), _SEARCHED_ENTRIES)
+        try:
+            return {read_entry(record.payload).place for record in records}
+        except DataLossError:  # trimmed: a needless report of a loss is the lesser evil
+            return set()
 
 
 def _barrier(state: SqliteState, *, stripes: bool) -> Decision:

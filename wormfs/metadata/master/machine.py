@@ -174,6 +174,10 @@ class Machine:
         """True if a reply may show the current state to this session, which keeps `unsettled` entries."""
         return self._sequencer.answers_early(session_id)
 
+    def answers_with_others(self, kept: int) -> bool:
+        """As `answers_early`, for a session that keeps others' entries too, and has those up to `kept`."""
+        return self._sequencer.answers_with_others(kept)
+
     # --- requests -----------------------------------------------------------------------------
 
     def execute(self, request: Message, *, now_ns: int | None = None) -> Outcome:

@@ -16,7 +16,7 @@ from wormfs.core.state import At, Decision
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log.port import UPKEEP, EventLog
 from wormfs.metadata.state.entries import Done, Entry, apply_entry, pack_entry
-from wormfs.metadata.state.kept_entry import UnusableEntryError, try_kept
+from wormfs.metadata.state.kept_entry import UnusableEntryError, can_replay, try_kept
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import types_pb2
 
@@ -59,6 +59,10 @@ class Sequencer:
         """True if a reply may show the current state to this session, which keeps the `unsettled` entries."""
         return 0 < self._first_served <= self._log.settled_sequence and self._log.answers_early(session_id)
 
+    def answers_with_others(self, kept: int) -> bool:
+        """See EventLog."""
+        return 0 < self._first_served <= self._log.settled_sequence and self._log.answers_with_others(kept)
+
     def append(
         self, decision: Decision, at: At, caller: types_pb2.Caller | None, reply: Message | None
     ) -> None:
@@ -67,7 +71,10 @@ class Sequencer:
         if caller is not None and reply is not None and caller.session_id and caller.operation:
             done = Done(caller.session_id, caller.operation, caller.acknowledged, reply.SerializeToString())
         entry = Entry(at.sequence, self._epoch, at.time_ns, decision.events, done)
-        session = done.session_id if done is not None else UPKEEP if is_upkeep(decision.events) else 0
+        if done is None:
+            session = UPKEEP if is_upkeep(decision.events) else 0
+        else:
+            session = done.session_id if can_replay(decision.events) else 0
         self._log.append(entry.sequence, pack_entry(entry), session)
         if not self._first_served and (caller is not None or not is_independent(decision.events)):
             self._first_served = entry.sequence

@@ -57,7 +57,7 @@ OPEN_FILE = Operation(
 )
 
 CLOSE_FILES = Operation(
-    m.METADATA_CLOSE_FILES, Permission.READ, inodes=(), reported=("inodes", "opened"), early=True
+    m.METADATA_CLOSE_FILES, Permission.READ, inodes=(), reported=("inodes", "opened"), shows_state=False
 )
 
 

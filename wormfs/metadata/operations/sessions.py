@@ -12,8 +12,10 @@ OPEN_SESSION = Operation(
 )
 RENEW_SESSION = Operation(m.METADATA_RENEW_SESSION, Permission.READ, inodes=(), reported=("forgotten",))
 CLOSE_SESSION = Operation(m.METADATA_CLOSE_SESSION, Permission.READ, inodes=())
-RECALL_DONE = Operation(m.METADATA_RECALL_DONE, Permission.READ, inodes=())
-TELL_USED = Operation(m.METADATA_TELL_USED, Permission.READ, inodes=(), reported=("inodes",))
+RECALL_DONE = Operation(m.METADATA_RECALL_DONE, Permission.READ, inodes=(), shows_state=False)
+TELL_USED = Operation(
+    m.METADATA_TELL_USED, Permission.READ, inodes=(), reported=("inodes",), shows_state=False
+)
 TELL_UNSAVED = Operation(
     m.METADATA_TELL_UNSAVED, Permission.READ, inodes=(), reported=("unsaved.files.inode",), early=True
 )

@@ -7,6 +7,7 @@ send the same entry again for ever.
 """
 
 import sqlite3
+from collections.abc import Iterable
 
 from google.protobuf.message import DecodeError
 
@@ -47,8 +48,13 @@ class UnusableEntryError(DataLossError):
     """No master of this program can replay the entry; the message names the entry and the reason."""
 
 
-def read_kept(session_id: int, payload: bytes) -> Entry:
-    """The entry, if it is one of the session's operations or upkeep. Raises UnusableEntryError."""
+def can_replay(events: Iterable[ev.Event]) -> bool:
+    """Whether a master takes these events of a session's operation from a client."""
+    return _OF_SESSIONS.issuperset(map(type, events))
+
+
+def read_kept(payload: bytes) -> Entry:
+    """The entry, if it is an operation of a session, or upkeep. Raises UnusableEntryError."""
     try:
         entry = read_entry(payload)
     except (DecodeError, ValueError) as error:
@@ -57,14 +63,13 @@ def read_kept(session_id: int, payload: bytes) -> Entry:
         raise UnusableEntryError("an entry of a newer program: upgrade WormFS on this node") from error
     done = entry.done
     if done is None:
-        is_own = bool(entry.events) and is_upkeep(entry.events)
-    elif max(done.operation, done.acknowledged) > NUMBER_MAX:
+        may_keep = bool(entry.events) and is_upkeep(entry.events)
+    elif max(done.session_id, done.operation, done.acknowledged) > NUMBER_MAX:
         raise UnusableEntryError("an entry with a number past 63 bits")
     else:
-        is_own = done.session_id == session_id and done.operation > 0
-        is_own = is_own and all(type(event) in _OF_SESSIONS for event in entry.events)
-    if not is_own:
-        raise UnusableEntryError("an entry that is not its own")
+        may_keep = done.session_id > 0 and done.operation > 0 and can_replay(entry.events)
+    if not may_keep:
+        raise UnusableEntryError("an entry that no session may keep")
     return entry
 
 

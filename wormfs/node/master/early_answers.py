@@ -42,9 +42,10 @@ def confirming(
 class _Keeper:
     """The entries that a session got on its current connection."""
 
-    __slots__ = ("pushed", "pushing", "told")
+    __slots__ = ("keeps_others", "pushed", "pushing", "told")
 
-    def __init__(self) -> None:
+    def __init__(self, keeps_others: bool) -> None:
+        self.keeps_others = keeps_others
         self.pushed = 0  # the last entry pushed there
         self.told = 0  # the last entry that an early answer shows; other sessions' entries may follow
         self.pushing = False  # a push waits in the queue; it will send all entries up to `told`
@@ -53,15 +54,21 @@ class _Keeper:
 class EarlyAnswers:
     """Which sessions may be answered early, and which entries they got to keep."""
 
-    def __init__(self, machine: Machine, connections: Mapping[int, Connection]) -> None:
-        """`connections`: where each session lives now."""
+    def __init__(
+        self, machine: Machine, connections: Mapping[int, Connection], is_upgrading: Callable[[], bool] = bool
+    ) -> None:
+        """`connections`: where each session lives now.
+
+        `is_upgrading`: whether the next master may be older. It would replay only a session's own entries.
+        """
+        self._is_upgrading = is_upgrading
         self._machine = machine
         self._connections = connections
         self._keepers: dict[int, _Keeper] = {}  # by session
 
-    def begin(self, session: int) -> None:
+    def begin(self, session: int, *, keeps_others: bool = False) -> None:
         """A session that keeps entries was opened, or resumed on a new connection."""
-        self._keepers[session] = _Keeper()
+        self._keepers[session] = _Keeper(keeps_others)
 
     def end(self, session: int) -> None:
         """The session keeps no entries, or has ended."""
@@ -74,7 +81,11 @@ class EarlyAnswers:
         connection = context.connection
         if keeper is None or connection is None or self._connections.get(session) is not connection:
             return False
-        if not self._machine.answers_early(session):
+        if not self._machine.answers_early(session) and not (
+            keeper.keeps_others
+            and self._machine.answers_with_others(keeper.told)
+            and not self._is_upgrading()
+        ):
             return False
         entries = self._machine.log.unsettled(keeper.pushed)
         if entries:

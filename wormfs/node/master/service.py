@@ -88,7 +88,7 @@ class MasterService:
         connections = self._admission.connections
         gates = Gates(self.leases)
         self.recalls = recalls = Recalls(self.leases, self._admission, gates)
-        self._early = EarlyAnswers(machine, connections)
+        self._early = EarlyAnswers(machine, connections, lambda: nodes.is_upgrading)
         self.quotas = quotas = Quotas(machine, self.leases, self._admission)
         self.figures = Figures(machine, self._admission, quotas.unsaved)
         self._unpaid = UnpaidShares(machine)
@@ -170,7 +170,7 @@ class MasterService:
             if handler is not None and operation.method in METHODS:  # others are the master's own
                 if operation.decide is not None:
                     handler = self.quotas.guarded(handler)
-                if confirmed:
+                if confirmed and operation.shows_state:
                     early = self._early.answers if operation.early else None
                     handler = confirming(self._machine, handler, early)
                 self._serve(registry, operation, handler)

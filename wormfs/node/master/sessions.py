@@ -231,7 +231,7 @@ class SessionService:
         notes.done = set()  # the request lists all open files: an open that is repeated now is a new one
         self._early.end(number)
         if request.keeps_entries:
-            self._early.begin(number)
+            self._early.begin(number, keeps_others=request.keeps_others)
         if request.has_kernel:
             self._removed.begin(number, principal.grants)
 

@@ -120,8 +120,8 @@ class ShareGate:
     def admit_session(self, context: RequestContext, request: metadata_pb2.OpenSessionRequest) -> Principal:
         """Check who may open or resume a session; returns who it is for. Raises RefusedError.
 
-        Log entries could hold any change, so the master takes none from an identity that is bound to shares,
-        and gives it none.
+        Log entries could hold any change, so the master takes none from an identity that is bound to shares
+        or may not write, and gives it none.
         """
         principal = context.principal
         if request.identity not in ("", principal.short):
@@ -137,9 +137,10 @@ class ShareGate:
         if owner not in (None, principal.short) and not may_take:
             raise RefusedError(f"session {request.session_id} belongs to {owner or 'somebody else'}")
         grants = principal.grants
-        if grants is not None:
+        if grants is not None or Permission.WRITE not in principal.permissions:
             request.keeps_entries = False
             del request.kept_entries[:]
+        if grants is not None:
             request.open_inodes[:] = self.usable(principal, request.open_inodes)
             leases = self.usable(principal, request.write_leases)
             request.write_leases[:] = self._machine.read(lambda state: _writable(state, grants, leases))

@@ -23,7 +23,7 @@ LOCK_STATE_CIRCLE: LockState
 LOCK_STATE_WAITS: LockState
 
 class OpenSessionRequest(_message.Message):
-    __slots__ = ("session_id", "label", "open_inodes", "write_leases", "cached_ms", "keeps_entries", "kept_entries", "attempt", "has_kernel", "locks", "reads_holes", "reads_sealed", "reads_patches", "reads_shared", "share", "identity", "unsaved", "answers_itself", "exclusive_leases")
+    __slots__ = ("session_id", "label", "open_inodes", "write_leases", "cached_ms", "keeps_entries", "kept_entries", "keeps_others", "attempt", "has_kernel", "locks", "reads_holes", "reads_sealed", "reads_patches", "reads_shared", "share", "identity", "unsaved", "answers_itself", "exclusive_leases")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     LABEL_FIELD_NUMBER: _ClassVar[int]
     OPEN_INODES_FIELD_NUMBER: _ClassVar[int]
@@ -31,6 +31,7 @@ class OpenSessionRequest(_message.Message):
     CACHED_MS_FIELD_NUMBER: _ClassVar[int]
     KEEPS_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     KEPT_ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    KEEPS_OTHERS_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     HAS_KERNEL_FIELD_NUMBER: _ClassVar[int]
     LOCKS_FIELD_NUMBER: _ClassVar[int]
@@ -50,6 +51,7 @@ class OpenSessionRequest(_message.Message):
     cached_ms: int
     keeps_entries: bool
     kept_entries: _containers.RepeatedScalarFieldContainer[bytes]
+    keeps_others: bool
     attempt: int
     has_kernel: bool
     locks: _containers.RepeatedCompositeFieldContainer[HeldLocks]
@@ -62,7 +64,7 @@ class OpenSessionRequest(_message.Message):
     unsaved: Unsaved
     answers_itself: bool
     exclusive_leases: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ..., open_inodes: _Optional[_Iterable[int]] = ..., write_leases: _Optional[_Iterable[int]] = ..., cached_ms: _Optional[int] = ..., keeps_entries: _Optional[bool] = ..., kept_entries: _Optional[_Iterable[bytes]] = ..., attempt: _Optional[int] = ..., has_kernel: _Optional[bool] = ..., locks: _Optional[_Iterable[_Union[HeldLocks, _Mapping]]] = ..., reads_holes: _Optional[bool] = ..., reads_sealed: _Optional[bool] = ..., reads_patches: _Optional[bool] = ..., reads_shared: _Optional[bool] = ..., share: _Optional[str] = ..., identity: _Optional[str] = ..., unsaved: _Optional[_Union[Unsaved, _Mapping]] = ..., answers_itself: _Optional[bool] = ..., exclusive_leases: _Optional[_Iterable[int]] = ...) -> None: ...
+    def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ..., open_inodes: _Optional[_Iterable[int]] = ..., write_leases: _Optional[_Iterable[int]] = ..., cached_ms: _Optional[int] = ..., keeps_entries: _Optional[bool] = ..., kept_entries: _Optional[_Iterable[bytes]] = ..., keeps_others: _Optional[bool] = ..., attempt: _Optional[int] = ..., has_kernel: _Optional[bool] = ..., locks: _Optional[_Iterable[_Union[HeldLocks, _Mapping]]] = ..., reads_holes: _Optional[bool] = ..., reads_sealed: _Optional[bool] = ..., reads_patches: _Optional[bool] = ..., reads_shared: _Optional[bool] = ..., share: _Optional[str] = ..., identity: _Optional[str] = ..., unsaved: _Optional[_Union[Unsaved, _Mapping]] = ..., answers_itself: _Optional[bool] = ..., exclusive_leases: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class OpenSessionReply(_message.Message):
     __slots__ = ("session_id", "lease_ms", "resumed", "granted_write_leases", "cluster_id", "entries_lost", "time_ns", "lost_locks", "share", "has_quotas", "grants_exclusive")
