@@ -67,6 +67,7 @@ class MountOperations(pyfuse3.Operations):
         self._first_pages = first_pages
         self._changing = tables.changing
         self._lookups = tables.lookups
+        self._note_lookup = tables.recent_lookups.add
         self._files = tables.files
         self._listings = tables.listings
         self._directories = tables.directories
@@ -104,12 +105,14 @@ class MountOperations(pyfuse3.Operations):
         """Find a name."""
         with self._directories.hold(parent_inode):
             try:
-                return self._given(await self._filesystem.lookup(parent_inode, name))
+                entry = await self._filesystem.lookup(parent_inode, name)
             except UnavailableError:
                 # The kernel drops a name whose lookup fails, and detaches all below it, except after EINTR.
                 if await leads_to_submount(name):
                     raise FUSEError(errno.EINTR) from None
                 raise
+            self._note_lookup(entry.attributes.inode)
+            return self._given(entry)
 
     async def forget(self, inode_list: Sequence[tuple[int, int]]) -> None:
         """The kernel dropped inodes from its cache. Never fails."""

@@ -20,13 +20,14 @@ from pathlib import Path
 
 import trio
 
-from fuse_client import interrupts, native
+from fuse_client import expiry, interrupts, native
 from fuse_client.kernel_tables import KernelTables
-from fuse_client.notify import KernelNotifier
+from fuse_client.notify import KernelNotifier, can_expire
 from fuse_client.stale_names import Invalidation
 from fuse_client.threads import is_blocked
 from fuse_client.used_inodes import UsedInodes
 from wormfs.client.content.entries import WHOLE_FILE
+from wormfs.rpc.v1.metadata_pb2 import WantedDirectory
 
 _log = logging.getLogger(__name__)
 _LOCKED_WAIT_S = 0.1
@@ -46,6 +47,7 @@ class MountKernelCache:
 
     one_change_at_a_time = True  # the kernel holds a directory's lock from request to answer
     has_kernel = True
+    can_expire = can_expire()
 
     def __init__(self, tables: KernelTables, point: Path) -> None:
         """`point`: the mount point."""
@@ -197,6 +199,12 @@ class MountKernelCache:
             _log.exception("the kernel refused an invalidation")
         finally:
             self._tables.stale_names.finish(parent, invalidation)
+
+    async def expire(self, directories: Sequence[WantedDirectory]) -> Sequence[int]:
+        """Make the kernel ask again for these names and attributes. Returns the inodes that stay cached."""
+        if self._notifier is None:
+            return ()
+        return await expiry.expire(self._tables, self._notifier, directories, self._threads)
 
     def may_cache_old_entry(self, parent: int, name: bytes) -> bool:
         """Whether the kernel may still have an entry for a name that another mount has just created.

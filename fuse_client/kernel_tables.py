@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
 from fuse_client.stale_names import StaleNames
-from fuse_client.tables import HeldInodes, Listing, LookupCounts, OpenFile, OpenTable
+from fuse_client.tables import HeldInodes, Listing, LookupCounts, OpenFile, OpenTable, RecentLookups
 
 
 class KernelTables:
@@ -12,6 +12,7 @@ class KernelTables:
 
     def __init__(self) -> None:
         self.lookups = LookupCounts()
+        self.recent_lookups = RecentLookups()
         self.files: OpenTable[OpenFile] = OpenTable()
         self.listings: OpenTable[Listing] = OpenTable()
         self.directories = HeldInodes()

@@ -8,6 +8,7 @@ freed while a call is stuck in the kernel, and they know no FUSE_NOTIFY_PRUNE.
 import contextlib
 import errno
 import os
+import re
 import struct
 from collections.abc import Sequence
 
@@ -15,6 +16,8 @@ _INVAL_INODE = 2
 _INVAL_ENTRY = 3
 _STORE = 4
 _PRUNE = 9  # Linux 6.18: drops the unused dentries of inodes, and then the inodes
+_EXPIRE_ONLY = 1
+_EXPIRE_ONLY_FROM = (6, 2)  # older kernels ignore the flag, and drop the name
 
 _HEADER = struct.Struct("=IiQ")  # length, code, unique
 _INODE = struct.Struct("=Qqq")  # inode, offset, length; length 0 to the end, offset -1 attributes only
@@ -26,6 +29,11 @@ _ENTRY = struct.Struct("=QII")  # parent, name length, flags
 _NOTHING_CACHED = frozenset(
     (errno.ENOENT, errno.ENOTDIR, errno.ENOTCONN, errno.ENODEV, errno.EPERM, errno.EBADF)
 )
+
+
+def can_expire() -> bool:
+    """Whether this kernel can mark a name as expired without dropping it."""
+    return tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) >= _EXPIRE_ONLY_FROM
 
 
 class KernelNotifier:
@@ -60,6 +68,10 @@ class KernelNotifier:
     def invalidate_entry(self, parent: int, name: bytes) -> bool:
         """Drop a name; False when the kernel does not know it. Blocks while the directory is locked."""
         return self._send(_INVAL_ENTRY, _ENTRY.pack(parent, len(name), 0) + name + b"\0")
+
+    def expire_entry(self, parent: int, name: bytes) -> bool:
+        """As `invalidate_entry`, but submounts and working directories stay. Needs `can_expire`."""
+        return self._send(_INVAL_ENTRY, _ENTRY.pack(parent, len(name), _EXPIRE_ONLY) + name + b"\0")
 
     def forget_unused(self, inodes: Sequence[int]) -> bool:
         """Make the kernel forget the inodes that no program uses. False if the kernel is too old."""

@@ -51,6 +51,7 @@ class QuickAnswers:
         self._reads = operations.reads
         self._forget = operations.forget_now
         self._lookups = tables.lookups
+        self._note_lookup = tables.recent_lookups.add
         self._files = tables.files
         self._listings = tables.listings
         self._changed = tables.changed
@@ -68,6 +69,7 @@ class QuickAnswers:
         if entry is None or entry.attributes.inode in self._barriers:
             return None
         self._lookups.add(entry.attributes.inode)
+        self._note_lookup(entry.attributes.inode)
         return self._pack.entry(entry)
 
     @answers_at_once(Opcode.GETATTR)

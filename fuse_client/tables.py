@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from time import monotonic
 from types import TracebackType
 from typing import Generic, TypeVar
 
@@ -17,6 +18,8 @@ from wormfs.core.limits import ROOT_INODE
 _Open = TypeVar("_Open")
 LOOSE_COUNTS = 20_000
 """Lookup counts are packed after so many new inodes. A kernel with free memory keeps millions of inodes."""
+RECENT_S = 0.25
+RECENT_MIN = 1024
 
 
 class LookupCounts:
@@ -59,6 +62,26 @@ class LookupCounts:
             elif known:
                 gone.append(inode)
         return gone
+
+
+class RecentLookups:
+    """The inodes of the last replies to LOOKUP: the kernel may not have processed these yet."""
+
+    def __init__(self) -> None:
+        self._replied_s: dict[int, float] = {}
+        self._prune_above = RECENT_MIN
+
+    def add(self, inode: int) -> None:
+        """A reply has this inode."""
+        now_s = self._replied_s[inode] = monotonic()
+        if len(self._replied_s) > self._prune_above:
+            self._replied_s = {key: at_s for key, at_s in self._replied_s.items() if at_s > now_s - RECENT_S}
+            self._prune_above = 2 * len(self._replied_s) + RECENT_MIN
+
+    def has_any(self, inodes: Iterable[int]) -> bool:
+        """Whether any of these inodes was in a reply within RECENT_S."""
+        since_s = monotonic() - RECENT_S
+        return any(self._replied_s[inode] > since_s for inode in self._replied_s.keys() & inodes)
 
 
 class OpenTable(Generic[_Open]):

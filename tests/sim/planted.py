@@ -52,6 +52,7 @@ from wormfs.metadata.state.sessions import Sessions
 from wormfs.node.master import admission, exclusive
 from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.early_answers import EarlyAnswers
+from wormfs.node.master.exclusive import Exclusive
 from wormfs.node.master.own_commands import OwnCommandService
 from wormfs.node.master.requests import Requests
 from wormfs.sim.__main__ import guarded
@@ -343,7 +344,7 @@ PLANTED: dict[str, Bug] = {
         exclusive.Exclusive, "recall_for", lambda *_: [], OWN, faults.NO_FAULT
     ),
     "exclusive leases are granted over others' leases": Bug(
-        LeaseTable, "can_grant_exclusive", lambda *_: True, replace(OWN, reads=20), faults.OWN_COMMANDS_LOST
+        Exclusive, "_in_use", lambda *_: set(), replace(OWN, reads=20), faults.OWN_COMMANDS_LOST
     ),
     "exclusive leases are trusted after a resume": Bug(
         Holdings, "clear", _forget, OWN, faults.OWN_COMMANDS_LOST

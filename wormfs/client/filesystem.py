@@ -109,7 +109,7 @@ class FileSystem:
         self.pages = pages = PageLeases(leases, locks, kernel, nursery, deadline_s=options.deadline_s)
         recalls = Recalls(inodes, pages, caches, reader, locks, kernel)
         self.credits = credits = Credits(session, inodes, nursery)
-        self._grants = grants = Grants(session, caches.holdings, nursery)
+        self._grants = grants = Grants(session, caches.holdings, caches.misses, nursery)
         self.own = OwnAnswers(session, grants, caches, inodes.states, writer, keys, losses, credits)
         session.owner = SessionEvents(
             session, inodes, leases, recalls, caches, locks, losses, credits, kernel, nursery

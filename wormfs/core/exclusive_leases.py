@@ -6,16 +6,12 @@ master recalls the lease before anybody else may see or change the inode.
 
 from collections.abc import Collection, Iterable
 
-from wormfs.core.read_leases import ReadLeases
-
 
 class ExclusiveLeases:
     """A part of the LeaseTable. The caller may read `holders`; only methods change it."""
 
     def __init__(self) -> None:
         self.holders: dict[int, int] = {}  # inode -> session
-        self.wanted = ReadLeases()
-        """Inodes that were recalled lately. Nobody gets them, so that waiting requests get their turn."""
         self._held: dict[int, set[int]] = {}  # by session; no set is empty
 
     def of(self, session: int) -> Collection[int]:

@@ -60,11 +60,12 @@ class Recall:
     changed: tuple[int, ...] = ()
     lock_right: bool = False  # recalls only the lock right (lock_table.py): no other reply waits for it
     exclusive: tuple[int, ...] | None = None  # recalls only the exclusive leases of these inodes; empty: all
+    gives_way: bool = False  # asks for read leases that the session may keep; no other reply waits for it
 
     @property
     def is_of_caches(self) -> bool:
         """Whether it recalls a read lease or a write lease."""
-        return not self.lock_right and self.exclusive is None
+        return not self.lock_right and self.exclusive is None and not self.gives_way
 
 
 @dataclass(slots=True, eq=False)
@@ -75,6 +76,8 @@ class SessionLeases:
     expires_s: float
     resumed: bool  # false: from before a restart, and no message came since it resumed
     reads: ReadLeases = field(default_factory=ReadLeases)
+    wanted: ReadLeases = field(default_factory=ReadLeases)
+    """Exclusive leases that were recalled from it lately: other sessions want these inodes."""
     writes: set[int] = field(default_factory=set)
     opens: dict[int, int] = field(default_factory=dict)
     recalls: dict[int, Recall] = field(default_factory=dict)
@@ -170,8 +173,9 @@ class LeaseTable:
         for inode in session.writes - claimed:
             self._drop_write(session, inode)
         for recall in list(session.recalls.values()):
-            if recall.write_lease and recall.inode not in session.writes:
+            if recall.gives_way or (recall.write_lease and recall.inode not in session.writes):
                 self._drop_recall(recall)
+        session.reads.end_leaving(None)
         if not session.resumed:
             # A lapsed session has no caches left, and no request waited for them.
             self._unheard[number] = now_s if lapsed else now_s + min(cached_s, self.lease_s)
@@ -271,7 +275,7 @@ class LeaseTable:
         """Drop read leases that have lapsed. Call this several times in a lease's length."""
         for session in self.sessions.values():
             session.reads.age(now_s, self.lease_s)
-        self.exclusive.wanted.age(now_s, self.lease_s)
+            session.wanted.age(now_s, self.lease_s)
         self.shown.age(now_s, self.lease_s, lambda inode: bool(self.other_readers(0, inode)))
 
     # Opens
@@ -351,11 +355,32 @@ class LeaseTable:
 
     # Exclusive leases
 
-    def can_grant_exclusive(self, number: int, inode: int) -> bool:
-        """Whether no other session has or wants a lease of `inode`, and no recall of it is under way."""
-        if inode in self.recalls_of or inode in self._untold or inode in self.exclusive.wanted:
-            return False
-        return not self.exclusive.foreign_holder(number, inode) and self.can_grant_write(number, inode)
+    def contested(self, number: int, inodes: set[int], *, insists: bool = False) -> set[int]:
+        """Those of the inodes that a session cannot hold exclusively, even if all readers give way.
+
+        `insists`: it does not matter that other sessions wanted an inode lately.
+        """
+        found = (self.recalls_of.keys() & inodes) | (self._untold.keys() & inodes)
+        if not insists:
+            found |= self.sessions[number].wanted.among(inodes)
+        for key, other in self.sessions.items():
+            if key != number:
+                found |= inodes & other.writes
+                found |= inodes.intersection(self.exclusive.of(key))
+        return found
+
+    def read_by_others(self, number: int, inodes: set[int]) -> dict[int, set[int]]:
+        """By other session: those of the inodes that it has a read lease of, if there are any."""
+        others = [each for each in self.sessions.values() if each.number != number]
+        return {each.number: found for each in others if (found := each.reads.among(inodes))}
+
+    def ask_to_give_way(self, number: int, inodes: set[int], now_s: float) -> Recall | None:
+        """Ask a session for its read leases of these inodes. None: it has not answered the last time yet."""
+        session = self.sessions[number]
+        if any(recall.gives_way for recall in session.recalls.values()):
+            return None
+        session.reads.begin_leaving(inodes)
+        return self._recall(number, 0, now_s, (0, 0), gives_way=True)
 
     def end_exclusive(self, number: int, inodes: Iterable[int] | None = None) -> set[int]:
         """Turn a session's exclusive leases of these inodes (None: all) into read leases; returns those."""
@@ -435,14 +460,19 @@ class LeaseTable:
                 return recall, False
         return self._recall(number, inode, now_s, (0, 0), lock_right=True), True
 
-    def answered(self, number: int, recall_id: int) -> Recall | None:
-        """The session answered a recall; None when it had none such (a repeated answer)."""
+    def answered(self, number: int, recall_id: int, kept: Iterable[int] = ()) -> Recall | None:
+        """The session answered a recall; None when it had none such (a repeated answer).
+
+        `kept`: the inodes for which it does not give way.
+        """
         recall = self.recalls.get(recall_id)
         if recall is None or recall.session != number:
             return None
         self._drop_recall(recall)
         if recall.exclusive is not None:
-            self.exclusive.wanted.grant(self.end_exclusive(number, recall.exclusive or None), ())
+            self.sessions[number].wanted.grant(self.end_exclusive(number, recall.exclusive or None), ())
+        if recall.gives_way:
+            self.sessions[number].reads.end_leaving(kept)
         if recall.write_lease:
             session = self.sessions[number]
             cached = not recall.data or recall.inode in session.reads  # written back, but still cached there
@@ -501,6 +531,7 @@ class LeaseTable:
         changed: tuple[int, ...] = (),
         lock_right: bool = False,
         exclusive: tuple[int, ...] | None = None,
+        gives_way: bool = False,
     ) -> Recall:
         recall = Recall(
             self._next_recall,
@@ -515,6 +546,7 @@ class LeaseTable:
             changed,
             lock_right,
             exclusive,
+            gives_way,
         )
         self._next_recall += 1
         self.recalls[recall.recall_id] = recall

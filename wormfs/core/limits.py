@@ -45,7 +45,7 @@ HOLE_BLOCK_BYTES = 4096
 RECALL_LIMIT_S = 20.0
 """A session that leaves a recall unanswered for so long loses its leases, however often it renews them."""
 
-EXCLUSIVE_NAMES_MAX = 4096
+EXCLUSIVE_NAMES_MAX = 16_384
 """The master grants no exclusive lease of a directory with more names: it sends them in one reply."""
 GRANTED_NUMBERS_MAX = 2048
 """Up to so many inode numbers a mount gets ahead at a time."""

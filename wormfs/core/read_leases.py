@@ -19,23 +19,43 @@ BUCKETS = 4
 class ReadLeases:
     """See the module. Times are in seconds of the caller's monotonic clock."""
 
-    __slots__ = ("_fresh", "_held", "_sealed", "_sealed_s")
+    __slots__ = ("_fresh", "_held", "_leaving", "_sealed", "_sealed_s")
 
     def __init__(self) -> None:
         self._fresh: set[int] = set()
         self._sealed: deque[tuple[float, set[int]]] = deque()  # (all granted before, inodes), oldest first
         self._sealed_s = 0.0
         self._held: set[int] = set()  # open inodes: their leases do not lapse
+        self._leaving: set[int] = set()  # the session was asked to give them up
 
     def __contains__(self, inode: int) -> bool:
         for _, inodes in self._sealed:
             if inode in inodes:
                 return True
-        return inode in self._fresh or inode in self._held
+        return inode in self._fresh or inode in self._held or inode in self._leaving
 
     def __len__(self) -> int:
         """An upper bound: an inode that was granted several times may count several times."""
-        return len(self._fresh) + len(self._held) + sum(len(inodes) for _, inodes in self._sealed)
+        return sum(map(len, self._sets()))
+
+    def _sets(self) -> list[set[int]]:
+        return [self._fresh, self._held, self._leaving, *[inodes for _, inodes in self._sealed]]
+
+    def among(self, inodes: set[int]) -> set[int]:
+        """Those of the inodes that have a read lease."""
+        return set().union(*[inodes & each for each in self._sets()])
+
+    def begin_leaving(self, inodes: set[int]) -> None:
+        """The leases that these inodes have now last until `end_leaving`. Those of open inodes stay."""
+        self._leaving = self.among(inodes)
+        self._fresh -= inodes
+        for _, sealed in self._sealed:
+            sealed.difference_update(inodes)
+
+    def end_leaving(self, kept: Iterable[int] | None) -> None:
+        """End these leases, except `kept` (None: all are kept) and those that were granted again since."""
+        self._fresh |= self._leaving if kept is None else self._leaving.intersection(kept)
+        self._leaving = set()
 
     def grant(self, inodes: Iterable[int], opens: Collection[int]) -> None:
         """Grant read leases now. Those of inodes in `opens` last until the inode is closed."""
@@ -59,6 +79,7 @@ class ReadLeases:
         """End the inode's read lease: nothing of the inode is cached any more."""
         self._fresh.discard(inode)
         self._held.discard(inode)
+        self._leaving.discard(inode)
         for _, inodes in self._sealed:
             inodes.discard(inode)
 

@@ -6,9 +6,9 @@ from functools import partial
 
 import trio
 
+from wormfs.client.caches import misses
 from wormfs.client.content.entries import KernelCache, NoKernelCache
 from wormfs.client.master.own_commands import Place
-from wormfs.client.own import grants
 from wormfs.core.leases import LeaseTable, Recall
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.sim.seams import replaced
@@ -96,5 +96,5 @@ def eager_owners(mounts: Sequence[OwnerMount]) -> Iterator[None]:
             mount.session_lapsed(number)
         return lapse(table, number, now_s)
 
-    with replaced(LeaseTable, "lapse", lapse_noted), replaced(grants, "ASK_EVERY", 1):
+    with replaced(LeaseTable, "lapse", lapse_noted), replaced(misses, "ASK_EVERY", 1):
         yield

@@ -11,6 +11,7 @@ import trio
 
 from wormfs.client.content.entries import KernelCache
 from wormfs.core.errors import NotFoundError
+from wormfs.rpc.v1 import metadata_pb2
 from wormfs.sim.history import Call, Operation
 from wormfs.sim.names import NAMES, NamesMount, mode_and_links
 
@@ -73,6 +74,17 @@ class SimKernel:
     async def invalidate_entry(self, parent: int, name: bytes) -> None:
         """As KernelCache."""
         self._names.pop((parent, name), None)
+
+    can_expire = True
+
+    async def expire(self, directories: Sequence[metadata_pb2.WantedDirectory]) -> Sequence[int]:
+        """As KernelCache."""
+        for directory in directories:
+            for inode in (directory.inode, *directory.inodes):
+                self._attributes.pop(inode, None)
+            for name in directory.names:
+                self._names.pop((directory.inode, name), None)
+        return ()
 
     def may_cache_old_entry(self, parent: int, name: bytes) -> bool:
         """As KernelCache: a reader removes no name, and caches no missing one."""

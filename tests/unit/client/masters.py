@@ -222,6 +222,8 @@ class Kernel(NoKernelCache):
     def __init__(self) -> None:
         self.invalidated = trio.Event()
         self.heard = True
+        self.expired = []
+        self.keeps = []  # inodes that do not expire
         self._held: dict[int, tuple[trio.Event, trio.Event]] = {}
 
     def is_heard(self) -> bool:
@@ -233,6 +235,10 @@ class Kernel(NoKernelCache):
 
     async def invalidate_entry(self, parent: int, name: bytes) -> None:
         await self._wait(parent)
+
+    async def expire(self, directories):
+        self.expired += directories
+        return self.keeps
 
     async def _wait(self, inode: int) -> None:
         if inode in self._held:

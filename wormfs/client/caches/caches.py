@@ -6,8 +6,10 @@ from wormfs.client.caches.access_times import AccessTimes
 from wormfs.client.caches.fetched_ahead import FetchedAhead
 from wormfs.client.caches.holdings import Holdings
 from wormfs.client.caches.known_directories import KnownDirectories
+from wormfs.client.caches.misses import Misses
 from wormfs.client.caches.scans import Scans
 from wormfs.client.content.entries import KernelCache
+from wormfs.client.master.recall_order import recalled_inodes
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
 from wormfs.core.state import Touch
@@ -22,6 +24,7 @@ class Caches:
         self.ahead = FetchedAhead(trio.current_time, options.ahead_bytes)
         self.scans = Scans()
         self.holdings = Holdings(session)
+        self.misses = Misses()
         self.access_times = AccessTimes(session, kept=options.access_times)
 
     def recalled(self, recall: metadata_pb2.Recall) -> None:
@@ -31,7 +34,13 @@ class Caches:
             self.holdings.drop(inode for inode in recall.exclusive_inodes if inode)
         elif recall.exclusive:
             self.holdings.clear()
+        elif recall.directories:
+            self.ahead.clear()
+            for inode in recalled_inodes(recall):
+                self.directories.drop(inode)
         elif not recall.lock_right:
+            if recall.names:
+                self.misses.changed_by_other(recall.inode)
             self.directories.drop(recall.inode)
             self.ahead.recalled(recall)
 

@@ -11,7 +11,7 @@ from wormfs.client.content.inode_state import InodeState
 from wormfs.core.errors import CallerGoneError
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES
 from wormfs.core.records import Inode
-from wormfs.rpc.v1 import types_pb2
+from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 WHOLE_FILE = ((0, FILE_SIZE_MAX_BYTES),)
 
@@ -125,6 +125,16 @@ class KernelCache(Protocol):
     async def invalidate_entry(self, parent: int, name: bytes) -> None:
         """Drop a directory entry."""
 
+    @property
+    def can_expire(self) -> bool:
+        """Whether `expire` works."""
+
+    async def expire(self, directories: Sequence[metadata_pb2.WantedDirectory]) -> Sequence[int]:
+        """Make the kernel ask again for these names and attributes, which have not changed.
+
+        Returns the inodes that it may still cache; a directory is among them if any of its names is cached.
+        """
+
     def may_cache_old_entry(self, parent: int, name: bytes) -> bool:
         """Whether `invalidate_entry` is needed for a name that did not exist before another mount made it."""
 
@@ -147,6 +157,7 @@ class NoKernelCache:
 
     one_change_at_a_time = False
     has_kernel = False
+    can_expire = True
 
     def is_heard(self) -> bool:
         """Always true: a call whose caller is gone is cancelled."""
@@ -167,6 +178,10 @@ class NoKernelCache:
 
     async def invalidate_entry(self, parent: int, name: bytes) -> None:
         """Nothing to drop."""
+
+    async def expire(self, directories: Sequence[metadata_pb2.WantedDirectory]) -> Sequence[int]:
+        """Nothing is cached."""
+        return ()
 
     def may_cache_old_entry(self, parent: int, name: bytes) -> bool:
         """True, which is always safe."""

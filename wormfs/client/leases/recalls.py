@@ -1,11 +1,14 @@
 """Recalls: the master takes leases back, because another mount needs them."""
 
+from collections.abc import Sequence
+
 from wormfs.client.caches.caches import Caches
 from wormfs.client.content.entries import KernelCache
 from wormfs.client.content.file_reader import FileReader
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.leases.page_leases import PageLeases
+from wormfs.client.master.recall_order import recalled_inodes
 from wormfs.rpc.v1 import metadata_pb2
 
 
@@ -44,11 +47,19 @@ class Recalls:
         elif recall.write_lease:
             self._inodes.returns.recalled(recall.inode)
 
-    async def finish(self, recall: metadata_pb2.Recall) -> None:
-        """Save unsaved bytes, wait for reads of the old map, take pages and names from the kernel."""
+    async def finish(self, recall: metadata_pb2.Recall) -> Sequence[int]:
+        """Do what a recall asks for. Returns the inodes for which this mount does not give way."""
+        if recall.directories:
+            in_use = [inode for inode in recalled_inodes(recall) if inode in self._inodes.states]
+            return [*in_use, *await self._kernel.expire(recall.directories)]
         if recall.lock_right:
             await self._locks.return_right(recall.inode)
-            return
+        else:
+            await self._give_back(recall)
+        return ()
+
+    async def _give_back(self, recall: metadata_pb2.Recall) -> None:
+        """Save unsaved bytes, wait for reads of the old map, take pages and names from the kernel."""
         state = self._inodes.states.get(recall.inode)
         has_no_pages = state is not None and recall.write_lease and await self._pages.give_back(state)
         if state is not None and recall.data:

@@ -67,6 +67,11 @@ class SessionEvents:
         """As SessionOwner."""
         return self._kernel.has_kernel
 
+    @property
+    def gives_way(self) -> bool:
+        """As SessionOwner."""
+        return self._kernel.can_expire
+
     def check_heard(self) -> None:
         """As SessionOwner."""
         check_heard(self._kernel)

@@ -1,6 +1,6 @@
 """What the session with the master needs of the file system above it (client/leases/session_events.py)."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 from google.protobuf.message import Message
@@ -15,8 +15,8 @@ class SessionOwner(Protocol):
     def on_recall(self, recall: metadata_pb2.Recall) -> None:
         """A lease is recalled: stop trusting what it covered, at once. Called before later replies."""
 
-    async def finish_recall(self, recall: metadata_pb2.Recall) -> None:
-        """Save and drop what the lease covered. The session answers the recall when this returns."""
+    async def finish_recall(self, recall: metadata_pb2.Recall) -> Sequence[int]:
+        """Save and drop what the lease covered. The session then answers, with these inodes as `kept`."""
 
     def recall_ended(self, recall: metadata_pb2.Recall) -> None:
         """The master knows that the recall is done (or the session is lost)."""
@@ -24,6 +24,10 @@ class SessionOwner(Protocol):
     @property
     def has_kernel(self) -> bool:
         """Whether a kernel uses this session, and may cache inodes."""
+
+    @property
+    def gives_way(self) -> bool:
+        """Whether it can give up the read leases of whole directories."""
 
     async def tell_used(self, question: metadata_pb2.AskUsed) -> None:
         """Report to the master which inodes the kernel still uses. Never fails."""

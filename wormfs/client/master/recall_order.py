@@ -5,8 +5,15 @@ Pushes of the master are numbered, and a reply says how many of them came before
 
 from collections import OrderedDict
 
+from wormfs.rpc.v1 import metadata_pb2
+
 REMEMBERED_MAX = 100_000
 """The last recalls of so many inodes are remembered. Replies from before older recalls are not cached."""
+
+
+def recalled_inodes(recall: metadata_pb2.Recall) -> list[int]:
+    """The inodes whose read leases a recall is about."""
+    return [inode for each in recall.directories for inode in (each.inode, *each.inodes)] or [recall.inode]
 
 
 class RecallOrder:

@@ -25,7 +25,7 @@ from wormfs.client.master.outage import Outage
 from wormfs.client.master.own_commands import OwnCommands
 from wormfs.client.master.owner import SessionOwner
 from wormfs.client.master.peers import PeerTable
-from wormfs.client.master.recall_order import RecallOrder
+from wormfs.client.master.recall_order import RecallOrder, recalled_inodes
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import (
@@ -410,6 +410,7 @@ class Session:
             cached_ms=int(max(0.0, self.lease.trusted_until_s - trio.current_time()) * 1000) + 1,
             keeps_entries=self._options.early_answers,
             keeps_others=self._options.early_answers,
+            gives_way=self.owner.gives_way,
             has_kernel=self.owner.has_kernel,
             reads_holes=True,
             reads_shared=True,
@@ -493,7 +494,8 @@ class Session:
                     connection.close()
         elif isinstance(message, metadata_pb2.Recall):
             self._root.inward(message)
-            self.recalls.recalled(message.inode, pushes_before + connection.pushes_seen)
+            for inode in recalled_inodes(message):
+                self.recalls.recalled(inode, pushes_before + connection.pushes_seen)
             self.recall_count += 1
             self.lease.owe(message.recall_id, connection)
             self.owner.on_recall(message)
@@ -505,12 +507,14 @@ class Session:
 
     async def _answer_recall(self, recall: metadata_pb2.Recall) -> None:
         try:
-            await self.owner.finish_recall(recall)
+            kept = await self.owner.finish_recall(recall)
             if recall.exclusive:
                 await self.confirm_own()
             await self.query(
                 METADATA_RECALL_DONE,
-                metadata_pb2.RecallDoneRequest(session_id=self._session_id, recall_id=recall.recall_id),
+                metadata_pb2.RecallDoneRequest(
+                    session_id=self._session_id, recall_id=recall.recall_id, kept=kept
+                ),
             )
             self.lease.answered(recall.recall_id)
         except WormError as error:

@@ -158,6 +158,7 @@ class OwnAnswers:
 
     def rmdir(self, parent: int, name: bytes) -> Inode | None:
         """Remove an empty directory."""
+        self._caches.misses.removes_directory(parent, trio.current_time())
         return self._change("remove_dir", namespace.decide_remove_dir, parent=parent, name=name)
 
     def rename(self, parent: int, name: bytes, new_parent: int, new_name: bytes, flags: int) -> Inode | None:

@@ -1,7 +1,6 @@
 """Gets exclusive leases and inode numbers when programs change a directory often, and returns unused ones."""
 
 import logging
-from collections import OrderedDict
 from collections.abc import Sequence
 from typing import NoReturn
 
@@ -9,9 +8,10 @@ import trio
 
 from wormfs.client.caches.held_state import Directory, row_of
 from wormfs.client.caches.holdings import BLIND, Holdings
+from wormfs.client.caches.misses import Misses
 from wormfs.client.master.session import Session
 from wormfs.core.errors import WormError
-from wormfs.core.limits import EXCLUSIVE_NAMES_MAX, GRANTED_NUMBERS_MAX
+from wormfs.core.limits import GRANTED_NUMBERS_MAX
 from wormfs.core.records import Share
 from wormfs.metadata.state.convert import policy_record
 from wormfs.rpc.methods import METADATA_TAKE_EXCLUSIVE
@@ -19,16 +19,8 @@ from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 log = logging.getLogger(__name__)
 
-ASK_AT = (2, 8, 32, 128, 256, 512, 1024)
-ASK_EVERY = 2048
-"""The mount asks for a directory at these counts of changes that the master had to decide there.
-
-The pauses grow: each refusal of a huge directory costs the master as much as 30 changes."""
-NAMES_PER_CHANGE = 32
-"""Listing so many names costs less than one such change. So a lease never costs more than went before."""
 NUMBERS_FIRST = 64
 """Each further grant of inode numbers is four times as large. Unused numbers are gone for ever."""
-COUNTED_MAX = 1024
 ROWS_MAX = 50_000  # about 25 MiB
 NAMES_MAX = 200_000  # about 25 MiB
 IDLE_S = 10.0
@@ -41,12 +33,12 @@ BLIND_WAIT_S = 0.02
 class Grants:
     """See the module. One request is under way at a time. `run` must be running."""
 
-    def __init__(self, session: Session, holdings: Holdings, nursery: trio.Nursery) -> None:
+    def __init__(self, session: Session, holdings: Holdings, misses: Misses, nursery: trio.Nursery) -> None:
         self._session = session
         self._holdings = holdings
         self._state = holdings.state
         self._nursery = nursery
-        self._misses: OrderedDict[int, int] = OrderedDict()  # by directory
+        self._misses = misses
         self._asking = trio.Lock()
         self._number_count = NUMBERS_FIRST
 
@@ -55,7 +47,8 @@ class Grants:
         state, own = self._state, self._session.own
         if not own.is_offered or not self._session.is_connected:
             return False
-        wanted = [each for each in directories if each not in state.directories and self._is_due(each)]
+        lacking = [each for each in directories if each not in state.directories]
+        wanted = [each for each in lacking if self._misses.is_due(each, trio.current_time(), makes=makes)]
         if not all(each in state.directories or each in wanted for each in directories):
             return False
         if not directories and not all(each in state.rows for each in inodes):
@@ -73,13 +66,6 @@ class Grants:
                 await own.wait_round()
             return True
         return False
-
-    def _is_due(self, directory: int) -> bool:
-        """Count a change in a directory that is not held. True: ask for the directory now."""
-        count = self._misses[directory] = self._misses.pop(directory, 0) + 1
-        if len(self._misses) > COUNTED_MAX:
-            self._misses.popitem(last=False)
-        return count in ASK_AT or count % ASK_EVERY == 0
 
     async def _ask_apart(self, directory: int, *, makes: bool) -> None:
         """Ask in another task: a cancelled request would cost the connection."""
@@ -99,12 +85,11 @@ class Grants:
         def question() -> metadata_pb2.TakeExclusiveRequest | None:
             if makes or not directory:
                 holdings.drop(state.excess(ROWS_MAX, NAMES_MAX))
-            request = metadata_pb2.TakeExclusiveRequest(
-                inode=0 if directory in state.directories else directory,
-                names_max=min(self._misses.get(directory, 0) * NAMES_PER_CHANGE, EXCLUSIVE_NAMES_MAX),
-                number_count=self._number_count if makes and not state.numbers else 0,
-                released=state.released,
+            request = self._misses.request(
+                0 if directory in state.directories else directory, trio.current_time()
             )
+            request.number_count = self._number_count if makes and not state.numbers else 0
+            request.released.extend(state.released)
             state.released.clear()
             holdings.disturbed = disturbed
             return request if request.inode or request.number_count or request.released else None
@@ -119,8 +104,11 @@ class Grants:
                 holdings.disturbed = None
             if reply is not None:
                 self._adopt_numbers(range(reply.first_number, reply.end_number), disturbed)
-                if reply.HasField("directory"):
-                    self._adopt(reply, disturbed)
+                for each in (reply, *reply.more):
+                    if each.HasField("directory"):
+                        self._adopt(each, disturbed)
+                if reply.more:
+                    self._misses.tree_granted()
 
     def _adopt_numbers(self, numbers: range, disturbed: set[int]) -> None:
         if BLIND in disturbed or not disturbed.isdisjoint(numbers):
@@ -149,7 +137,7 @@ class Grants:
         if take(reply.directory):
             names = {entry.name: entry.inode for entry in reply.entries}
             state.directories[inode] = Directory(reply.policy_number, names, reply.quota)
-            self._misses.pop(inode, None)
+            self._misses.granted(inode)
         state.limited_uids = frozenset(reply.limited_uids)
         state.policies.all[reply.policy_number] = policy_record(reply.policy)
         if reply.share_root:

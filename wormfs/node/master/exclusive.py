@@ -15,22 +15,24 @@ from wormfs.core.shares import share_of
 from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.core.state import Decision
 from wormfs.metadata.master.machine import Machine
-from wormfs.metadata.state.convert import attributes_message, policy_message
+from wormfs.metadata.state.convert import attributes_message, fill_attributes, policy_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.quotas import Quotas
 from wormfs.node.master.recalls import Recalls
+from wormfs.node.master.takeover import Takeover, wanted_by
 from wormfs.node.master.unpaid import UnpaidShares
 from wormfs.rpc.registry import DataBuffer, RequestContext
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 
 _NAMING_FIELDS = ("inode", "parent", "new_parent", "source")
+_LINKS_OF_A_LEAF = 2
 _NO_INODES = (0,)
 """A recall of these takes no lease away. The holder only has its own commands confirmed."""
 
 
 class Exclusive:
-    """See the module. A grant never causes a recall: the session gets only what nobody else uses."""
+    """See the module. A session gets only what nobody else uses, or what readers give up for it."""
 
     def __init__(
         self,
@@ -46,6 +48,7 @@ class Exclusive:
         self._leases = leases
         self._admission = admission
         self._recalls = recalls
+        self._takeover = Takeover(leases, admission, recalls)
         self._quotas = quotas
         self._unpaid = unpaid
         quotas.recall_exclusive = self.recall_sessions
@@ -65,6 +68,8 @@ class Exclusive:
         await self._admission.admit_session(session, context.connection)
         self._leases.end_exclusive(session, request.released)
         reply = metadata_pb2.TakeExclusiveReply()
+        directories = await self._make_free(request) if 0 < request.inode < MADE_UP else []
+        self._admission.check(session, context.connection)
         numbers = range(0)
         if request.number_count and self.has_credit:
             first = machine.read(lambda state: state.inodes.next_number)
@@ -81,26 +86,52 @@ class Exclusive:
             # Others may learn such a number from a program, before the command that makes the inode is here.
             self._leases.exclusive.grant(session, numbers)
             reply.first_number, reply.end_number = numbers.start, numbers.stop
-            if 0 < request.inode < MADE_UP:
-                machine.read(lambda state: self._grant(state, request, reply))
+            machine.read(lambda state: self._grant_all(state, request, directories, reply))
         reply.sequence, reply.time_ns = machine.sequence, machine.now_ns()
         return reply
+
+    async def _make_free(self, request: metadata_pb2.TakeExclusiveRequest) -> list[tuple[int, int]]:
+        """Ask readers to give way. Returns the directories to grant, with the most names for each."""
+        limit = min(request.names_max, EXCLUSIVE_NAMES_MAX)
+        if not request.takes_over or not self.has_credit:
+            return [(request.inode, limit)]
+        wanted = self._machine.read(lambda state: wanted_by(state, request))
+        if wanted:
+            await self._takeover.clear_way(request.session_id, wanted, insists=request.insists)
+        return [(each.inode, limit if each is wanted[0] else len(each.page)) for each in wanted]
+
+    def _grant_all(
+        self,
+        state: SqliteState,
+        request: metadata_pb2.TakeExclusiveRequest,
+        directories: list[tuple[int, int]],
+        reply: metadata_pb2.TakeExclusiveReply,
+    ) -> None:
+        for inode, limit in directories:
+            self._grant(state, request, inode, limit, reply if inode == request.inode else reply.more.add())
+            if not reply.HasField("directory"):
+                return
+
+    def _in_use(self, request: metadata_pb2.TakeExclusiveRequest, inodes: set[int]) -> set[int]:
+        """Those of the inodes that the session cannot get now."""
+        contested = self._leases.contested(request.session_id, inodes, insists=request.insists)
+        return contested.union(*self._leases.read_by_others(request.session_id, inodes).values())
 
     def _grant(
         self,
         state: SqliteState,
         request: metadata_pb2.TakeExclusiveRequest,
+        inode: int,
+        limit: int,
         reply: metadata_pb2.TakeExclusiveReply,
     ) -> None:
-        session, is_free = request.session_id, self._leases.can_grant_exclusive
-        row = state.inodes.get(request.inode)
+        session, row = request.session_id, state.inodes.get(inode)
         if row is None or not row.is_dir or not row.nlink or state.shares.unmarked:
             return
         share = share_of(state, row)
-        if share in self._unpaid.reasons:
+        if share in self._unpaid.reasons or self._in_use(request, {inode}):
             return
-        limit = min(request.names_max, EXCLUSIVE_NAMES_MAX)
-        if not is_free(session, row.inode) or len(state.names.page(row.inode, b"", limit + 1)) > limit:
+        if len(state.names.page(inode, b"", limit + 1)) > limit:
             return
         quota = self._quotas.may_answer_in(state, session, row.inode)
         if quota is None:
@@ -108,12 +139,13 @@ class Exclusive:
         reply.quota = quota
         reply.limited_uids.extend([uid_of(subject) for subject in state.quotas.all if subject < 0])
         granted = [row.inode]
-        for name, child in state.names.listing(row.inode, b"", limit):
-            if is_free(session, child.inode) and share_of(state, child) == share:
-                reply.entries.add(name=name, inode=child.inode, attributes=attributes_message(child))
+        listing = state.names.listing(row.inode, b"", limit)
+        in_use = self._in_use(request, {child.inode for _, child in listing})
+        for name, child in listing:
+            entry = reply.entries.add(name=name, inode=child.inode)
+            if child.inode not in in_use and share_of(state, child) == share:
+                fill_attributes(entry.attributes, child)
                 granted.append(child.inode)
-            else:
-                reply.entries.add(name=name, inode=child.inode)
         reply.directory.CopyFrom(attributes_message(row))
         reply.policy_number = policy_below(state, row)
         reply.policy.CopyFrom(policy_message(state.policies.all[reply.policy_number]))
@@ -168,8 +200,15 @@ class Exclusive:
 
     def _with_entries(self, inodes: list[int]) -> tuple[int, ...]:
         """Add the files in the first inode: who looks at a directory soon looks at them, too."""
-        page = self._machine.read(lambda state: state.names.listing(inodes[0], b"", EXCLUSIVE_NAMES_MAX))
-        return (*inodes, *[row.inode for _, row in page if not row.is_dir])
+
+        def files(state: SqliteState) -> list[int]:
+            row = state.inodes.get(inodes[0])
+            if row is not None and row.nlink <= _LINKS_OF_A_LEAF:  # no subdirectories: no rows are needed
+                return [inode for _, inode in state.names.page(row.inode, b"", EXCLUSIVE_NAMES_MAX)]
+            page = state.names.listing(inodes[0], b"", EXCLUSIVE_NAMES_MAX)
+            return [row.inode for _, row in page if not row.is_dir]
+
+        return (*inodes, *self._machine.read(files))
 
     def _recall(self, holder: int, inodes: tuple[int, ...]) -> int:
         recall = self._leases.exclusive_recall(holder)

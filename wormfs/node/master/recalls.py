@@ -25,7 +25,13 @@ class Recalls:
         self.sent_count = 0
         self._answered: dict[int, trio.Event] = {}  # recalls that requests wait for
 
-    def push(self, recall: Recall, *, names_are_new: bool = False) -> None:
+    def push(
+        self,
+        recall: Recall,
+        *,
+        names_are_new: bool = False,
+        directories: Sequence[metadata_pb2.WantedDirectory] = (),
+    ) -> None:
         """Send a recall. If that fails, the lease runs out, or the session resumes and gets the recall."""
         self._gates.recalled(recall.session, recall.inode)
         connection = self._admission.connections.get(recall.session)
@@ -42,6 +48,7 @@ class Recalls:
             lock_right=recall.lock_right,
             exclusive=recall.exclusive is not None,
             exclusive_inodes=recall.exclusive,
+            directories=directories,
         )
         try:
             connection.push(message)

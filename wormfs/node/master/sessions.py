@@ -144,6 +144,8 @@ class SessionService:
         if mounted is not None:
             reply.share.CopyFrom(mounted)
         reply.grants_exclusive = request.answers_itself and mounted is None
+        if mounted is not None or principal.grants is not None:
+            request.gives_way = False  # such a recall may have names from outside its share
         if request.kept_entries:
             lost_entries = not self._admission.adopt(request.session_id, request.kept_entries)
         reply.entries_lost = lost_entries
@@ -228,6 +230,7 @@ class SessionService:
         notes.attempt, notes.label = request.attempt, request.label
         notes.reads_holes, notes.reads_shared = request.reads_holes, request.reads_shared
         notes.reads_sealed, notes.reads_patches = request.reads_sealed, request.reads_patches
+        notes.gives_way = request.gives_way
         notes.done = set()  # the request lists all open files: an open that is repeated now is a new one
         self._early.end(number)
         if request.keeps_entries:
@@ -266,7 +269,7 @@ class SessionService:
     ) -> types_pb2.Empty:
         """Take a session's answer to a recall."""
         self._admission.check_own(request.session_id, context.connection)
-        if self._leases.answered(request.session_id, request.recall_id) is not None:
+        if self._leases.answered(request.session_id, request.recall_id, request.kept) is not None:
             self._recalls.wake()
         return types_pb2.Empty()
 

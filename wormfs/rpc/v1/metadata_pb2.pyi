@@ -23,7 +23,7 @@ LOCK_STATE_CIRCLE: LockState
 LOCK_STATE_WAITS: LockState
 
 class OpenSessionRequest(_message.Message):
-    __slots__ = ("session_id", "label", "open_inodes", "write_leases", "cached_ms", "keeps_entries", "kept_entries", "keeps_others", "attempt", "has_kernel", "locks", "reads_holes", "reads_sealed", "reads_patches", "reads_shared", "share", "identity", "unsaved", "answers_itself", "exclusive_leases")
+    __slots__ = ("session_id", "label", "open_inodes", "write_leases", "cached_ms", "keeps_entries", "kept_entries", "keeps_others", "gives_way", "attempt", "has_kernel", "locks", "reads_holes", "reads_sealed", "reads_patches", "reads_shared", "share", "identity", "unsaved", "answers_itself", "exclusive_leases")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     LABEL_FIELD_NUMBER: _ClassVar[int]
     OPEN_INODES_FIELD_NUMBER: _ClassVar[int]
@@ -32,6 +32,7 @@ class OpenSessionRequest(_message.Message):
     KEEPS_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     KEPT_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     KEEPS_OTHERS_FIELD_NUMBER: _ClassVar[int]
+    GIVES_WAY_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     HAS_KERNEL_FIELD_NUMBER: _ClassVar[int]
     LOCKS_FIELD_NUMBER: _ClassVar[int]
@@ -52,6 +53,7 @@ class OpenSessionRequest(_message.Message):
     keeps_entries: bool
     kept_entries: _containers.RepeatedScalarFieldContainer[bytes]
     keeps_others: bool
+    gives_way: bool
     attempt: int
     has_kernel: bool
     locks: _containers.RepeatedCompositeFieldContainer[HeldLocks]
@@ -64,7 +66,7 @@ class OpenSessionRequest(_message.Message):
     unsaved: Unsaved
     answers_itself: bool
     exclusive_leases: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ..., open_inodes: _Optional[_Iterable[int]] = ..., write_leases: _Optional[_Iterable[int]] = ..., cached_ms: _Optional[int] = ..., keeps_entries: _Optional[bool] = ..., kept_entries: _Optional[_Iterable[bytes]] = ..., keeps_others: _Optional[bool] = ..., attempt: _Optional[int] = ..., has_kernel: _Optional[bool] = ..., locks: _Optional[_Iterable[_Union[HeldLocks, _Mapping]]] = ..., reads_holes: _Optional[bool] = ..., reads_sealed: _Optional[bool] = ..., reads_patches: _Optional[bool] = ..., reads_shared: _Optional[bool] = ..., share: _Optional[str] = ..., identity: _Optional[str] = ..., unsaved: _Optional[_Union[Unsaved, _Mapping]] = ..., answers_itself: _Optional[bool] = ..., exclusive_leases: _Optional[_Iterable[int]] = ...) -> None: ...
+    def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ..., open_inodes: _Optional[_Iterable[int]] = ..., write_leases: _Optional[_Iterable[int]] = ..., cached_ms: _Optional[int] = ..., keeps_entries: _Optional[bool] = ..., kept_entries: _Optional[_Iterable[bytes]] = ..., keeps_others: _Optional[bool] = ..., gives_way: _Optional[bool] = ..., attempt: _Optional[int] = ..., has_kernel: _Optional[bool] = ..., locks: _Optional[_Iterable[_Union[HeldLocks, _Mapping]]] = ..., reads_holes: _Optional[bool] = ..., reads_sealed: _Optional[bool] = ..., reads_patches: _Optional[bool] = ..., reads_shared: _Optional[bool] = ..., share: _Optional[str] = ..., identity: _Optional[str] = ..., unsaved: _Optional[_Union[Unsaved, _Mapping]] = ..., answers_itself: _Optional[bool] = ..., exclusive_leases: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class OpenSessionReply(_message.Message):
     __slots__ = ("session_id", "lease_ms", "resumed", "granted_write_leases", "cluster_id", "entries_lost", "time_ns", "lost_locks", "share", "has_quotas", "grants_exclusive")
@@ -135,7 +137,7 @@ class CloseSessionRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ...) -> None: ...
 
 class Recall(_message.Message):
-    __slots__ = ("recall_id", "inode", "names", "attributes", "data", "write_lease", "lock_right", "names_are_new", "exclusive", "exclusive_inodes")
+    __slots__ = ("recall_id", "inode", "names", "attributes", "data", "write_lease", "lock_right", "names_are_new", "exclusive", "exclusive_inodes", "directories")
     RECALL_ID_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     NAMES_FIELD_NUMBER: _ClassVar[int]
@@ -146,6 +148,7 @@ class Recall(_message.Message):
     NAMES_ARE_NEW_FIELD_NUMBER: _ClassVar[int]
     EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
     EXCLUSIVE_INODES_FIELD_NUMBER: _ClassVar[int]
+    DIRECTORIES_FIELD_NUMBER: _ClassVar[int]
     recall_id: int
     inode: int
     names: _containers.RepeatedScalarFieldContainer[bytes]
@@ -156,7 +159,18 @@ class Recall(_message.Message):
     names_are_new: bool
     exclusive: bool
     exclusive_inodes: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, recall_id: _Optional[int] = ..., inode: _Optional[int] = ..., names: _Optional[_Iterable[bytes]] = ..., attributes: _Optional[bool] = ..., data: _Optional[bool] = ..., write_lease: _Optional[bool] = ..., lock_right: _Optional[bool] = ..., names_are_new: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., exclusive_inodes: _Optional[_Iterable[int]] = ...) -> None: ...
+    directories: _containers.RepeatedCompositeFieldContainer[WantedDirectory]
+    def __init__(self, recall_id: _Optional[int] = ..., inode: _Optional[int] = ..., names: _Optional[_Iterable[bytes]] = ..., attributes: _Optional[bool] = ..., data: _Optional[bool] = ..., write_lease: _Optional[bool] = ..., lock_right: _Optional[bool] = ..., names_are_new: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., exclusive_inodes: _Optional[_Iterable[int]] = ..., directories: _Optional[_Iterable[_Union[WantedDirectory, _Mapping]]] = ...) -> None: ...
+
+class WantedDirectory(_message.Message):
+    __slots__ = ("inode", "names", "inodes")
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    NAMES_FIELD_NUMBER: _ClassVar[int]
+    INODES_FIELD_NUMBER: _ClassVar[int]
+    inode: int
+    names: _containers.RepeatedScalarFieldContainer[bytes]
+    inodes: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, inode: _Optional[int] = ..., names: _Optional[_Iterable[bytes]] = ..., inodes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class KeepEntries(_message.Message):
     __slots__ = ("settled_sequence", "first_sequence", "entries")
@@ -169,12 +183,14 @@ class KeepEntries(_message.Message):
     def __init__(self, settled_sequence: _Optional[int] = ..., first_sequence: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class RecallDoneRequest(_message.Message):
-    __slots__ = ("session_id", "recall_id")
+    __slots__ = ("session_id", "recall_id", "kept")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     RECALL_ID_FIELD_NUMBER: _ClassVar[int]
+    KEPT_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     recall_id: int
-    def __init__(self, session_id: _Optional[int] = ..., recall_id: _Optional[int] = ...) -> None: ...
+    kept: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, session_id: _Optional[int] = ..., recall_id: _Optional[int] = ..., kept: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class AskUsed(_message.Message):
     __slots__ = ("question", "inodes")
@@ -665,21 +681,29 @@ class SyncRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ...) -> None: ...
 
 class TakeExclusiveRequest(_message.Message):
-    __slots__ = ("session_id", "inode", "names_max", "number_count", "released")
+    __slots__ = ("session_id", "inode", "names_max", "number_count", "released", "takes_over", "insists", "tree", "tree_names_max")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     NAMES_MAX_FIELD_NUMBER: _ClassVar[int]
     NUMBER_COUNT_FIELD_NUMBER: _ClassVar[int]
     RELEASED_FIELD_NUMBER: _ClassVar[int]
+    TAKES_OVER_FIELD_NUMBER: _ClassVar[int]
+    INSISTS_FIELD_NUMBER: _ClassVar[int]
+    TREE_FIELD_NUMBER: _ClassVar[int]
+    TREE_NAMES_MAX_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     inode: int
     names_max: int
     number_count: int
     released: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, session_id: _Optional[int] = ..., inode: _Optional[int] = ..., names_max: _Optional[int] = ..., number_count: _Optional[int] = ..., released: _Optional[_Iterable[int]] = ...) -> None: ...
+    takes_over: bool
+    insists: bool
+    tree: int
+    tree_names_max: int
+    def __init__(self, session_id: _Optional[int] = ..., inode: _Optional[int] = ..., names_max: _Optional[int] = ..., number_count: _Optional[int] = ..., released: _Optional[_Iterable[int]] = ..., takes_over: _Optional[bool] = ..., insists: _Optional[bool] = ..., tree: _Optional[int] = ..., tree_names_max: _Optional[int] = ...) -> None: ...
 
 class TakeExclusiveReply(_message.Message):
-    __slots__ = ("directory", "entries", "policy_number", "policy", "share_root", "quota", "limited_uids", "first_number", "end_number", "sequence", "time_ns")
+    __slots__ = ("directory", "entries", "policy_number", "policy", "share_root", "quota", "limited_uids", "first_number", "end_number", "sequence", "time_ns", "more")
     DIRECTORY_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     POLICY_NUMBER_FIELD_NUMBER: _ClassVar[int]
@@ -691,6 +715,7 @@ class TakeExclusiveReply(_message.Message):
     END_NUMBER_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     TIME_NS_FIELD_NUMBER: _ClassVar[int]
+    MORE_FIELD_NUMBER: _ClassVar[int]
     directory: _types_pb2.Attributes
     entries: _containers.RepeatedCompositeFieldContainer[_filesystem_pb2.DirEntry]
     policy_number: int
@@ -702,7 +727,8 @@ class TakeExclusiveReply(_message.Message):
     end_number: int
     sequence: int
     time_ns: int
-    def __init__(self, directory: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[_filesystem_pb2.DirEntry, _Mapping]]] = ..., policy_number: _Optional[int] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., share_root: _Optional[int] = ..., quota: _Optional[int] = ..., limited_uids: _Optional[_Iterable[int]] = ..., first_number: _Optional[int] = ..., end_number: _Optional[int] = ..., sequence: _Optional[int] = ..., time_ns: _Optional[int] = ...) -> None: ...
+    more: _containers.RepeatedCompositeFieldContainer[TakeExclusiveReply]
+    def __init__(self, directory: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[_filesystem_pb2.DirEntry, _Mapping]]] = ..., policy_number: _Optional[int] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., share_root: _Optional[int] = ..., quota: _Optional[int] = ..., limited_uids: _Optional[_Iterable[int]] = ..., first_number: _Optional[int] = ..., end_number: _Optional[int] = ..., sequence: _Optional[int] = ..., time_ns: _Optional[int] = ..., more: _Optional[_Iterable[_Union[TakeExclusiveReply, _Mapping]]] = ...) -> None: ...
 
 class OwnCommand(_message.Message):
     __slots__ = ("caller", "operation", "time_ns", "touched", "made", "policy", "make_node", "link", "unlink", "remove_dir", "rename", "set_attr", "commit_write")

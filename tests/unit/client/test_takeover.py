@@ -1,0 +1,92 @@
+"""A mount that begins to change a directory takes it over from the mounts that cache it, with one recall."""
+
+import os
+
+import pytest
+
+from tests.unit.client.masters import masters
+from tests.unit.client.test_own_answers import contents, mkdir, write
+from wormfs.core.errors import NotFoundError
+from wormfs.core.limits import ROOT_INODE
+
+pytestmark = pytest.mark.timeout(60)
+
+
+async def filled(fs, parent, name, count):
+    folder = await mkdir(fs, parent, name)
+    for number in range(count):
+        await write(fs, folder, b"%03d" % number, b"x")
+    await fs.inodes.reports.wait_closes_told()
+    return folder
+
+
+async def remove_all(fs, folder):
+    for name, _ in (await fs.readdir(folder, b"", 1000)).entries:
+        await fs.unlink(folder, name)
+
+
+async def test_the_second_mount_removes_by_itself_what_the_first_has_made(tmp_path):
+    async with masters(tmp_path) as made, made.mount("maker") as maker, made.mount("remover") as remover:
+        folder = await filled(maker.fs, ROOT_INODE, b"folder", 100)
+        assert len(await contents(maker.fs, folder)) == 100
+        await maker.fs.inodes.reports.wait_closes_told()
+        made.asked.clear()
+        await remove_all(remover.fs, folder)
+        assert (made.asked["Unlink"], made.asked["TakeExclusive"]) == (1, 1)
+        assert made.asked["RecallDone"] <= 4
+        assert [each.inode for each in maker.kernel.expired] == [folder]
+        with pytest.raises(NotFoundError):
+            await maker.fs.lookup(folder, b"050")
+        assert await contents(maker.fs, folder) == {}
+
+
+async def test_a_tree_is_taken_over_in_few_steps(tmp_path):
+    async with masters(tmp_path) as made, made.mount("maker") as maker, made.mount("remover") as remover:
+        top = await mkdir(maker.fs, ROOT_INODE, b"top")
+        folders = {b"%02d" % each: await filled(maker.fs, top, b"%02d" % each, 3) for each in range(40)}
+        beside = await filled(maker.fs, ROOT_INODE, b"unrelated", 3)
+        await made.service.admit_to_names()
+        made.asked.clear()
+        for name, folder in folders.items():
+            await remove_all(remover.fs, folder)
+            await remover.fs.rmdir(top, name)
+        assert made.asked["Unlink"] + made.asked["RemoveDir"] + made.asked["TakeExclusive"] <= 6
+        assert made.service.leases.exclusive.holders.keys().isdisjoint((beside, ROOT_INODE))
+        assert await contents(maker.fs, top) == {}
+
+
+async def test_what_a_reader_keeps_is_still_recalled_at_each_change(tmp_path):
+    async with masters(tmp_path) as made, made.mount("reader") as reader, made.mount("remover") as remover:
+        folder = await filled(reader.fs, ROOT_INODE, b"folder", 10)
+        reader.kernel.keeps = [folder]
+        made.asked.clear()
+        await remove_all(remover.fs, folder)
+        assert reader.kernel.expired
+        assert made.asked["Unlink"] == 10
+        assert made.asked["RecallDone"] >= 10
+
+
+async def test_a_file_that_a_reader_has_open_is_not_taken_over(tmp_path):
+    """The master does not know of an open under a read lease."""
+    async with masters(tmp_path) as made, made.mount("reader") as reader, made.mount("changer") as changer:
+        folder = await filled(changer.fs, ROOT_INODE, b"folder", 5)
+        await contents(reader.fs, folder)
+        await reader.fs.inodes.reports.wait_closes_told()
+        inode = (await reader.fs.lookup(folder, b"004")).attributes.inode
+        handle = await reader.fs.open(inode, os.O_RDONLY)
+        made.service.leases.closed(reader.fs.session.session_id, [inode])
+        for number in range(40):
+            await mkdir(changer.fs, folder, b"new%d" % number)
+        assert made.service.leases.exclusive.holders[folder] == changer.fs.session.session_id
+        await changer.fs.setattr(inode, mode=0o600)
+        assert (await reader.fs.getattr(inode)).attributes.mode & 0o777 == 0o600
+        await reader.fs.release(handle)
+
+
+async def test_mounts_that_take_turns_in_a_directory_do_not_take_it_from_each_other(tmp_path):
+    async with masters(tmp_path) as made, made.mount("one") as one, made.mount("two") as two:
+        folder = await mkdir(one.fs, ROOT_INODE, b"folder")
+        for number in range(100):
+            await mkdir((one, two)[number // 2 % 2].fs, folder, b"%d" % number)
+        assert len(one.kernel.expired) + len(two.kernel.expired) <= 3
+        assert len((await one.fs.readdir(folder, b"", 1000)).entries) == 100
