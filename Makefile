@@ -61,7 +61,8 @@ test-unit: setup
 test: setup-browser
 	@$(python) scripts/run_tests.py --limit 2700 -- -n 4 $(workers) $(PYTEST)
 
-test-all: setup-browser
+test-all:
+	@scripts/setup.sh --all
 	@$(if $(PYTEST),,WORMFS_TEST_RELEASE=0.3.0 $(MAKE) --no-print-directory test-release)
 	@WORMFS_ROUNDS=all $(python) scripts/run_tests.py --limit 21600 -- -n 2 $(workers) $(or $(PYTEST),$(coverage))
 

@@ -11,7 +11,8 @@ export PYTHONNOUSERSITE=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 
 packages=(build-essential e2fsprogs fuse3 git iproute2 libfuse3-dev make nftables openssl pkg-config procps rsync
           python3 python3-dev python3-venv util-linux xfsprogs)
-[ "${1:-}" != --browser ] || packages+=(chromium-headless-shell curl fonts-inter)  # for the tests of the web page
+option=${1:-}  # --browser: also what the tests of the web page need; --all: also what only `make test-all` needs
+[ -z "$option" ] || packages+=(chromium-headless-shell curl fonts-inter)
 stamp=.venv/wormfs-setup
 say() { printf 'setup: %s\n' "$*"; }
 fail() { printf 'setup: %s\n' "$*" >&2; exit 1; }
@@ -73,6 +74,15 @@ check_needs() {
 # Without etcd all works but clusters on etcd.
 get_etcd() { scripts/get_etcd.sh .venv/bin/etcd || has etcd || say "clusters on etcd cannot be tried here"; }
 
+# Tests have no network. These packages are only unpacked: their services would start.
+get_test_servers() {
+  [ "$option" = --all ] && has_apt && [ ! -d .venv/servers ] || return 0
+  local folder; folder=$(mktemp -d)
+  (cd "$folder" && quietly apt-get download -q prometheus nginx)
+  for package in "$folder"/*.deb; do dpkg -x "$package" .venv/servers; done
+  rm -rf "$folder"
+}
+
 # Build the extension for FUSE requests that pyfuse3 does not support again, if its source is newer.
 build_extension() {
   local built=(fuse_client/native/requests.*.so)
@@ -93,6 +103,7 @@ wanted=$( { pwd -P; "$python" -c 'import sys; print(sys.version)'; pkg-config --
 if [ "$(cat $stamp 2>/dev/null)" = "$wanted" ] && .venv/bin/python -c 'import wormfs' 2>/dev/null; then
   [ -x .venv/bin/etcd ] || has etcd || get_etcd
   build_extension
+  get_test_servers
   exit 0
 fi
 # A venv of another Python or folder is of no use; one of ours is brought up to date instead.
@@ -114,5 +125,6 @@ quietly .venv/bin/python -m pip install -r requirements.lock
 rm -f fuse_client/native/requests*.so  # it may be built for another Python
 quietly .venv/bin/python -m pip install --no-deps --no-build-isolation -e .
 get_etcd
+get_test_servers
 printf '%s\n' "$wanted" >$stamp
 say "done"

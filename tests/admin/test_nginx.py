@@ -2,7 +2,6 @@
 
 import random
 import re
-import shutil
 import subprocess
 from contextlib import contextmanager
 from copy import copy
@@ -14,13 +13,12 @@ import pytest
 from tests.admin_site import begin, get, next_event, ok, put, put_part
 from tests.harness import wait_until
 from tests.monitoring.watched import free_address
+from tests.server_programs import server_program
 
-NGINX = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin")
 EXAMPLE = Path(__file__).parents[2] / "config/nginx.conf"
 pytestmark = [
     pytest.mark.cluster,
     pytest.mark.unsampled,
-    pytest.mark.skipif(not NGINX, reason="nginx is not installed"),
 ]
 
 
@@ -49,7 +47,7 @@ def proxied(site, folder, without=""):
     (folder / "nginx.conf").write_text(f"{main}\n{text}}}")
     front = copy(site)
     front.address, front.url = address, f"https://{address}"
-    with subprocess.Popen([NGINX, "-e", "stderr", "-c", folder / "nginx.conf"]) as process:
+    with subprocess.Popen([server_program("nginx"), "-e", "stderr", "-c", folder / "nginx.conf"]) as process:
         try:
             wait_until((folder / "pid").exists, "nginx listens", 60)
             yield front
@@ -82,7 +80,12 @@ def test_logins_uploads_links_and_events_pass(site, tmp_path):
 
 
 def test_the_line_for_tls_1_3_is_needed_by_nginx_1_22(site, tmp_path):
-    if "/1.22." not in subprocess.run([NGINX, "-v"], capture_output=True, text=True, check=True).stderr:
+    if (
+        "/1.22."
+        not in subprocess.run(
+            [server_program("nginx"), "-v"], capture_output=True, text=True, check=True
+        ).stderr
+    ):
         pytest.skip("another version of nginx")
     with proxied(site, tmp_path, "proxy_ssl_protocols TLSv1.3;") as front:
         assert front.client().get(f"{front.url}/readyz").status_code == httpx.codes.BAD_GATEWAY

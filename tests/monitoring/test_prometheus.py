@@ -19,6 +19,7 @@ import yaml
 
 from tests.harness import Cluster, run, run_well, wait_until
 from tests.monitoring.watched import DOCS, ask, fetch, free_address, metrics_address, prepared
+from tests.server_programs import server_program
 from wormfs.cli.dev_layout import DevSize
 from wormfs.core.disk_health import Day
 from wormfs.core.identities import Identity, Kind
@@ -46,13 +47,9 @@ ONLY_IN_PROMETHEUS = {
 
 
 @pytest.fixture(scope="module")
-def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder of prometheus and promtool. The package is only unpacked: its service would start."""
-    if found := shutil.which("promtool"):
-        return Path(found).parent
-    folder = tmp_path_factory.mktemp("prometheus")
-    subprocess.run("apt-get download -q prometheus && dpkg -x ./*.deb .", shell=True, cwd=folder, check=True)
-    return folder / "usr/bin"
+def programs() -> Path:
+    """The folder of prometheus and promtool."""
+    return server_program("promtool").parent
 
 
 def test_promtool_accepts_the_files(programs: Path) -> None:
