@@ -57,7 +57,7 @@ class QuickChanges:
     async def _answer_later(self, unique: int, body: bytes, looked_up: int, opened: int) -> None:
         number = 0
         try:
-            await self._filesystem.session.confirm_own()
+            await self._filesystem.session.send_own()
         except WormError as error:
             number = error.errno
             self._operations.forget_now([(looked_up, 1)] if looked_up else [])

@@ -49,12 +49,14 @@ from wormfs.metadata.state.entries import read_entry
 from wormfs.metadata.state.files import apply_record
 from wormfs.metadata.state.kept_entry import read_kept
 from wormfs.metadata.state.sessions import Sessions
-from wormfs.node.master import admission, exclusive
+from wormfs.node.master import admission, exclusive, own_queue
 from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.early_answers import EarlyAnswers
 from wormfs.node.master.exclusive import Exclusive
 from wormfs.node.master.own_commands import OwnCommandService
+from wormfs.node.master.own_order import OwnOrder
 from wormfs.node.master.requests import Requests
+from wormfs.node.master.takeover import Takeover
 from wormfs.sim.__main__ import guarded
 from wormfs.sim.faults import LEASE_S, Fault
 from wormfs.sim.runs import LOCKING_FROM, OWNING_FROM, Report, Size
@@ -185,8 +187,23 @@ async def _perform_nothing(_: object, __: object, request: Any, reply: Any) -> N
     reply.sequences.extend([1] * len(request.again.commands))
 
 
-def _send_no_commit(answers: OwnAnswers, touched: list[int], time_ns: int, command: dict[str, Any]) -> bool:
-    return "commit_write" in command or SEND(answers, touched, time_ns, command)
+def _send_no_commit(
+    answers: OwnAnswers, touched: list[int], time_ns: int, command: dict[str, Any], file=None
+) -> bool:
+    return "commit_write" in command or SEND(answers, touched, time_ns, command, file)
+
+
+def _give_first_place(commands, packs):
+    GIVE_PLACES(commands, packs)
+    for command in commands:
+        if command.HasField("place"):
+            command.place.offset_bytes = 0
+
+
+async def _end_read_leases(takeover, session, wanted, *, insists):
+    for number, other in takeover._leases.sessions.items():
+        for inode in wanted[0].inodes if number != session else ():
+            other.reads.end(inode)
 
 
 def _ask_again_without_bytes(commands: OwnCommands) -> Any:
@@ -197,6 +214,7 @@ def _ask_again_without_bytes(commands: OwnCommands) -> Any:
     return request
 
 
+GIVE_PLACES = own_queue.give_places
 KEEP = KeptEntries.keep
 QUESTION = OwnCommands._question
 SEND = OwnAnswers._send
@@ -368,6 +386,15 @@ PLANTED: dict[str, Bug] = {
     "an own commit is not sent": Bug(OwnAnswers, "_send", _send_no_commit, OWN, faults.NO_FAULT),
     "an own commit comes again without its bytes": Bug(
         OwnCommands, "_question", _ask_again_without_bytes, OWN, faults.OWN_COMMANDS_LOST
+    ),
+    "a file gets another's place in its pack": Bug(
+        own_queue, "give_places", _give_first_place, OWN, faults.NO_FAULT
+    ),
+    "requests pass commands that wait for a pack": Bug(
+        OwnOrder, "_must_wait", lambda *_: False, OWN, faults.NO_FAULT
+    ),
+    "a takeover waits for no reader": Bug(
+        Takeover, "clear_way", _end_read_leases, replace(OWN, reads=20), faults.OWN_COMMANDS_LOST
     ),
     "holes leave patches": Bug(
         overlays, "without", lambda packed, *_: packed, OVERLAYS, faults.PATCHED_AND_PUNCHED

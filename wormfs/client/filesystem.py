@@ -40,6 +40,7 @@ from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.options import ClientOptions
 from wormfs.client.own.answers import OwnAnswers
 from wormfs.client.own.grants import Grants
+from wormfs.client.own.packs import OwnPacks
 from wormfs.client.requests.attributes import AttributeChanges
 from wormfs.client.requests.copying import Copying
 from wormfs.client.requests.data_search import DataSearch
@@ -109,8 +110,11 @@ class FileSystem:
         self.pages = pages = PageLeases(leases, locks, kernel, nursery, deadline_s=options.deadline_s)
         recalls = Recalls(inodes, pages, caches, reader, locks, kernel)
         self.credits = credits = Credits(session, inodes, nursery)
-        self._grants = grants = Grants(session, caches.holdings, caches.misses, nursery)
-        self.own = OwnAnswers(session, grants, caches, inodes.states, writer, keys, losses, credits)
+        session.own.packs = packs = OwnPacks(
+            self.stripe_writer, keys, pool, wanted=options.packs and options.overlays
+        )
+        self._grants = grants = Grants(session, caches.holdings, caches.misses, packs, nursery)
+        self.own = OwnAnswers(session, grants, caches, inodes.states, writer, keys, packs, losses, credits)
         session.owner = SessionEvents(
             session, inodes, leases, recalls, caches, locks, losses, credits, kernel, nursery
         )

@@ -449,6 +449,11 @@ def _newer_program_needed(_state: State, _event: ev.NewerProgramNeeded, _at: At)
     """Only older programs stop here."""
 
 
+@_applies(ev.LongFileInlined)
+def _long_file_inlined(_state: State, _event: ev.LongFileInlined, _at: At) -> None:
+    """Only older programs stop here."""
+
+
 @_applies(ev.SnapshotTaken)
 def _snapshot_taken(state: State, event: ev.SnapshotTaken, at: At) -> None:
     last_inode = state.inodes.next_number - 1

@@ -141,8 +141,10 @@ def _check_extents_left(
             raise InvalidError(f"inode {before.inode}: too many inline bytes on page {page} of its map")
 
 
-def plan_write(view: StateView, before: Inode, event: FileWritten, at: At) -> ContentChange:
-    """Compute the effect of a FileWritten. InvalidError if a range would hold too many inline bytes."""
+def plan_write(
+    view: StateView, before: Inode, event: FileWritten, at: At, *, limited: bool = False
+) -> ContentChange:
+    """Compute the effect of a FileWritten. `limited`: InvalidError if a range would hold too many extents."""
     size = before.stripe_size_bytes
     allocated = before.allocated_bytes
     freed: list[Stripe] = []
@@ -176,7 +178,7 @@ def plan_write(view: StateView, before: Inode, event: FileWritten, at: At) -> Co
         for offset, data in sorted(edit.new.items()):
             put.append(Extent(offset, data))
             allocated += len(data)
-    if scattered:
+    if scattered and limited:
         _check_extents_left(view, before, event, edits)
     for span in removed:
         allocated -= span.length_bytes

@@ -342,6 +342,14 @@ class NewerProgramNeeded(Event):
 
 
 @dataclass(frozen=True, slots=True)
+class LongFileInlined(Event):
+    """Changes nothing. Makes release 0.4.0 stop at this log entry, which it would take for damaged.
+
+    It precedes a FileWritten with the bytes of a file whose pack never came (core/own_packs.py).
+    """
+
+
+@dataclass(frozen=True, slots=True)
 class OrphanFreed(Upkeep):
     """An orphan that nobody holds open is gone for good."""
 

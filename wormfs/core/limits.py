@@ -26,6 +26,8 @@ INLINE_MAX_BYTES = 64 * 1024
 
 A file no longer than this lives wholly inside the metadata.
 """
+OWN_PACKED_MAX_BYTES = 768 * 1024
+"""A mount puts new files up to this length into packs. One log entry must be able to take such a file."""
 SCATTERED_MAX_BYTES = 512 * 1024
 """The same limit for a long stripe. It is higher, because random writes would else rewrite many stripes."""
 PAGE_EXTENTS_MAX_BYTES = 28 << 20
@@ -47,6 +49,8 @@ RECALL_LIMIT_S = 20.0
 
 EXCLUSIVE_NAMES_MAX = 16_384
 """The master grants no exclusive lease of a directory with more names: it sends them in one reply."""
+OWN_PACK_WAIT_S = 4.0
+"""How long the master waits for the pack of a file that a mount has closed."""
 GRANTED_NUMBERS_MAX = 2048
 """Up to so many inode numbers a mount gets ahead at a time."""
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from wormfs.core.content import complete_stripe
 from wormfs.core.errors import InvalidError
 from wormfs.core.events import FilesPacked, NewFormatUsed
-from wormfs.core.limits import CHUNK_ALIGNMENT_BYTES, NUMBER_MAX
+from wormfs.core.limits import CHUNK_ALIGNMENT_BYTES, NUMBER_MAX, OWN_PACKED_MAX_BYTES
 from wormfs.core.owners import is_in_snapshot, owners_of
 from wormfs.core.patches import OVERLAY_FIRST_INDEX, PACK_NUMBER, is_pack, overlay_index, pack, unpack
 from wormfs.core.placement import DiskView, usable_count
@@ -54,7 +54,9 @@ def content_max_bytes(stripe_size_bytes: int) -> int:
 
 def fits(view: StateView, row: Inode) -> bool:
     """Whether a pack can take a file: it is small, and has no holes."""
-    if not row.is_file or not 0 < row.size_bytes <= min(row.allocated_bytes, FILE_MAX_BYTES):
+    if not row.is_file or not 0 < row.size_bytes <= min(row.allocated_bytes, OWN_PACKED_MAX_BYTES):
+        return False
+    if row.size_bytes > FILE_MAX_BYTES and view.content.stripe(row.inode, 0) is not None:
         return False
     return row.size_bytes <= row.stripe_size_bytes // max(2, view.policies.all[row.policy].k)
 
@@ -113,7 +115,7 @@ def is_mostly_dead(view: StateView, inode: int, stripe: Stripe) -> bool:
         for owner in owners
         for span in pieces_in_pack(view.content.patches(owner.inode, 0, 1).get(0, b""))
     }
-    return 2 * sum([length for _, length in needed]) < written.content_bytes
+    return 2 * sum([length for _, length in needed]) < (written.content_bytes or stripe.valid_bytes)
 
 
 def _offsets_in_chunks(lengths_bytes: Sequence[int], k: int, chunk_bytes: int) -> list[int] | None:

@@ -101,7 +101,7 @@ def decide_commit_write(
         raise InvalidError(f"inode {inode}: data up to {end} in a file of {size} bytes")
     mtime_ns = written_at(row.mtime_ns, mtime_ns) if mtime_ns else at.time_ns
     event = FileWritten(inode, complete, laid, size, mtime_ns, patches)
-    change = plan_write(view, row, event, at)
+    change = plan_write(view, row, event, at, limited=True)
     events: tuple[Event, ...] = (event,)
     if patches:
         events = (NewFormatUsed(), event)
@@ -168,10 +168,15 @@ def decide_allocate(
     inode: int,
     placements: Sequence[Placement],
     abandoned: Sequence[int] = (),
+    for_packs: bool = False,
 ) -> Decision:
-    """Allocate stripes with these placements to a session, and make the stripes garbage that it gave up."""
+    """Allocate stripes with these placements to a session, and make the stripes garbage that it gave up.
+
+    `for_packs`: `inode` only names the chunks, so the file need not exist.
+    """
     check_session(view, session_id)
-    check_content(existing_inode(view, inode))
+    if not for_packs:
+        check_content(existing_inode(view, inode))
     if not 1 <= len(placements) <= ALLOCATE_MAX:
         raise InvalidError(f"{len(placements)} stripes asked for; 1 to {ALLOCATE_MAX} at a time")
     stripe_id = view.allocations.next_id

@@ -7,12 +7,14 @@ folder is reached through /proc/self/fd.
 
 import contextlib
 import errno
+import fcntl
 import os
 import random
 import socket
 import ssl
 import stat
 import struct
+import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -37,6 +39,7 @@ _KEEPALIVE_INTERVAL_S = 2
 _KEEPALIVE_PROBES = 3
 _UNACKNOWLEDGED_MAX_MS = 10_000
 _ROOTS_PORTS = range(512, 1024)
+_SIOCOUTQNSD = 0x894B
 _TCP_INFO = struct.Struct("=120xQQ")  # tcpi_bytes_acked and tcpi_bytes_received of linux/tcp.h
 
 
@@ -202,6 +205,14 @@ def traffic_of(sock: LinkSocket) -> Traffic:
         return Traffic(*_TCP_INFO.unpack(info))
     except (OSError, struct.error):
         return Traffic()
+
+
+def unsent_bytes(sock: LinkSocket) -> int:
+    """What the kernel has taken and not sent yet; 0 unless this is a TCP connection."""
+    try:
+        return int.from_bytes(fcntl.ioctl(sock.fileno(), _SIOCOUTQNSD, bytes(4)), sys.byteorder)
+    except (OSError, ValueError):
+        return 0
 
 
 def reason_of(error: OSError) -> str:

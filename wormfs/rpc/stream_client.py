@@ -41,12 +41,21 @@ from wormfs.rpc.link import DataSink, Frame, FrameLink, LinkSocket, Outgoing
 from wormfs.rpc.methods import PUSHED, PUSHED_WITH_REPLY, Method, Reply, Request
 from wormfs.rpc.patience import Patience
 from wormfs.rpc.relayed import RelayedAddress, RelayedSocket, dial_relayed, parse_relayed
-from wormfs.rpc.sockets import TcpAddress, UnixAddress, dial, parse_address, reason_of, traffic_of
+from wormfs.rpc.sockets import (
+    TcpAddress,
+    UnixAddress,
+    dial,
+    parse_address,
+    reason_of,
+    traffic_of,
+    unsent_bytes,
+)
 from wormfs.rpc.v1 import types_pb2
 from wormfs.security.credentials import own
 
 log = logging.getLogger(__name__)
 _NOW_TIMEOUT_MS = 1000  # the server gives up a request of `call_now` after this time
+_UNSENT_LOOK_S = 0.0005
 _PROMPT_S = 0.001
 IN_PLACE_MS = 2
 """A call with `idle_until` keeps other tasks and timers waiting for this long at most."""
@@ -242,6 +251,21 @@ class StreamConnection:
     def has_unsent(self) -> bool:
         """Whether frames wait in this process, because the socket is full."""
         return self._link.queued_bytes > 0
+
+    @property
+    def kernel_has_unsent(self) -> bool:
+        """Whether this machine's kernel holds bytes that the network has not taken yet."""
+        return not self.is_local and unsent_bytes(self.sock) > 0
+
+    async def wait_sent(self) -> bool:
+        """Wait until all frames have left this machine. False: the connection is lost."""
+        link = self._link
+        while link.lost is None and (self.has_unsent or self.kernel_has_unsent):
+            if self.has_unsent:
+                await link.wait_for_room()
+            else:
+                await trio.sleep(_UNSENT_LOOK_S)  # the kernel has no event for it
+        return link.lost is None
 
     async def aclose(self) -> None:
         """Close the connection; waiting calls fail with UnavailableError."""

@@ -9,12 +9,16 @@ import trio
 from wormfs.client.caches import misses
 from wormfs.client.content.entries import KernelCache, NoKernelCache
 from wormfs.client.master.own_commands import Place
+from wormfs.client.master.pack_files import PackFile
+from wormfs.client.own import answers
 from wormfs.core.leases import LeaseTable, Recall
+from wormfs.core.limits import INLINE_MAX_BYTES
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.sim.seams import replaced
 from wormfs.sim.small_files import SmallFilesMount
 
 RACE_SHARE = 0.25
+_PACKED_ABOVE_BYTES = 150
 
 
 class _Kernel(NoKernelCache):
@@ -42,9 +46,13 @@ class OwnerMount(SmallFilesMount):
         send = commands.send
 
         def send_noted(
-            request: metadata_pb2.TellOwnRequest, inodes: list[int], now_s: float, place: Place | None
+            request: metadata_pb2.TellOwnRequest,
+            inodes: list[int],
+            now_s: float,
+            place: Place | None,
+            file: PackFile | None = None,
         ) -> bool:
-            if not send(request, inodes, now_s, place):
+            if not send(request, inodes, now_s, place, file):
                 return False
             self._keys[trio.lowlevel.current_task()] = request.session_id, request.commands[0].operation
             self._moments.append(self._history.begin_sync())
@@ -87,8 +95,11 @@ class OwnerMount(SmallFilesMount):
 
 
 @contextmanager
-def eager_owners(mounts: Sequence[OwnerMount]) -> Iterator[None]:
-    """In this block, mounts ask for leases at each change, and learn when a session lapses."""
+def eager_owners(mounts: Sequence[OwnerMount], *, packs: bool) -> Iterator[None]:
+    """In this block, mounts ask for leases at each change, and learn when a session lapses.
+
+    `packs`: the mounts put the longer half of their small files into packs.
+    """
     lapse = LeaseTable.lapse
 
     def lapse_noted(table: LeaseTable, number: int, now_s: float) -> tuple[Recall, ...]:
@@ -96,5 +107,9 @@ def eager_owners(mounts: Sequence[OwnerMount]) -> Iterator[None]:
             mount.session_lapsed(number)
         return lapse(table, number, now_s)
 
-    with replaced(LeaseTable, "lapse", lapse_noted), replaced(misses, "ASK_EVERY", 1):
+    with (
+        replaced(LeaseTable, "lapse", lapse_noted),
+        replaced(misses, "ASK_EVERY", 1),
+        replaced(answers, "INLINE_MAX_BYTES", _PACKED_ABOVE_BYTES if packs else INLINE_MAX_BYTES),
+    ):
         yield

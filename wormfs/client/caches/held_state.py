@@ -7,6 +7,7 @@ same code as the master. A rule that needs anything else gets NotHeldError.
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from wormfs.client.master.pack_files import PackKind
 from wormfs.core.records import Inode, Share
 from wormfs.core.types import Policy
 from wormfs.rpc.v1 import types_pb2
@@ -48,6 +49,7 @@ class Directory:
     policy: int
     names: dict[bytes, int] = field(default_factory=dict)
     quota: int = 0  # the nearest directory with a quota, or 0
+    packs: PackKind | None = None  # for its new files; None: they go into no pack
 
 
 class _Inodes:

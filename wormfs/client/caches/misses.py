@@ -42,7 +42,7 @@ class Misses:
 
     def is_due(self, directory: int, now_s: float, *, makes: bool) -> bool:
         """Count a change in a directory that is not held. True: ask for the directory now."""
-        count = self._counts[directory] = self._counts.pop(directory, None) or _Count()
+        count = self._counts[directory] = self._counts.pop(directory, _Count())
         count.changes += 1
         count.alone += 1
         if len(self._counts) > COUNTED_MAX:

@@ -21,7 +21,9 @@ EXTENTS_PER_COMMIT_BYTES = 1 << 19  # even with one more piece far below the lim
 EXTENT_OVERHEAD_BYTES = 32  # at most, for the offset and lengths of an extent
 
 
-def _sealed(key: ShareKey, state: InodeState, batch: list[tuple[int, Piece]]) -> Iterator[types_pb2.Extent]:
+def sealed_extents(
+    key: ShareKey, state: InodeState, batch: list[tuple[int, Piece]]
+) -> Iterator[types_pb2.Extent]:
     """Encrypted extents for these pieces, each with the index of its stripe."""
     changed: dict[int, list[Piece]] = {}
     for index, piece in batch:
@@ -62,7 +64,7 @@ class Commits:
                     for index, piece in batch
                 ]
             else:
-                extents = list(_sealed(key, state, batch))
+                extents = list(sealed_extents(key, state, batch))
             await self.send(state, [], extents)
             for index, piece in batch:
                 state.committed_piece(index, piece)

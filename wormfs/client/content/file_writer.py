@@ -17,7 +17,7 @@ from wormfs.client.content.extent_room import ExtentRoom
 from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.inode_state import InodeState, Storing
 from wormfs.client.content.overlay_plan import SCATTERED_SHARE, Scattered, plan_overlays
-from wormfs.client.content.pieces import PIECES_MAX, Buffer, DirtyStripe, total_bytes
+from wormfs.client.content.pieces import PIECES_MAX, Buffer, DirtyStripe, Piece, total_bytes
 from wormfs.client.content.stripe_merger import StripeMerger
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.master.session import Session
@@ -153,9 +153,10 @@ class FileWriter:
         self._clean(state)
         return cut
 
-    def committed_inline(self, state: InodeState, index: int) -> None:
-        """An own command has committed the dirty pieces of a stripe as extents."""
-        for piece in state.dirty.pop(index).pieces:
+    def committed_inline(self, state: InodeState, index: int, pieces: Sequence[Piece]) -> None:
+        """An own command has committed the dirty bytes of a stripe, as these pieces."""
+        self._forget_dirty(state, index)
+        for piece in pieces:
             state.committed_piece(index, piece)
         self._reader.drop(state.inode, index)
         self._clean(state)

@@ -22,6 +22,7 @@ from wormfs.client.content.inode_leases import InodeLeases
 from wormfs.client.content.kernel_pages import KernelPages
 from wormfs.client.content.patch_map import NO_PATCHES, Patches, PatchPage
 from wormfs.client.content.pieces import DirtyStripe, Piece, lay_spans, overlay, total_bytes
+from wormfs.client.master.pack_files import PackKind
 from wormfs.core.errors import WormError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.patches import OVERLAY_FIRST_INDEX, overlay_number, page_of, unpack
@@ -112,6 +113,7 @@ class InodeState:
         "lost",
         "map_version",
         "mtime_ns",
+        "pack_kind",
         "pages",
         "patch_pages",
         "size_bytes",
@@ -142,6 +144,7 @@ class InodeState:
         self.dirty: dict[int, DirtyStripe] = {}
         self.storing: dict[int, Storing] = {}
         self.unanswered: dict[int, None] = {}  # operations: commits that may have been done, and no later one
+        self.pack_kind: PackKind | None = None  # of a new file whose bytes may go into a pack
         self.version = 0
         self.map_version = 0
         self.wants_sync = False  # an fsync holds the lock, and waits for one small commit

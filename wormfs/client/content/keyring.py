@@ -44,6 +44,16 @@ class Keyring:
         """Whether it is known that the files of a share are not encrypted."""
         return not share or share in self._plain
 
+    def can_write(self, share: int) -> bool:
+        """Whether new bytes in files of a share need no request: they are plain, or `newest` has the key."""
+        return self.is_plain(share) or (
+            share in self._newest and trio.current_time() <= self._asked_s + FRESH_S
+        )
+
+    def newest(self, share: int) -> ShareKey:
+        """The key for new bytes in files of an encrypted share, after `can_write`."""
+        return self._newest[share]
+
     async def for_writing(self, share: int) -> ShareKey | None:
         """The key for new bytes in files of a share; None: they are not encrypted.
 

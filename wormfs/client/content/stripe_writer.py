@@ -9,6 +9,7 @@ import logging
 from collections import defaultdict
 from contextlib import nullcontext
 from dataclasses import dataclass, field
+from typing import TypeAlias
 
 import trio
 
@@ -17,6 +18,7 @@ from wormfs.client.content.chunk_calls import payload_bytes, put_chunk
 from wormfs.client.content.compressed_stripes import compress_stripe
 from wormfs.client.content.convoy import Convoy
 from wormfs.client.content.window import Window
+from wormfs.client.master.pack_files import PackKind
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
@@ -32,6 +34,7 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.limits import CHUNK_ALIGNMENT_BYTES, STRIPE_WIDTH_MAX
+from wormfs.core.packs import PACK_INDEX
 from wormfs.core.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.sealing import sealed_length_bytes
 from wormfs.core.stripes import chunk_length_bytes
@@ -46,11 +49,13 @@ STRIPE_SLACK_BYTES = CHUNK_ALIGNMENT_BYTES * STRIPE_WIDTH_MAX
 ALLOCATE_AHEAD_MAX = 16
 _FIRST_TRY_SHARE = 2 / 3
 """A chunk on a slow link may use so much of the deadline. The rest is for a try on other disks."""
+_Purpose: TypeAlias = int | PackKind
+"""What placements are for: a file, by its inode, or packs."""
 
 
 @dataclass(slots=True)
 class _Ahead:
-    """Placements allocated for one inode and not used yet."""
+    """Placements allocated for one inode, or for one kind of packs, and not used yet."""
 
     session_id: int = 0
     batch: int = 1
@@ -79,12 +84,12 @@ class StripeWriter:
         self._session = session
         self._pool = pool
         self._options = options
-        self._ahead: defaultdict[int, _Ahead] = defaultdict(_Ahead)
+        self._ahead: defaultdict[_Purpose, _Ahead] = defaultdict(_Ahead)
         self.window = Window(options.stores_in_flight, options.dirty_bytes, options.straggler_s / 4)
         self._convoy = Convoy(self.window)
         self._doubts = Doubts()
         self._abandoned: list[int] = []
-        self._allocating: defaultdict[int, trio.Lock] = defaultdict(trio.Lock)
+        self._allocating: defaultdict[_Purpose, trio.Lock] = defaultdict(trio.Lock)
 
     def done_with(self, inode: int) -> None:
         """Give back the placements that were allocated for an inode and not used."""
@@ -92,8 +97,15 @@ class StripeWriter:
         self._ahead.pop(inode, None)
         self._allocating.pop(inode, None)
 
-    def _give_back(self, inode: int) -> None:
-        ahead = self._ahead.get(inode)
+    def done_with_packs(self) -> None:
+        """The same for the placements of packs."""
+        for purpose in self._ahead:
+            if isinstance(purpose, PackKind):
+                self._give_back(purpose)
+                self._ahead[purpose].batch = 1
+
+    def _give_back(self, purpose: _Purpose) -> None:
+        ahead = self._ahead.get(purpose)
         if ahead is not None:
             self._abandoned.extend(stripe.stripe_id for stripe in ahead.stripes)
             ahead.stripes.clear()
@@ -121,26 +133,52 @@ class StripeWriter:
         meanwhile. Raises NoSpaceError, or UnavailableError when no placement could be written within the
         deadline.
         """
+        # Overlays are read in tiny pieces, and their bytes are compressed when they are folded.
+        may_compress = index < OVERLAY_FIRST_INDEX or is_pack
+        return await self._store(
+            inode, inode, index, stripe_size_bytes, buffer, length_bytes, key, may_compress
+        )
+
+    async def store_pack(
+        self, kind: PackKind, inode: int, buffer: bytearray, length_bytes: int, key: ShareKey | None
+    ) -> types_pb2.Stripe:
+        """As `store`, for a pack of this mount. `inode`: one of its files, which the master need not know."""
+        return await self._store(
+            kind, inode, PACK_INDEX, kind.stripe_size_bytes, buffer, length_bytes, key, True
+        )
+
+    async def _store(
+        self,
+        purpose: _Purpose,
+        inode: int,
+        index: int,
+        stripe_size_bytes: int,
+        buffer: bytearray,
+        length_bytes: int,
+        key: ShareKey | None,
+        may_compress: bool,
+    ) -> types_pb2.Stripe:
         deadline_s = trio.current_time() + self._options.deadline_s
         suspects: set[int] = set()
         pause_s = 0.0
         while True:
             with trio.move_on_at(deadline_s) as scope:
-                stripe = await self._placement(inode, suspects)
+                stripe = await self._placement(purpose, inode, suspects)
             if scope.cancelled_caught:
                 raise UnavailableError(f"a stripe of inode {inode} got no placement from the master in time")
             stripe.index = index
             stripe.length_bytes = stripe.valid_bytes = length_bytes
-            ahead = self._ahead.get(inode)
-            # Overlays are read in tiny pieces, and their bytes are compressed when they are folded.
-            if ahead is not None and ahead.compress and (index < OVERLAY_FIRST_INDEX or is_pack):
-                failures = await self._put_compressed(inode, stripe, stripe_size_bytes, buffer, key)
-            else:
-                failures = await self._put_payload(inode, stripe, stripe_size_bytes, buffer, key)
+            ahead = self._ahead.get(purpose)
+            put = self._put_compressed if ahead and ahead.compress and may_compress else self._put_payload
+            try:
+                failures = await put(inode, stripe, stripe_size_bytes, buffer, key)
+            except trio.Cancelled:
+                self._abandoned.append(stripe.stripe_id)
+                raise
             if not failures.disks:
                 return stripe
             self._abandoned.append(stripe.stripe_id)
-            self._avoid(inode, failures, suspects)
+            self._avoid(purpose, failures, suspects)
             log.warning(
                 "stripe %d of inode %d is written again%s: %s",
                 stripe.stripe_id,
@@ -154,13 +192,13 @@ class StripeWriter:
             await trio.sleep(pause_s)  # the second attempt, on other disks, follows at once
             pause_s = min(2 * pause_s or 0.05, 1.0)
 
-    def _avoid(self, inode: int, failures: _Failures, suspects: set[int]) -> None:
+    def _avoid(self, purpose: _Purpose, failures: _Failures, suspects: set[int]) -> None:
         """Learn from a failure. Disks that refuse are sound: placements from long ago cannot be used."""
         for disk in failures.hosted:
             self._doubts.note(disk, self._owner_of(disk), trio.current_time())
         suspects.update(failures.hosted if failures.refused else failures.disks)
         if failures.refused or failures.hosted:
-            self._give_back(inode)
+            self._give_back(purpose)
 
     def _owner_of(self, disk: int) -> str:
         return self._peers.peer_of_disk(disk).owner if self._peers.knows_disk(disk) else ""
@@ -216,9 +254,9 @@ class StripeWriter:
             stripe.seal = seal_stripe(key, data, length, parts, out).pack()
         return sealed
 
-    async def _placement(self, inode: int, suspects: set[int]) -> types_pb2.Stripe:
-        async with self._allocating[inode]:
-            ahead = self._ahead[inode]
+    async def _placement(self, purpose: _Purpose, inode: int, suspects: set[int]) -> types_pb2.Stripe:
+        async with self._allocating[purpose]:
+            ahead = self._ahead[purpose]
             if ahead.session_id != self._session.session_id:
                 ahead.stripes.clear()  # the old session's placements are garbage now
                 ahead.session_id = self._session.session_id
@@ -229,9 +267,11 @@ class StripeWriter:
                     return stripe
                 self._abandoned.append(stripe.stripe_id)
                 suspects.update(down)
-            return await self._allocate(inode, ahead, suspects)
+            return await self._allocate(purpose, inode, ahead, suspects)
 
-    async def _allocate(self, inode: int, ahead: _Ahead, suspects: set[int]) -> types_pb2.Stripe:
+    async def _allocate(
+        self, purpose: _Purpose, inode: int, ahead: _Ahead, suspects: set[int]
+    ) -> types_pb2.Stripe:
         abandoned, self._abandoned = self._abandoned[:1000], self._abandoned[1000:]
         request = metadata_pb2.AllocateStripesRequest(
             inode=inode,
@@ -240,6 +280,8 @@ class StripeWriter:
             abandoned=abandoned,
         )
         request.caller.SetInParent()
+        if isinstance(purpose, PackKind):
+            request.pack.CopyFrom(metadata_pb2.PackKind(policy=purpose.policy, share=purpose.share))
         try:
             reply = await self._session.command(METADATA_ALLOCATE_STRIPES, request)
         except SessionExpiredError:
@@ -251,6 +293,10 @@ class StripeWriter:
         ahead.batch = min(ahead.batch * 2, ALLOCATE_AHEAD_MAX)
         stripes = list(reply.message.stripes)
         ahead.compress = reply.message.compress
+        if isinstance(purpose, PackKind):
+            ahead.compress = purpose.compress
+            for stripe in stripes:
+                stripe.file = inode  # later packs have other files
         if any(not self._peers.knows_disk(disk) for stripe in stripes for disk in stripe.disks):
             await self._peers.refresh()
         ahead.stripes.extend(stripes[1:])

@@ -7,27 +7,31 @@ connection keeps that order by itself. On a new connection all other requests wa
 import logging
 import os
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from itertools import takewhile
 from typing import NamedTuple, NoReturn, Protocol
 
 import trio
 
 from wormfs.client.master.operations import Operations
 from wormfs.client.master.owner import SessionOwner
+from wormfs.client.master.pack_files import PackFile, due_packs, pack_messages
 from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
 from wormfs.core.wording import counted
 from wormfs.rpc.methods import METADATA_CONFIRM_OWN, METADATA_TELL_OWN, Method, Reply, Request
 from wormfs.rpc.stream_client import StreamConnection
-from wormfs.rpc.v1 import metadata_pb2
+from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 log = logging.getLogger(__name__)
 
 UNCONFIRMED_MAX = 1024
 UNCONFIRMED_MAX_BYTES = 2 << 20
+UNCONFIRMED_PACKED_MAX_BYTES = 12 << 20
 UNCONFIRMED_MAX_S = 0.5
-"""The credit: beyond any of these three limits, programs wait. So a mount that is cut off soon stops."""
+"""The credit: beyond any of these four limits, programs wait. So a mount that is cut off soon stops."""
 LINGER_S = 0.02
 """Commands are confirmed together after this time."""
+SENT_S = 0.1
 RETRY_S = 0.1
 
 Place = tuple[int, bytes]
@@ -47,12 +51,23 @@ class _Session(Protocol):
     ) -> Reply | None: ...
 
 
+class PackWriter(Protocol):
+    """Writes the packs of closed files."""
+
+    async def write(self, packs: Sequence[Sequence[PackFile]]) -> None:
+        """Try to write these packs, and note the result in their files."""
+
+    def give_up(self, stripe: types_pb2.Stripe) -> None:
+        """No command needs this pack any more."""
+
+
 class _Sent(NamedTuple):
     operation: int
     payload: bytes  # a TellOwnRequest with one command
     inodes: list[int]
     sent_s: float
     place: Place | None
+    file: PackFile | None
 
 
 class OwnCommands:
@@ -64,6 +79,10 @@ class OwnCommands:
         self._connection: StreamConnection | None = None  # None: the master takes no own commands
         self._sent: deque[_Sent] = deque()
         self._sent_bytes = 0
+        self._files: deque[PackFile] = deque()  # of the commands in `_sent`
+        self._file_bytes = 0
+        self.packs: PackWriter
+        """Set it before a command has a file."""
         self._acknowledged = 0
         self._due, self._hurry, self._round_ended = trio.Event(), trio.Event(), trio.Event()
         self.count = 0
@@ -80,7 +99,16 @@ class OwnCommands:
     @property
     def is_sent(self) -> bool:
         """Whether all commands have left this process. Only then may a program get its answer."""
-        return self._connection is None or not (self._sent and self._connection.has_unsent)
+        connection = self._connection
+        if connection is None or not self._sent:
+            return True
+        # The kernel drops what it has not sent if the process is killed. Only files fill a sound network.
+        return not (connection.has_unsent or (self._files and connection.kernel_has_unsent))
+
+    @property
+    def has_files(self) -> bool:
+        """Whether unconfirmed commands wait for packs."""
+        return bool(self._files)
 
     @property
     def unconfirmed_count(self) -> int:
@@ -93,15 +121,22 @@ class OwnCommands:
         return not sent or (
             len(sent) < UNCONFIRMED_MAX
             and self._sent_bytes < UNCONFIRMED_MAX_BYTES
+            and self._file_bytes < UNCONFIRMED_PACKED_MAX_BYTES
             and now_s - sent[0].sent_s < UNCONFIRMED_MAX_S
         )
 
     def send(
-        self, request: metadata_pb2.TellOwnRequest, inodes: list[int], now_s: float, place: Place | None
+        self,
+        request: metadata_pb2.TellOwnRequest,
+        inodes: list[int],
+        now_s: float,
+        place: Place | None,
+        file: PackFile | None = None,
     ) -> bool:
         """Number and send one command that changes `inodes`. False: it will never be performed.
 
-        `place`: the name for the log, if the command is lost and has no name in it.
+        `place`: the name for the log, if the command is lost and has no name in it. `file`: the bytes in the
+        command, for a pack.
         """
         if self._connection is None:
             return False
@@ -117,8 +152,12 @@ class OwnCommands:
             return False
         if not self._sent:
             self._due.set()
-        self._sent.append(_Sent(operation, payload, inodes, now_s, place))
-        self._sent_bytes += len(payload)
+        self._sent.append(_Sent(operation, payload, inodes, now_s, place, file))
+        if file is None:
+            self._sent_bytes += len(payload)
+        else:
+            self._files.append(file)
+            self._file_bytes += len(payload)
         self.count += 1
         return True
 
@@ -128,6 +167,15 @@ class OwnCommands:
         """Wait until the next attempt to confirm commands has ended. There must be unconfirmed ones."""
         self._hurry.set()
         await self._round_ended.wait()
+
+    async def wait_sent(self) -> None:
+        """Wait until all commands so far have left this process, are confirmed, or are lost."""
+        connection = self._connection
+        if self._files and connection is not None:  # a confirmation would cut their pack short
+            with trio.move_on_after(SENT_S):
+                if await connection.wait_sent():
+                    return
+        await self.wait_confirmed()
 
     async def wait_confirmed(self) -> None:
         """Wait until all commands so far are confirmed, or lost. The caller sets a deadline."""
@@ -166,7 +214,9 @@ class OwnCommands:
                 await self._due.wait()
             with trio.move_on_after(LINGER_S):
                 await self._hurry.wait()
-            self._hurry = trio.Event()
+            hurried, self._hurry = self._hurry.is_set() or self.must_resend, trio.Event()
+            if packs := due_packs(self._files, trio.current_time(), hurried=hurried):
+                await self.packs.write(packs)
             try:
                 await self._confirm()
             except (UnavailableError, NoSpaceError) as error:
@@ -193,17 +243,27 @@ class OwnCommands:
             owner.on_credit_ended()
 
     def _question(self) -> metadata_pb2.ConfirmOwnRequest | None:
-        request = metadata_pb2.ConfirmOwnRequest(seen_sequence=self.seen_sequence)
+        ready = list(takewhile(lambda each: each.file is None or each.file.is_tried, self._sent))
+        if not ready or (self.must_resend and len(ready) < len(self._sent)):
+            return None
+        files = [(each.operation, each.file) for each in ready if each.file is not None]
+        request = metadata_pb2.ConfirmOwnRequest(seen_sequence=self.seen_sequence, packs=pack_messages(files))
         if self.must_resend:
-            request.again.MergeFromString(b"".join([each.payload for each in self._sent]))
+            request.again.MergeFromString(b"".join([each.payload for each in ready]))
         else:
-            request.operations.extend([each.operation for each in self._sent])
-        return request if self._sent else None
+            request.operations.extend([each.operation for each in ready])
+        return request
 
     def _take_first(self) -> _Sent:
         first = self._sent.popleft()
-        self._sent_bytes -= len(first.payload)
         self._operations.end(first.operation)
+        if first.file is None:
+            self._sent_bytes -= len(first.payload)
+            return first
+        self._file_bytes -= len(first.payload)
+        stripe = self._files.popleft().stripe
+        if stripe is not None and not any(file.stripe is stripe for file in self._files):
+            self.packs.give_up(stripe)
         return first
 
     def _lose(self, why: str) -> None:

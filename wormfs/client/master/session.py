@@ -8,7 +8,7 @@ connection to the same one, and then gives the old connection up (link_watch.py)
 
 import logging
 import random
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, NoReturn, TypeVar
@@ -42,9 +42,11 @@ from wormfs.core.lasting import Lasting
 from wormfs.core.wording import counted
 from wormfs.metadata.operations.index import BY_METHOD
 from wormfs.rpc.methods import (
+    METADATA_ALLOCATE_STRIPES,
     METADATA_CLOSE_SESSION,
     METADATA_COMMIT_WRITE,
     METADATA_CONFIRM_OWN,
+    METADATA_GET_SHARE_KEYS,
     METADATA_MAKE_NODE,
     METADATA_OPEN_SESSION,
     METADATA_RECALL_DONE,
@@ -76,6 +78,13 @@ class _Link:
     connection: StreamConnection
     incarnation: int
     pushes_before: int  # the number of pushes on all earlier connections
+
+
+def _serves_packs(method: Method[Any, Any], request: Any) -> bool:
+    """Whether a pack may need this request, before the own commands can be sent again."""
+    return method is METADATA_GET_SHARE_KEYS or (
+        method is METADATA_ALLOCATE_STRIPES and request.HasField("pack")
+    )
 
 
 class Session:
@@ -189,12 +198,21 @@ class Session:
 
     async def sync(self) -> None:
         """Wait until everything that the master answered is durable."""
+        if self.own.has_files:  # else the master would have to ask for their packs
+            await self.confirm_own()
         await self.query(METADATA_SYNC, metadata_pb2.SyncRequest())
 
     async def confirm_own(self) -> None:
         """Wait until the master has confirmed all own commands so far, or until they are lost."""
+        await self._wait_for_own(self.own.wait_confirmed)
+
+    async def send_own(self) -> None:
+        """Wait until programs may get the answers to all own commands so far: see OwnCommands.is_sent."""
+        await self._wait_for_own(self.own.wait_sent)
+
+    async def _wait_for_own(self, wait: Callable[[], Awaitable[None]]) -> None:
         with trio.move_on_after(self._options.deadline_s):
-            await self.own.wait_confirmed()
+            await wait()
             return
         raise DeadlineError(f"the master did not confirm changes within {self._options.deadline_s:g} s")
 
@@ -270,7 +288,8 @@ class Session:
                     if done is not None:
                         return done
                     link = self._link if self._link is link else None
-                if link is None or (self.own.must_resend and await self._waited_for_own(method, deadline_s)):
+                follows_own = self.own.must_resend and not _serves_packs(method, request)
+                if link is None or (follows_own and await self._waited_for_own(method, deadline_s)):
                     continue
                 if caller is not None:
                     incarnation = self._sign(caller, link, incarnation, method)

@@ -8,24 +8,29 @@ its program before `is_sent`.
 import stat
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Any, TypeVar, cast
 
 import trio
 
 from wormfs.client.caches.caches import Caches
-from wormfs.client.caches.held_state import Directory, NotHeldError
+from wormfs.client.caches.held_state import NotHeldError
+from wormfs.client.content.commits import sealed_extents
 from wormfs.client.content.entries import Entry, Handle, held_entry
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.keyring import Keyring
+from wormfs.client.content.pieces import DirtyStripe, Piece
 from wormfs.client.leases.credits import Credits
 from wormfs.client.leases.lost_changes import LostChanges
+from wormfs.client.master.pack_files import PackFile
 from wormfs.client.master.session import Session
 from wormfs.client.own.grants import Grants
+from wormfs.client.own.packs import OwnPacks
 from wormfs.core import namespace
 from wormfs.core.apply import apply
 from wormfs.core.errors import WormError
-from wormfs.core.limits import INLINE_MAX_BYTES
+from wormfs.core.limits import INLINE_MAX_BYTES, OWN_PACKED_MAX_BYTES
 from wormfs.core.records import Inode
 from wormfs.core.renaming import RENAME_WHITEOUT, decide_rename
 from wormfs.core.state import At, Decision, State, Touch
@@ -47,6 +52,7 @@ class OwnAnswers:
         states: dict[int, InodeState],
         writer: FileWriter,
         keys: Keyring,
+        packs: OwnPacks,
         losses: LostChanges,
         credits: Credits,
     ) -> None:
@@ -61,6 +67,7 @@ class OwnAnswers:
         self._states = states
         self._writer = writer
         self._keys = keys
+        self._packs = packs
         self._losses = losses
         self._credits = credits
         self._watchers: dict[object, dict[int, Inode]] = {}
@@ -87,7 +94,7 @@ class OwnAnswers:
             result = change()
         if result is not None and not self._commands.is_sent:
             try:
-                await self._session.confirm_own()
+                await self._session.send_own()
             except BaseException:
                 undo(result)
                 raise
@@ -129,7 +136,7 @@ class OwnAnswers:
         if row is not None:
             self._losses.made(numbers.popitem()[0])
             if row.is_dir:
-                self._held.directories[row.inode] = Directory(directory.policy, {}, directory.quota)
+                self._held.directories[row.inode] = replace(directory, names={})
         return row
 
     def create(self, parent: int, name: bytes, mode: int, uid: int, gid: int, flags: int) -> Handle | None:
@@ -140,6 +147,7 @@ class OwnAnswers:
             return None
         state = self._states[row.inode] = InodeState(attributes_message(row))
         state.pages.add(0)
+        state.pack_kind = self._held.directories[parent].packs
         state.leases.opened()
         state.leases.write_granted()
         if self._credits.are_needed:
@@ -179,34 +187,53 @@ class OwnAnswers:
         return self._change("set_attr", namespace.decide_set_attr, inode=inode, **fields)
 
     def can_commit(self, state: InodeState) -> bool:
-        """Whether the unsaved bytes are the first ones of a small file that is held."""
+        """Whether the unsaved bytes are the first ones of a held file that is small, or fits into a pack."""
         row, dirty = self._held.rows.get(state.inode), state.dirty.get(0)
-        if row is None or dirty is None or row.allocated_bytes or dirty.buffer is not None:
+        if row is None or dirty is None or row.allocated_bytes:
             return False
-        if state.size_bytes > min(INLINE_MAX_BYTES, row.stripe_size_bytes) or len(dirty.pieces) > _PIECES_MAX:
+        if state.size_bytes > min(INLINE_MAX_BYTES, row.stripe_size_bytes):
+            if not self._fits_pack(state, dirty):
+                return False
+        elif dirty.buffer is not None or len(dirty.pieces) > _PIECES_MAX:
             return False
         if state.storing or state.stripes or state.unanswered or state.gate.lock.locked():
             return False
-        return state.leases.can_write and state.leases.read and self._keys.is_plain(row.share)
+        return state.leases.can_write and state.leases.read and self._keys.can_write(row.share)
+
+    def _fits_pack(self, state: InodeState, dirty: DirtyStripe) -> bool:
+        kind = state.pack_kind
+        if kind is None or not self._packs.are_written:
+            return False
+        most_bytes = min(OWN_PACKED_MAX_BYTES, kind.stripe_size_bytes // max(2, kind.k))
+        return state.size_bytes <= most_bytes and dirty.covers(0, state.size_bytes)
 
     def commit(self, state: InodeState) -> Inode | None:
         """Commit a file's unsaved bytes, if `can_commit`."""
-        if not self.can_commit(state):
+        now_s = trio.current_time()
+        if not self.can_commit(state) or not self._commands.has_credit(now_s):
             return None
         row, dirty, mtime_ns = self._held.rows[state.inode], state.dirty[0], state.local_mtime_ns
         row = row.written(state.size_bytes, dirty.dirty_bytes, mtime_ns, row.change)
-        fields = {
-            "inode": row.inode,
-            "extents": [{"offset_bytes": piece.start_bytes, "data": piece.data} for piece in dirty.pieces],
-            "size_bytes": row.size_bytes,
-            "mtime_ns": mtime_ns,
-        }
-        if not self._send([row.inode], self._now_ns(), {"commit_write": fields}):
+        pieces, file = dirty.pieces, None
+        if state.pack_kind is not None and state.size_bytes > INLINE_MAX_BYTES:
+            data = b"".join([span for _, span in dirty.spans()])
+            file = PackFile(state.pack_kind, row.inode, data, now_s)
+            starts = range(0, len(data), INLINE_MAX_BYTES)
+            pieces = [Piece(start, data[start : start + INLINE_MAX_BYTES]) for start in starts]
+        extents = self._extents(state, pieces)
+        fields = {"inode": row.inode, "extents": extents, "size_bytes": row.size_bytes, "mtime_ns": mtime_ns}
+        if not self._send([row.inode], self._now_ns(), {"commit_write": fields}, file):
             return None
         self._held.rows[row.inode] = row
-        self._writer.committed_inline(state, 0)
+        self._writer.committed_inline(state, 0, pieces)
         self._changed(Touch(row.inode))
         return row
+
+    def _extents(self, state: InodeState, pieces: list[Piece]) -> list[Any]:
+        share = state.attributes.share
+        if self._keys.is_plain(share):
+            return [{"offset_bytes": piece.start_bytes, "data": piece.data} for piece in pieces]
+        return list(sealed_extents(self._keys.newest(share), state, [(0, piece) for piece in pieces]))
 
     # --- the steps of every change --------------------------------------------------------------
 
@@ -236,7 +263,9 @@ class OwnAnswers:
             orphans.clear()
         return decision.inode
 
-    def _send(self, touched: list[int], time_ns: int, command: dict[str, Any]) -> bool:
+    def _send(
+        self, touched: list[int], time_ns: int, command: dict[str, Any], file: PackFile | None = None
+    ) -> bool:
         now_s = trio.current_time()
         if now_s >= self._session.lease.valid_until_s or not self._commands.has_credit(now_s):
             return False
@@ -246,10 +275,10 @@ class OwnAnswers:
             if inode in self._states and self._states[inode].leases.in_doubt:
                 return False
         request = metadata_pb2.TellOwnRequest()
-        request.commands.add(time_ns=time_ns, touched=touched, **command)
+        request.commands.add(time_ns=time_ns, touched=touched, for_pack=file is not None, **command)
         if "made" in command:
             touched.append(command["made"])
-        return self._commands.send(request, touched, now_s, self._held.place(touched[-1]))
+        return self._commands.send(request, touched, now_s, self._held.place(touched[-1]), file)
 
     def _changed(self, touch: Touch) -> None:
         """Update the other caches, and the state of an open file."""

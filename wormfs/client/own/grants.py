@@ -9,7 +9,9 @@ import trio
 from wormfs.client.caches.held_state import Directory, row_of
 from wormfs.client.caches.holdings import BLIND, Holdings
 from wormfs.client.caches.misses import Misses
+from wormfs.client.master.pack_files import PackKind
 from wormfs.client.master.session import Session
+from wormfs.client.own.packs import OwnPacks
 from wormfs.core.errors import WormError
 from wormfs.core.limits import GRANTED_NUMBERS_MAX
 from wormfs.core.records import Share
@@ -33,12 +35,15 @@ BLIND_WAIT_S = 0.02
 class Grants:
     """See the module. One request is under way at a time. `run` must be running."""
 
-    def __init__(self, session: Session, holdings: Holdings, misses: Misses, nursery: trio.Nursery) -> None:
+    def __init__(
+        self, session: Session, holdings: Holdings, misses: Misses, packs: OwnPacks, nursery: trio.Nursery
+    ) -> None:
         self._session = session
         self._holdings = holdings
         self._state = holdings.state
         self._nursery = nursery
         self._misses = misses
+        self._packs = packs
         self._asking = trio.Lock()
         self._number_count = NUMBERS_FIRST
 
@@ -89,8 +94,9 @@ class Grants:
                 0 if directory in state.directories else directory, trio.current_time()
             )
             request.number_count = self._number_count if makes and not state.numbers else 0
-            request.released.extend(state.released)
-            state.released.clear()
+            own = self._session.own  # commands that wait for a pack need their leases
+            request.released.extend(state.released - own.inodes() if own.has_files else state.released)
+            state.released.difference_update(request.released)
             holdings.disturbed = disturbed
             return request if request.inode or request.number_count or request.released else None
 
@@ -130,16 +136,18 @@ class Grants:
                     state.released.add(inode)
             return is_current
 
-        inode, share = reply.directory.inode, reply.directory.share
+        inode, share, policy = reply.directory.inode, reply.directory.share, policy_record(reply.policy)
         for entry in reply.entries:
             if entry.HasField("attributes") and take(entry.attributes):
                 state.names.places[entry.inode] = (inode, entry.name)
         if take(reply.directory):
             names = {entry.name: entry.inode for entry in reply.entries}
-            state.directories[inode] = Directory(reply.policy_number, names, reply.quota)
+            kind = PackKind(reply.policy_number, share, policy.k, policy.stripe_size_bytes, reply.compress)
+            packs = kind if reply.takes_packs else None
+            state.directories[inode] = Directory(reply.policy_number, names, reply.quota, packs)
             self._misses.granted(inode)
         state.limited_uids = frozenset(reply.limited_uids)
-        state.policies.all[reply.policy_number] = policy_record(reply.policy)
+        state.policies.all[reply.policy_number] = policy
         if reply.share_root:
             state.shares.all[share] = Share(share, "", reply.share_root)
         else:
@@ -156,6 +164,7 @@ class Grants:
             await trio.sleep(IDLE_S)
             if self._session.own.count == count:
                 self._holdings.clear()
+                self._packs.rest()
                 self._number_count = NUMBERS_FIRST
             if self._state.released or self._state.rows:
                 await self._ask(0, makes=False)

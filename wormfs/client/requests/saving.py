@@ -57,7 +57,7 @@ class Saving:
             raise type(failure)(failure.message) from failure
         await self._commit_dirty(state)
         if not self._session.own.is_sent:
-            await self._session.confirm_own()
+            await self._session.send_own()
         await self._locks.wait_reported()
         _report_loss(state)
 

@@ -301,6 +301,7 @@ class Machine:
                 for stripe in placements
             ],
             abandoned=request.abandoned,
+            for_packs=request.HasField("pack"),
         )
         stripes: tuple[Stripe, ...] = decision.events[-1].stripes  # type: ignore[attr-defined]
         reply = metadata_pb2.AllocateStripesReply(stripes=[stripe_message(stripe) for stripe in stripes])

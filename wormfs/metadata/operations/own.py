@@ -6,9 +6,11 @@ from wormfs.core.access import Permission
 from wormfs.core.errors import InvalidError, StaleError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace import Granted
+from wormfs.core.own_packs import decide_whole_file
 from wormfs.core.state import At, Decision
 from wormfs.metadata.operations import attributes, content, names
 from wormfs.metadata.operations.record import Operation
+from wormfs.metadata.state.convert import extent_records
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import metadata_pb2 as md
 
@@ -32,6 +34,21 @@ _RULES = {
 }
 
 
+def _whole_file(state: "SqliteState", at: At, command: md.OwnCommand) -> Decision:
+    commit = command.commit_write
+    return decide_whole_file(
+        state,
+        at,
+        session_id=command.caller.session_id,
+        inode=commit.inode,
+        extents=extent_records(commit.extents[:]),
+        size_bytes=commit.size_bytes,
+        mtime_ns=commit.mtime_ns,
+        stripe=content.written_stripe(command.place.stripe) if command.HasField("place") else None,
+        offset_bytes=command.place.offset_bytes,
+    )
+
+
 def _decide(state: "SqliteState", at: At, command: md.OwnCommand) -> Decision:
     """Decide the command again. Raises StaleError unless it changes the same inodes as in the mount."""
     kind = command.WhichOneof("change") or ""
@@ -42,6 +59,8 @@ def _decide(state: "SqliteState", at: At, command: md.OwnCommand) -> Decision:
         if command.policy not in state.policies.all or command.make_node.unnamed:
             raise InvalidError(f"inode {made} needs a name and a known policy")
         decision = names.make_node(state, at, command.make_node, Granted(made, command.policy))
+    elif kind == "commit_write" and command.for_pack and not command.made:
+        decision = _whole_file(state, at, command)
     else:
         rule = _RULES.get(kind)
         if rule is None or command.made:

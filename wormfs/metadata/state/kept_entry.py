@@ -34,6 +34,8 @@ _OF_SESSIONS = frozenset(
         ev.StripesAllocated,
         ev.StripesAbandoned,
         ev.FileWritten,
+        ev.FilesPacked,
+        ev.LongFileInlined,
         ev.NewFormatUsed,
         ev.FileTruncated,
         ev.HolePunched,

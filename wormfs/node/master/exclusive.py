@@ -13,11 +13,14 @@ from wormfs.core.policies import policy_below
 from wormfs.core.quotas import uid_of
 from wormfs.core.shares import share_of
 from wormfs.core.snapshot_inodes import MADE_UP
+from wormfs.core.space_settings import OFF, settings_for
 from wormfs.core.state import Decision
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state.convert import attributes_message, fill_attributes, policy_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.master.admission import SessionAdmission
+from wormfs.node.master.format_gate import FormatGate
+from wormfs.node.master.own_queue import OwnQueues
 from wormfs.node.master.quotas import Quotas
 from wormfs.node.master.recalls import Recalls
 from wormfs.node.master.takeover import Takeover, wanted_by
@@ -42,6 +45,8 @@ class Exclusive:
         recalls: Recalls,
         quotas: Quotas,
         unpaid: UnpaidShares,
+        queues: OwnQueues,
+        formats: FormatGate,
         is_upgrading: Callable[[], bool],
     ) -> None:
         self._machine = machine
@@ -51,6 +56,8 @@ class Exclusive:
         self._takeover = Takeover(leases, admission, recalls)
         self._quotas = quotas
         self._unpaid = unpaid
+        self._queues = queues
+        self._formats = formats
         quotas.recall_exclusive = self.recall_sessions
         self._is_upgrading = is_upgrading
         self._recalling_all = 0
@@ -66,6 +73,8 @@ class Exclusive:
         """Take leases back, then grant inode numbers and a directory."""
         session, machine = request.session_id, self._machine
         await self._admission.admit_session(session, context.connection)
+        if not set(request.released).isdisjoint(self._queues.inodes(session)):
+            self._queues.finish(session)
         self._leases.end_exclusive(session, request.released)
         reply = metadata_pb2.TakeExclusiveReply()
         directories = await self._make_free(request) if 0 < request.inode < MADE_UP else []
@@ -115,6 +124,7 @@ class Exclusive:
     def _in_use(self, request: metadata_pb2.TakeExclusiveRequest, inodes: set[int]) -> set[int]:
         """Those of the inodes that the session cannot get now."""
         contested = self._leases.contested(request.session_id, inodes, insists=request.insists)
+        contested |= inodes.intersection(self._queues.inodes(request.session_id))  # their rows are old
         return contested.union(*self._leases.read_by_others(request.session_id, inodes).values())
 
     def _grant(
@@ -150,6 +160,9 @@ class Exclusive:
         reply.policy_number = policy_below(state, row)
         reply.policy.CopyFrom(policy_message(state.policies.all[reply.policy_number]))
         reply.share_root = state.shares.all[share].inode if share else 0
+        settings = settings_for(state, row)
+        reply.takes_packs = settings.dedup == OFF and self._formats.is_open  # dedup skips packs
+        reply.compress = settings.compression != OFF
         self._leases.exclusive.grant(session, granted)
 
     # --- recalls ------------------------------------------------------------------------------
@@ -233,6 +246,12 @@ class Exclusive:
         await self._recalls.wait_answered([recall.recall_id for recall in older if recall is not None])
         owed = [self._recall(holder, _NO_INODES) for holder in self._leases.exclusive.sessions]
         await self._recalls.wait_answered(owed)
+
+    async def wait_queued(self, session: int) -> None:
+        """Return when a session's own commands so far are performed. Raises NotMasterError."""
+        end = self._queues.operations(session).stop
+        while (waiting := self._queues.operations(session)) and waiting.start < end:
+            await self._recalls.wait_answered([self._recall(session, _NO_INODES)])
 
     async def recall_all(self) -> None:
         """Return when no session has an exclusive lease. Raises NotMasterError."""

@@ -6,9 +6,10 @@ from typing import cast
 
 from wormfs.core.errors import NoSpaceError, StaleError, UnavailableError, WormError
 from wormfs.core.leases import LeaseTable
-from wormfs.metadata.master.machine import Machine, Outcome
+from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.exclusive import Exclusive
+from wormfs.node.master.own_queue import OwnQueues, give_places
 from wormfs.node.master.recalls import Recalls
 from wormfs.node.master.unsaved import Unsaved
 from wormfs.rpc.registry import DataBuffer, RequestContext
@@ -31,6 +32,7 @@ class OwnCommandService:
         exclusive: Exclusive,
         recalls: Recalls,
         unsaved: Unsaved,
+        queues: OwnQueues,
     ) -> None:
         self._machine = machine
         self._leases = leases
@@ -38,6 +40,7 @@ class OwnCommandService:
         self._exclusive = exclusive
         self._recalls = recalls
         self._unsaved = unsaved
+        self._queues = queues
 
     async def tell(
         self, context: RequestContext, request: metadata_pb2.TellOwnRequest, _: DataBuffer | None
@@ -47,26 +50,22 @@ class OwnCommandService:
         await self._machine.log.admit()
         await self._admission.admit_session(session, context.connection)
         holder_of, now_ns = leases.exclusive.holders.get, self._machine.now_ns()
+        waiting = self._queues.sessions
         with self._machine.together():
             for command in request.commands[:]:  # without a slice, iteration ends by a slow IndexError
                 made = command.made
                 for inode in (*command.touched[:], made):
                     if inode and holder_of(inode) != session:
                         raise StaleError(f"session {session} has no exclusive lease of inode {inode}")
-                self._execute(request, command, now_ns)
+                _sign(request, command, now_ns)
+                if command.for_pack or session in waiting:
+                    self._queues.add(command)
+                else:
+                    self._machine.execute(command, now_ns=command.time_ns)
                 if made and command.make_node.open:
                     leases.opened(session, made)
                     leases.grant_write(session, made)
         return types_pb2.Empty()
-
-    def _execute(
-        self, request: metadata_pb2.TellOwnRequest, command: metadata_pb2.OwnCommand, now_ns: int
-    ) -> Outcome:
-        caller, time_ns = command.caller, command.time_ns
-        caller.session_id, caller.operation = request.session_id, command.operation
-        caller.acknowledged = request.acknowledged
-        is_near = abs(time_ns - now_ns) < TIMES_APART_NS
-        return self._machine.execute(command, now_ns=time_ns if is_near else now_ns)
 
     async def confirm(
         self, context: RequestContext, request: metadata_pb2.ConfirmOwnRequest, _: DataBuffer | None
@@ -78,6 +77,10 @@ class OwnCommandService:
         if request.again.commands:
             await self._perform_again(context, request, reply)
             return reply
+        try:
+            self._queues.perform(session, max(request.operations, default=0), request.packs)
+        except WormError as error:
+            raise UnavailableError(f"session {session} must send its own commands again: {error}") from error
         reply.sequences.extend([self._result(session, operation) for operation in request.operations])
         if not all(reply.sequences):
             raise UnavailableError(f"session {session} must send its own commands again")
@@ -107,12 +110,15 @@ class OwnCommandService:
         notes, last = self._admission.notes[session], commands[-1].operation
         changed |= notes.changed_by_others.get(last, set())
         notes.changed_by_others = {last: changed}
+        self._queues.drop(session)  # they all came again
+        give_places(commands, request.packs)
         try:
             for command in commands:
                 sequence = self._result(session, command.operation)
                 if not sequence:
                     _check_unchanged(command, changed)
-                    outcome = self._execute(request.again, command, self._machine.now_ns())
+                    _sign(request.again, command, self._machine.now_ns())
+                    outcome = self._machine.execute(command, now_ns=command.time_ns)
                     self._recalls.recall_readers(session, command.operation, outcome.touched)
                     sequence = cast("metadata_pb2.OwnResult", outcome.reply).sequence
                 reply.sequences.append(sequence)
@@ -136,6 +142,15 @@ class OwnCommandService:
             if (row.change > request.seen_sequence and row.change not in own)
             or self._leases.foreign_writer(session, row.inode)
         }
+
+
+def _sign(request: metadata_pb2.TellOwnRequest, command: metadata_pb2.OwnCommand, now_ns: int) -> None:
+    """Give a command its caller and its final time."""
+    caller = command.caller
+    caller.session_id, caller.operation = request.session_id, command.operation
+    caller.acknowledged = request.acknowledged
+    if abs(command.time_ns - now_ns) >= TIMES_APART_NS:
+        command.time_ns = now_ns
 
 
 def _check_unchanged(command: metadata_pb2.OwnCommand, changed: Container[int]) -> None:

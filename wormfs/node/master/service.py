@@ -16,6 +16,7 @@ from wormfs.core.access import EVERYTHING, Permission, Principal
 from wormfs.core.errors import (
     InvalidError,
     NoSpaceError,
+    RefusedError,
     WormError,
 )
 from wormfs.core.leases import LeaseTable, first_recall_of
@@ -25,6 +26,7 @@ from wormfs.core.rights import CapabilityKey
 from wormfs.core.share_keys import is_encrypted
 from wormfs.core.shares import share_with
 from wormfs.core.state import Touch
+from wormfs.core.types import Policy
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.operations import attributes, content, names, own, saving_space, sessions
 from wormfs.metadata.operations.index import OPERATIONS
@@ -39,6 +41,8 @@ from wormfs.node.master.gates import Gates
 from wormfs.node.master.locks import LockService
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.master.own_commands import OwnCommandService
+from wormfs.node.master.own_order import OwnOrder
+from wormfs.node.master.own_queue import OwnQueues
 from wormfs.node.master.placing import place
 from wormfs.node.master.quotas import Quotas
 from wormfs.node.master.recalls import Recalls
@@ -92,9 +96,20 @@ class MasterService:
         self.quotas = quotas = Quotas(machine, self.leases, self._admission)
         self.figures = Figures(machine, self._admission, quotas.unsaved)
         self._unpaid = UnpaidShares(machine)
+        self.formats = FormatGate(machine, nodes, self._admission)
+        self.own_queues = queues = OwnQueues(machine, self._admission)
         self._exclusive = Exclusive(
-            machine, self.leases, self._admission, recalls, quotas, self._unpaid, lambda: nodes.is_upgrading
+            machine,
+            self.leases,
+            self._admission,
+            recalls,
+            quotas,
+            self._unpaid,
+            queues,
+            self.formats,
+            lambda: nodes.is_upgrading,
         )
+        self._order = OwnOrder(machine, queues, self._exclusive)
         self.share_keys = ShareKeyService(
             machine, nodes, self._admission, self._exclusive, cluster_keys or ClusterKeys(None)
         )
@@ -118,11 +133,11 @@ class MasterService:
             self.removed,
             self._gate,
             quotas,
+            queues,
         )
         self._own = OwnCommandService(
-            machine, self.leases, self._admission, self._exclusive, recalls, quotas.unsaved
+            machine, self.leases, self._admission, self._exclusive, recalls, quotas.unsaved, queues
         )
-        self.formats = FormatGate(machine, nodes, self._admission)
         self._requests = Requests(
             machine, self.leases, self._admission, gates, recalls, self._exclusive, self.formats, self._unpaid
         )
@@ -179,7 +194,7 @@ class MasterService:
             self._serve(registry, operation, handler)
 
     def _serve(self, registry: Registry, operation: Operation[Any, Any], handler: Any) -> None:
-        guarded = self._gate.guarded(operation, handler)
+        guarded = self._order.guarded(operation, self._gate.guarded(operation, handler))
         registry.add(operation.method, guarded, permission=Permission.MOUNT | operation.permission)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -287,15 +302,16 @@ class MasterService:
         content.ALLOCATE_STRIPES.check_real(request)
         if not 1 <= request.count <= ALLOCATE_MAX:
             raise InvalidError(f"between 1 and {ALLOCATE_MAX} stripes can be allocated at once")
+        for_packs = request.HasField("pack")
+        if for_packs and context.principal.grants is not None:
+            raise RefusedError("a client that may use only some shares writes no packs")
         if Permission.SERVE not in context.principal.permissions:  # upkeep goes on in read-only shares
             self._unpaid.check(content.ALLOCATE_STRIPES, request)
         outcome = self._machine.remembered(request)
         if outcome is None:
             self._check_allocated(request.caller.session_id, request.count)
-            number, policy = self._machine.cluster.file_policy(request.inode)
-            placed = await place(
-                self._nodes, policy, request, self._random, hosted=self._is_hosted(request.inode)
-            )
+            number, policy, inode = self._placed_as(request)
+            placed = await place(self._nodes, policy, request, self._random, hosted=self._is_hosted(inode))
             for stripe in placed:
                 stripe.policy = number
             # A retry may have been served while this request waited for disks.
@@ -304,6 +320,16 @@ class MasterService:
         settings = self._machine.read(lambda state: state.space_settings.own(request.inode))
         reply.compress = settings.compression == "zstd"
         return reply
+
+    def _placed_as(self, request: metadata_pb2.AllocateStripesRequest) -> tuple[int, Policy, int]:
+        """The number and the policy of new stripes, and an inode of their share."""
+        if not request.HasField("pack"):
+            return *self._machine.cluster.file_policy(request.inode), request.inode
+        policy = self._machine.cluster.policies.get(request.pack.policy)
+        if policy is None or not request.inode:
+            raise InvalidError("packs need a known policy, and an inode number to name their chunks")
+        share = self._machine.read(lambda state: state.shares.all.get(request.pack.share))
+        return request.pack.policy, policy, ROOT_INODE if share is None else share.inode
 
     def _is_hosted(self, inode: int) -> bool:
         """Whether hosted disks take new chunks of a file, or of the files in a directory."""

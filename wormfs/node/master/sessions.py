@@ -14,6 +14,7 @@ from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.admission import Notes, SessionAdmission
 from wormfs.node.master.early_answers import EarlyAnswers
 from wormfs.node.master.locks import LockService
+from wormfs.node.master.own_queue import OwnQueues
 from wormfs.node.master.quotas import Quotas
 from wormfs.node.master.recalls import Recalls
 from wormfs.node.master.removed_inodes import RemovedInodes
@@ -59,6 +60,7 @@ class SessionService:
         removed: RemovedInodes,
         gate: ShareGate,
         quotas: Quotas,
+        queues: OwnQueues,
     ) -> None:
         self._machine = machine
         self._leases = leases
@@ -69,6 +71,7 @@ class SessionService:
         self._removed = removed
         self._gate = gate
         self._quotas = quotas
+        self._queues = queues
         self._unclosed: set[int] = set()  # ended, but not in the log yet
         self._ignored: dict[str, list[float]] = {}  # by identity: when it ignored a recall
         self._watched_until_s = float("-inf")
@@ -94,6 +97,7 @@ class SessionService:
             if now_s - last_s > 4 * TICK_S:
                 self._leases.prolong(now_s - last_s)
             last_s = now_s
+            self._queues.perform_overdue(now_s)
             self._leases.age(now_s)
             self._locks.table.age(now_s)
             if self._leases.settle(now_s):
@@ -103,6 +107,7 @@ class SessionService:
                 if self._leases.sessions[session].expires_s > now_s and session in self._admission.notes:
                     identity = self._admission.notes[session].identity
                     self._ignored.setdefault(identity, []).append(now_s)
+                self._queues.finish(session)
                 self._leases.lapse(session, now_s)
                 self._locks.table.lapse(session)
                 self._locks.wake()
@@ -179,13 +184,16 @@ class SessionService:
         """Resume a session with its client's leases, open files and locks; False when it has ended."""
         number = request.session_id
         known = number in self._leases.sessions and self._leases.sessions[number].resumed
+        exclusive = request.exclusive_leases if reply.grants_exclusive and not reply.entries_lost else ()
+        if not set(exclusive).issuperset(self._queues.inodes(number)):
+            self._queues.finish(number)
         granted = self._leases.resume(
             number,
             trio.current_time(),
             opens=request.open_inodes,
             writes=request.write_leases,
             cached_s=request.cached_ms / 1000,
-            exclusive=request.exclusive_leases if reply.grants_exclusive and not reply.entries_lost else (),
+            exclusive=exclusive,
         )
         if granted is None:
             return False
@@ -295,6 +303,7 @@ class SessionService:
 
     def end(self, session: int) -> None:
         """End a session, with its leases, locks and unfinished writes."""
+        self._queues.finish(session)
         self._leases.end_session(session)
         self._locks.table.end_session(session)
         self._locks.wake()

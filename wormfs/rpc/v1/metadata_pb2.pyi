@@ -379,18 +379,28 @@ class AcquireWriteLeaseRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ...) -> None: ...
 
 class AllocateStripesRequest(_message.Message):
-    __slots__ = ("caller", "inode", "count", "suspect_disks", "abandoned")
+    __slots__ = ("caller", "inode", "count", "suspect_disks", "abandoned", "pack")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     SUSPECT_DISKS_FIELD_NUMBER: _ClassVar[int]
     ABANDONED_FIELD_NUMBER: _ClassVar[int]
+    PACK_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     inode: int
     count: int
     suspect_disks: _containers.RepeatedScalarFieldContainer[int]
     abandoned: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., count: _Optional[int] = ..., suspect_disks: _Optional[_Iterable[int]] = ..., abandoned: _Optional[_Iterable[int]] = ...) -> None: ...
+    pack: PackKind
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., count: _Optional[int] = ..., suspect_disks: _Optional[_Iterable[int]] = ..., abandoned: _Optional[_Iterable[int]] = ..., pack: _Optional[_Union[PackKind, _Mapping]] = ...) -> None: ...
+
+class PackKind(_message.Message):
+    __slots__ = ("policy", "share")
+    POLICY_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    policy: int
+    share: int
+    def __init__(self, policy: _Optional[int] = ..., share: _Optional[int] = ...) -> None: ...
 
 class AllocateStripesReply(_message.Message):
     __slots__ = ("stripes", "compress")
@@ -703,7 +713,7 @@ class TakeExclusiveRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ..., inode: _Optional[int] = ..., names_max: _Optional[int] = ..., number_count: _Optional[int] = ..., released: _Optional[_Iterable[int]] = ..., takes_over: _Optional[bool] = ..., insists: _Optional[bool] = ..., tree: _Optional[int] = ..., tree_names_max: _Optional[int] = ...) -> None: ...
 
 class TakeExclusiveReply(_message.Message):
-    __slots__ = ("directory", "entries", "policy_number", "policy", "share_root", "quota", "limited_uids", "first_number", "end_number", "sequence", "time_ns", "more")
+    __slots__ = ("directory", "entries", "policy_number", "policy", "share_root", "quota", "limited_uids", "first_number", "end_number", "sequence", "time_ns", "more", "takes_packs", "compress")
     DIRECTORY_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     POLICY_NUMBER_FIELD_NUMBER: _ClassVar[int]
@@ -716,6 +726,8 @@ class TakeExclusiveReply(_message.Message):
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     TIME_NS_FIELD_NUMBER: _ClassVar[int]
     MORE_FIELD_NUMBER: _ClassVar[int]
+    TAKES_PACKS_FIELD_NUMBER: _ClassVar[int]
+    COMPRESS_FIELD_NUMBER: _ClassVar[int]
     directory: _types_pb2.Attributes
     entries: _containers.RepeatedCompositeFieldContainer[_filesystem_pb2.DirEntry]
     policy_number: int
@@ -728,10 +740,12 @@ class TakeExclusiveReply(_message.Message):
     sequence: int
     time_ns: int
     more: _containers.RepeatedCompositeFieldContainer[TakeExclusiveReply]
-    def __init__(self, directory: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[_filesystem_pb2.DirEntry, _Mapping]]] = ..., policy_number: _Optional[int] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., share_root: _Optional[int] = ..., quota: _Optional[int] = ..., limited_uids: _Optional[_Iterable[int]] = ..., first_number: _Optional[int] = ..., end_number: _Optional[int] = ..., sequence: _Optional[int] = ..., time_ns: _Optional[int] = ..., more: _Optional[_Iterable[_Union[TakeExclusiveReply, _Mapping]]] = ...) -> None: ...
+    takes_packs: bool
+    compress: bool
+    def __init__(self, directory: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[_filesystem_pb2.DirEntry, _Mapping]]] = ..., policy_number: _Optional[int] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., share_root: _Optional[int] = ..., quota: _Optional[int] = ..., limited_uids: _Optional[_Iterable[int]] = ..., first_number: _Optional[int] = ..., end_number: _Optional[int] = ..., sequence: _Optional[int] = ..., time_ns: _Optional[int] = ..., more: _Optional[_Iterable[_Union[TakeExclusiveReply, _Mapping]]] = ..., takes_packs: _Optional[bool] = ..., compress: _Optional[bool] = ...) -> None: ...
 
 class OwnCommand(_message.Message):
-    __slots__ = ("caller", "operation", "time_ns", "touched", "made", "policy", "make_node", "link", "unlink", "remove_dir", "rename", "set_attr", "commit_write")
+    __slots__ = ("caller", "operation", "time_ns", "touched", "made", "policy", "make_node", "link", "unlink", "remove_dir", "rename", "set_attr", "commit_write", "for_pack", "place")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     OPERATION_FIELD_NUMBER: _ClassVar[int]
     TIME_NS_FIELD_NUMBER: _ClassVar[int]
@@ -745,6 +759,8 @@ class OwnCommand(_message.Message):
     RENAME_FIELD_NUMBER: _ClassVar[int]
     SET_ATTR_FIELD_NUMBER: _ClassVar[int]
     COMMIT_WRITE_FIELD_NUMBER: _ClassVar[int]
+    FOR_PACK_FIELD_NUMBER: _ClassVar[int]
+    PLACE_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     operation: int
     time_ns: int
@@ -758,7 +774,27 @@ class OwnCommand(_message.Message):
     rename: _filesystem_pb2.RenameRequest
     set_attr: _filesystem_pb2.SetAttrRequest
     commit_write: CommitWriteRequest
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., operation: _Optional[int] = ..., time_ns: _Optional[int] = ..., touched: _Optional[_Iterable[int]] = ..., made: _Optional[int] = ..., policy: _Optional[int] = ..., make_node: _Optional[_Union[_filesystem_pb2.MakeNodeRequest, _Mapping]] = ..., link: _Optional[_Union[_filesystem_pb2.LinkRequest, _Mapping]] = ..., unlink: _Optional[_Union[_filesystem_pb2.UnlinkRequest, _Mapping]] = ..., remove_dir: _Optional[_Union[_filesystem_pb2.RemoveDirRequest, _Mapping]] = ..., rename: _Optional[_Union[_filesystem_pb2.RenameRequest, _Mapping]] = ..., set_attr: _Optional[_Union[_filesystem_pb2.SetAttrRequest, _Mapping]] = ..., commit_write: _Optional[_Union[CommitWriteRequest, _Mapping]] = ...) -> None: ...
+    for_pack: bool
+    place: PlaceInPack
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., operation: _Optional[int] = ..., time_ns: _Optional[int] = ..., touched: _Optional[_Iterable[int]] = ..., made: _Optional[int] = ..., policy: _Optional[int] = ..., make_node: _Optional[_Union[_filesystem_pb2.MakeNodeRequest, _Mapping]] = ..., link: _Optional[_Union[_filesystem_pb2.LinkRequest, _Mapping]] = ..., unlink: _Optional[_Union[_filesystem_pb2.UnlinkRequest, _Mapping]] = ..., remove_dir: _Optional[_Union[_filesystem_pb2.RemoveDirRequest, _Mapping]] = ..., rename: _Optional[_Union[_filesystem_pb2.RenameRequest, _Mapping]] = ..., set_attr: _Optional[_Union[_filesystem_pb2.SetAttrRequest, _Mapping]] = ..., commit_write: _Optional[_Union[CommitWriteRequest, _Mapping]] = ..., for_pack: _Optional[bool] = ..., place: _Optional[_Union[PlaceInPack, _Mapping]] = ...) -> None: ...
+
+class PlaceInPack(_message.Message):
+    __slots__ = ("stripe", "offset_bytes")
+    STRIPE_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_BYTES_FIELD_NUMBER: _ClassVar[int]
+    stripe: _types_pb2.Stripe
+    offset_bytes: int
+    def __init__(self, stripe: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ..., offset_bytes: _Optional[int] = ...) -> None: ...
+
+class OwnPack(_message.Message):
+    __slots__ = ("stripe", "operations", "offsets_bytes")
+    STRIPE_FIELD_NUMBER: _ClassVar[int]
+    OPERATIONS_FIELD_NUMBER: _ClassVar[int]
+    OFFSETS_BYTES_FIELD_NUMBER: _ClassVar[int]
+    stripe: _types_pb2.Stripe
+    operations: _containers.RepeatedScalarFieldContainer[int]
+    offsets_bytes: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, stripe: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ..., operations: _Optional[_Iterable[int]] = ..., offsets_bytes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class OwnResult(_message.Message):
     __slots__ = ("sequence",)
@@ -777,16 +813,18 @@ class TellOwnRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ..., acknowledged: _Optional[int] = ..., commands: _Optional[_Iterable[_Union[OwnCommand, _Mapping]]] = ...) -> None: ...
 
 class ConfirmOwnRequest(_message.Message):
-    __slots__ = ("session_id", "operations", "again", "seen_sequence")
+    __slots__ = ("session_id", "operations", "again", "seen_sequence", "packs")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     OPERATIONS_FIELD_NUMBER: _ClassVar[int]
     AGAIN_FIELD_NUMBER: _ClassVar[int]
     SEEN_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    PACKS_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     operations: _containers.RepeatedScalarFieldContainer[int]
     again: TellOwnRequest
     seen_sequence: int
-    def __init__(self, session_id: _Optional[int] = ..., operations: _Optional[_Iterable[int]] = ..., again: _Optional[_Union[TellOwnRequest, _Mapping]] = ..., seen_sequence: _Optional[int] = ...) -> None: ...
+    packs: _containers.RepeatedCompositeFieldContainer[OwnPack]
+    def __init__(self, session_id: _Optional[int] = ..., operations: _Optional[_Iterable[int]] = ..., again: _Optional[_Union[TellOwnRequest, _Mapping]] = ..., seen_sequence: _Optional[int] = ..., packs: _Optional[_Iterable[_Union[OwnPack, _Mapping]]] = ...) -> None: ...
 
 class ConfirmOwnReply(_message.Message):
     __slots__ = ("sequences", "failure", "has_credit")

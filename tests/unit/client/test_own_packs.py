@@ -1,0 +1,212 @@
+"""A mount puts new files into packs. A closed file is never lost, whether its pack comes or not."""
+
+import os
+from contextlib import asynccontextmanager
+
+import pytest
+
+from tests.unit.client.masters import Kernel
+from tests.unit.node.space_world import OPTIONS, space_world
+from tests.waiting import until
+from wormfs.client.content.stripe_writer import StripeWriter
+from wormfs.client.filesystem import open_filesystem
+from wormfs.client.master import pack_files
+from wormfs.core.errors import NoSpaceError
+from wormfs.core.limits import INLINE_MAX_BYTES, OWN_PACKED_MAX_BYTES, ROOT_INODE
+from wormfs.core.policies import decide_set_policy
+from wormfs.core.types import Policy
+from wormfs.node.master import own_queue
+
+pytestmark = pytest.mark.timeout(60)
+PHOTO_BYTES = 150_000
+
+
+@pytest.fixture(autouse=True)
+def patient_packs(monkeypatch):
+    """Only a full pack, or somebody who waits for it, has a pack written."""
+    monkeypatch.setattr(pack_files, "LINGER_S", 3600)
+    monkeypatch.setattr("wormfs.client.master.own_commands.UNCONFIRMED_MAX_S", 3600)
+    monkeypatch.setattr(own_queue, "OWN_PACK_WAIT_S", 3600)
+
+
+@asynccontextmanager
+async def mounted(tmp_path, *, encrypted=False, **settings):
+    """A world whose writer is a mount that holds the folder `world.folder`. Stripes have 2 MiB."""
+    async with space_world(tmp_path) as world:
+        policy = Policy(2, 1, 1 << 20)
+        world.node.machine.change(lambda state: decide_set_policy(state, world.row(ROOT_INODE), policy))
+        world.folder = await world.directory(b"photos", **settings)
+        if encrypted:
+            await world.share(world.folder, encrypted=True)
+        async with open_filesystem(world.addresses, label="mount", options=OPTIONS, kernel=Kernel()) as mount:
+            world.one = mount
+            await world.make_many(3, world.folder, 100)
+            await mount.sync()
+            yield world
+
+
+async def photos(world, count, size_bytes=PHOTO_BYTES):
+    made = []
+    for _ in range(count):
+        name, data = (
+            b"%05d" % len(world.names),
+            world.random.randbytes(size_bytes // 2) + bytes(size_bytes - size_bytes // 2),
+        )
+        _, handle = await world.one.create(world.folder, name, 0o644, 0, 0, os.O_WRONLY)
+        await world.one.write(handle, 0, data)
+        await world.one.flush(handle)
+        await world.one.release(handle)
+        world.files[handle.inode], world.names[handle.inode] = data, (world.folder, name)
+        made.append(handle.inode)
+    return made
+
+
+def waiting(world):
+    return len(world.node.master.own_queues.operations(world.one.session.session_id))
+
+
+def chunk_files(tmp_path):
+    return list(tmp_path.glob("chunks-*/chunks/*/*/*"))
+
+
+@pytest.mark.parametrize("how", [{}, {"compression": "zstd"}, {"encrypted": True}], ids=str)
+async def test_files_share_stripes_and_each_lies_in_one_chunk(tmp_path, how):
+    async with mounted(tmp_path, **how) as world:
+        made = await photos(world, 24)
+        await world.one.sync()
+        assert world.packs == (2, 24)
+        assert len(chunk_files(tmp_path)) == 6
+        stripe = world.stripe(made[0])
+        assert (bool(stripe.compressed_bytes), bool(stripe.seal)) == (
+            "compression" in how,
+            "encrypted" in how,
+        )
+        if not how:
+            assert stripe.chunk_length_bytes == 900_032
+        await world.check()
+
+
+@pytest.mark.parametrize(
+    ("size_bytes", "packed"),
+    [
+        (INLINE_MAX_BYTES, 0),
+        (INLINE_MAX_BYTES + 1, 3),
+        (OWN_PACKED_MAX_BYTES, 3),
+        (OWN_PACKED_MAX_BYTES + 1, 0),
+    ],
+)
+async def test_which_files_go_into_packs(tmp_path, size_bytes, packed):
+    async with mounted(tmp_path) as world:
+        await photos(world, 3, size_bytes)
+        await world.one.sync()
+        assert world.packs[1] == packed
+        await world.check()
+
+
+async def test_files_for_dedup_keep_their_own_stripes(tmp_path):
+    async with mounted(tmp_path, dedup="on") as world:
+        await photos(world, 3)
+        assert world.packs == (0, 0)
+
+
+async def test_later_changes_wait_behind_a_file_so_a_crash_leaves_none_empty_under_its_new_name(tmp_path):
+    async with mounted(tmp_path) as world:
+        (inode,) = await photos(world, 1)
+        await world.one.rename(*world.names[inode], world.folder, b"final", 0)
+        await until(lambda: waiting(world) == 2, "close and rename wait")
+        assert world.node.machine.read(lambda state: state.names.get(world.folder, b"final")) is None
+        assert (await world.other.lookup(world.folder, b"final")).attributes.size_bytes == PHOTO_BYTES
+        assert world.packs == (1, 1)
+
+
+async def test_the_writer_reads_its_file_and_other_reads_cut_no_pack_short(tmp_path):
+    async with mounted(tmp_path) as world:
+        old = next(iter(world.files))
+        made = await photos(world, 2)
+        assert await world.read(old, world.one) == world.files[old]
+        assert not chunk_files(tmp_path)
+        assert await world.read(made[1], world.one) == world.files[made[1]]
+        assert world.packs == (1, 2)
+
+
+async def test_a_snapshot_gets_the_files_of_an_open_pack(tmp_path):
+    async with mounted(tmp_path) as world:
+        await photos(world, 2)
+        await world.node.master.admit_to_content()
+        assert world.packs == (1, 2)
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+async def test_the_master_keeps_the_files_of_a_mount_that_dies_before_its_pack(tmp_path, encrypted):
+    async with mounted(tmp_path, encrypted=encrypted) as world:
+        made = await photos(world, 2) + await photos(world, 1, OWN_PACKED_MAX_BYTES)
+        await until(lambda: waiting(world) == 5, "the master has the commands")
+        session = world.one.session
+        async with session._linking:  # the mount cannot come back
+            session.give_up_connection()
+            await until(lambda: not waiting(world), "the master gives up waiting")
+            assert [world.row(inode).size_bytes for inode in made] == [
+                len(world.files[each]) for each in made
+            ]
+            assert not chunk_files(tmp_path)
+        await world.one.sync()
+        await world.check()
+        await world.write(made[0], 70_000, b"changed")
+        await world.pack()
+        await world.check()
+
+
+async def test_a_mount_that_comes_back_still_writes_its_pack(tmp_path, monkeypatch):
+    monkeypatch.setattr(own_queue, "DISCONNECTED_WAIT_S", 3600)
+    async with mounted(tmp_path) as world:
+        await photos(world, 3)
+        world.one.session.give_up_connection()
+        await world.one.sync()
+        assert world.packs == (1, 3)
+        await world.check()
+
+
+async def test_full_disks_lose_no_closed_file_and_the_next_close_reports_them(tmp_path, monkeypatch):
+    async def refuse(*_):
+        raise NoSpaceError("the disks are full")
+
+    async with mounted(tmp_path) as world:
+        await photos(world, 3)
+        with monkeypatch.context() as full:
+            full.setattr(StripeWriter, "_placement", refuse)
+            await world.one.sync()
+            with pytest.raises(NoSpaceError):
+                await photos(world, 1)
+        await world.one.sync()
+        assert world.packs == (0, 0)
+        await world.check()
+
+
+async def test_packed_files_can_be_changed_and_their_space_comes_back(tmp_path):
+    async with mounted(tmp_path) as world:
+        made = await photos(world, 10)
+        await world.write(made[0], 100, b"small")
+        await world.write(made[1], PHOTO_BYTES, b"x" * 200_000)
+        await world.truncate(made[2], 70_000)
+        await world.closed()
+        await world.check()
+        pack = world.stripe(made[3]).stripe_id
+        await world.remove(*made[4:])
+        await world.pack()
+        assert pack not in world.stripe_ids()
+        await world.check()
+
+
+async def test_a_file_that_stays_open_after_its_fsync_can_be_written_on(tmp_path):
+    async with mounted(tmp_path) as world:
+        _, handle = await world.one.create(world.folder, b"log", 0o644, 0, 0, os.O_RDWR)
+        data = b""
+        for size_bytes in (100_000, 10, 100_000, 3 << 20):
+            more = world.random.randbytes(size_bytes)
+            await world.one.write(handle, len(data), more)
+            await world.one.fsync(handle)
+            data += more
+            assert bytes(await world.one.read(handle, 0, 1 << 30)) == data
+        await world.one.release(handle)
+        world.files[handle.inode] = data
+        await world.check()

@@ -1,0 +1,68 @@
+"""Closed files that wait for their pack, and when their packs are due. No I/O."""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from wormfs.core.packs import content_max_bytes
+from wormfs.rpc.v1 import metadata_pb2, types_pb2
+
+LINGER_S = 0.15
+"""A pack that is not full is written when its first file has waited so long."""
+
+
+class PackKind(NamedTuple):
+    """What the files of a pack have in common."""
+
+    policy: int  # its number
+    share: int
+    k: int
+    stripe_size_bytes: int
+    compress: bool
+
+
+@dataclass(slots=True, eq=False)
+class PackFile:
+    """The bytes of a file, from its close until the master has confirmed the command."""
+
+    kind: PackKind
+    inode: int
+    data: bytes
+    since_s: float
+    is_tried: bool = False  # its pack is written, or has failed
+    stripe: types_pb2.Stripe | None = None  # the pack
+    offset_bytes: int = 0
+
+
+def into_packs(files: Iterable[PackFile]) -> tuple[list[list[PackFile]], list[list[PackFile]]]:
+    """Put files into packs in their order. Returns the full packs, and those that have room for more."""
+    full: list[list[PackFile]] = []
+    filling: dict[PackKind, list[PackFile]] = {}
+    room_bytes: dict[PackKind, int] = {}
+    for file in files:
+        kind = file.kind
+        if len(file.data) > room_bytes.get(kind, 0):
+            if kind in filling:
+                full.append(filling[kind])
+            filling[kind], room_bytes[kind] = [], content_max_bytes(kind.stripe_size_bytes)
+        filling[kind].append(file)
+        room_bytes[kind] -= len(file.data)
+    return full, list(filling.values())
+
+
+def due_packs(files: Iterable[PackFile], now_s: float, *, hurried: bool) -> list[list[PackFile]]:
+    """The packs to write now. `hurried`: somebody waits for all files."""
+    full, filling = into_packs(file for file in files if not file.is_tried)
+    return full + [each for each in filling if hurried or now_s - each[0].since_s >= LINGER_S]
+
+
+def pack_messages(files: Sequence[tuple[int, PackFile]]) -> Iterable[metadata_pb2.OwnPack]:
+    """The written packs of these files, each with the number of its command."""
+    packs: dict[int, metadata_pb2.OwnPack] = {}
+    for operation, file in files:
+        if file.stripe is not None:
+            if file.stripe.stripe_id not in packs:
+                packs[file.stripe.stripe_id] = metadata_pb2.OwnPack(stripe=file.stripe)
+            packs[file.stripe.stripe_id].operations.append(operation)
+            packs[file.stripe.stripe_id].offsets_bytes.append(file.offset_bytes)
+    return packs.values()
