@@ -11,7 +11,7 @@ from typing import Any, Generic, TypeVar
 
 import grpc
 import trio
-from google.protobuf.message import Message
+from google.protobuf.message import DecodeError, Message
 
 from wormfs.core.errors import (
     ConfigError,
@@ -23,6 +23,7 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
+from wormfs.etcd.direct import DirectCallError, DirectLink, header_block
 from wormfs.etcd.tls import Pem, TlsFiles
 from wormfs.etcd.types import EtcdFullError
 from wormfs.rpc.errors_wire import from_status
@@ -39,6 +40,7 @@ _RECONNECT_MAX_S = 1.0
 _KEEPALIVE_S = 6.0
 _KEEPALIVE_TIMEOUT_S = 2.0
 _DETAILS_MAX = 300
+_DIRECT_PAUSE_S = 2.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,6 +159,8 @@ class EtcdEndpoint:
         )
         self._stubs: dict[str, Any] = {}
         self._channel = self._open()
+        self._direct: DirectLink | None = None
+        self._direct_from_s = float("-inf")
 
     def _open(self) -> grpc.Channel:
         """The channel for the present TLS files. Older ones stay: calls may still run there."""
@@ -238,6 +242,39 @@ class EtcdEndpoint:
         reply: Reply = call.result()
         return reply
 
+    async def call_directly(
+        self, method: EtcdMethod[Reply], request: Any, *, timeout_s: float, token: str
+    ) -> Reply | None:
+        """As `call`, for less processor time (direct.py). One task at a time.
+
+        None: use `call`, although etcd may have done the request. Raises CallFailedError after `timeout_s`.
+        """
+        if trio.current_time() < self._direct_from_s:
+            return None
+        raw, reply = _serialize(request), None
+        with trio.move_on_after(timeout_s):
+            try:
+                link = self._direct = self._direct or await DirectLink.connect(self.address, self.tls)
+                if not link.takes(len(raw)):
+                    reply = b""
+                    return None
+                reply = await link.call(
+                    header_block(self.address, method.path, token, secure=bool(self.tls)), raw
+                )
+                return method.reply.FromString(reply)
+            except (DirectCallError, DecodeError):
+                return None
+            finally:
+                if reply is None:
+                    self._close_direct()
+                    self._direct_from_s = max(self._direct_from_s, trio.current_time() + _DIRECT_PAUSE_S)
+        raise CallFailedError(self.address, "DEADLINE_EXCEEDED", "Deadline Exceeded")
+
+    def _close_direct(self) -> None:
+        link, self._direct = self._direct, None
+        if link is not None:
+            link.close()
+
     def watch(self, request: etcd_pb2.EtcdWatchRequest, token: str) -> "WatchStream":
         """Open a stream of replies to one watch. Raises only UnavailableError, when the client is closed."""
         # The stream of requests ends after this one; etcd goes on with the watch.
@@ -250,6 +287,8 @@ class EtcdEndpoint:
 
     def close(self) -> None:
         """End running calls and the connections."""
+        self._close_direct()
+        self._direct_from_s = float("inf")
         for channel in self._channels.values():
             channel.close()
 

@@ -58,6 +58,12 @@ def check_options(options: EtcdOptions) -> None:
         options.tls.context()
 
 
+def _txn_of(reply: etcd_pb2.EtcdTxnReply) -> EtcdTxn:
+    revision = reply.header.revision
+    responses = tuple(etcd_types.response_of(each, revision) for each in reply.replies)
+    return EtcdTxn(reply.succeeded, revision, responses)
+
+
 class EtcdClient:
     """Calls and watches; use it as an async context manager, from one trio run.
 
@@ -141,10 +147,19 @@ class EtcdClient:
         etcd has done nothing. NotFoundError: the lease is gone.
         """
         request = etcd_pb2.EtcdTxnRequest(compares=compares, success=success, failure=failure)
-        reply = await self._endpoints.call(_TXN, request, timeout_s)
-        revision = reply.header.revision
-        responses = tuple(etcd_types.response_of(each, revision) for each in reply.replies)
-        return EtcdTxn(reply.succeeded, revision, responses)
+        return _txn_of(await self._endpoints.call(_TXN, request, timeout_s))
+
+    async def quick_txn(
+        self, compares: list[Compare], success: list[Operation], failure: list[Operation], *, timeout_s: float
+    ) -> EtcdTxn:
+        """As `txn`, for one task at a time. It may be sent twice, and be done after any error."""
+        request = etcd_pb2.EtcdTxnRequest(compares=compares, success=success, failure=failure)
+        reply = await self._endpoints.call_directly(_TXN, request, timeout_s)
+        return (
+            await self.txn(compares, success, failure, timeout_s=timeout_s)
+            if reply is None
+            else _txn_of(reply)
+        )
 
     async def delete_range(self, key: bytes, range_end: bytes, *, timeout_s: float | None = None) -> None:
         """Remove all keys in [key, range_end). Unlike a transaction, this works however full etcd is."""
@@ -224,7 +239,9 @@ class EtcdClient:
         async def ask(endpoint: EtcdEndpoint) -> None:
             try:
                 reply = await endpoint.call(STATUS, etcd_pb2.EtcdStatusRequest(), timeout_s=limit_s)
-                found[endpoint.address] = etcd_types.status_of(endpoint.address, reply)
+                status = found[endpoint.address] = etcd_types.status_of(endpoint.address, reply)
+                if status.leader == status.member_id:
+                    self._endpoints.note_leader(endpoint)
             except (CallFailedError, UnavailableError) as error:
                 found[endpoint.address] = EtcdStatus(endpoint.address, problem=str(error))
 

@@ -34,6 +34,7 @@ class EtcdEndpoints:
         self._token: str | None = None if options.user else ""  # None: not requested yet
         self._renewing = trio.Lock()
         self._last_failure: CallFailedError | None = None
+        self._leader: tuple[EtcdEndpoint, float] | None = None  # and when it said so
         self.closed = False
 
     def close(self) -> None:
@@ -48,6 +49,21 @@ class EtcdEndpoints:
 
     def _in_order(self) -> list[EtcdEndpoint]:
         return sorted(self.all, key=lambda endpoint: endpoint.failed_at_s)
+
+    def note_leader(self, endpoint: EtcdEndpoint) -> None:
+        """A member says that it leads. Others would only pass writes on to it."""
+        self._leader = endpoint, trio.current_time()
+
+    async def call_directly(self, method: EtcdMethod[Reply], request: Any, timeout_s: float) -> Reply | None:
+        """One try at the leader, as EtcdEndpoint.call_directly. Raises UncertainError."""
+        endpoint = self.best()
+        if self._leader is not None and self._leader[0].failed_at_s < self._leader[1]:
+            endpoint = self._leader[0]
+        try:
+            return await endpoint.call_directly(method, request, timeout_s=timeout_s, token=self._token or "")
+        except CallFailedError as failure:
+            endpoint.failed()
+            raise UncertainError(f"{failure}; whether the request was done is unknown") from None
 
     async def call(self, method: EtcdMethod[Reply], request: Any, timeout_s: float | None) -> Reply:
         """One request, one reply, within `timeout_s` (None: the options'). Raises as EtcdClient says."""

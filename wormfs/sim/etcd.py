@@ -157,6 +157,12 @@ class SimEtcdClient(EtcdClient):
         """As EtcdClient's; always of now."""
         return await self._call("range", lambda: self._etcd.store.range(key, range_end, limit), timeout_s)
 
+    async def quick_txn(
+        self, compares: list[Compare], success: list[Operation], failure: list[Operation], *, timeout_s: float
+    ) -> EtcdTxn:
+        """As EtcdClient's."""
+        return await self.txn(compares, success, failure, timeout_s=timeout_s)
+
     async def txn(
         self,
         compares: tuple[Compare, ...] | list[Compare],

@@ -276,7 +276,7 @@ class EtcdLog:
         refused = Lasting()
         while not self._mastership.ended:
             try:
-                answer = await self._client.txn(
+                answer = await self._client.quick_txn(
                     compares, changes, [get(self._keys.head)], timeout_s=APPEND_TIMEOUT_S
                 )
             except (UnavailableError, EtcdFullError) as error:

@@ -7,6 +7,7 @@ acknowledgement says so, and the follower reads the missing entries from etcd.
 import logging
 from collections import deque
 from collections.abc import Callable, Sequence
+from math import inf
 
 import trio
 
@@ -20,6 +21,11 @@ from wormfs.rpc.v1 import replication_pb2 as pb
 
 UNANSWERED_MAX_BYTES = 32 << 20
 """Limit of bytes pushed and not acknowledged: a follower that keeps up never owes so much."""
+GATHER_S = 0.1
+GATHER_MAX_BYTES = 128 << 10
+"""Small batches are pushed together: each push wakes all followers, while the next commit wants their cores.
+
+The last ones leave with the reply to the next acknowledgement."""
 log = logging.getLogger(__name__)
 
 
@@ -51,6 +57,9 @@ class Followers:
         self._committed = committed
         self.space = FollowerSpace(trio.current_time, lambda: len(table.views()))
         self._streams: dict[str, _Stream] = {}
+        self._gathered: list[LogRecord] = []
+        self._gathered_bytes = 0
+        self._pushed_s = -inf
 
     def register(self, registry: Registry) -> None:
         """Add the handlers."""
@@ -72,6 +81,7 @@ class Followers:
             request.name, applied=request.applied_sequence, durable=request.durable_sequence
         )
         self.space.note(request.name, request.space)
+        self._push_gathered()
         stream = self._streams.get(request.name)
         following = stream is not None and stream.connection is context.connection
         if stream is not None and following:
@@ -79,12 +89,20 @@ class Followers:
         return pb.AcknowledgeReply(sequence=self._committed(), following=following)
 
     def push(self, batch: Sequence[LogRecord]) -> None:
-        """Send a committed batch to every follower."""
-        if not self._streams:
+        """Send a committed batch to every follower, now or soon."""
+        self._gathered += batch
+        self._gathered_bytes += sum([len(record.payload) for record in batch])
+        if self._gathered_bytes >= GATHER_MAX_BYTES or trio.current_time() >= self._pushed_s + GATHER_S:
+            self._push_gathered()
+
+    def _push_gathered(self) -> None:
+        batch, size_bytes = self._gathered, self._gathered_bytes
+        self._gathered, self._gathered_bytes = [], 0
+        if not batch or not self._streams:
             return
+        self._pushed_s = trio.current_time()
         payloads = [record.payload for record in batch]
         events = pb.Events(first_sequence=batch[0].sequence, entries=payloads)
-        size_bytes = sum(map(len, payloads))
         for name, stream in list(self._streams.items()):
             try:
                 if stream.owed_bytes > UNANSWERED_MAX_BYTES:

@@ -1,0 +1,182 @@
+"""Short gRPC calls to one etcd member from the event loop, one at a time: the way of the log's appends.
+
+grpcio starts a thread for each call, and wakes the loop from there. That takes several times the processor
+time of this module (docs/performance.md). It speaks only the HTTP/2 (RFC 9113) that a successful call needs,
+and decodes no headers. After any failure the caller repeats the call through grpcio, which tells the reason.
+"""
+
+import socket
+import struct
+from contextlib import suppress
+from functools import lru_cache
+
+import trio
+
+from wormfs.core.errors import ConfigError
+from wormfs.etcd.tls import TlsFiles
+from wormfs.rpc.link import LinkSocket
+from wormfs.rpc.sockets import adopt
+from wormfs.rpc.tls import TlsSocket, shake_hands
+
+REQUEST_MAX_BYTES = 60_000
+"""Within the window that each stream has at its start."""
+_REPLY_MAX_BYTES = 1 << 15
+_FRAME_MAX_BYTES = 1 << 14
+_FIRST_WINDOW_BYTES = 65_535
+_STREAM_MAX = (1 << 31) - 1
+_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+_DATA, _HEADERS, _RST_STREAM, _SETTINGS, _PING, _GOAWAY, _WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
+_END_STREAM = _ACK = 1
+_END_HEADERS = 4
+_FRAME = struct.Struct("!IBI")  # length in 24 bits and type, flags, stream
+_MESSAGE = struct.Struct("!BI")  # gRPC's prefix: compressed, length
+
+
+class DirectCallError(Exception):
+    """No reply came. etcd may have done the request."""
+
+
+def _frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
+    return _FRAME.pack(len(payload) << 8 | kind, flags, stream) + payload
+
+
+def _text(value: str) -> bytes:
+    """A string of HPACK (RFC 7541, 5.1 and 5.2), without Huffman coding."""
+    raw = value.encode()
+    length, rest = [min(len(raw), 127)], len(raw) - 127
+    while rest >= 0:
+        rest, low = divmod(rest, 128)
+        length.append(low | (128 if rest else 0))
+        rest = rest or -1
+    return bytes(length) + raw
+
+
+@lru_cache(maxsize=16)
+def header_block(address: str, path: str, token: str, *, secure: bool) -> bytes:
+    """The headers of a call, as literals that no table keeps."""
+    headers = {
+        ":method": "POST",
+        ":scheme": "https" if secure else "http",
+        ":path": path,
+        ":authority": address,
+        "content-type": "application/grpc",
+        "te": "trailers",
+        "hasleader": "true",
+        **({"token": token} if token else {}),
+    }
+    return b"".join([b"\0" + _text(name) + _text(value) for name, value in headers.items()])
+
+
+class DirectLink:
+    """One connection. Made by `connect`; after an error or a cancellation it must be closed."""
+
+    def __init__(self, sock: LinkSocket) -> None:
+        self._sock = sock
+        self._stream = -1
+        self._window_bytes = _FIRST_WINDOW_BYTES  # of the connection, for what this side sends
+        self._owed = _PREFACE + _frame(_SETTINGS, 0, 0)  # leaves with the next request
+        self._received_bytes = 0  # of DATA, since the server's window was opened last
+        self._buffer = memoryview(bytearray(_REPLY_MAX_BYTES))
+        self._unread = b""
+
+    @classmethod
+    async def connect(cls, address: str, tls: TlsFiles | None) -> "DirectLink":
+        """The caller holds the deadline. Raises DirectCallError."""
+        host, _, port = address.rpartition(":")
+        host = host.strip("[]")
+        try:
+            context = tls.context() if tls is not None else None
+            sock: socket.socket = adopt((await trio.open_tcp_stream(host, int(port))).socket)
+            if tls is None or context is None:
+                return cls(sock)
+            context.set_alpn_protocols(["h2"])
+            return cls(
+                TlsSocket(await shake_hands(sock, context, server=False, name=tls.server_name or host))
+            )
+        except (OSError, ValueError, ConfigError) as error:
+            raise DirectCallError(f"no connection: {error}") from error
+
+    def takes(self, request_bytes: int) -> bool:
+        """Whether flow control lets such a request go now."""
+        return request_bytes + _MESSAGE.size <= min(self._window_bytes, REQUEST_MAX_BYTES)
+
+    async def call(self, headers: bytes, request: bytes) -> bytes:
+        """Send a request that the link `takes`, and return the reply. Raises DirectCallError."""
+        stream = self._stream = self._stream + 2
+        if stream > _STREAM_MAX:
+            raise DirectCallError("the connection has used all its streams")
+        body = _MESSAGE.pack(0, len(request)) + request
+        frames = [self._owed, _frame(_HEADERS, _END_HEADERS, stream, headers)]
+        for start in range(0, len(body), _FRAME_MAX_BYTES):
+            end = start + _FRAME_MAX_BYTES
+            frames.append(_frame(_DATA, _END_STREAM if end >= len(body) else 0, stream, body[start:end]))
+        self._owed = b""
+        self._window_bytes -= len(body)
+        try:
+            await self._send(memoryview(b"".join(frames)))
+            return await self._reply(stream)
+        except (OSError, trio.ClosedResourceError) as error:
+            raise DirectCallError(f"the connection broke: {error}") from error
+
+    async def _send(self, rest: memoryview) -> None:
+        while rest:
+            with suppress(BlockingIOError):
+                rest = rest[self._sock.send(rest) :]
+            if rest:
+                await trio.lowlevel.wait_writable(self._sock.fileno())
+
+    async def _reply(self, stream: int) -> bytes:
+        """A server sends a message only for a call that has succeeded, so the trailers are not awaited."""
+        data = b""
+        while len(data) < _MESSAGE.size or len(data) < _MESSAGE.size + _MESSAGE.unpack_from(data)[1]:
+            kind, flags, number, payload = self._next_frame() or await self._wait_for_frame()
+            if kind == _DATA and number == stream and not flags & ~_END_STREAM:
+                data += payload
+            elif kind == _GOAWAY or (number == stream and (kind == _RST_STREAM or flags & _END_STREAM)):
+                raise DirectCallError("the call has failed")
+            self._follow(kind, flags, number, payload)
+            if len(data) > _REPLY_MAX_BYTES or data[:1] > b"\0":
+                raise DirectCallError("the reply is long, or compressed")
+        return data[_MESSAGE.size :]
+
+    def _follow(self, kind: int, flags: int, stream: int, payload: bytes) -> None:
+        """Do what the connection as a whole needs for a frame."""
+        if kind == _WINDOW_UPDATE and not stream:
+            self._window_bytes += int.from_bytes(payload, "big")
+        elif kind in (_SETTINGS, _PING) and not flags & _ACK:
+            self._owed += _frame(kind, _ACK, 0, payload if kind == _PING else b"")
+        elif kind == _DATA:
+            self._received_bytes += len(payload)
+            if self._received_bytes >= _FRAME_MAX_BYTES:
+                self._owed += _frame(_WINDOW_UPDATE, 0, 0, self._received_bytes.to_bytes(4, "big"))
+                self._received_bytes = 0
+
+    def _next_frame(self) -> tuple[int, int, int, bytes] | None:
+        unread = self._unread
+        if len(unread) < _FRAME.size:
+            return None
+        first, flags, stream = _FRAME.unpack_from(unread)
+        if first >> 8 > _FRAME_MAX_BYTES:
+            raise DirectCallError("the peer does not speak HTTP/2")
+        end = _FRAME.size + (first >> 8)
+        if len(unread) < end:
+            return None
+        self._unread = unread[end:]
+        return first & 0xFF, flags, stream, unread[_FRAME.size : end]
+
+    async def _wait_for_frame(self) -> tuple[int, int, int, bytes]:
+        while (frame := self._next_frame()) is None:
+            await trio.lowlevel.wait_readable(self._sock.fileno())
+            with suppress(BlockingIOError):
+                count = self._sock.recv_into(self._buffer)
+                if not count:
+                    raise DirectCallError("the peer closed the connection")
+                self._unread += self._buffer[:count]
+        return frame
+
+    def close(self) -> None:
+        """End the connection, and a call that waits."""
+        if self._sock.fileno() >= 0:
+            with suppress(RuntimeError):  # outside of trio
+                trio.lowlevel.notify_closing(self._sock.fileno())
+            self._sock.close()
