@@ -1,4 +1,4 @@
-"""`make bench-peers`: every row of fsbench on WormFS, GlusterFS, MooseFS and SeaweedFS, in one run.
+"""`make bench-peers`: WormFS, GlusterFS, MooseFS and SeaweedFS on three servers and two clients, in one run.
 
 The systems take turns, and each round starts them empty. JSON and a Markdown table are saved in bench-results
 after each turn. Needs root. Exits 1 if a turn failed, or a row of `wormfs` is short of the ratio wanted.
@@ -9,14 +9,20 @@ import signal
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from benches import fs, results
+from benches.peers import deployed
 from benches.peers.comparison import Comparison
 from benches.peers.systems import OURS, PEERS, running
 from benches.programs import BenchError
+from benches.teambench import team_rows
 
 WANTED_RATIO = 1.2
+PARTS = ("seq", "small", "tar")
+TEAM = "team"
 SLOW = ("gluster", "seaweedfs")
 
 
@@ -50,22 +56,42 @@ def _measure(system: str, options: argparse.Namespace, found: Comparison) -> Non
     with tempfile.TemporaryDirectory(prefix="wormfs-peers-", dir=options.folder) as name:
         folder = Path(name).resolve()
         tar = fs.make_tar(folder)
-        with running(system, folder) as (mount, version):
+        with _running(system, folder, one_machine=options.one_machine) as (mounts, version):
             found.versions[system] = version
-            rows = fs.fsbench_rows(mount, scale=options.scale, only=options.only, tar=tar)
+            parts = options.only.split(",") if options.only else [*PARTS, TEAM]
+            alone = ",".join(part for part in parts if part != TEAM)
+            rows = fs.fsbench_rows(mounts[0], scale=options.scale, only=alone, tar=tar) if alone else {}
+            if TEAM in parts and len(mounts) > 1:
+                rows |= team_rows(mounts[0], mounts[1], options.scale)
             found.rounds.setdefault(system, []).append(rows)
+
+
+@contextmanager
+def _running(system: str, folder: Path, *, one_machine: bool) -> Iterator[tuple[list[Path], str]]:
+    if one_machine:
+        with running(system, folder) as (mount, version):
+            yield [mount], version
+    else:
+        with deployed.running(system, folder) as started:
+            yield started
 
 
 def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m benches.peers", description=__doc__)
     systems = [*OURS, *PEERS]
-    parser.add_argument("--systems", nargs="+", choices=systems, default=systems, help="in this order (all)")
+    parser.add_argument("--systems", nargs="+", choices=systems, help="in this order (all)")
+    parser.add_argument("--one-machine", action="store_true", help="servers and one mount on one machine")
     parser.add_argument("--rounds", type=int, default=3, help="rounds to take the median of (3)")
     parser.add_argument("--slow-rounds", type=int, help=f"fewer rounds for {' and '.join(SLOW)}")
     parser.add_argument("--scale", type=float, default=1.0, help="size of the work (1.0)")
-    parser.add_argument("--only", default="", help="parts of the work: seq,small,tar (all)")
+    parser.add_argument("--only", default="", help="parts of the work: seq,small,tar,team (all)")
     parser.add_argument("--folder", type=Path, help="where the systems store data (a temporary folder)")
-    return parser.parse_args()
+    options = parser.parse_args()
+    options.systems = options.systems or (systems if options.one_machine else list(deployed.SYSTEMS))
+    options.one_machine |= (
+        not set(options.systems) <= deployed.SYSTEMS.keys()
+    )  # such systems have no other form
+    return options
 
 
 if __name__ == "__main__":

@@ -22,8 +22,9 @@ _END_S = 20.0
 class Host:
     """Runs commands in the namespace. The peer keeps its data in `folder`, and mounts at `mount`."""
 
-    def __init__(self, folder: Path) -> None:
-        self.name = f"wormfs-bench-{os.getpid()}"
+    def __init__(self, folder: Path, name: str = "") -> None:
+        self.name = f"wormfs-bench-{os.getpid()}-{name}".rstrip("-")
+        self.address = ADDRESS
         self.folder = folder
         self.mount = self.make_folder("mnt")
         self._enter = ("nsenter", f"--net=/run/netns/{self.name}")
@@ -90,9 +91,9 @@ class Host:
 
 
 @contextmanager
-def open_host(folder: Path) -> Iterator[Host]:
+def open_host(folder: Path, name: str = "") -> Iterator[Host]:
     """A new namespace. Afterwards it is gone, with its processes and the mount. Raises BenchError."""
-    host = Host(folder)
+    host = Host(folder, name)
     run("ip", "netns", "add", host.name)
     try:
         host.run("ip", "link", "add", "v0", "type", "veth", "peer", "name", "v1")

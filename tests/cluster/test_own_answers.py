@@ -22,7 +22,8 @@ STEPS = 6
 
 
 def content_of(number: int) -> bytes:
-    return b"%08d" % number * 64
+    """Every third file goes into a pack."""
+    return b"%08d" % number * (64 if number % 3 else 12_000)
 
 
 def tree_after(steps: int) -> Tree:

@@ -90,6 +90,8 @@ class Followers:
 
     def push(self, batch: Sequence[LogRecord]) -> None:
         """Send a committed batch to every follower, now or soon."""
+        if self._gathered and self._gathered[-1].sequence + 1 != batch[0].sequence:
+            self._push_gathered()  # a push names only its first sequence number
         self._gathered += batch
         self._gathered_bytes += sum([len(record.payload) for record in batch])
         if self._gathered_bytes >= GATHER_MAX_BYTES or trio.current_time() >= self._pushed_s + GATHER_S:

@@ -1,0 +1,65 @@
+"""The short way to etcd, against real members."""
+
+import pytest
+
+from tests.unit.rpc.test_etcd_client import options, shared_three, single, three, value_of  # noqa: F401
+from wormfs.etcd.channel import EtcdEndpoint
+from wormfs.etcd.client import EtcdClient
+from wormfs.etcd.direct import header_block
+from wormfs.etcd.types import compare_absent, get, put
+
+pytestmark = pytest.mark.process
+
+
+@pytest.fixture
+def through_grpcio(monkeypatch):
+    """The addresses of the transactions that grpcio carried."""
+    asked, call = [], EtcdEndpoint.call
+
+    async def noted(endpoint, method, *arguments, **named):
+        if method.path.endswith("/Txn"):
+            asked.append(endpoint.address)
+        return await call(endpoint, method, *arguments, **named)
+
+    monkeypatch.setattr(EtcdEndpoint, "call", noted)
+    return asked
+
+
+async def test_transactions_outlast_the_first_windows_of_both_sides(single, through_grpcio):  # noqa: F811
+    async with EtcdClient(options(single)) as client:
+        for number in range(60):
+            value = b"%03d" % number * (1, 1500, 6000)[number % 3]
+            done = await client.quick_txn([], [put(b"direct", value), get(b"direct")], [], timeout_s=20)
+            assert done.ranges[0].kvs[0].value == value
+        refused = await client.quick_txn([compare_absent(b"direct")], [put(b"direct", b"")], [], timeout_s=20)
+        assert not refused.succeeded
+    assert len(through_grpcio) <= 2
+
+
+async def test_long_requests_and_errors_go_through_grpcio(single, through_grpcio):  # noqa: F811
+    async with EtcdClient(options(single)) as client:
+        await client.quick_txn([], [put(b"long", bytes(100_000))], [], timeout_s=20)
+        assert await value_of(client, b"long") == bytes(100_000)
+        with pytest.raises(Exception, match="key is not provided"):
+            await client.quick_txn([], [put(b"", b"x")], [], timeout_s=20)
+    assert len(through_grpcio) == 2
+
+
+async def test_transactions_go_to_the_leader(three, monkeypatch):  # noqa: F811
+    asked, call = [], EtcdEndpoint.call_directly
+
+    async def noted(endpoint, *arguments, **named):
+        asked.append(endpoint.address)
+        return await call(endpoint, *arguments, **named)
+
+    monkeypatch.setattr(EtcdEndpoint, "call_directly", noted)
+    for first in range(3):
+        async with EtcdClient(options(three, first=first)) as client:
+            (leader,) = [each.endpoint for each in await client.status() if each.leader == each.member_id]
+            await client.quick_txn([], [put(b"led", b"x")], [], timeout_s=20)
+            assert asked[-1] == leader
+
+
+@pytest.mark.parametrize(("length", "prefix"), [(126, b"\x7e"), (127, b"\x7f\0"), (255, b"\x7f\x80\x01")])
+def test_lengths_of_long_tokens_follow_hpack(length, prefix):
+    assert header_block("a:1", "/p", "t" * length, secure=True).endswith(b"token" + prefix + b"t" * length)
