@@ -23,7 +23,7 @@ class SilentEtcd:
         self.changes: Sequence[Operation] = []
         self.asked = trio.Event()
 
-    async def txn(self, _: object, changes: Sequence[Operation], *__: object, **___: object) -> None:
+    async def quick_txn(self, _: object, changes: Sequence[Operation], *__: object, **___: object) -> None:
         self.changes = changes
         self.asked.set()
         await trio.sleep_forever()

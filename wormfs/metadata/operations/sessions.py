@@ -12,7 +12,9 @@ OPEN_SESSION = Operation(
 )
 RENEW_SESSION = Operation(m.METADATA_RENEW_SESSION, Permission.READ, inodes=(), reported=("forgotten",))
 CLOSE_SESSION = Operation(m.METADATA_CLOSE_SESSION, Permission.READ, inodes=())
-RECALL_DONE = Operation(m.METADATA_RECALL_DONE, Permission.READ, inodes=(), shows_state=False)
+RECALL_DONE = Operation(
+    m.METADATA_RECALL_DONE, Permission.READ, inodes=(), reported=("kept",), shows_state=False
+)
 TELL_USED = Operation(
     m.METADATA_TELL_USED, Permission.READ, inodes=(), reported=("inodes",), shows_state=False
 )
