@@ -25,6 +25,7 @@ from wormfs.settings.node import NodeConfig
 
 
 @pytest.mark.unsampled
+@pytest.mark.process
 async def test_members_go_over_to_tls_one_by_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(etcd_trust, "_PAUSE_S", 0.1)
     endpoints = free_endpoints(3)
