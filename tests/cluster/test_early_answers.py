@@ -144,16 +144,19 @@ def test_nothing_synced_is_lost_with_master_and_mount(etcd_cluster: Cluster) -> 
     wait_until(lambda: run("fsck", "--cluster", etcd_cluster.addresses).returncode == 0, "a clean fsck")
 
 
-def test_another_mount_never_sees_what_may_be_lost(etcd_cluster: Cluster) -> None:
+def test_what_another_mount_has_seen_outlives_the_master_and_the_maker(etcd_cluster: Cluster) -> None:
     mount, other = etcd_cluster.mount(), etcd_cluster.mount("other")
     serving(mount)
     os.listdir(other)
+    master = etcd_cluster.master()
     seen: list[bool] = []
     with etcd_stopped(etcd_cluster):
         (mount / "early").mkdir()
         thread = Thread(target=lambda: seen.append((other / "early").exists()))
         thread.start()
-        thread.join(0.5)
-        assert not seen  # the question waits until the answer cannot be taken back
-    thread.join(30)
-    assert seen == [True]
+        thread.join(1.0)  # on a busy machine only the next master answers
+        print(f"seen while etcd stood still: {seen}")
+        kill(mount_pid(mount))
+        kill(etcd_cluster.pid(master))
+    thread.join(60)
+    assert seen == [(etcd_cluster.remount(mount) / "early").exists()]

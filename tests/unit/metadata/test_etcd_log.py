@@ -17,7 +17,7 @@ from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdOptions, prefix_end
 from wormfs.metadata.log import etcd as etcd_log
 from wormfs.metadata.log.election import Mastership, campaign, current_leader
-from wormfs.metadata.log.etcd import ENTRY_MAX_BYTES, EtcdLog
+from wormfs.metadata.log.etcd import ENTRY_MAX_BYTES, OTHERS_MAX_ENTRIES, EtcdLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.replica import Replica
@@ -273,6 +273,25 @@ async def test_numbers_told_early_and_lost_are_not_given_out_again(nodes: list[N
         await node.catch_up()
         assert node.names() == [b"other"]
     assert one.digest() == two.digest() == three.digest()
+
+
+async def test_a_session_is_answered_over_few_entries_of_others_but_not_over_an_admins(nodes):
+    mastership = await nodes[0].campaign()
+    async with nodes[0].writing(mastership) as machine:
+        one, other = machine.sessions.open("one"), machine.sessions.open("other")
+        machine.handover.begin_serving()
+        await machine.log.confirm()
+        for number in range(1, OTHERS_MAX_ENTRIES + 2):
+            assert machine.answers_with_others(0)
+            caller = types_pb2.Caller(session_id=one, operation=number)
+            machine.execute(fs.MakeNodeRequest(caller=caller, parent=1, name=b"%d" % number, mode=0o100644))
+        assert not machine.answers_early(other)
+        assert not machine.answers_with_others(0)
+        assert machine.answers_with_others(machine.sequence - 1)
+        make(machine, "of an admin")
+        assert not machine.answers_with_others(machine.sequence - 1)
+        await machine.log.confirm()
+    await mastership.resign()
 
 
 async def test_an_older_epoch_is_refused_before_the_new_master_wrote_anything(nodes: list[Node]) -> None:

@@ -194,7 +194,7 @@ class MasterService:
             self._serve(registry, operation, handler)
 
     def _serve(self, registry: Registry, operation: Operation[Any, Any], handler: Any) -> None:
-        guarded = self._order.guarded(operation, self._gate.guarded(operation, handler))
+        guarded = self._gate.guarded(operation, self._order.guarded(operation, handler))
         registry.add(operation.method, guarded, permission=Permission.MOUNT | operation.permission)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
