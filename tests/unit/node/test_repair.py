@@ -50,9 +50,9 @@ class HeldClient(EtcdClient):
         self.passing = trio.Event()
         self.passing.set()
 
-    async def txn(self, *arguments: Any, **options: Any) -> Any:
+    async def quick_txn(self, *arguments: Any, **options: Any) -> Any:
         await self.passing.wait()
-        return await super().txn(*arguments, **options)
+        return await super().quick_txn(*arguments, **options)
 
 
 @pytest.fixture(scope="module")
