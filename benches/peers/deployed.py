@@ -48,7 +48,7 @@ def _site(folder: Path) -> Iterator[Site]:
 def _wormfs(site: Site) -> str:
     """4+2 on three servers with two disks each."""
 
-    def config(host: Host, name: str, **settings: object) -> Path:
+    def config(host: Host, name: str, /, **settings: object) -> Path:
         (host.folder / name).write_text(yaml.safe_dump(settings))
         return host.folder / name
 

@@ -135,7 +135,7 @@ def test_a_failing_seed_is_told_with_its_replay() -> None:
         "from tests.sim.planted import planted\n"
         "from wormfs.sim.__main__ import main\n"
         "sys.argv = ['sim', '--seeds', '0-9']\n"
-        "with planted('a recall is answered before the bytes are saved'): sys.exit(main())"
+        "with planted('changes do not wait for recalls'): sys.exit(main())"
     )
     done = subprocess.run(
         [sys.executable, "-c", code],
