@@ -24,7 +24,7 @@ help:
 	@echo 'make storm     10,000 real faults against eight nodes under load (STORM="--seed N --faults N"; root)'
 	@echo 'make fuzz      strangers send nonsense to a node for a minute (FUZZ="--seconds 3600"; root)'
 	@echo 'make bench     figures, beside GlusterFS: bench-results/*.json (root)'
-	@echo 'make bench-peers  a mount beside GlusterFS, MooseFS and SeaweedFS: JSON and a table (root)'
+	@echo 'make bench-peers  three servers and two clients, beside GlusterFS, MooseFS and SeaweedFS (root)'
 	@echo 'make bench-heal  how fast a wiped disk heals under load, beside GlusterFS and MooseFS (root)'
 	@echo 'make bench-scale  costs as files, mounts, nodes and threads grow: JSON, tables, plots (root)'
 	@echo 'make bench-etcd  metadata of many servers, beside JuiceFS on the same etcd members (root)'
