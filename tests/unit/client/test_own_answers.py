@@ -490,3 +490,17 @@ async def test_a_snapshot_gets_all_answered_changes_and_takes_no_exclusive_lease
         await fs.release(handle)
         await fs.rmdir(folder, b"later")
         assert await contents(site.other, folder) == {b"open": b"unsaved, and more"}
+
+
+async def test_bytes_of_a_file_whose_create_was_lost_are_dropped_at_once(tmp_path):
+    async with holding(tmp_path) as site:
+        site.made.service.sessions.end(site.fs.session.session_id)
+        _, handle = await site.fs.create(site.folder, b"lost", 0o644, 0, 0, os.O_WRONLY)
+        await site.fs.write(handle, 0, b"bytes")
+        await site.fs.session.confirm_own()
+        with trio.fail_after(10), pytest.raises(DataLossError, match="does not exist"):
+            await site.fs.fsync(handle)
+        assert not handle.state.has_dirty
+        await site.fs.release(handle)
+        with pytest.raises(DataLossError):  # the lost name
+            await site.fs.sync()

@@ -69,7 +69,7 @@ class WriteLeases:
             if leases.can_write and self._maps.trusted(state):
                 return
             before = leases.write, leases.base_change
-            reply = await self._acquire(state.inode)
+            reply = await self._acquire_unless_gone(state)
             change = reply.message.attributes.change
             if state.has_dirty and leases.in_doubt and not leases.may_commit_over(change):
                 if (leases.write, leases.base_change) != before:
@@ -94,6 +94,21 @@ class WriteLeases:
             elif reply.message.write_lease:
                 await self._session.have_leases()
         raise UnavailableError(f"inode {state.inode}: the write lease lapses as fast as it is granted")
+
+    async def _acquire_unless_gone(self, state: InodeState) -> CallReply[metadata_pb2.FileMapReply]:
+        """As `_acquire`. Drops the unsaved bytes of a file that the master lacks: no retry can save them."""
+        try:
+            return await self._acquire(state.inode)
+        except StaleError as gone:
+            await self._writer.stored(state)
+            if not state.has_dirty:
+                raise
+            error = DataLossError(
+                f"inode {state.inode} does not exist any more; its unsaved bytes are dropped"
+            )
+            self._writer.discard(state, error)
+            self.note_lost(state, error)
+            raise error from gone
 
     def note_lost(self, state: InodeState, error: WormError) -> None:
         """Unsaved bytes were dropped: the next fsync or close reports it, and the kernel drops its pages."""
