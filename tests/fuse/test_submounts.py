@@ -3,6 +3,7 @@
 import errno
 import os
 import subprocess
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import chdir, contextmanager
 
@@ -10,6 +11,7 @@ import pytest
 import trio
 
 from fuse_client.attached_names import leads_to_submount
+from fuse_client.tables import RECENT_S
 from tests.cluster.test_durability import mount_with_deadline
 from tests.harness import wait_until
 
@@ -64,6 +66,24 @@ def test_two_mounts_that_are_busy_in_one_directory(mounts, rounds):
             assert worker.result() == []
             assert home.parent.exists()
             assert os.getcwd() == str(home)
+        assert kept.exists()
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="only root mounts a tmpfs")
+def test_a_takeover_keeps_submounts_and_working_directories_and_leaves_no_old_name(mounts):
+    cached, taken = [mount / "taken" for mount in mounts]
+    (cached / "home").mkdir(parents=True)
+    names = [str(number) for number in range(60)]
+    for name in names:
+        (cached / name).touch()
+    with submount(cached / "scratch") as kept, chdir(cached / "home"):
+        time.sleep(2 * RECENT_S)  # a mount keeps what it has just looked up
+        for name in names[1:]:
+            (taken / name).unlink()
+        (taken / names[0]).chmod(0o600)
+        assert [name for name in names if (cached / name).exists()] == names[:1]
+        assert (cached / names[0]).stat().st_mode & 0o777 == 0o600
+        assert os.getcwd() == str(cached / "home")
         assert kept.exists()
 
 

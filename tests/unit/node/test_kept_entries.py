@@ -13,8 +13,10 @@ import trio.testing
 from tests.unit.metadata.test_adopt import make
 from tests.unit.node.serving import Mount, Served, open_machine, serving
 from tests.waiting import until
+from wormfs.core.access import Permission, Principal
 from wormfs.core.errors import NotFoundError, UnavailableError
 from wormfs.rpc import methods as m
+from wormfs.rpc.registry import RequestContext
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 MINE, OTHER = 1, 2
@@ -196,3 +198,13 @@ async def test_a_late_session_learns_whether_the_entries_of_another_are_in_the_l
         await served.master.admit()
         served.master.sessions.end(MINE)
         assert (await resume(other, OTHER, kept.entries)).entries_lost == (replayed < 2)
+
+
+@pytest.mark.parametrize("may_write", [False, True])
+async def test_only_a_client_that_may_write_replays_entries(kept, may_write):
+    permissions = Permission.MOUNT | Permission.READ | (Permission.WRITE if may_write else Permission.READ)
+    context = RequestContext(None, "stream", Principal("10.0.0.9:1", permissions=permissions))
+    request = metadata_pb2.OpenSessionRequest(session_id=MINE, keeps_entries=True, kept_entries=kept.entries)
+    async with serving(kept.folder) as served:
+        served.master._gate.admit_session(context, request)
+    assert (request.keeps_entries, len(request.kept_entries)) == (may_write, 2 * may_write)
