@@ -28,6 +28,7 @@ WAIT_S = 3.0
 """A batch waits at most so long for room. Replies wait behind it, also those to reads."""
 UNMEASURED_S = 30.0
 """After so long without a measurement no batch waits: some versions of etcd tell their size only to root."""
+BATCHES_IN_QUOTA = 64
 SMALL_BATCH_BYTES = 16 << 10
 """Smaller batches never wait: deletions and access times are among them."""
 COMPACT_BYTES = 64 << 20
@@ -67,6 +68,7 @@ class QuotaGuard:
         self.low = ""
         """For the alert: how full etcd is. Empty while it has room."""
         self._full = False
+        self.batch_max_bytes = BATCH_MAX_BYTES
         self._allowance_bytes = _FIRST_ALLOWANCE_BYTES  # what may be written until the next measurement
         self._written_bytes = 0
         self._compacted_bytes = 0  # the trimmer's count at the last compaction
@@ -139,6 +141,9 @@ class QuotaGuard:
         self._trimmer.limits = limits = limits_within(self._limits, share_bytes)
         if log_bytes > 2 * limits.tail_bytes:
             self._trimmer.hurry()
+        # etcd rewrites whole pages of several batches, and reports its size late: each must be a small part.
+        part_bytes = max(member.quota_bytes // BATCHES_IN_QUOTA, 4 * SMALL_BATCH_BYTES)
+        self.batch_max_bytes = min(BATCH_MAX_BYTES, part_bytes)
         full = member.fullness >= (FULL_UNTIL if self._full else FULL)
         self._allowance_bytes = max(SMALL_BATCH_BYTES, (member.quota_bytes - member.used_bytes) // 8)
         if not full and self._stuck_at != self._trimmer.trimmed_bytes:  # waiting for the trimmer helps

@@ -56,6 +56,9 @@ def head_value(sequence: int, epoch: int) -> bytes:
 class Quota(Protocol):
     """Keeps the log within etcd's quota."""
 
+    batch_max_bytes: int
+    """A small quota needs batches below BATCH_MAX_BYTES."""
+
     async def admit(self, size_bytes: int) -> None:
         """Return when a batch of this size may be sent."""
 
@@ -250,8 +253,9 @@ class EtcdLog:
     def _next_batch(self) -> list[LogRecord]:
         size_bytes = 0
         batch: list[LogRecord] = []
+        most_bytes = BATCH_MAX_BYTES if self.quota is None else self.quota.batch_max_bytes
         for record in self._pending:
-            if size_bytes + len(record.payload) > BATCH_MAX_BYTES and batch:
+            if size_bytes + len(record.payload) > most_bytes and batch:
                 break
             size_bytes += len(record.payload)
             batch.append(record)
