@@ -2,8 +2,11 @@
 
 import pytest
 
+from tests.unit.client.masters import masters
+from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.core.errors import RefusedError
+from wormfs.core.limits import ROOT_INODE
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md
@@ -35,6 +38,28 @@ def test_the_root_stays_the_same_when_the_rights_of_the_machine_change() -> None
     unbound.note(md.OpenSessionReply())
     with pytest.raises(RefusedError, match="mount them anew"):
         unbound.note(md.OpenSessionReply(share=md.MountedShare(name="photos", root=TOP)))
+
+
+@pytest.mark.long
+async def test_a_client_whose_root_has_changed_lets_its_leases_expire(tmp_path):
+    """Each resume would renew them, and bring the same recall again."""
+    root = ShareRoot()
+    async with (
+        masters(tmp_path) as made,
+        made.mount("other") as other,
+        open_filesystem(made.addresses, label="stale", root=root) as stale,
+    ):
+        await stale.getattr(ROOT_INODE)
+        root._inode = TOP  # as if it had mounted a share, and the grant was changed
+        stale.session.give_up_connection()
+        made.asked.clear()
+        with pytest.raises(RefusedError, match="mount them anew"):
+            await stale.lookup(ROOT_INODE, b"new")
+        await other.fs.make_node(ROOT_INODE, b"new", 0o40755, 0, 0)
+        assert made.asked["OpenSession"] <= 2
+        root._inode = ROOT_INODE  # the grant is as it was
+        await stale.session.have_leases()
+        assert (await stale.lookup(ROOT_INODE, b"new")).attributes.mode == 0o40755
 
 
 def test_replies_and_recalls_show_the_shares_directory_as_the_root() -> None:

@@ -404,6 +404,7 @@ class Session:
     async def _dial(self) -> _Link:
         self._link = None
         self.own.disconnected()
+        self._root.check(trio.current_time())
         try:
             connection = self._watch.take_found() or await self._peers.reach_master()
         except UnavailableError as error:
@@ -454,7 +455,7 @@ class Session:
         # Be patient with a new session: each failed attempt may leave one behind at the master.
         try_s = RESUME_S if self._session_id else TRY_S
         reply = (await connection.call(METADATA_OPEN_SESSION, request, timeout_s=try_s)).message
-        self._root.note(reply)
+        self._root.note(reply, trio.current_time())
         self._note_lapse()
         if reply.entries_lost:
             log.error(

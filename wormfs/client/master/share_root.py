@@ -6,6 +6,7 @@ too. Nothing else in a client knows about shares.
 """
 
 from functools import cache
+from math import inf
 from typing import Any, TypeVar
 
 from google.protobuf.descriptor import Descriptor
@@ -18,6 +19,7 @@ from wormfs.rpc.methods import Method
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 Req = TypeVar("Req", bound=Message)
+_CHANGED = "this machine may use other files than when it mounted them: mount them anew"
 
 
 class ShareRoot:
@@ -33,13 +35,23 @@ class ShareRoot:
         self.mounted: metadata_pb2.MountedShare | None = None
         """What the master let the session have; None: the cluster's root."""
         self._inode = 0  # of the root, once it is known: programs use it, so it stays the same
+        self._refused_until_s = -inf
 
-    def note(self, reply: metadata_pb2.OpenSessionReply) -> None:
+    def check(self, now_s: float) -> None:
+        """Raise RefusedError for two leases' time after `note` did.
+
+        Each resume renews the session's leases, and the client could answer no recall: they must expire.
+        """
+        if now_s < self._refused_until_s:
+            raise RefusedError(_CHANGED)
+
+    def note(self, reply: metadata_pb2.OpenSessionReply, now_s: float = 0.0) -> None:
         """The session was opened or resumed. Raises RefusedError if its root is another one than before."""
         mounted = reply.share if reply.HasField("share") else None
         inode = mounted.root if mounted is not None else ROOT_INODE
         if self._inode not in (0, inode):
-            raise RefusedError("this machine may use other files than when it mounted them: mount them anew")
+            self._refused_until_s = now_s + 2 * reply.lease_ms / 1000
+            raise RefusedError(_CHANGED)
         self._inode, self.mounted = inode, mounted
         self.share = self.name  # also if the machine may use more, later
 
