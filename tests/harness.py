@@ -85,10 +85,14 @@ def is_on_ext4(path: Path) -> bool:
 def wait_until(condition: Callable[[], bool], what: str, timeout_s: float = 30) -> None:
     """For what only another process's state shows; prefer an event where there is one."""
     deadline = time.monotonic() + timeout_s
-    while not condition():
+    while True:
+        began_s = time.monotonic()
+        if condition():
+            return
         if time.monotonic() > deadline:
             raise AssertionError(f"after {timeout_s} s still not so: {what}")
-        time.sleep(0.05)
+        # A condition that runs a command must not take the processors from the work that it waits for.
+        time.sleep(min(max(0.05, time.monotonic() - began_s), 0.4))
 
 
 def mount_pid(point: Path) -> int:

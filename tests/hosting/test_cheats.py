@@ -108,7 +108,13 @@ def check_all_is_well(cluster: HostedCluster, directory: Path) -> None:
     assert (directory / "read").read_bytes() == CONTENT
 
 
-@pytest.mark.parametrize("cheat", CHEATS)
+SAME_VERDICT = ("rotted", "another's copy")
+
+
+@pytest.mark.parametrize(
+    "cheat",
+    [pytest.param(each, marks=pytest.mark.unsampled if each in SAME_VERDICT else ()) for each in CHEATS],
+)
 def test_a_planted_cheat_is_found(cluster: HostedCluster, tmp_path: Path, cheat: str) -> None:
     plant, verdict = CHEATS[cheat]
     chunks = begin_anew(cluster, tmp_path)

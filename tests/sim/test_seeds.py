@@ -10,6 +10,7 @@ import pytest
 
 from tests.sampling import rounds, runs_unsampled
 from tests.sim.planted import PLANTED
+from wormfs.sim.__main__ import guarded
 from wormfs.sim.runs import (
     COMPRESSED_FROM,
     LOCKING_FROM,
@@ -56,7 +57,6 @@ def test_the_fixed_seeds_keep_every_promise() -> None:
 @pytest.mark.parametrize(
     ("first", "count", "seen"),
     [
-        pytest.param(6, 1, r"^[1-9]\d* entries that were answered early were replayed", id="early-answers"),
         pytest.param(LOCKING_FROM, rounds(1, 3), rf"; \d{{{rounds(2, 3)},}} locks taken$", id="locks"),
         pytest.param(
             OWNING_FROM, rounds(1, 3), r"; \d{2,} own answers, [1-9]\d* with bytes;", id="own-answers"
@@ -78,6 +78,13 @@ def test_a_feature_keeps_every_promise(first, count, seen):
         if re.search(seen, done.stdout, re.MULTILINE):
             return
     pytest.fail(f"no seed has used the feature: {done.stdout}")
+
+
+def test_entries_that_were_answered_early_are_replayed():
+    """Random faults seldom kill a master at that moment, so a script does."""
+    report = guarded(0, PLANTED["entries are not adopted"].world)
+    assert report.problems == []
+    assert report.adopted > 0
 
 
 def test_fresh_seeds_keep_every_promise() -> None:
@@ -104,7 +111,7 @@ def test_a_seed_is_one_run() -> None:
         timeout=120,
         check=True,
     )
-    for seed, digest in zip(reversed(seeds), reversed(done.stdout.split()), strict=True):
+    for seed, digest in list(zip(seeds, done.stdout.split(), strict=True))[rounds(1, 0) :]:
         replay = run("wormfs.sim", "--seed", seed, hash_seed="1")
         assert replay.returncode == 0, replay.stdout + replay.stderr
         assert len(replay.stdout.splitlines()) > 150
@@ -132,10 +139,12 @@ def test_a_planted_bug_is_found(name: str) -> None:
 def test_a_failing_seed_is_told_with_its_replay() -> None:
     code = (
         "import sys\n"
-        "from tests.sim.planted import planted\n"
-        "from wormfs.sim.__main__ import main\n"
+        "from tests.sim.planted import PLANTED, planted\n"
+        "from wormfs.sim import __main__ as sim, world\n"
+        "name = 'entries are not adopted'\n"
+        "sim.simulate = lambda seed, _: world.simulate(seed, PLANTED[name].world)\n"
         "sys.argv = ['sim', '--seeds', '0-9']\n"
-        "with planted('changes do not wait for recalls'): sys.exit(main())"
+        "with planted(name): sys.exit(sim.main())"
     )
     done = subprocess.run(
         [sys.executable, "-c", code],

@@ -42,6 +42,7 @@ def check_on_a_phone(tab: Tab) -> None:
     assert not re.findall(r"- (?:button|link|\w+box|progressbar|img)(?! \").*|undefined|NaN|Infinity", heard)
 
 
+@pytest.mark.unsampled
 def test_a_stranger_registers_is_warned_buys_and_transfers(tab: Tab, site: HostedSite) -> None:
     tab.button("Log out").click()
     tab.button("Make an account").click()

@@ -73,6 +73,8 @@ async def test_a_steady_writer_costs_few_commits(tmp_path: Path) -> None:
         while machine.sequence < before + 3:
             await fs.write(handle, count, b"x")
             count += 1
+            if count % 50 == 0:
+                await trio.sleep(0.001)  # the master runs in this process, too
         assert trio.current_time() - started_s >= 3 * PERIOD_S
         assert count > 100
 
