@@ -13,6 +13,7 @@ from random import Random
 
 from benches.programs import BenchError, run
 from benches.rows import Row
+from wormfs.settings.durable import fsync_folder
 
 PHOTO_BYTES = 150_000
 _VISIBLE_S = 10.0
@@ -39,14 +40,6 @@ def _fill(folder: Path, prefix: str, count: int, size_bytes: int) -> None:
         _write(folder / f"{prefix}{number}", data)
 
 
-def _sync(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
-
-
 class _Team:
     """The same folder on two mounts."""
 
@@ -71,7 +64,7 @@ class _Team:
 
     def _settle(self) -> None:
         """The next row must not pay for what the writer still holds back."""
-        _sync(self.first)
+        fsync_folder(self.first)
         time.sleep(1)
 
     def _content(self, number: int, size_bytes: int) -> bytes:
@@ -83,7 +76,7 @@ class _Team:
         def write() -> None:
             for number in range(count):
                 _write(ours / str(number), self._content(number, PHOTO_BYTES))
-            _sync(ours)
+            fsync_folder(ours)
 
         def read() -> None:
             for number in self._random.sample(range(count), count):

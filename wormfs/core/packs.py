@@ -52,13 +52,18 @@ def content_max_bytes(stripe_size_bytes: int) -> int:
     return stripe_size_bytes * PADDING_SHARE // (PADDING_SHARE + 1)
 
 
+def file_max_bytes(stripe_size_bytes: int, k: int) -> int:
+    """The longest file that a pack takes: it fits one chunk, and leaves room for another file."""
+    return min(OWN_PACKED_MAX_BYTES, stripe_size_bytes // max(2, k))
+
+
 def fits(view: StateView, row: Inode) -> bool:
     """Whether a pack can take a file: it is small, and has no holes."""
-    if not row.is_file or not 0 < row.size_bytes <= min(row.allocated_bytes, OWN_PACKED_MAX_BYTES):
+    if not row.is_file or not 0 < row.size_bytes <= row.allocated_bytes:
         return False
     if row.size_bytes > FILE_MAX_BYTES and view.content.stripe(row.inode, 0) is not None:
         return False
-    return row.size_bytes <= row.stripe_size_bytes // max(2, view.policies.all[row.policy].k)
+    return row.size_bytes <= file_max_bytes(row.stripe_size_bytes, view.policies.all[row.policy].k)
 
 
 def gains(view: StateView, row: Inode) -> bool:

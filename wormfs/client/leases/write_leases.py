@@ -78,13 +78,11 @@ class WriteLeases:
                     with suppress(StaleError):  # the lease was lost again
                         await self._settle_unanswered(state)
                     continue
-                error = DataLossError(
+                raise self._drop_dirty(
+                    state,
                     f"inode {state.inode}: the session was lost while data was unsaved, and the file has "
-                    "changed since; the unsaved bytes are dropped"
+                    "changed since; the unsaved bytes are dropped",
                 )
-                self._writer.discard(state, error)
-                self.note_lost(state, error)  # the caller may be a recall, not a program
-                raise error
             self._maps.adopt(state, reply)
             if reply.message.write_lease and self._session.lease_left_s() > 0:
                 # Valid even if a new recall is under way: that recall waits for the lock, which this task
@@ -103,12 +101,15 @@ class WriteLeases:
             await self._writer.stored(state)
             if not state.has_dirty:
                 raise
-            error = DataLossError(
-                f"inode {state.inode} does not exist any more; its unsaved bytes are dropped"
-            )
-            self._writer.discard(state, error)
-            self.note_lost(state, error)
-            raise error from gone
+            why = f"inode {state.inode} does not exist any more; its unsaved bytes are dropped"
+            raise self._drop_dirty(state, why) from gone
+
+    def _drop_dirty(self, state: InodeState, why: str) -> DataLossError:
+        """Drop a file's dirty data. Returns the error to raise."""
+        error = DataLossError(why)
+        self._writer.discard(state, error)
+        self.note_lost(state, error)  # the caller may be a recall, not a program
+        return error
 
     def note_lost(self, state: InodeState, error: WormError) -> None:
         """Unsaved bytes were dropped: the next fsync or close reports it, and the kernel drops its pages."""

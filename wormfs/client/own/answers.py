@@ -30,7 +30,8 @@ from wormfs.client.own.packs import OwnPacks
 from wormfs.core import namespace
 from wormfs.core.apply import apply
 from wormfs.core.errors import WormError
-from wormfs.core.limits import INLINE_MAX_BYTES, OWN_PACKED_MAX_BYTES
+from wormfs.core.limits import INLINE_MAX_BYTES
+from wormfs.core.packs import file_max_bytes
 from wormfs.core.records import Inode
 from wormfs.core.renaming import RENAME_WHITEOUT, decide_rename
 from wormfs.core.state import At, Decision, State, Touch
@@ -204,7 +205,7 @@ class OwnAnswers:
         kind = state.pack_kind
         if kind is None or not self._packs.are_written:
             return False
-        most_bytes = min(OWN_PACKED_MAX_BYTES, kind.stripe_size_bytes // max(2, kind.k))
+        most_bytes = file_max_bytes(kind.stripe_size_bytes, kind.k)
         return state.size_bytes <= most_bytes and dirty.covers(0, state.size_bytes)
 
     def commit(self, state: InodeState) -> Inode | None:
