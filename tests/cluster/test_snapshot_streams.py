@@ -21,6 +21,7 @@ def piped(
     return subprocess.run(command, input=stream, capture_output=True, timeout=120, check=False)
 
 
+@pytest.mark.unsampled
 def test_a_backup_follows_its_source_through_breaks_and_damage(cluster: ClusterFactory) -> None:
     source, backup = cluster(nodes=1, disks=6, policy="4+2"), cluster(nodes=1, disks=3, policy="2+1")
     tree, copy = source.mount() / "tree", backup.mount() / "tree"

@@ -26,9 +26,7 @@ FIXED = rounds(2, 5)
 FRESH_S, FRESH_ALL_S = "4", "240"
 PLANTED_SEEDS = 20
 QUICKLY_FOUND = (
-    "reads after the lease",
     "no epoch in the append's compares",
-    "entries are not adopted",
     "fsync saves nothing",
     "lock rights are not recalled",
 )

@@ -174,6 +174,7 @@ def test_an_upload_goes_on_after_a_new_visit_a_lost_link_and_a_new_login(tab: Ta
     assert ok(admin.get("/uploads", params={"path": "/resumed"})) == []
 
 
+@pytest.mark.unsampled
 def test_a_folder_gets_a_policy_a_share_and_a_user(tab: Tab, browser: Browser) -> None:
     site = tab.site
     mkdir(site.admin, "/team")
@@ -217,6 +218,7 @@ def test_a_folder_gets_a_policy_a_share_and_a_user(tab: Tab, browser: Browser) -
     tab.do("Verify the trails")
 
 
+@pytest.mark.unsampled
 def test_keys_and_tokens_work_until_they_are_revoked(tab: Tab, tmp_path: Path) -> None:
     tab.go("access/users")
     tab.do("Create an API key", {"Name": "admin/look"})
@@ -242,6 +244,7 @@ def test_keys_and_tokens_work_until_they_are_revoked(tab: Tab, tmp_path: Path) -
     expect(tab.card("Machines")).to_contain_text(re.compile(r"revoked\s*operator"))
 
 
+@pytest.mark.unsampled
 def test_upkeep_is_started_and_shown(tab: Tab, mount: Path) -> None:
     tab.go("integrity")
     tab.do("Scrub", {"Read every byte": True})

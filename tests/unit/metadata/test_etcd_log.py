@@ -343,9 +343,11 @@ async def test_a_lease_that_is_gone_ends_the_mastership(nodes: list[Node]) -> No
 
 
 async def test_an_append_without_an_answer_counts_once(
-    nodes: list[Node], members: EtcdMembers, caplog: pytest.LogCaptureFixture
+    nodes: list[Node], members: EtcdMembers, caplog: pytest.LogCaptureFixture, monkeypatch
 ) -> None:
     one, two, _ = nodes
+    # The last renewal may be 0.7 s old at a pause of 1.3 s: a lease of 2 s would expire.
+    monkeypatch.setattr("wormfs.metadata.log.election.LEASE_TTL_S", 30)
     impatient = EtcdOptions(members.endpoints, timeout_s=0.3)
     async with EtcdClient(impatient) as one.client, one.leading() as machine:
         await machine.log.confirm()
