@@ -41,6 +41,8 @@ _UNACKNOWLEDGED_MAX_MS = 10_000
 _ROOTS_PORTS = range(512, 1024)
 _SIOCOUTQNSD = 0x894B
 _TCP_INFO = struct.Struct("=120xQQ")  # tcpi_bytes_acked and tcpi_bytes_received of linux/tcp.h
+_TCP_ROUND_TRIP = struct.Struct("=68xI")  # tcpi_rtt, in microseconds
+_NEARBY_US = 3000
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +102,20 @@ def _tune(sock: socket.socket) -> None:
         (socket.TCP_USER_TIMEOUT, _UNACKNOWLEDGED_MAX_MS),
     ):
         sock.setsockopt(socket.IPPROTO_TCP, option, value)
+    _avoid_bbr_nearby(sock)
+
+
+def _avoid_bbr_nearby(sock: socket.socket) -> None:
+    """BBR sizes its window by the shortest round trip, which on a LAN leaves too little for one reply."""
+    with contextlib.suppress(OSError, struct.error):
+        if not sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, 16).startswith(b"bbr"):
+            return
+        info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_ROUND_TRIP.size)
+        if _TCP_ROUND_TRIP.unpack(info)[0] < _NEARBY_US:
+            try:
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"cubic")
+            except OSError:  # only Reno is always there, and allowed to every user
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"reno")
 
 
 @contextlib.contextmanager

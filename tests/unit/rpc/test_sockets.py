@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from tests.etcd_members import make_certificates
-from wormfs.rpc.sockets import dial, listen, principal_of
+from wormfs.rpc.sockets import adopt, dial, listen, principal_of
 
 pytestmark = pytest.mark.timeout(20)
 
@@ -84,3 +84,15 @@ def test_a_certificate_names_the_client(tmp_path: Path) -> None:
             found = principal_of(accepted)
     assert found.identity == "wormfs://home/client/laptop"
     assert str(found).startswith("client/laptop (127.0.0.1:")
+
+
+def test_a_nearby_peer_gets_no_bbr():
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.socket() as sock:
+        try:
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"bbr")
+        except OSError:
+            pytest.skip("this kernel has no BBR")
+        sock.connect(server.getsockname())
+        with adopt(trio.socket.from_stdlib_socket(sock)) as tuned:
+            chosen = tuned.getsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, 16)
+    assert chosen.rstrip(b"\0") in (b"cubic", b"reno")
