@@ -114,7 +114,7 @@ def _inspect(disk: Disk, key: ChunkKey, path: str, verify: bool, pool: BufferPoo
     header: ChunkHeader | None = None
     problem = ""
     try:
-        chunk = open_path(disk, path)
+        chunk = open_path(disk, path, uncached=verify)
         header = chunk.header
         check_identity(header, key, disk.cluster_id)
         if layout.chunk_path(key) != os.path.relpath(path, disk.chunks_path):

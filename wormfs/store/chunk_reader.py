@@ -42,7 +42,7 @@ from wormfs.store.disk import Disk
 
 DIRECT_READ_MIN_BYTES: Final = 256 * 1024
 """Reads from this length on bypass the page cache: long reads are rarely cached, and faster this way."""
-INLINE_READ_MAX_BYTES: Final = 128 * 1024
+INLINE_READ_MAX_BYTES: Final = DIRECT_READ_MIN_BYTES - CHECKSUM_BLOCK_BYTES
 """Reads up to this length of a cached chunk are tried without a thread."""
 PATIENCE_S: Final = 300e-6
 """How long such a read waits for the disk: about as long as a switch to a thread and back takes."""
@@ -205,13 +205,18 @@ def open_chunk(disk: Disk, key: ChunkKey) -> OpenChunk:
     return chunk
 
 
-def open_path(disk: Disk, path: str) -> OpenChunk:
-    """Open any chunk file and read its header. Raises as open_chunk(), but never WrongChunkError."""
+def open_path(disk: Disk, path: str, *, uncached: bool = False) -> OpenChunk:
+    """Open any chunk file and read its header. Raises as open_chunk(), but never WrongChunkError.
+
+    `uncached`: drop the file's cached pages first, so that a check sees what the disk has.
+    """
     try:
         descriptor = _open_plain(path)
     except OSError as error:
         raise _read_failure(disk, error, path) from error
     with _owning(disk, descriptor, path) as size:
+        if uncached:
+            os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
         return _open_header(descriptor, path, size)
 
 

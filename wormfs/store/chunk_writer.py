@@ -30,6 +30,7 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
+from wormfs.core.patches import is_pack
 from wormfs.core.types import ChunkKey
 from wormfs.settings.durable import fsync_folder, sync_file_system
 from wormfs.store import layout
@@ -114,7 +115,8 @@ class ChunkWriter:
         region[: len(packed)] = packed
         put.temporary = f"{self.disk.temporary_path}/{next(self._names):x}"
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-        if self.disk.direct:
+        # Packs stay in the page cache: other machines often read new small files soon, and one by one.
+        if self.disk.direct and not is_pack(header.stripe_index):
             flags |= os.O_DIRECT
         put.descriptor = os.open(put.temporary, flags, 0o600)
         self._write_all(put.descriptor, region)

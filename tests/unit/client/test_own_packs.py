@@ -103,6 +103,22 @@ async def test_which_files_go_into_packs(tmp_path, size_bytes, packed):
         await world.check()
 
 
+async def test_a_packed_file_that_is_read_in_pieces_costs_one_call_to_a_disk(tmp_path, monkeypatch):
+    async with mounted(tmp_path) as world:
+        made = await photos(world, 12)
+        await world.one.sync()
+        calls, get = [], world.node.store.get
+        monkeypatch.setattr(world.node.store, "get", lambda *asked: calls.append(asked) or get(*asked))
+        for inode in made[::-2]:
+            handle = await world.other.open(inode, os.O_RDONLY)
+            pieces = [
+                bytes(await world.other.read(handle, at, 1 << 15)) for at in range(0, PHOTO_BYTES, 1 << 15)
+            ]
+            assert b"".join(pieces) == world.files[inode]
+            await world.other.release(handle)
+        assert len(calls) == 6
+
+
 async def test_files_for_dedup_keep_their_own_stripes(tmp_path):
     async with mounted(tmp_path, dedup="on") as world:
         await photos(world, 3)

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -20,6 +21,7 @@ from wormfs.core.errors import (
     WrongClusterError,
 )
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES as BLOCK
+from wormfs.core.packs import PACK_INDEX
 from wormfs.core.types import ChunkKey
 from wormfs.store.chunk_listing import scan
 from wormfs.store.chunk_store import ChunkStore, StoreOptions
@@ -44,6 +46,24 @@ async def test_a_chunk_reads_back_whole_and_in_parts(store: ChunkStore, length: 
     store.forget_all()
     assert await get(store, KEY, 10, 1) == data[:BLOCK]
     assert store.pool.used_bytes == 0
+
+
+async def test_a_new_pack_is_read_from_memory_and_checked_on_the_disk(store):
+    data = content_of(KEY, 200_000 // 64 * 64)
+    buffer = store.pool.acquire(len(data))
+    buffer.data[:] = data
+    await store.put(1, replace(header_of(KEY, data), stripe_index=PACK_INDEX), buffer)
+
+    def read_from_disks_bytes():
+        return int(Path("/proc/self/io").read_text("ascii").split("\nread_bytes:")[1].split()[0])
+
+    await get(store, KEY, 0, 1)
+    before = read_from_disks_bytes()
+    assert await get(store, KEY) == data
+    assert read_from_disks_bytes() - before < len(data)
+    assert await store.check(1, [KEY], verify=True) == []
+    is_on_a_disk = os.major(store.chunk_path(1, KEY).stat().st_dev) != 0  # not on a tmpfs
+    assert read_from_disks_bytes() - before >= len(data) * is_on_a_disk
 
 
 async def test_an_empty_chunk_is_a_chunk(store: ChunkStore) -> None:

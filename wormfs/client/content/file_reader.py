@@ -14,6 +14,7 @@ from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.content.window import Window
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import WormError
+from wormfs.core.limits import OWN_PACKED_MAX_BYTES
 from wormfs.core.stripes import StripeRange
 from wormfs.rpc.v1 import types_pb2
 
@@ -136,6 +137,13 @@ class FileReader:
         stripe = state.stripes.get(part.index)
         if stripe is None or is_hole(stripe, part.start_bytes, part.end_bytes):
             if state.patches(part.index).count:
+                if (
+                    stripe is None
+                    and sequential
+                    and part.length_bytes < state.size_bytes <= OWN_PACKED_MAX_BYTES
+                ):
+                    # The kernel asks in growing pieces; one request to a disk brings them all.
+                    return _part_of(await self._whole(state, part.index), part)
                 return await self._read_blocks(state, None, part)
             if part.index not in state.extents:
                 return bytes(part.length_bytes)
@@ -149,9 +157,7 @@ class FileReader:
         view = await self._whole(state, part.index)
         if sequential:
             self.read_ahead(state, part.index, pattern)
-        if part.end_bytes <= len(view):
-            return view[part.start_bytes : part.end_bytes]
-        return bytes(view[part.start_bytes : part.end_bytes]).ljust(part.length_bytes, b"\0")
+        return _part_of(view, part)
 
     async def _read_blocks(
         self, state: InodeState, stripe: types_pb2.Stripe | None, part: StripeRange
@@ -252,6 +258,12 @@ class FileReader:
             self._window.note(trio.current_time() - began_s, state.stripe_size_bytes)
         finally:
             state.gate.leave_read(entered)
+
+
+def _part_of(stripe: memoryview, part: StripeRange) -> bytes | memoryview:
+    """A range of a cached stripe, which has only zeros after its buffer's end."""
+    found = stripe[part.start_bytes : part.end_bytes]
+    return found if len(found) == part.length_bytes else bytes(found).ljust(part.length_bytes, b"\0")
 
 
 def _buffer_bytes(state: InodeState, index: int) -> int:

@@ -21,6 +21,9 @@ from wormfs.core.stripes import chunk_length_bytes
 from wormfs.rpc.v1 import types_pb2
 from wormfs.security.sealing import ShareKey, open_run
 
+KEPT_RANGE_MAX_BYTES = 8 * CHECKSUM_BLOCK_BYTES
+"""The blocks of a longer range are not cached: the kernel caches nearly all their bytes."""
+
 
 def whole_bytes(stripe: types_pb2.Stripe) -> int:
     """The room that `read_whole` needs: the stripe's length, perhaps with padding."""
@@ -173,7 +176,8 @@ class StripeContent:
             data = self._cached_blocks(stripe.stripe_id, chunk, low, high)
             if data is None:
                 data = await self._stripes.read_range(inode, stripe, chunk, low, high)
-                self._keep_blocks(stripe.stripe_id, chunk, low, data)
+                if len(data) <= KEPT_RANGE_MAX_BYTES:
+                    self._keep_blocks(stripe.stripe_id, chunk, low, data)
             at = position - start
             out[at : at + until - within] = memoryview(data)[within - low : until - low]
             position += until - within
