@@ -140,6 +140,11 @@ class FrameLink:
         self._room: trio.Event | None = None
         self.lost: UnavailableError | None = None  # why nothing can be sent any more
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether nothing waits to be sent, and no frame is received in part."""
+        return not self._queue and self._start == self._end
+
     # Receiving
 
     def poll(self) -> Frame | None:

@@ -79,6 +79,11 @@ _DATA_IN_FLIGHT_MAX_BYTES = 64 << 20
 _QUEUED_MAX_BYTES = 16 << 20
 _SPARES_MAX = 32
 _TURN_S = 0.001  # a reader that never waits pauses this often: other tasks run, and its replies leave
+_GATHER_S = 0.002
+"""While a client streams notices, the reader pauses so long between reads. To wake for each notice would cost
+both sides more than the notice itself."""
+_STREAK_GATHERS, _STREAK_MAX, _STREAK_PER_REQUEST = 16, 32, 4
+"""A notice adds 1 to the streak, and a request takes 4: its client may wait, and a pause would delay it."""
 _ACCEPT_PAUSE_S = 0.1
 _OF_ONE_CLIENT_MAX = 128
 """Connections with the same identity: a client must not take all descriptors of the node, or its memory."""
@@ -139,6 +144,7 @@ class ServerConnection:
         self._spares: list[trio.lowlevel.Task] = []  # parked, each can become the reader
         self._nursery: trio.Nursery | None = None
         self._turn_began = 0.0
+        self._streak = 0
 
     def speak_for(self, principal: Principal) -> None:
         """See Connection."""
@@ -217,6 +223,7 @@ class ServerConnection:
                 self._turn_began = perf_counter()
             kind = frame.header.kind
             if kind == KIND_REQUEST:
+                self._streak = max(0, self._streak - _STREAK_PER_REQUEST)
                 if self._too_much(frame.header.data_bytes):
                     await self._wait_for_room(frame.header.data_bytes)
                 if await self._serve(frame, scope):
@@ -246,7 +253,12 @@ class ServerConnection:
         except WormError as error:
             raise UnavailableError(f"a notice failed: {error.message}") from error
         self._registry.timings[entry.method.short_name].add(perf_counter() - began_s)
-        return frame or self._link.poll_socket()  # the client did not wait, so it has often sent more
+        self._streak = min(_STREAK_MAX, self._streak + len(messages))
+        frame = frame or self._link.poll_socket()  # the client did not wait, so it has often sent more
+        if frame is None and self._streak >= _STREAK_GATHERS and self._link.is_idle:
+            await trio.sleep(_GATHER_S)
+            frame = self._link.poll_socket()
+        return frame
 
     def _too_much(self, data_bytes: int) -> bool:
         return (

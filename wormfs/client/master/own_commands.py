@@ -29,7 +29,7 @@ UNCONFIRMED_MAX_BYTES = 2 << 20
 UNCONFIRMED_PACKED_MAX_BYTES = 12 << 20
 UNCONFIRMED_MAX_S = 0.5
 """The credit: beyond any of these four limits, programs wait. So a mount that is cut off soon stops."""
-LINGER_S = 0.02
+LINGER_S = 0.05
 """Commands are confirmed together after this time."""
 SENT_S = 0.1
 RETRY_S = 0.1

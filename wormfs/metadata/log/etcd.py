@@ -36,7 +36,7 @@ PAGE_BATCHES = 8
 RETRY_S = 0.1
 APPEND_TIMEOUT_S = 1.0
 """For one try. etcd never answers a request that a member passed on to a leader that died: send it again."""
-LINGER_S = 0.05
+LINGER_S = 0.2
 """Entries that no request waits for are sent together after this: each transaction costs every server."""
 EARLY_MAX_BYTES = ENTRY_MAX_BYTES - 4096  # a replayed entry is a little longer, and must fit
 """With more pending bytes than this, or more entries than EARLY_MAX_ENTRIES, answers wait for the commit:
