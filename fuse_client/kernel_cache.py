@@ -14,7 +14,7 @@ invalidation. So nobody waits for an invalidation without a time limit.
 
 import logging
 import threading
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -40,6 +40,15 @@ _PAGE_THREADS = 256  # each read that waits for a lease may block one of them
 # The kernel may not know an inode yet although the reply with the inode was sent: the program that asked must
 # run first. So an invalidation is repeated after these pauses, 0.25 s in all.
 _UNKNOWN_PAUSES_S = tuple(0.002 * 2**count for count in range(7))
+
+
+def _notified(notify: Callable[[], bool]) -> bool:
+    """Send an invalidation. False if the kernel does not know the inode."""
+    try:
+        return notify()
+    except OSError:
+        _log.exception("the kernel refused an invalidation")
+        return True
 
 
 class MountKernelCache:
@@ -87,7 +96,11 @@ class MountKernelCache:
             return
         notify = partial(notifier.invalidate_inode, inode, data=data)
         for pause_s in _UNKNOWN_PAUSES_S:
-            if await self._begin(notify, partial(self._patience, inode)) is not False:
+            # Only pages can block an invalidation.
+            is_known = (
+                await self._begin(notify, partial(self._patience, inode)) if data else _notified(notify)
+            )
+            if is_known is not False:
                 return
             await trio.sleep(pause_s)
             if inode not in tables.lookups:  # the kernel has forgotten the inode
@@ -137,7 +150,7 @@ class MountKernelCache:
 
         def run() -> bool:
             thread_ids.append(threading.get_native_id())
-            return notify()
+            return _notified(notify)
 
         async def leave_when_blocked(scope: trio.CancelScope) -> None:
             await patience()
@@ -147,11 +160,7 @@ class MountKernelCache:
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(leave_when_blocked, nursery.cancel_scope)
-            try:
-                result = await trio.to_thread.run_sync(run, abandon_on_cancel=True, limiter=self._threads)
-            except OSError:
-                _log.exception("the kernel refused an invalidation")
-                result = True
+            result = await trio.to_thread.run_sync(run, abandon_on_cancel=True, limiter=self._threads)
             nursery.cancel_scope.cancel()
         return result
 
@@ -212,6 +221,13 @@ class MountKernelCache:
         The kernel caches no missing names. But it drops a name that this mount removed only after the reply.
         """
         return (parent, name) in self._tables.last_changed.get(parent, ())
+
+    def may_cache_names_of(self, parent: int, inodes: Iterable[int]) -> bool:
+        """Whether the kernel knows one of the inodes, or a request or an open listing may tell it of one."""
+        tables = self._tables
+        if parent in tables.directories or any(listing.inode == parent for listing in tables.listings):
+            return True
+        return any(inode in tables.lookups for inode in inodes)
 
     async def find_used(self, inodes: Sequence[int]) -> Sequence[int]:
         """Return the nameless inodes that programs may still use. Makes the kernel forget the others."""

@@ -4,7 +4,7 @@ It reads at the worst moment: right after another mount got the answer that a ch
 neither the kernel's cache nor the client's caches may have the old state.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 import trio
@@ -90,6 +90,11 @@ class SimKernel:
         """As KernelCache: a reader removes no name, and caches no missing one."""
         del parent, name
         return False
+
+    def may_cache_names_of(self, parent: int, inodes: Iterable[int]) -> bool:
+        """As KernelCache."""
+        cached = {inode for name, (inode, _) in self._names.items() if name[0] == parent}
+        return not cached.isdisjoint(inodes)
 
     async def find_used(self, inodes: Sequence[int]) -> Sequence[int]:
         """As KernelCache."""

@@ -6,7 +6,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-import trio.testing
 
 from tests.unit.client.masters import Masters, Mount, masters
 from tests.waiting import until
@@ -59,7 +58,7 @@ async def test_closes_while_there_is_no_master(tmp_path: Path) -> None:
         handles.append(await one.fs.open(inode, os.O_RDWR))
         await made.depose()
         await one.fs.release(handles[0])
-        await trio.testing.wait_all_tasks_blocked(5 * CLOSE_LINGER_S)
+        await trio.sleep(2 * CLOSE_LINGER_S)
         await one.fs.release(handles[1])
         await made.lead(1)
         await all_told(one)

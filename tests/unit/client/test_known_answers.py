@@ -138,6 +138,68 @@ async def test_questions_at_random_cost_little_more(tmp_path: Path) -> None:
         assert made.asked["ReadDir"] <= 15
 
 
+async def test_a_directory_that_is_read_in_no_order_is_fetched_whole(tmp_path):
+    async with scanned(tmp_path) as (made, _, scanner, folder):
+        for number in Random(5).sample(range(FILES), FILES):
+            entry = await scanner.fs.lookup(folder, name_of(number))
+            assert await read(scanner, entry.attributes.inode) == content_of(number)
+        assert questions(made) <= FILES // 5
+
+
+async def test_a_lookup_brings_the_content_while_programs_read_files(tmp_path):
+    async with scanned(tmp_path, 1) as (made, maker, scanner, folder):
+        await read(scanner, (await scanner.fs.lookup(folder, name_of(0))).attributes.inode)
+        other = (await maker.fs.make_node(ROOT_INODE, b"other", FOLDER, 0, 0)).attributes.inode
+        first, second = await write(maker, other, b"b", b"old"), await write(maker, other, b"a", b"old")
+        made.asked.clear()
+        assert (await scanner.fs.lookup(other, b"b")).attributes.inode == first
+        assert await read(scanner, first) == b"old"
+        assert (made.asked["Lookup"], questions(made)) == (1, 1)
+        await scanner.fs.lookup(other, b"a")
+        await write(maker, other, b"a", b"new")
+        assert await read(scanner, second) == b"new"
+
+
+async def test_a_sweep_that_leaves_out_a_written_file_is_no_listing(tmp_path):
+    async with scanned(tmp_path, 40) as (made, maker, scanner, folder):
+        handle = await maker.fs.open(
+            (await maker.fs.lookup(folder, name_of(0))).attributes.inode, os.O_WRONLY
+        )
+        await maker.fs.write(handle, 0, b"dirty")
+        for number in range(39, 0, -1):
+            await scanner.fs.lookup(folder, name_of(number))
+        assert made.asked["Lookup"] < 20
+        assert len((await scanner.fs.readdir(folder, b"", 1000)).names) == 40
+
+
+async def test_the_next_page_of_a_listing_is_fetched_ahead_and_never_old(tmp_path):
+    async with scanned(tmp_path, 0) as (made, maker, scanner, folder):
+        for number in range(1100):
+            await maker.fs.make_node(folder, name_of(number), FILE, 0, 0)
+        last = (await scanner.fs.readdir(folder, b"", 1000)).names[-1]
+        await until(lambda: scanner.fs.caches.ahead.listing(folder, last), "the next page is here")
+        made.asked.clear()
+        page = await scanner.fs.readdir(folder, last, 1000)
+        assert (page.names, page.end, made.asked["ReadDir"]) == ([*map(name_of, range(1000, 1100))], True, 0)
+        await maker.fs.setattr(page.attributes[5].inode, mode=0o600)
+        assert stat.S_IMODE((await scanner.fs.readdir(folder, last, 1000)).attributes[5].mode) == 0o600
+        await maker.fs.make_node(folder, name_of(2000), FILE, 0, 0)
+        assert (await scanner.fs.readdir(folder, last, 1000)).names[-1] == name_of(2000)
+
+
+async def test_two_mounts_that_create_in_one_directory_look_few_names_up(tmp_path):
+    async with scanned(tmp_path, 10) as (made, one, two, folder):
+        for number in range(60):
+            for mount, other in ((one, two), (two, one)):
+                name = b"%d by %d" % (number, mount is one)
+                with pytest.raises(NotFoundError):
+                    await mount.fs.lookup(folder, name)
+                inode = await write(mount, folder, name, b"")
+                if number % 20 == 19:
+                    assert (await other.fs.lookup(folder, name)).attributes.inode == inode
+        assert questions(made) - made.asked["MakeNode"] - made.asked["TakeExclusive"] <= 60
+
+
 async def test_a_file_opened_without_asking_outlives_its_name(tmp_path: Path) -> None:
     async with scanned(tmp_path, 10) as (made, maker, scanner, folder):
         page = await scanner.fs.readdir(folder, b"", 1000)

@@ -195,10 +195,26 @@ def test_a_listing_tells_all_names() -> None:
     assert kept.lacks(7, b"a")
 
 
-def test_a_listing_beside_a_change_or_a_recall_tells_nothing() -> None:
+def test_names_that_are_made_during_a_listing_may_exist():
     kept = KnownDirectories(Clock(), names=True)
     with kept.listing(7) as listing:
         add(kept, b"a")
+        kept.changed_by_other(7, [b"b"])
+        listing.complete([], 4.0)
+    kept.changed_by_other(7, [b"c"])
+    assert [kept.lacks(7, name) for name in (b"a", b"b", b"c", b"d")] == [False, False, False, True]
+
+
+def test_a_directory_is_listed_ever_more_rarely_and_a_huge_one_not_for_ever():
+    kept = KnownDirectories(Clock(), names=True)
+    listed = {count: names for count in range(1, 1000) if (names := kept.not_found(7))}
+    assert listed == {8: 512, 16: 1024, 32: 2048, 64: 4096, 128: 8192}
+
+
+def test_a_listing_behind_a_change_or_beside_the_end_of_the_lease_tells_nothing() -> None:
+    kept = KnownDirectories(Clock(), names=True)
+    with kept.listing(7) as listing:
+        kept.clear()
         listing.complete([], 4.0)
     assert not kept.lacks(7, b"b")
     with kept.change(7, adds=b"a"), kept.listing(7) as listing:
@@ -267,6 +283,7 @@ class AnyOrder(RuleBasedStateMachine):
         self.there: set[bytes] = set()
         self.begun: list[tuple[Change, bytes, bytes]] = []
         self.done: list[tuple[Change, bool]] = []
+        self.listed = None
         self.kept.made(7, 4.0)
 
     @rule(name=names, removes=st.booleans())
@@ -298,15 +315,22 @@ class AnyOrder(RuleBasedStateMachine):
         change, _, _ = self.begun.pop(data.draw(st.integers(0, len(self.begun) - 1)))
         change.__exit__(None, None, None)
 
-    @rule(name=names)
-    def change_by_another(self, name: bytes) -> None:
+    @rule(name=names, ends_lease=st.booleans())
+    def change_by_another(self, name, ends_lease):
         self.there ^= {name}
-        self.kept.drop(7)
+        if ends_lease:
+            self.kept.drop(7)
+        else:
+            self.kept.changed_by_other(7, [name])
 
     @rule()
-    def list_all(self) -> None:
-        with self.kept.listing(7) as listing:
-            listing.complete(sorted(self.there), 4.0)
+    def begin_or_end_a_listing(self):
+        if self.listed is None:
+            self.listed = self.kept.listing(7).__enter__()
+            self.listed.complete(sorted(self.there), 4.0)
+        else:
+            self.listed.__exit__(None, None, None)
+            self.listed = None
 
     @invariant()
     def never_lacks_what_is_there(self) -> None:

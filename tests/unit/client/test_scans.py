@@ -11,6 +11,7 @@ from wormfs.client.caches.scans import (
     Scans,
     Use,
 )
+from wormfs.client.caches.sweeps import PERIOD_S, Sweeps
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 
 MIB = 1 << 20
@@ -161,3 +162,39 @@ def test_files_opened_without_a_listing_are_no_walk() -> None:
         scans.missed(5, opening=True)
     assert not scans.wants_content(6)
     assert scans.listing_content_bytes() == 0
+
+
+def test_empty_pages_are_fetched_ever_more_rarely():
+    scans = Scans()
+    for _ in range(8):
+        count, _ = misses_until_a_plan(scans)
+        scans.fetched(Use(1, count=0))
+    assert count >= 60
+
+
+def sweep(sweeps, now_s, pages, misses, *, ends=True):
+    """Let so many names miss. Returns the pages that were fetched, of 256 names each."""
+    fetched = []
+    for _ in range(misses):
+        if (after := sweeps.missed(1, now_s)) is not None:
+            assert after == (fetched[-1].entries[-1].name if fetched else b"")
+            first = 256 * len(fetched)
+            fetched.append(tell(FetchedAhead(lambda: 0.0, MIB), 1, range(first, first + 256)))
+            fetched[-1].end = ends and len(fetched) == pages
+            sweeps.fetched(after, fetched[-1])
+    return fetched
+
+
+def test_a_sweep_takes_a_page_for_eight_misses_and_fewer_if_it_has_not_paid():
+    sweeps = Sweeps(16 * MIB)
+    assert len(sweep(sweeps, 0, 3, 100)) == 3
+    pages = sweep(sweeps, PERIOD_S, 3, 32)
+    assert len(pages) == 2
+    pages[0].use.used = 16
+    assert len(sweep(sweeps, 2 * PERIOD_S, 3, 24)) == 3
+
+
+def test_a_huge_directory_is_swept_once():
+    sweeps = Sweeps(16 * MIB)
+    assert len(sweep(sweeps, 0, 0, 1000, ends=False)) == 64
+    assert sweep(sweeps, 100 * PERIOD_S, 0, 1000) == []

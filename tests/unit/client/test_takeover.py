@@ -40,6 +40,16 @@ async def test_the_second_mount_removes_by_itself_what_the_first_has_made(tmp_pa
         assert await contents(maker.fs, folder) == {}
 
 
+async def test_a_large_directory_that_was_listed_is_taken_over_as_soon_as_a_small_one(tmp_path):
+    async with masters(tmp_path) as made, made.mount("maker") as maker, made.mount("remover") as remover:
+        folder = await mkdir(maker.fs, ROOT_INODE, b"folder")
+        for number in range(900):
+            await maker.fs.make_node(folder, b"%03d" % number, 0o100644, 0, 0)
+        made.asked.clear()
+        await remove_all(remover.fs, folder)
+        assert made.asked["Unlink"] == 1
+
+
 async def test_a_tree_is_taken_over_in_few_steps(tmp_path):
     async with masters(tmp_path) as made, made.mount("maker") as maker, made.mount("remover") as remover:
         top = await mkdir(maker.fs, ROOT_INODE, b"top")

@@ -126,6 +126,24 @@ async def test_a_new_name_is_not_invalidated_unless_this_mount_has_just_removed_
         assert not mounted.kernel.may_cache_old_entry(ROOT_INODE, b"g")
 
 
+async def test_names_need_no_invalidation_if_the_kernel_cannot_know_their_inodes(mounting):
+    filesystem = SlowCreates()
+    inode = (await filesystem.make_node(ROOT_INODE, b"f", stat.S_IFREG | 0o644, 0, 0)).attributes.inode
+    async with mounting(filesystem) as mounted:
+        assert not mounted.kernel.may_cache_names_of(ROOT_INODE, [inode])
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(mounted.call, make, mounted.point / "slow")
+            await filesystem.waiting.wait()
+            assert mounted.kernel.may_cache_names_of(ROOT_INODE, [inode])
+            filesystem.go_on.set()
+        listing = await mounted.call(os.scandir, mounted.point)
+        assert mounted.kernel.may_cache_names_of(ROOT_INODE, [inode])
+        await mounted.call(listing.close)
+        await until(lambda: not mounted.kernel.may_cache_names_of(ROOT_INODE, [inode]))
+        await mounted.call(os.stat, mounted.point / "f")
+        assert mounted.kernel.may_cache_names_of(ROOT_INODE, [inode + 100, inode])
+
+
 @pytest.mark.skipif(os.getuid() != 0, reason="only root mounts a tmpfs")
 async def test_a_lookup_without_a_master_leaves_submounts_attached(mounting):
     libc = ctypes.CDLL(None)

@@ -8,6 +8,7 @@ from wormfs.client.caches.holdings import Holdings
 from wormfs.client.caches.known_directories import KnownDirectories
 from wormfs.client.caches.misses import Misses
 from wormfs.client.caches.scans import Scans
+from wormfs.client.caches.sweeps import Sweeps
 from wormfs.client.content.entries import KernelCache
 from wormfs.client.master.recall_order import recalled_inodes
 from wormfs.client.master.session import Session
@@ -23,6 +24,7 @@ class Caches:
         self.directories = KnownDirectories(trio.current_time, names=kernel.one_change_at_a_time)
         self.ahead = FetchedAhead(trio.current_time, options.ahead_bytes)
         self.scans = Scans()
+        self.sweeps = Sweeps(options.ahead_bytes)
         self.holdings = Holdings(session)
         self.misses = Misses()
         self.access_times = AccessTimes(session, kept=options.access_times)
@@ -41,7 +43,10 @@ class Caches:
         elif not recall.lock_right:
             if recall.names:
                 self.misses.changed_by_other(recall.inode)
-            self.directories.drop(recall.inode)
+            if recall.names and not recall.data:
+                self.directories.changed_by_other(recall.inode, recall.names)
+            else:
+                self.directories.drop(recall.inode)
             self.ahead.recalled(recall)
 
     def changed(self, touch: Touch) -> None:

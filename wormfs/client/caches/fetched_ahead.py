@@ -45,9 +45,10 @@ class _Changes:
 class Asked:
     """A request without a reply yet, for the names after `after` in these directories."""
 
-    __slots__ = ("after", "answered", "changes", "directories")
+    __slots__ = ("after", "answered", "changes", "directories", "is_listing")
 
-    def __init__(self, directories: Sequence[int], after: bytes) -> None:
+    def __init__(self, directories: Sequence[int], after: bytes, is_listing: bool = False) -> None:
+        self.is_listing = is_listing  # the reply leaves no name out
         self.directories = directories
         self.after = after
         self.changes = _Changes()
@@ -62,14 +63,15 @@ class Tree(NamedTuple):
 
 
 class Page:
-    """Names of a directory in byte order, without a gap."""
+    """Names of a directory in byte order."""
 
-    __slots__ = ("changes", "directory", "end", "entries", "size_bytes", "tree", "until_s", "use")
+    __slots__ = ("after", "changes", "directory", "end", "entries", "size_bytes", "tree", "until_s", "use")
 
     def __init__(
         self, directory: int, reply: filesystem_pb2.ReadDirReply, changes: _Changes, until_s: float
     ) -> None:
         self.directory = directory
+        self.after = b""  # the name that it follows
         self.entries = tuple(reply.entries)
         self.end = reply.end  # nothing follows
         self.size_bytes = reply.ByteSize()
@@ -97,7 +99,7 @@ class FetchedAhead:
         self._loose: OrderedDict[Page, None] = OrderedDict()  # pages that are not in the tables yet
         self._names: dict[int, dict[bytes, Fetched]] = {}  # by directory
         self._inodes: dict[int, Fetched] = {}
-        self._listings: dict[int, Page] = {}  # by directory: first pages, no name changed since
+        self._listings: dict[int, dict[bytes, Page]] = {}  # by directory and `after`; no name changed since
         self.size_bytes = 0
         """Of all pages. Only methods change it."""
         self.entry_count = 0
@@ -105,9 +107,12 @@ class FetchedAhead:
 
     # --- learning -------------------------------------------------------------------------------
 
-    def ask(self, directories: Sequence[int], after: bytes = b"") -> Asked:
-        """Note a request that is about to be sent. The caller must call `end` in any case."""
-        asked = Asked(directories, after)
+    def ask(self, directories: Sequence[int], after: bytes = b"", *, is_listing: bool = True) -> Asked:
+        """Note a request that is about to be sent. The caller must call `end` in any case.
+
+        `is_listing=False`: the reply may leave names out, so it can only answer lookups.
+        """
+        asked = Asked(directories, after, is_listing)
         self._asked.append(asked)
         return asked
 
@@ -127,8 +132,9 @@ class FetchedAhead:
         changes.names |= asked.changes.names
         page = Page(directory, reply, changes, self._clock_s() + trusted_s)
         self._pages[page] = self._loose[page] = None
-        if not asked.after and not any(directory == changed for changed, _ in changes.names):
-            self._listings[directory] = page
+        page.after = asked.after
+        if asked.is_listing and not any(directory == changed for changed, _ in changes.names):
+            self._listings.setdefault(directory, {})[page.after] = page
         self.size_bytes += page.size_bytes
         self.entry_count += len(page.entries) + 1
         self._limit()
@@ -178,9 +184,10 @@ class FetchedAhead:
         """A program is still in this directory: drop other pages first."""
         self._pages.move_to_end(page)
 
-    def listing(self, directory: int) -> Page | None:
-        """Return the directory's first page if all its names and attributes are still correct."""
-        page = self._listings.get(directory)
+    def listing(self, directory: int, after: bytes = b"") -> Page | None:
+        """Return the page that follows a name, if all its names and attributes are still correct."""
+        pages = self._listings.get(directory)
+        page = pages.get(after) if pages else None
         if page is None or (page.changes is None and not self._renew(page)):
             return None
         if page.until_s <= self._clock_s():
@@ -289,8 +296,11 @@ class FetchedAhead:
         del self._pages[page]
         self.size_bytes -= page.size_bytes
         self.entry_count -= len(page.entries) + 1
-        if self._listings.get(page.directory) is page:
-            del self._listings[page.directory]
+        pages = self._listings.get(page.directory, {})
+        if pages.get(page.after) is page:
+            del pages[page.after]
+            if not pages:
+                del self._listings[page.directory]
         if page.changes is not None:
             del self._loose[page]
             return

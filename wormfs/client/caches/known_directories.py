@@ -6,10 +6,11 @@ both requests without the master:
 
 - *attributes* come with the replies to this mount's own changes;
 - *names*: if this mount made a directory, or listed all of it, the client knows every name that may be in it.
-  The client then adds each name that this mount makes there.
+  The client then adds each name that this mount makes there, and each name in a recall.
 
 Invariants:
-- What is cached came with a read lease, and is dropped when that lease ends or is recalled.
+- What is cached came with a read lease, and is dropped when that lease ends. A recall of some names
+  leaves the lease, so the other names stay known.
 - Cached attributes include every change of this mount in the directory. So a change keeps the attributes of
   its reply only if it was *alone*: no other request in the directory was under way at the same time.
 - The client knows all names that may exist in a directory, or none: a name is added before the request that
@@ -30,6 +31,11 @@ NAMES_MAX_BYTES = 32 << 20
 """The limit for the names of all directories together, in memory."""
 _NAME_BYTES = 100  # a bytes object, and its place in a set that is never less than a quarter full
 _SMALL_NAMES = 64
+LIST_AT = 8
+"""A directory is listed after so many lookups of missing names, and whenever their count has doubled."""
+NAMES_PER_LOOKUP = 64
+"""Listing so many names costs about as much as one lookup."""
+LISTED_MAX = 8192
 
 
 @dataclass(slots=True)
@@ -51,6 +57,8 @@ class KnownDirectories:
         self._names: OrderedDict[int, _Names] = OrderedDict()
         self._name_bytes = 0
         self._busy: dict[int, list[int]] = {}  # directory -> requests under way, requests since it was idle
+        self._listings: list[Listing] = []  # under way
+        self._not_found: OrderedDict[int, int] = OrderedDict()  # by directory, since its names were known
 
     # --- asking -------------------------------------------------------------------------------
 
@@ -90,10 +98,26 @@ class KnownDirectories:
         if inode not in self._busy:
             self._keep_names(inode, (), trusted_s)
 
+    def not_found(self, inode: int) -> int:
+        """Count a missing name that the master was asked for. Returns how many names to list now, or 0."""
+        count = self._not_found[inode] = self._not_found.pop(inode, 0) + 1
+        if len(self._not_found) > KEPT_MAX:
+            self._not_found.popitem(last=False)
+        is_due = count >= LIST_AT and count.bit_count() == 1 and count * NAMES_PER_LOOKUP <= LISTED_MAX
+        return count * NAMES_PER_LOOKUP if is_due and self._keeps_names and inode not in self._names else 0
+
+    def changed_by_other(self, inode: int, names: Iterable[bytes]) -> None:
+        """Another mount has made or removed these names."""
+        self.drop_attributes(inode)
+        for name in names:
+            self._add_name(inode, name)
+
     def drop(self, inode: int) -> None:
         """The directory's lease was recalled."""
         self.drop_attributes(inode)
         self._drop_names(inode)
+        for listing in self._listings:
+            listing.is_void |= listing.inode == inode
 
     def drop_attributes(self, inode: int) -> None:
         """The directory's attributes changed, but not in a `Change` block."""
@@ -113,6 +137,8 @@ class KnownDirectories:
         self.drop_all_attributes()
         self._names.clear()
         self._name_bytes = 0
+        for listing in self._listings:
+            listing.is_void = True
 
     # --- what Change and Listing do -----------------------------------------------------------
 
@@ -138,6 +164,7 @@ class KnownDirectories:
     def _keep_names(self, inode: int, names: Iterable[bytes], trusted_s: float) -> None:
         self._drop_names(inode)
         if trusted_s > 0 and self._keeps_names:
+            self._not_found.pop(inode, None)
             known = self._names[inode] = _Names(self._clock_s() + trusted_s, set(names))
             known.most = len(known.names)
             known.bytes = sum(len(name) + _NAME_BYTES for name in known.names)
@@ -152,6 +179,9 @@ class KnownDirectories:
             self._names.move_to_end(inode)
 
     def _add_name(self, inode: int, name: bytes) -> None:
+        for listing in self._listings:
+            if listing.inode == inode:
+                listing.added.append(name)
         known = self._names.get(inode)
         if known is not None and name not in known.names:
             known.names.add(name)
@@ -235,25 +265,31 @@ class Change:
 class Listing:
     """A listing under way. If `complete` was called, the end of the block caches the names."""
 
-    __slots__ = ("_directories", "_inode", "_names", "_trusted_s")
+    __slots__ = ("_directories", "_names", "_trusted_s", "added", "inode", "is_void")
 
     def __init__(self, directories: KnownDirectories, inode: int) -> None:
         self._directories = directories
-        self._inode = inode
+        self.inode = inode
+        self.added: list[bytes] = []  # since the request was sent: the reply may lack them
+        self.is_void = False  # names that are not in `added` may have been made
         self._names: Sequence[bytes] = ()
         self._trusted_s = 0.0
 
     def complete(self, names: Sequence[bytes], trusted_s: float) -> None:
-        """The directory has these names and no others."""
+        """The directory had these names and no others when the master replied."""
         self._names = names
         self._trusted_s = trusted_s
 
     def __enter__(self) -> "Listing":
-        self._directories._enter(self._inode)
+        self.is_void = self.inode in self._directories._busy
+        self._directories._enter(self.inode)
+        self._directories._listings.append(self)
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if self._directories._leave(self._inode) and self._trusted_s > 0:
-            self._directories._keep_names(self._inode, self._names, self._trusted_s)
+        self._directories._listings.remove(self)
+        self._directories._leave(self.inode)
+        if not self.is_void and self._trusted_s > 0:
+            self._directories._keep_names(self.inode, [*self._names, *self.added], self._trusted_s)

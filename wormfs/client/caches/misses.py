@@ -18,6 +18,9 @@ TAKE_OVER_AT = 2
 INSIST_AT = 32
 """After so many changes in a row without one of another mount, readers are asked to give way, and a lease
 that was recalled lately is asked for again."""
+INSIST_AFTER_LISTING_AT = 8
+"""The same for a program that has listed the directory and now removes names, as `rm -r` does."""
+LISTED_S = 10.0
 REMOVING_S = 1.0
 """For so long after an rmdir, a change below its directory counts as a part of `rm -r`."""
 TREE_NAMES_FIRST = 256
@@ -29,6 +32,8 @@ COUNTED_MAX = 1024
 class _Count:
     changes: int = 0
     alone: int = 0  # since another mount changed the directory
+    listed: int = 0  # names, since a change that made one
+    listed_s: float = -inf
 
 
 class Misses:
@@ -42,14 +47,27 @@ class Misses:
 
     def is_due(self, directory: int, now_s: float, *, makes: bool) -> bool:
         """Count a change in a directory that is not held. True: ask for the directory now."""
-        count = self._counts[directory] = self._counts.pop(directory, _Count())
+        count = self._count_of(directory)
         count.changes += 1
         count.alone += 1
-        if len(self._counts) > COUNTED_MAX:
-            self._counts.popitem(last=False)
+        if makes or now_s > count.listed_s + LISTED_S:
+            count.listed = 0
         if count.changes == 1 and not makes and self._tree_for(directory, now_s):
             return True
         return count.changes in ASK_AT or count.changes % ASK_EVERY == 0
+
+    def _count_of(self, directory: int) -> _Count:
+        count = self._counts[directory] = self._counts.pop(directory, _Count())
+        if len(self._counts) > COUNTED_MAX:
+            self._counts.popitem(last=False)
+        return count
+
+    def listed(self, directory: int, names: int, now_s: float) -> None:
+        """A program has listed so many names of a directory. A lease of as many costs about the same."""
+        if names > NAMES_PER_CHANGE:
+            count = self._count_of(directory)
+            count.listed = names + (count.listed if now_s <= count.listed_s + LISTED_S else 0)
+            count.listed_s = now_s
 
     def changed_by_other(self, directory: int) -> None:
         """Another mount has changed names in a directory."""
@@ -69,12 +87,12 @@ class Misses:
         """What to ask for."""
         count = self._counts.get(directory) or _Count()
         tree = self._tree_for(directory, now_s) if count.changes == 1 else 0
-        names = self._tree_names if tree else count.changes * NAMES_PER_CHANGE
+        names = self._tree_names if tree else count.changes * NAMES_PER_CHANGE + count.listed
         return metadata_pb2.TakeExclusiveRequest(
             inode=directory,
             names_max=min(names, EXCLUSIVE_NAMES_MAX),
             takes_over=bool(tree) or count.alone >= TAKE_OVER_AT,
-            insists=bool(tree) or count.alone >= INSIST_AT,
+            insists=bool(tree) or count.alone >= (INSIST_AFTER_LISTING_AT if count.listed else INSIST_AT),
             tree=tree,
             tree_names_max=self._tree_names,
         )

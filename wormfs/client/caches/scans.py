@@ -2,7 +2,8 @@
 
 This module does no I/O. A *miss* is a request for a name that had to go to the master. After some misses in a
 directory, a page of its entries is fetched ahead. If programs used much of the earlier pages, fewer misses
-are needed and the page is larger. So little is fetched in vain for programs that read in random order.
+are needed and the page is larger. So little is fetched in vain for programs that read in random order;
+sweeps.py serves those.
 """
 
 from collections import OrderedDict
@@ -24,6 +25,8 @@ LISTED_MAX = 4096
 CONTENT_BYTES = 1 << 20
 OPENED_ENOUGH = 3
 """A listing is requested with file content if this many files were opened since the last listing."""
+LOOKUPS_WITH_CONTENT = 4
+"""After a file was opened for reading, so many lookups ask for content, too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,9 +67,16 @@ class Scans:
         self._opened = 0  # files of listed directories, opened since the last request for a listing
         self._listed: OrderedDict[int, None] = OrderedDict()  # directories of the walk under way
         self._places: OrderedDict[int, tuple[int, bytes]] = OrderedDict()
+        self._lookups_with_content = 0
+
+    @property
+    def files_are_read(self) -> bool:
+        """Whether a program will probably open the file that it looks up next."""
+        return self._lookups_with_content > 0
 
     def looked_up(self, inode: int, directory: int, name: bytes) -> None:
         """The master was asked for a name, and answered with this inode."""
+        self._lookups_with_content -= self.files_are_read
         self._places[inode] = (directory, name)
         if len(self._places) > PLACES_MAX:
             self._places.popitem(last=False)
@@ -90,11 +100,16 @@ class Scans:
         self._judge(seen.last)
         seen.misses += 1
         seen.opened += opening
-        self._opened += opening and directory in self._listed
+        if opening:
+            self._opens_in(directory)
         if seen.misses < seen.misses_needed:
             return None
         self._judge(self._last)
-        return self._plan(seen, with_content=seen.opened > 0)
+        return self._plan(seen, with_content=seen.opened > 0 or self.files_are_read)
+
+    def _opens_in(self, directory: int) -> None:
+        self._opened += directory in self._listed
+        self._lookups_with_content = LOOKUPS_WITH_CONTENT
 
     def _plan(self, seen: _Directory, *, with_content: bool) -> Plan:
         seen.misses = seen.opened = 0
@@ -108,7 +123,8 @@ class Scans:
         """Count a request that a page answered. Returns what to fetch after this page now."""
         use.used += 1
         use.opened += opening
-        self._opened += opening and use.directory in self._listed
+        if opening:
+            self._opens_in(use.directory)
         if use.judged or use.used * 2 < use.count:
             return None
         self._judge(use)
@@ -119,10 +135,10 @@ class Scans:
             return
         use.judged = True
         seen = self._seen(use.directory)
-        if use.used * 2 >= use.count:
+        if use.used and use.used * 2 >= use.count:
             seen.names = min(seen.names * 2, NAMES_MAX)
             seen.misses_needed = self._misses_needed = 1
-        elif use.used * 8 < use.count:
+        elif use.used * 8 <= use.count:
             seen.names = NAMES_FIRST
             seen.misses_needed = min(max(seen.misses_needed, 2) * 2, MISSES_MAX)
             self._misses_needed = min(max(self._misses_needed, 2) * 2, MISSES_MAX)

@@ -1,7 +1,7 @@
 """Types that the file system returns (entries, pages, handles), and the interface to the kernel's cache."""
 
 import os
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Protocol, cast
@@ -138,6 +138,9 @@ class KernelCache(Protocol):
     def may_cache_old_entry(self, parent: int, name: bytes) -> bool:
         """Whether `invalidate_entry` is needed for a name that did not exist before another mount made it."""
 
+    def may_cache_names_of(self, parent: int, inodes: Iterable[int]) -> bool:
+        """Whether `invalidate_entry` is needed for names in `parent` that only these inodes have had."""
+
     @property
     def has_kernel(self) -> bool:
         """Whether a kernel caches inodes, so that `find_used` may find some."""
@@ -184,6 +187,10 @@ class NoKernelCache:
         return ()
 
     def may_cache_old_entry(self, parent: int, name: bytes) -> bool:
+        """True, which is always safe."""
+        return True
+
+    def may_cache_names_of(self, parent: int, inodes: Iterable[int]) -> bool:
         """True, which is always safe."""
         return True
 

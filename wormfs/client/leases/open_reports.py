@@ -18,7 +18,7 @@ from wormfs.rpc.v1 import metadata_pb2
 
 log = logging.getLogger(__name__)
 
-CLOSE_LINGER_S = 0.01
+CLOSE_LINGER_S = 0.05
 """Closes are collected for this time and reported together. Until then the master recalls their leases if
 other sessions need the files."""
 OPEN_LINGER_S = 0.3
@@ -37,6 +37,7 @@ class OpenReports:
         self._opening = trio.Event()  # there are unreported opens
         self._due = trio.Event()  # there is something to report
         self._reported = trio.Event()
+        self._hurry = trio.Event()
 
     def opened(self, state: InodeState) -> None:
         """Note a file that was opened without a request to the master."""
@@ -52,6 +53,11 @@ class OpenReports:
             self._due.set()
         elif not state.leases.unreported_opens:
             del self._unreported[state.inode]
+
+    def hurry(self) -> None:
+        """Report the closes so far now: another mount may soon want these files."""
+        if self._closed:
+            self._hurry.set()
 
     def resuming(self) -> None:
         """Drop all reports: the session resumes, and sends a list of all open files."""
@@ -71,6 +77,7 @@ class OpenReports:
         """Wait until the master knows of all closes so far."""
         for _ in range(2):  # a report may be under way that lacks some
             if self._closed or self._sent.inodes:
+                self.hurry()
                 await self._reported.wait()
 
     async def run(self) -> None:
@@ -79,8 +86,9 @@ class OpenReports:
             nursery.start_soon(self._watch_opens)
             while True:
                 await self._due.wait()
-                await trio.sleep(CLOSE_LINGER_S)
-                self._due = trio.Event()
+                with trio.move_on_after(CLOSE_LINGER_S):
+                    await self._hurry.wait()
+                self._due, self._hurry = trio.Event(), trio.Event()
                 await self._report()
                 self._reported.set()
                 self._reported = trio.Event()

@@ -67,8 +67,11 @@ class Recalls:
                 self._reader.drop(state.inode)
             state.drop_map()
             await state.gate.wait_readers_before(state.map_version)
+        may_be_cached = not recall.names_are_new and (
+            not recall.named_inodes or self._kernel.may_cache_names_of(recall.inode, recall.named_inodes)
+        )
         for name in recall.names:
-            if not recall.names_are_new or self._kernel.may_cache_old_entry(recall.inode, name):
+            if may_be_cached or self._kernel.may_cache_old_entry(recall.inode, name):
                 await self._kernel.invalidate_entry(recall.inode, name)
         if recall.data or recall.attributes:
             await self._kernel.invalidate_inode(recall.inode, recall.data and not has_no_pages)

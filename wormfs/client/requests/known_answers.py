@@ -11,9 +11,9 @@ from collections.abc import Iterable
 import trio
 
 from wormfs.client.caches.caches import Caches
-from wormfs.client.caches.fetched_ahead import Fetched
+from wormfs.client.caches.fetched_ahead import Fetched, Page
 from wormfs.client.caches.next_files import NextFiles
-from wormfs.client.caches.scans import Plan
+from wormfs.client.caches.scans import CONTENT_BYTES, NAMES_MAX, Plan
 from wormfs.client.content.entries import Entry, Handle, KernelCache, held_entry
 from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.inode_state import InodeState
@@ -62,6 +62,7 @@ class KnownAnswers:
         self._ahead = caches.ahead
         self._holdings = caches.holdings
         self._scans = caches.scans
+        self._sweeps = caches.sweeps
         self._locks = locks
         self._kernel = kernel
         self._nursery = nursery
@@ -224,12 +225,33 @@ class KnownAnswers:
         place = place or self._holdings.state.place(inode)
         return place is not None and await self.missed(*place, opening=True)
 
+    def looked_up(self, inode: int, directory: int, name: bytes) -> None:
+        """Note that the master was asked for a name, and answered with this inode."""
+        if name in DOTS:
+            return
+        plan = Plan(NAMES_MAX, CONTENT_BYTES if self._scans.files_are_read else 0)
+        self._scans.looked_up(inode, directory, name)
+        after = self._sweeps.missed(directory, trio.current_time())
+        if after is not None:
+            self._nursery.start_soon(self._sweep, directory, after, plan)
+
+    async def _sweep(self, directory: int, after: bytes, plan: Plan) -> None:
+        page = await self._fetch_page(directory, after, plan)
+        if page is not None:
+            self._sweeps.fetched(after, page)
+
     def _fetch(self, directory: int, after: bytes, plan: Plan) -> None:
         self._nursery.start_soon(self._fetch_ahead, directory, after, plan)
 
     async def _fetch_ahead(self, directory: int, after: bytes, plan: Plan) -> None:
+        page = await self._fetch_page(directory, after, plan)
+        if page is not None:
+            page.use.judged = False
+            self._scans.fetched(page.use)
+
+    async def _fetch_page(self, directory: int, after: bytes, plan: Plan) -> Page | None:
         if self._ahead.on_its_way(directory, after + b"\0"):
-            return
+            return None
         request = filesystem_pb2.ReadDirRequest(
             inode=directory,
             after=after,
@@ -238,16 +260,13 @@ class KnownAnswers:
             content_bytes=plan.content_bytes,
             ahead=True,
         )
-        asked = self._ahead.ask((directory,), after)
+        asked = self._ahead.ask((directory,), after, is_listing=False)
         try:
             reply = await self._session.query(methods.METADATA_READ_DIR, request)
             trusted_s = self._session.cacheable_s(reply.pushes_seen)
-            page = self._ahead.take(asked, directory, reply.message, trusted_s)
-            if page is not None:
-                page.use.judged = False
-                self._scans.fetched(page.use)
+            return self._ahead.take(asked, directory, reply.message, trusted_s)
         except WormError:  # a program that needs an entry of the page gets the error
-            return
+            return None
         finally:
             self._ahead.end(asked)
 

@@ -20,7 +20,7 @@ from wormfs.client.content.inode_state import InodeState
 from wormfs.client.master.session import Session
 from wormfs.client.requests.known_answers import PAGE_WAIT_S, KnownAnswers
 from wormfs.core.errors import WormError
-from wormfs.core.limits import EXCLUSIVE_NAMES_MAX
+from wormfs.core.limits import EXCLUSIVE_NAMES_MAX, LISTING_PAGE_DEFAULT
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 
@@ -48,14 +48,15 @@ class KnownListings:
         self._ahead = caches.ahead
         self._scans = caches.scans
         self._holdings = caches.holdings
+        self._misses = caches.misses
         self._known = known
         self._nursery = nursery
 
-    def known_listing(self, inode: int) -> DirPage | None:
-        """The first page of a directory; None when the master must be asked."""
-        page = self._ahead.listing(inode)
+    def known_listing(self, inode: int, after: bytes = b"") -> DirPage | None:
+        """The page of a directory that follows a name; None when the master must be asked."""
+        page = self._ahead.listing(inode, after)
         if page is None:
-            return self._held_listing(inode)
+            return None if after else self._held_listing(inode)
         left_s = page.until_s - trio.current_time()
         found = page_of(page.entries, left_s, end=page.end)
         for position in self.positions_with_state(page.entries):
@@ -70,8 +71,31 @@ class KnownListings:
                 self._nursery.start_soon(
                     self._fetch_trees, [*islice(self._behind(tree.last), _DIRECTORIES)], plan
                 )
-        self._scans.listed(inode)
+        if not after:
+            self._scans.listed(inode)
+        self.given(inode, found)
         return found
+
+    def given(self, inode: int, page: DirPage) -> None:
+        """A program gets a page. The master prepares the next one meanwhile."""
+        self._misses.listed(inode, len(page.names), trio.current_time())
+        if not page.end and len(page.names) >= LISTING_PAGE_DEFAULT and self._session.owner.has_kernel:
+            self._nursery.start_soon(self._fetch_next, inode, page.names[-1])
+
+    async def _fetch_next(self, inode: int, after: bytes) -> None:
+        if self._ahead.listing(inode, after) or self._ahead.on_its_way(inode, after + b"\0"):
+            return
+        request = filesystem_pb2.ReadDirRequest(
+            inode=inode, after=after, want_attributes=True, content_bytes=self._scans.listing_content_bytes()
+        )
+        asked = self._ahead.ask((inode,), after)
+        try:
+            reply = await self._session.query(methods.METADATA_READ_DIR, request)
+            self._ahead.take(asked, inode, reply.message, self._session.cacheable_s(reply.pushes_seen))
+        except WormError:  # a program that lists on gets the error
+            return
+        finally:
+            self._ahead.end(asked)
 
     def positions_with_state(self, entries: Sequence[filesystem_pb2.DirEntry]) -> list[int]:
         """Where open files are among these entries: their states may be newer."""
@@ -98,14 +122,14 @@ class KnownListings:
         self._scans.listed(inode)
         return DirPage(names, cast("list[types_pb2.Attributes]", found), [left_s] * len(names), end=True)
 
-    async def missed(self, inode: int) -> bool:
+    async def missed(self, inode: int, after: bytes = b"") -> bool:
         """Note that a listing is not cached. True if it may be there now: look again."""
-        asked = self._ahead.on_its_way(inode, b"\0")
+        asked = self._ahead.on_its_way(inode, after + b"\0")
         if asked is not None:
             with trio.move_on_after(PAGE_WAIT_S):
                 await asked.answered.wait()
             return True
-        if self._ahead.by_inode(inode) is None:  # its parent was not listed lately
+        if after or self._ahead.by_inode(inode) is None:  # or its parent was not listed lately
             return False
         plan = self._scans.missed(TREES)
         if plan is None:

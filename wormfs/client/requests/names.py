@@ -2,6 +2,7 @@
 
 import stat
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 from wormfs.client.caches.caches import Caches
@@ -15,6 +16,7 @@ from wormfs.client.requests.attributes import AttributeChanges
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.client.requests.known_listings import KnownListings, page_of
 from wormfs.core.conditions import Condition
+from wormfs.core.errors import NotFoundError, WormError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.records import Inode
 from wormfs.core.renaming import RENAME_EXCHANGE, RENAME_WHITEOUT
@@ -59,13 +61,43 @@ class Names:
             known = self._known.known_entry(parent, name)
         if known is not None:
             return known
-        request = filesystem_pb2.LookupRequest(parent=parent, name=name)
-        with self._own.watching() as changed:
-            reply = await self._session.query(methods.METADATA_LOOKUP, request)
+        try:
+            with self._own.watching() as changed:
+                reply = await self._look_up(parent, name)
+        except NotFoundError:
+            if count := self._directories.not_found(parent):
+                await self._learn_names(parent, count)
+            raise
         if parent in changed and reply.message.attributes.inode in changed:
             return await self.lookup(parent, name)  # an own answer may have removed the name meanwhile
-        self._scans.looked_up(reply.message.attributes.inode, parent, name)
+        self._known.looked_up(reply.message.attributes.inode, parent, name)
         return self._found(reply.message.attributes, reply.pushes_seen, parent, changed)
+
+    async def _look_up(self, parent: int, name: bytes) -> CallReply[filesystem_pb2.AttrReply]:
+        """Ask the master. While programs read files, the reply also has what an open would ask for."""
+        request = filesystem_pb2.LookupRequest(parent=parent, name=name)
+        if not self._scans.files_are_read or not self._session.owner.has_kernel:
+            return await self._session.query(methods.METADATA_LOOKUP, request)
+        request.with_content = True
+        asked = self._ahead.ask((), is_listing=False)
+        try:
+            reply = await self._session.query(methods.METADATA_LOOKUP, request)
+            if reply.message.HasField("page"):
+                self._ahead.take(
+                    asked, parent, reply.message.page, self._session.cacheable_s(reply.pushes_seen)
+                )
+        finally:
+            self._ahead.end(asked)
+        return reply
+
+    async def _learn_names(self, directory: int, count: int) -> None:
+        """Fetch all names of a directory, if it has at most `count`. Each create then saves a lookup."""
+        request = filesystem_pb2.ReadDirRequest(inode=directory, limit=count)
+        with suppress(WormError), self._directories.listing(directory) as listing:
+            reply = await self._session.query(methods.METADATA_READ_DIR, request)
+            if reply.message.end:
+                names = [each.name for each in reply.message.entries]
+                listing.complete(names, self._session.cacheable_s(reply.pushes_seen))
 
     def _found(
         self, attributes: types_pb2.Attributes, pushes_seen: int, parent: int, changed: dict[int, Inode]
@@ -85,9 +117,9 @@ class Names:
 
     async def readdir(self, inode: int, after: bytes, limit: int) -> DirPage:
         """List the names that follow `after`, with their attributes."""
-        known = None if after else self._listings.known_listing(inode)
-        if known is None and not after and await self._listings.missed(inode):
-            known = self._listings.known_listing(inode)
+        known = self._listings.known_listing(inode, after)
+        if known is None and await self._listings.missed(inode, after):
+            known = self._listings.known_listing(inode, after)
         if known is not None and len(known.names) <= limit:
             return known
         if known is None and not after:
@@ -108,8 +140,10 @@ class Names:
                 self._ahead.end(asked)
             if reply.message.end and not after:
                 names = [each.name for each in reply.message.entries]
-                listing.complete(names, self._session.cacheable_s(reply.pushes_seen, inode))
-        return self._page(reply, inode, changed)
+                listing.complete(names, self._session.cacheable_s(reply.pushes_seen))
+        page = self._page(reply, inode, changed)
+        self._listings.given(inode, page)
+        return page
 
     def _page(
         self, reply: CallReply[filesystem_pb2.ReadDirReply], inode: int, changed: dict[int, Inode]
@@ -222,6 +256,7 @@ class Names:
         rename = partial(self._own.rename, parent, name, new_parent, new_name, flags)
         if await self._done_here(condition, rename, parent, new_parent):
             return
+        self._inodes.reports.hurry()  # a rename often publishes a file that was just closed
         request = filesystem_pb2.RenameRequest(
             parent=parent,
             name=name,

@@ -25,7 +25,7 @@ from wormfs.core.state import At, Decision
 from wormfs.core.unnamed import decide_make_unnamed
 from wormfs.metadata.operations.record import Operation
 from wormfs.metadata.operations.replies import attr_reply, changed_attributes, opened_file
-from wormfs.metadata.state.listings import page_limit, read_dir, read_tree
+from wormfs.metadata.state.listings import add_file, page_limit, read_dir, read_tree
 from wormfs.rpc import methods as m
 from wormfs.rpc.condition_messages import to_condition
 from wormfs.rpc.v1 import filesystem_pb2 as fs
@@ -65,13 +65,19 @@ def _looked_up(state: "SqliteState", request: fs.LookupRequest) -> Iterable[int 
     return (state.names.get(request.parent, request.name),)
 
 
+def _look_up(state: "SqliteState", request: fs.LookupRequest) -> fs.AttrReply:
+    row = resolve_child(state, request.parent, request.name)
+    reply = attr_reply(row, state.head.applied)
+    if request.with_content and row.is_file and request.name != b".":
+        add_file(state, reply.page, request.name, row)
+    return reply
+
+
 LOOKUP = Operation(
     m.METADATA_LOOKUP,
     Permission.READ,
     inodes=("parent",),
-    answer=lambda state, request: attr_reply(
-        resolve_child(state, request.parent, request.name), state.head.applied
-    ),
+    answer=_look_up,
     early=True,
     reaches=_looked_up,
     describes=lambda request, reply: (request.parent, reply.attributes.inode),

@@ -68,6 +68,11 @@ def read_tree(state: "SqliteState", request: md.ReadTreeRequest) -> md.ReadTreeR
     return reply
 
 
+def add_file(state: "SqliteState", reply: fs.ReadDirReply, name: bytes, row: Inode) -> None:
+    """Add the entry of one file to a page, with its content if the file is small."""
+    _add_entries(state, reply, [(name, row)], 1)
+
+
 def _add_entries(
     state: "SqliteState",
     reply: fs.ReadDirReply,

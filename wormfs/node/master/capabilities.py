@@ -52,6 +52,8 @@ class Capabilities:
                 self._issue(principal, reply.attributes.inode, reply.stripes)
             case filesystem_pb2.ReadDirReply():
                 self._issue_for_listing(principal, reply)
+            case filesystem_pb2.AttrReply():
+                self._issue_for_listing(principal, reply.page)
             case metadata_pb2.ReadTreeReply():
                 for listing in reply.listings:
                     self._issue_for_listing(principal, listing.page)

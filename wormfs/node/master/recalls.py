@@ -30,6 +30,7 @@ class Recalls:
         recall: Recall,
         *,
         names_are_new: bool = False,
+        named_inodes: Sequence[int] = (),
         directories: Sequence[metadata_pb2.WantedDirectory] = (),
     ) -> None:
         """Send a recall. If that fails, the lease runs out, or the session resumes and gets the recall."""
@@ -42,6 +43,7 @@ class Recalls:
             inode=recall.inode,
             names=recall.names,
             names_are_new=names_are_new,
+            named_inodes=named_inodes,
             attributes=recall.attributes,
             data=recall.data,
             write_lease=recall.write_lease,
@@ -57,11 +59,18 @@ class Recalls:
             log.debug("recall %d could not be pushed: %s", recall.recall_id, error.message)
 
     def recall_readers(
-        self, session: int, operation: int, touched: Sequence[Touch], *, names_are_new: bool = False
+        self,
+        session: int,
+        operation: int,
+        touched: Sequence[Touch],
+        *,
+        names_are_new: bool = False,
+        has_named: bool = False,
     ) -> None:
         """Recall what a change of this session touched from all other sessions.
 
         `names_are_new`: the change only added names, so that no kernel has an entry to drop.
+        `has_named`: every inode that loses a name is among the touched ones.
         """
         leases = self._leases
         if len(leases.sessions) <= (1 if session else 0):
@@ -69,6 +78,7 @@ class Recalls:
         now_s = trio.current_time()
         # Nobody can observe that chunks moved: then no reply must wait until all caches have dropped the map.
         changed = tuple({touch.inode for touch in touched if touch.attributes or touch.names})
+        named = [touch.inode for touch in touched if not touch.names] if has_named else ()
         for touch in touched:
             for recall in leases.recall_readers(
                 session,
@@ -80,7 +90,7 @@ class Recalls:
                 attributes=touch.attributes,
                 data=touch.data,
             ):
-                self.push(recall, names_are_new=names_are_new)
+                self.push(recall, names_are_new=names_are_new, named_inodes=named if touch.names else ())
 
     async def wait_answered(self, recalls: Iterable[int]) -> None:
         """Return when these recalls are answered, or their sessions have ended. Raises NotMasterError."""

@@ -143,7 +143,13 @@ class Requests:
         if outcome.touched:
             touched = self._leases.shown.with_snapshots(outcome.touched)
             adds = operation is names.MAKE_NODE or operation is names.LINK
-            self._recalls.recall_readers(session, request.caller.operation, touched, names_are_new=adds)
+            self._recalls.recall_readers(
+                session,
+                request.caller.operation,
+                touched,
+                names_are_new=adds,
+                has_named=operation.changes_names,
+            )
         if not self._leases.recalls:
             return reply, ()
         told = {*operation.describes(request, reply), *(touch.inode for touch in touched)}

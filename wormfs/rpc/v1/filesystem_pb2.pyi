@@ -14,14 +14,16 @@ class ResolveRequest(_message.Message):
     def __init__(self, path: _Optional[bytes] = ...) -> None: ...
 
 class LookupRequest(_message.Message):
-    __slots__ = ("caller", "parent", "name")
+    __slots__ = ("caller", "parent", "name", "with_content")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     PARENT_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
+    WITH_CONTENT_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     parent: int
     name: bytes
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ...) -> None: ...
+    with_content: bool
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ..., with_content: _Optional[bool] = ...) -> None: ...
 
 class GetAttrRequest(_message.Message):
     __slots__ = ("caller", "inode")
@@ -32,14 +34,16 @@ class GetAttrRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ...) -> None: ...
 
 class AttrReply(_message.Message):
-    __slots__ = ("attributes", "sequence", "synced")
+    __slots__ = ("attributes", "sequence", "synced", "page")
     ATTRIBUTES_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     SYNCED_FIELD_NUMBER: _ClassVar[int]
+    PAGE_FIELD_NUMBER: _ClassVar[int]
     attributes: _types_pb2.Attributes
     sequence: int
     synced: bool
-    def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., sequence: _Optional[int] = ..., synced: _Optional[bool] = ...) -> None: ...
+    page: ReadDirReply
+    def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., sequence: _Optional[int] = ..., synced: _Optional[bool] = ..., page: _Optional[_Union[ReadDirReply, _Mapping]] = ...) -> None: ...
 
 class SetAttrRequest(_message.Message):
     __slots__ = ("caller", "inode", "mode", "uid", "gid", "size_bytes", "atime_ns", "mtime_ns", "ctime_ns", "flags", "touch")

@@ -137,7 +137,7 @@ class CloseSessionRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ...) -> None: ...
 
 class Recall(_message.Message):
-    __slots__ = ("recall_id", "inode", "names", "attributes", "data", "write_lease", "lock_right", "names_are_new", "exclusive", "exclusive_inodes", "directories")
+    __slots__ = ("recall_id", "inode", "names", "attributes", "data", "write_lease", "lock_right", "names_are_new", "named_inodes", "exclusive", "exclusive_inodes", "directories")
     RECALL_ID_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     NAMES_FIELD_NUMBER: _ClassVar[int]
@@ -146,6 +146,7 @@ class Recall(_message.Message):
     WRITE_LEASE_FIELD_NUMBER: _ClassVar[int]
     LOCK_RIGHT_FIELD_NUMBER: _ClassVar[int]
     NAMES_ARE_NEW_FIELD_NUMBER: _ClassVar[int]
+    NAMED_INODES_FIELD_NUMBER: _ClassVar[int]
     EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
     EXCLUSIVE_INODES_FIELD_NUMBER: _ClassVar[int]
     DIRECTORIES_FIELD_NUMBER: _ClassVar[int]
@@ -157,10 +158,11 @@ class Recall(_message.Message):
     write_lease: bool
     lock_right: bool
     names_are_new: bool
+    named_inodes: _containers.RepeatedScalarFieldContainer[int]
     exclusive: bool
     exclusive_inodes: _containers.RepeatedScalarFieldContainer[int]
     directories: _containers.RepeatedCompositeFieldContainer[WantedDirectory]
-    def __init__(self, recall_id: _Optional[int] = ..., inode: _Optional[int] = ..., names: _Optional[_Iterable[bytes]] = ..., attributes: _Optional[bool] = ..., data: _Optional[bool] = ..., write_lease: _Optional[bool] = ..., lock_right: _Optional[bool] = ..., names_are_new: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., exclusive_inodes: _Optional[_Iterable[int]] = ..., directories: _Optional[_Iterable[_Union[WantedDirectory, _Mapping]]] = ...) -> None: ...
+    def __init__(self, recall_id: _Optional[int] = ..., inode: _Optional[int] = ..., names: _Optional[_Iterable[bytes]] = ..., attributes: _Optional[bool] = ..., data: _Optional[bool] = ..., write_lease: _Optional[bool] = ..., lock_right: _Optional[bool] = ..., names_are_new: _Optional[bool] = ..., named_inodes: _Optional[_Iterable[int]] = ..., exclusive: _Optional[bool] = ..., exclusive_inodes: _Optional[_Iterable[int]] = ..., directories: _Optional[_Iterable[_Union[WantedDirectory, _Mapping]]] = ...) -> None: ...
 
 class WantedDirectory(_message.Message):
     __slots__ = ("inode", "names", "inodes")
