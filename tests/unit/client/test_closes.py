@@ -6,6 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+import trio
 
 from tests.unit.client.masters import Masters, Mount, masters
 from tests.waiting import until
