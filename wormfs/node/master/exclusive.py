@@ -175,8 +175,11 @@ class Exclusive:
             return [self._recall(holder, ()) for holder in exclusive.sessions]
         if not exclusive.has_foreign(session):
             return []
-        named = [getattr(request, field, 0) for field in _NAMING_FIELDS]
-        return self.recall_inodes(session, (*named, *self._machine.targets(request)))
+        return self.recall_inodes(session, self.reached_by(request))
+
+    def reached_by(self, request: Any) -> tuple[int, ...]:
+        """The inodes whose own commands must come before a request. 0 stands for none."""
+        return *[getattr(request, field, 0) for field in _NAMING_FIELDS], *self._machine.targets(request)
 
     def holder_ahead(self, session: int, request: Any, inode: int) -> int:
         """Another session that writes or holds an inode which the request fetches ahead; 0 for none.

@@ -2,7 +2,6 @@
 
 from typing import Any
 
-from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.operations import attributes, content, own, sessions
 from wormfs.metadata.operations.record import Operation
 from wormfs.node.master.exclusive import Exclusive
@@ -32,8 +31,7 @@ _NEVER_WAIT = frozenset(
 class OwnOrder:
     """See the module. Queries about other inodes pass: a reader must not cut each pack short."""
 
-    def __init__(self, machine: Machine, queues: OwnQueues, exclusive: Exclusive) -> None:
-        self._machine = machine
+    def __init__(self, queues: OwnQueues, exclusive: Exclusive) -> None:
         self._queues = queues
         self._exclusive = exclusive
 
@@ -58,6 +56,7 @@ class OwnOrder:
             return not request.HasField("pack") and request.inode in changed
         if operation is sessions.SYNC or operation.changes(request) or operation.leave_out is not None:
             return True
-        named = [getattr(request, name, 0) for name in ("inode", "parent")]
-        reached = (*named, *getattr(request, "inodes", ()), *self._machine.targets(request))
+        reached = (
+            request.inodes if operation is attributes.TELL_READS else self._exclusive.reached_by(request)
+        )
         return any(inode in changed for inode in reached)

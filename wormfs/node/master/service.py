@@ -109,7 +109,7 @@ class MasterService:
             self.formats,
             lambda: nodes.is_upgrading,
         )
-        self._order = OwnOrder(machine, queues, self._exclusive)
+        self._order = OwnOrder(queues, self._exclusive)
         self.share_keys = ShareKeyService(
             machine, nodes, self._admission, self._exclusive, cluster_keys or ClusterKeys(None)
         )
