@@ -25,7 +25,8 @@ from wormfs.client.master.outage import Outage
 from wormfs.client.master.own_commands import OwnCommands
 from wormfs.client.master.owner import SessionOwner
 from wormfs.client.master.peers import PeerTable
-from wormfs.client.master.recall_order import RecallOrder, recalled_inodes
+from wormfs.client.master.questions import Questions
+from wormfs.client.master.recall_order import RecallOrder
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import (
@@ -94,7 +95,6 @@ class Session:
         self, peers: PeerTable, nursery: trio.Nursery, label: str, options: ClientOptions, root: ShareRoot
     ) -> None:
         self._peers = peers
-        self._nursery = nursery
         self.owner: SessionOwner
         """Set the owner before `run`. It is made after the session, because it needs the session."""
         self._label = label
@@ -118,6 +118,7 @@ class Session:
         self.own = OwnCommands(self, self._operations)
         self.recalls = RecallOrder()
         self.recall_count = 0
+        self._questions = Questions(self, nursery)
         self.report_activity: Callable[[], bytes] = bytes
         """Makes RenewSessionRequest.activity."""
         self._is_watched = False
@@ -504,45 +505,16 @@ class Session:
     # --- leases --------------------------------------------------------------------------
 
     def _on_push(self, connection: StreamConnection, pushes_before: int, message: Message) -> None:
-        if isinstance(message, metadata_pb2.KeepEntries):
-            if not self._kept.keep(message.settled_sequence, message.first_sequence, message.entries):
-                log.error("log entries from the master have a gap: the connection is closed")
-                link = self._link
-                if link is not None and link.connection is connection:
-                    self._unlink(link)
-                else:
-                    connection.close()
-        elif isinstance(message, metadata_pb2.Recall):
+        if not isinstance(message, metadata_pb2.KeepEntries):
             self._root.inward(message)
-            for inode in recalled_inodes(message):
-                self.recalls.recalled(inode, pushes_before + connection.pushes_seen)
-            self.recall_count += 1
-            self.lease.owe(message.recall_id, connection)
-            self.owner.on_recall(message)
-            self._nursery.start_soon(self._answer_recall, message)
-        elif isinstance(message, metadata_pb2.AskUsed):
-            self._nursery.start_soon(self.owner.tell_used, message)
-        elif isinstance(message, metadata_pb2.AskUnsaved):
-            self.owner.on_asked_unsaved(message)
-
-    async def _answer_recall(self, recall: metadata_pb2.Recall) -> None:
-        try:
-            kept = await self.owner.finish_recall(recall)
-            if recall.exclusive:
-                await self.confirm_own()
-            await self.query(
-                METADATA_RECALL_DONE,
-                metadata_pb2.RecallDoneRequest(
-                    session_id=self._session_id, recall_id=recall.recall_id, kept=kept
-                ),
-            )
-            self.lease.answered(recall.recall_id)
-        except WormError as error:
-            log.warning("another client waits: a recall of inode %d failed: %s", recall.inode, error.message)
-        except Exception:  # a missing answer costs the leases; an error here would end the mount
-            log.exception("a recall of inode %d: a bug in WormFS", recall.inode)
-        finally:
-            self.owner.recall_ended(recall)
+            self._questions.arrived(message, connection, pushes_before + connection.pushes_seen)
+        elif not self._kept.keep(message.settled_sequence, message.first_sequence, message.entries):
+            log.error("log entries from the master have a gap: the connection is closed")
+            link = self._link
+            if link is not None and link.connection is connection:
+                self._unlink(link)
+            else:
+                connection.close()
 
     async def run(self, *, task_status: trio.TaskStatus[None]) -> None:
         """Open the session, then keep its lease alive until cancelled."""

@@ -1,0 +1,76 @@
+"""Answers what the master asks a session by pushes: recalls, used inodes, unsaved bytes."""
+
+import logging
+from typing import Protocol
+
+import trio
+from google.protobuf.message import Message
+
+from wormfs.client.master.lease import SessionLease
+from wormfs.client.master.owner import SessionOwner
+from wormfs.client.master.recall_order import RecallOrder, recalled_inodes
+from wormfs.core.errors import WormError
+from wormfs.rpc.methods import METADATA_RECALL_DONE, Method, Reply, Request
+from wormfs.rpc.stream_client import CallReply, StreamConnection
+from wormfs.rpc.v1 import metadata_pb2
+
+log = logging.getLogger(__name__)
+
+
+class _Session(Protocol):
+    """What this part needs of its Session."""
+
+    owner: SessionOwner
+    lease: SessionLease
+    recalls: RecallOrder
+    recall_count: int
+
+    @property
+    def session_id(self) -> int: ...
+
+    async def confirm_own(self) -> None: ...
+
+    async def query(self, method: Method[Request, Reply], request: Request) -> CallReply[Reply]: ...
+
+
+class Questions:
+    """See the module. Answers are sent by tasks of `nursery`."""
+
+    def __init__(self, session: _Session, nursery: trio.Nursery) -> None:
+        self._session = session
+        self._nursery = nursery
+
+    def arrived(self, message: Message, connection: StreamConnection, push: int) -> None:
+        """Take a push. `push`: its number, counted over all connections."""
+        session = self._session
+        if isinstance(message, metadata_pb2.Recall):
+            for inode in recalled_inodes(message):
+                session.recalls.recalled(inode, push)
+            session.recall_count += 1
+            session.lease.owe(message.recall_id, connection)
+            session.owner.on_recall(message)
+            self._nursery.start_soon(self._answer_recall, message)
+        elif isinstance(message, metadata_pb2.AskUsed):
+            self._nursery.start_soon(session.owner.tell_used, message)
+        elif isinstance(message, metadata_pb2.AskUnsaved):
+            session.owner.on_asked_unsaved(message)
+
+    async def _answer_recall(self, recall: metadata_pb2.Recall) -> None:
+        session = self._session
+        try:
+            kept = await session.owner.finish_recall(recall)
+            if recall.exclusive:
+                await session.confirm_own()
+            await session.query(
+                METADATA_RECALL_DONE,
+                metadata_pb2.RecallDoneRequest(
+                    session_id=session.session_id, recall_id=recall.recall_id, kept=kept
+                ),
+            )
+            session.lease.answered(recall.recall_id)
+        except WormError as error:
+            log.warning("another client waits: a recall of inode %d failed: %s", recall.inode, error.message)
+        except Exception:  # a missing answer costs the leases; an error here would end the mount
+            log.exception("a recall of inode %d: a bug in WormFS", recall.inode)
+        finally:
+            session.owner.recall_ended(recall)
