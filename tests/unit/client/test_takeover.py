@@ -3,9 +3,11 @@
 import os
 
 import pytest
+import trio
 
 from tests.unit.client.masters import masters
 from tests.unit.client.test_own_answers import contents, mkdir, write
+from tests.waiting import until
 from wormfs.core.errors import NotFoundError
 from wormfs.core.limits import ROOT_INODE
 
@@ -74,6 +76,20 @@ async def test_what_a_reader_keeps_is_still_recalled_at_each_change(tmp_path):
         assert reader.kernel.expired
         assert made.asked["Unlink"] == 10
         assert made.asked["RecallDone"] >= 10
+
+
+async def test_a_reader_still_hears_of_names_in_a_subdirectory_of_what_was_taken_over(tmp_path):
+    async with masters(tmp_path) as made, made.mount("reader") as reader, made.mount("changer") as changer:
+        top = await mkdir(reader.fs, ROOT_INODE, b"top")
+        below = await filled(reader.fs, top, b"below", 1)
+        for number in range(40):
+            await mkdir(changer.fs, top, b"%d" % number)
+        assert [each.inode for each in reader.kernel.expired] == [top]
+        recalled = reader.kernel.hold(below)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(changer.fs.rename, below, b"000", below, b"moved", 0)
+            await until(recalled.is_set, "the reader drops the name")
+            reader.kernel.go_on(below)
 
 
 async def test_a_file_that_a_reader_has_open_is_not_taken_over(tmp_path):

@@ -23,13 +23,12 @@ from wormfs.node.master.format_gate import FormatGate
 from wormfs.node.master.own_queue import OwnQueues
 from wormfs.node.master.quotas import Quotas
 from wormfs.node.master.recalls import Recalls
-from wormfs.node.master.takeover import Takeover, wanted_by
+from wormfs.node.master.takeover import Takeover, subdirectories_of, wanted_by
 from wormfs.node.master.unpaid import UnpaidShares
 from wormfs.rpc.registry import DataBuffer, RequestContext
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 
 _NAMING_FIELDS = ("inode", "parent", "new_parent", "source")
-_LINKS_OF_A_LEAF = 2
 _NO_INODES = (0,)
 """A recall of these takes no lease away. The holder only has its own commands confirmed."""
 
@@ -218,11 +217,9 @@ class Exclusive:
         """Add the files in the first inode: who looks at a directory soon looks at them, too."""
 
         def files(state: SqliteState) -> list[int]:
-            row = state.inodes.get(inodes[0])
-            if row is not None and row.nlink <= _LINKS_OF_A_LEAF:  # no subdirectories: no rows are needed
-                return [inode for _, inode in state.names.page(row.inode, b"", EXCLUSIVE_NAMES_MAX)]
-            page = state.names.listing(inodes[0], b"", EXCLUSIVE_NAMES_MAX)
-            return [row.inode for _, row in page if not row.is_dir]
+            below = subdirectories_of(state, inodes[0], EXCLUSIVE_NAMES_MAX)
+            page = state.names.page(inodes[0], b"", EXCLUSIVE_NAMES_MAX)
+            return [inode for _, inode in page if inode not in below]
 
         return (*inodes, *self._machine.read(files))
 

@@ -3,7 +3,7 @@
 One recall names all the directories, where each change there would else need its own (docs/own-answers.md).
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 import trio
@@ -18,6 +18,7 @@ from wormfs.rpc.v1 import metadata_pb2
 ANSWER_S = 0.6
 """How long the grant waits for the readers. It leaves out what they have not given up by then."""
 TREE_DEPTH_MAX = 64
+_LINKS_OF_A_LEAF = 2
 
 
 class Wanted(NamedTuple):
@@ -25,11 +26,12 @@ class Wanted(NamedTuple):
 
     inode: int
     page: Sequence[tuple[bytes, int]]
+    subdirectories: Collection[int]
 
     @property
     def inodes(self) -> set[int]:
-        """The directory and its entries."""
-        return {self.inode, *[inode for _, inode in self.page]}
+        """The read leases to give up. That of a subdirectory also covers its names, which are not listed."""
+        return {self.inode, *[inode for _, inode in self.page]}.difference(self.subdirectories)
 
 
 def wanted_by(state: SqliteState, request: metadata_pb2.TakeExclusiveRequest) -> list[Wanted]:
@@ -38,18 +40,27 @@ def wanted_by(state: SqliteState, request: metadata_pb2.TakeExclusiveRequest) ->
     page = state.names.page(request.inode, b"", limit + 1)
     if len(page) > limit:
         return []
-    found = [Wanted(request.inode, page)]
+    found = [Wanted(request.inode, page, subdirectories_of(state, request.inode, limit))]
     left = min(request.tree_names_max, EXCLUSIVE_NAMES_MAX)
     waiting = [request.tree] if _lies_below(state, request.inode, request.tree) else []
     while waiting and left > 0:
         inode = waiting.pop()
         listing = state.names.listing(inode, b"", left + 1)
+        below = [row.inode for _, row in listing if row.is_dir]
         if len(listing) <= left and inode != request.inode:
-            found.append(Wanted(inode, [(name, row.inode) for name, row in listing]))
+            found.append(Wanted(inode, [(name, row.inode) for name, row in listing], below))
         if len(listing) <= left or inode != request.tree:  # a long list of subdirectories ends no tree
             left -= len(listing) + 1
-        waiting += [row.inode for _, row in reversed(listing) if row.is_dir]
+        waiting += reversed(below)
     return found
+
+
+def subdirectories_of(state: SqliteState, inode: int, limit: int) -> set[int]:
+    """The directories among the first `limit` entries of a directory."""
+    row = state.inodes.get(inode)
+    if row is None or row.nlink <= _LINKS_OF_A_LEAF:  # no rows are needed
+        return set()
+    return {row.inode for _, row in state.names.listing(inode, b"", limit) if row.is_dir}
 
 
 def _lies_below(state: SqliteState, inode: int, top: int) -> bool:
