@@ -51,6 +51,10 @@ EXCLUSIVE_NAMES_MAX = 16_384
 """The master grants no exclusive lease of a directory with more names: it sends them in one reply."""
 OWN_PACK_WAIT_S = 4.0
 """How long the master waits for the pack of a file that a mount has closed."""
+UNCONFIRMED_MAX = 1024
+"""A mount has at most so many own commands that the master has not confirmed."""
+BOUND_MESSAGE_MAX_BYTES = 4 << 20
+"""The longest message of a client that is bound to shares. It must hold all unconfirmed own commands."""
 GRANTED_NUMBERS_MAX = 2048
 """Up to so many inode numbers a mount gets ahead at a time."""
 

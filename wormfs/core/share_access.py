@@ -3,6 +3,7 @@
 An identity that may use all files never gets here: `Principal.grants` is None then.
 """
 
+import stat
 from collections.abc import Iterable, Mapping
 
 from wormfs.core.account_changes import decide_set_rights
@@ -39,12 +40,13 @@ def check_marked(view: StateView, share: Share) -> None:
         raise UnavailableError(f"the share {share.name} is being prepared: `wormfs share list` says how far")
 
 
-def may_use(view: StateView, grants: Mapping[int, ShareGrant], inode: int) -> bool:
-    """Whether an identity may use an inode. Raises UnavailableError."""
+def may_use(view: StateView, grants: Mapping[int, ShareGrant], inode: int, *, writes: bool = False) -> bool:
+    """Whether an identity may use an inode, and change it if `writes`. Raises UnavailableError."""
     try:
-        return grant_for(view, grants, inode) is not None
+        grant = grant_for(view, grants, inode)
     except (RefusedError, StaleError):
         return False
+    return grant is not None and not (writes and grant.read_only)
 
 
 def check_access(
@@ -59,6 +61,21 @@ def check_access(
         if writes and grant is not None and grant.read_only:
             name = view.shares.all[grant.share].name
             raise ReadOnlyShareError(f"inode {inode}: this identity may only read the share {name}")
+
+
+def is_device(mode: int, rdev: int) -> bool:
+    """Whether a new inode would be a device. On a machine with all files, a user could read disks with it."""
+    return bool(rdev) and stat.S_IFMT(mode) in (stat.S_IFCHR, stat.S_IFBLK)
+
+
+def allowed_mode(mode: int, owner: int | None) -> int:
+    """The mode without the bits that would let programs run as another user, on other machines.
+
+    `owner`: the uid of the grant. A grant without one lets the machine's root act as every user of the share.
+    """
+    if owner is None:
+        return mode
+    return mode & ~(stat.S_ISUID if stat.S_ISDIR(mode) else stat.S_ISUID | stat.S_ISGID)
 
 
 def share_to_mount(view: StateView, grants: Mapping[int, ShareGrant] | None, name: str) -> Share | None:

@@ -31,6 +31,7 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.lasting import Lasting
+from wormfs.core.limits import BOUND_MESSAGE_MAX_BYTES
 from wormfs.rpc import strangers
 from wormfs.rpc.admission import Admission, admit, is_local_grpc, is_meeting, relay_grpc
 from wormfs.rpc.errors_wire import to_reply
@@ -87,8 +88,6 @@ _STREAK_GATHERS, _STREAK_MAX, _STREAK_PER_REQUEST = 16, 32, 4
 _ACCEPT_PAUSE_S = 0.1
 _OF_ONE_CLIENT_MAX = 128
 """Connections with the same identity: a client must not take all descriptors of the node, or its memory."""
-_BOUND_MESSAGE_MAX_BYTES = 4 << 20
-"""The longest message of a client that is bound to shares. Mounts send at most a third of this."""
 
 
 class _Reply:
@@ -532,7 +531,7 @@ class _Clients:
                     link,
                     message_max_bytes=MESSAGE_MAX_BYTES
                     if principal.grants is None
-                    else _BOUND_MESSAGE_MAX_BYTES,
+                    else BOUND_MESSAGE_MAX_BYTES,
                 )
                 self._make_room(principal)
             if principal.identity:

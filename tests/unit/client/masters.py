@@ -11,8 +11,9 @@ from typing import Any, NoReturn
 
 import trio
 
-from tests.unit.node.serving import open_machine
+from tests.unit.node.serving import CAPABILITY_KEYS, open_machine
 from wormfs.client.filesystem import FileSystem, NoKernelCache, open_filesystem
+from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NotMasterError
 from wormfs.metadata.master.machine import Machine
@@ -140,6 +141,7 @@ class Masters:
             lease_s=LEASE_S,
             random=Random(1),
             cluster_keys=self.cluster_keys,
+            capability_keys=CAPABILITY_KEYS.copy,
         )
         self.service = master
         made = Registry()
@@ -148,7 +150,8 @@ class Masters:
         role.add(CLUSTER_GET_CLUSTER_MAP, self._hurt(number, self._map))
         for entry in made.by_number.values():
             handler = self._hurt(number, self.noted(entry.method, entry.handler))
-            role.add(entry.method, self._unanswered(handler) if entry.method is lose else handler)
+            handler = self._unanswered(handler) if entry.method is lose else handler
+            role.add(entry.method, handler, permission=entry.permission)
         try:
             async with trio.open_nursery() as nursery:
                 self._serving = nursery.cancel_scope
@@ -198,7 +201,13 @@ class Masters:
 
     @asynccontextmanager
     async def mount(
-        self, label: str, *, deadline_s: float = 20.0, no_master_s: float = 5.0, own_answers: bool = True
+        self,
+        label: str,
+        *,
+        deadline_s: float = 20.0,
+        no_master_s: float = 5.0,
+        own_answers: bool = True,
+        root: ShareRoot | None = None,
     ) -> AsyncIterator["Mount"]:
         """A client that knows all nodes, and saves bytes only on request."""
         options = ClientOptions(
@@ -209,7 +218,9 @@ class Masters:
             own_answers=own_answers,
         )
         kernel = Kernel()
-        async with open_filesystem(self.addresses, label=label, options=options, kernel=kernel) as made:
+        async with open_filesystem(
+            self.addresses, label=label, options=options, kernel=kernel, root=root
+        ) as made:
             yield Mount(made, kernel)
 
 

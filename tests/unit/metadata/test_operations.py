@@ -79,6 +79,10 @@ OTHER_NUMBERS = frozenset(
         "session_id",
         "operation",
         "acknowledged",
+        "first_operation",
+        "next_operation",
+        "first_number",
+        "end_number",
         "number",
         "ticket",
         "question",
@@ -119,7 +123,7 @@ def _numbers_in(message: Descriptor, within: str = "") -> Iterator[str]:
 
 @pytest.mark.parametrize(
     "operation",
-    [each for each in OPERATIONS if each.for_shares],
+    [each for each in OPERATIONS if not each.has_own_commands],
     ids=lambda each: each.method.name.rpartition("/")[2],
 )
 def test_a_record_lists_all_inodes_that_the_request_can_name(operation: Operation[Any, Any]) -> None:

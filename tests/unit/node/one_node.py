@@ -9,7 +9,7 @@ from typing import Any
 
 import trio
 
-from tests.unit.node.serving import open_machine, run_master
+from tests.unit.node.serving import CAPABILITY_KEYS, open_machine, run_master
 from wormfs.core.records import Stripe
 from wormfs.core.types import ChunkKey
 from wormfs.metadata.master.machine import Machine
@@ -185,7 +185,14 @@ async def one_node(folder: Path, free_bytes: Sequence[int] = (ROOMY,) * 4) -> As
             await nursery.start(store.run)
             await nursery.start(serve_streams, registry, list(node.addresses))
             keys = ClusterKeys(folder / "security")
-            master = MasterService(machine, nodes, lease_s=6.0, random=Random(1), cluster_keys=keys)
+            master = MasterService(
+                machine,
+                nodes,
+                lease_s=6.0,
+                random=Random(1),
+                cluster_keys=keys,
+                capability_keys=CAPABILITY_KEYS.copy,
+            )
             await nursery.start(run_master, master)
             links = NodeLinks(nodes, nursery)
             copier = StripeCopier(links, machine.cluster.id)

@@ -10,6 +10,7 @@ from typing import TypeVar
 import trio
 from google.protobuf.message import Message
 
+from wormfs.core.rights import CapabilityKey
 from wormfs.core.types import Policy
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.admin.logins import LoginService
@@ -36,6 +37,7 @@ Rep = TypeVar("Rep", bound=Message)
 
 POLICY = Policy(2, 1, 65536)
 FILE = 0o100644
+CAPABILITY_KEYS = [CapabilityKey(1, b"k" * 32)]
 
 
 @dataclass
@@ -200,7 +202,14 @@ async def serving(
     """Serve the Metadata service of the machine in `folder` on a unix socket in `folder`."""
     machine = open_machine(folder)
     nodes = Nodes(machine, silent_after_s=3.0)
-    master = MasterService(machine, nodes, lease_s=lease_s, random=Random(1), cluster_keys=cluster_keys)
+    master = MasterService(
+        machine,
+        nodes,
+        lease_s=lease_s,
+        random=Random(1),
+        cluster_keys=cluster_keys,
+        capability_keys=CAPABILITY_KEYS.copy,
+    )
     registry = Registry()
     master.register(registry)
     try:

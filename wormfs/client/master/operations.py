@@ -33,7 +33,12 @@ class Operations:
         self._unanswered.pop(operation, None)
 
     @property
+    def following(self) -> int:
+        """The number of the next command."""
+        return self._last + 1
+
+    @property
     def acknowledged(self) -> int:
         """The master may forget its replies up to this number."""
-        following = self._last + 1
+        following = self.following
         return min(next(iter(self._under_way), following), next(iter(self._unanswered), following)) - 1

@@ -16,7 +16,9 @@ import trio
 from wormfs.client.master.operations import Operations
 from wormfs.client.master.owner import SessionOwner
 from wormfs.client.master.pack_files import PackFile, due_packs, pack_messages
+from wormfs.client.master.share_root import ShareRoot
 from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
+from wormfs.core.limits import BOUND_MESSAGE_MAX_BYTES, OWN_PACKED_MAX_BYTES, UNCONFIRMED_MAX
 from wormfs.core.wording import counted
 from wormfs.rpc.methods import METADATA_CONFIRM_OWN, METADATA_TELL_OWN, Method, Reply, Request
 from wormfs.rpc.stream_client import StreamConnection
@@ -24,11 +26,12 @@ from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 log = logging.getLogger(__name__)
 
-UNCONFIRMED_MAX = 1024
 UNCONFIRMED_MAX_BYTES = 2 << 20
 UNCONFIRMED_PACKED_MAX_BYTES = 12 << 20
 UNCONFIRMED_MAX_S = 0.5
-"""The credit: beyond any of these four limits, programs wait. So a mount that is cut off soon stops."""
+"""The credit, with UNCONFIRMED_MAX: beyond it programs wait. So a mount that is cut off soon stops."""
+IN_SHARE_MAX_BYTES = BOUND_MESSAGE_MAX_BYTES - OWN_PACKED_MAX_BYTES - (256 << 10)
+"""For all commands of a share's mount: they fit into one message, also with one more file."""
 LINGER_S = 0.05
 """Commands are confirmed together after this time."""
 SENT_S = 0.1
@@ -68,13 +71,15 @@ class _Sent(NamedTuple):
     sent_s: float
     place: Place | None
     file: PackFile | None
+    grant: metadata_pb2.NumberGrant | None
 
 
 class OwnCommands:
     """See the module. `run` must be running."""
 
-    def __init__(self, session: _Session, operations: Operations) -> None:
+    def __init__(self, session: _Session, operations: Operations, root: ShareRoot) -> None:
         self._session = session
+        self._root = root
         self._operations = operations
         self._connection: StreamConnection | None = None  # None: the master takes no own commands
         self._sent: deque[_Sent] = deque()
@@ -90,6 +95,13 @@ class OwnCommands:
         self.seen_sequence = 0
         """The commands were decided with all changes of their inodes up to this log entry."""
         self.must_resend = False
+        self.grant: metadata_pb2.NumberGrant | None = None
+        """The last grant of inode numbers, if the identity is bound to shares."""
+
+    @property
+    def next_operation(self) -> int:
+        """The number of the next command, own or not."""
+        return self._operations.following
 
     @property
     def is_offered(self) -> bool:
@@ -122,6 +134,7 @@ class OwnCommands:
             len(sent) < UNCONFIRMED_MAX
             and self._sent_bytes < UNCONFIRMED_MAX_BYTES
             and self._file_bytes < UNCONFIRMED_PACKED_MAX_BYTES
+            and (self._root.mounted is None or self._sent_bytes + self._file_bytes < IN_SHARE_MAX_BYTES)
             and now_s - sent[0].sent_s < UNCONFIRMED_MAX_S
         )
 
@@ -144,6 +157,7 @@ class OwnCommands:
             self._acknowledged = self._operations.acknowledged
         request.session_id, request.acknowledged = self._session.session_id, self._acknowledged
         operation = request.commands[0].operation = self._operations.begin()
+        self._root.outward_own(request.commands[0])
         payload = request.SerializeToString()
         try:
             self._connection.notify(METADATA_TELL_OWN, payload)
@@ -152,7 +166,7 @@ class OwnCommands:
             return False
         if not self._sent:
             self._due.set()
-        self._sent.append(_Sent(operation, payload, inodes, now_s, place, file))
+        self._sent.append(_Sent(operation, payload, inodes, now_s, place, file, self.grant))
         if file is None:
             self._sent_bytes += len(payload)
         else:
@@ -188,6 +202,11 @@ class OwnCommands:
     def inodes(self) -> frozenset[int]:
         """The inodes that unconfirmed commands change."""
         return frozenset(inode for each in self._sent for inode in each.inodes)
+
+    def grants(self) -> list[metadata_pb2.NumberGrant]:
+        """The grants of inode numbers that the next master must see."""
+        used = [*[each.grant for each in self._sent], self.grant]
+        return list({each.first_number: each for each in used if each is not None}.values())
 
     def disconnected(self) -> None:
         """The connection is given up. The resume lists the inodes of all commands, so none may follow."""

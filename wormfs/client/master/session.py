@@ -98,7 +98,7 @@ class Session:
         self.owner: SessionOwner
         """Set the owner before `run`. It is made after the session, because it needs the session."""
         self._label = label
-        self._root = root
+        self.root = root
         self._options = options
         self._random = random.Random()
         self._session_id = 0
@@ -115,7 +115,7 @@ class Session:
         self._operations = Operations()
         self._making: set[trio.Event] = set()  # one for each MakeNode without a reply
         self._kept = KeptEntries()
-        self.own = OwnCommands(self, self._operations)
+        self.own = OwnCommands(self, self._operations, root)
         self.recalls = RecallOrder()
         self.recall_count = 0
         self._questions = Questions(self, nursery)
@@ -352,11 +352,11 @@ class Session:
         try:
             reply = await link.connection.call(
                 method,
-                self._root.outward(method, request),
+                self.root.outward(method, request),
                 timeout_s=max(0.01, min(TRY_S, deadline_s - sent_s)),
                 idle_until=self.owner.idle_until(),
             )
-            self._root.inward(reply.message)
+            self.root.inward(reply.message)
         except UnavailableError:
             raise
         except trio.Cancelled:
@@ -405,7 +405,7 @@ class Session:
     async def _dial(self) -> _Link:
         self._link = None
         self.own.disconnected()
-        self._root.check(trio.current_time())
+        self.root.check(trio.current_time())
         try:
             connection = self._watch.take_found() or await self._peers.reach_master()
         except UnavailableError as error:
@@ -439,24 +439,26 @@ class Session:
             reads_patches=True,
             kept_entries=self._kept.all(),
             locks=self.owner.held_locks(),
-            share=self._root.share,
-            identity=self._root.identity,
+            share=self.root.share,
+            identity=self.root.identity,
             answers_itself=self.owner.has_kernel
             and self._options.own_answers
             and self._options.early_answers,
+            answers_in_share=True,
             exclusive_leases=self.own.inodes(),
+            number_grants=self.own.grants(),
             unsaved=self.owner.give_up_credits(),
         )
 
     async def _introduce(self, connection: StreamConnection, pushes_before: int) -> _Link:
         self._attempt += 1
-        request = self._introduction()
+        request = self.root.outward(METADATA_OPEN_SESSION, self._introduction())
         sent_s = trio.current_time()
         self.lease.resuming(sent_s)
         # Be patient with a new session: each failed attempt may leave one behind at the master.
         try_s = RESUME_S if self._session_id else TRY_S
         reply = (await connection.call(METADATA_OPEN_SESSION, request, timeout_s=try_s)).message
-        self._root.note(reply, trio.current_time())
+        self.root.note(reply, trio.current_time())
         self._note_lapse()
         if reply.entries_lost:
             log.error(
@@ -506,7 +508,7 @@ class Session:
 
     def _on_push(self, connection: StreamConnection, pushes_before: int, message: Message) -> None:
         if not isinstance(message, metadata_pb2.KeepEntries):
-            self._root.inward(message)
+            self.root.inward(message)
             self._questions.arrived(message, connection, pushes_before + connection.pushes_seen)
         elif not self._kept.keep(message.settled_sequence, message.first_sequence, message.entries):
             log.error("log entries from the master have a gap: the connection is closed")

@@ -5,6 +5,8 @@ sends, and 1 becomes this number in requests. If the identity sees one owner eve
 too. Nothing else in a client knows about shares.
 """
 
+import stat
+from collections.abc import Iterable
 from functools import cache
 from math import inf
 from typing import Any, TypeVar
@@ -14,7 +16,9 @@ from google.protobuf.message import Message
 
 from wormfs.core.errors import RefusedError
 from wormfs.core.limits import ROOT_INODE
+from wormfs.core.share_access import allowed_mode, is_device
 from wormfs.metadata.operations.index import BY_METHOD
+from wormfs.metadata.operations.own import change_of
 from wormfs.rpc.methods import Method
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
@@ -36,6 +40,7 @@ class ShareRoot:
         """What the master let the session have; None: the cluster's root."""
         self._inode = 0  # of the root, once it is known: programs use it, so it stays the same
         self._refused_until_s = -inf
+        self._owner: dict[str, int] = {}  # `uid` and `gid`, as far as the identity sees one for everything
 
     def check(self, now_s: float) -> None:
         """Raise RefusedError for two leases' time after `note` did.
@@ -53,6 +58,9 @@ class ShareRoot:
             self._refused_until_s = now_s + 2 * reply.lease_ms / 1000
             raise RefusedError(_CHANGED)
         self._inode, self.mounted = inode, mounted
+        self._owner = {
+            name: getattr(reply.share, name) for name in ("uid", "gid") if reply.share.HasField(name)
+        }
         self.share = self.name  # also if the machine may use more, later
 
     @property
@@ -69,19 +77,60 @@ class ShareRoot:
         """The request as the master is to get it. The given one stays as it is."""
         if self.mounted is None:
             return request
-        fields = [name for name in BY_METHOD[method].inodes if getattr(request, name, None) == ROOT_INODE]
+        operation = BY_METHOD[method]
+        fields = [
+            name for name in (*operation.inodes, *operation.reported) if _has(request, name, ROOT_INODE)
+        ]
         if not fields:
             return request
         sent = type(request)()
         sent.CopyFrom(request)
-        for name in fields:
-            setattr(sent, name, self.mounted.root)
+        _replace(sent, fields, ROOT_INODE, self.mounted.root)
         return sent
+
+    def outward_own(self, command: metadata_pb2.OwnCommand) -> None:
+        """Change an own command into what the master is to get."""
+        if self.mounted is not None and ROOT_INODE in command.touched:
+            operation, change = change_of(command)
+            _replace(change, operation.inodes, ROOT_INODE, self.mounted.root)
+            _replace(command, ("touched",), ROOT_INODE, self.mounted.root)
+
+    def allows_new(self, fields: dict[str, Any]) -> bool:
+        """Give a new inode the owner and the mode that the master would. False: the master must decide."""
+        if self.mounted is None:
+            return True
+        fields.update(self._owner)
+        fields["mode"] = allowed_mode(fields["mode"], self._owner.get("uid"))
+        return not is_device(fields["mode"], fields.get("rdev", 0))
+
+    def allows_attributes(self, fields: dict[str, Any], mode: int) -> bool:
+        """As `allows_new`, for new attributes of an inode that has this mode."""
+        if "mode" in fields and "uid" in self._owner:
+            wanted = stat.S_IFMT(mode) | stat.S_IMODE(fields["mode"])
+            fields["mode"] = allowed_mode(wanted, self._owner["uid"])
+        return all(fields.pop(name, owner) == owner for name, owner in self._owner.items())
 
     def inward(self, message: Message) -> None:
         """Change a reply or a recall of the master into what the client is to see."""
         if self.mounted is not None:
             _show(message, self.mounted)
+            _replace(message, ("exclusive_inodes",), self.mounted.root, ROOT_INODE)
+
+
+def _has(message: Message, field: str, inode: int) -> bool:
+    """Whether a message has such a field, and it is this number, or a list with it."""
+    value = getattr(message, field, 0)
+    return value == inode if isinstance(value, int) else inode in value
+
+
+def _replace(message: Message, fields: Iterable[str], old: int, new: int) -> None:
+    for field in fields:
+        if _has(message, field, old):
+            value = getattr(message, field)
+            if isinstance(value, int):
+                setattr(message, field, new)
+            else:
+                value[:] = [new if inode == old else inode for inode in value]
 
 
 def _show(message: Any, share: metadata_pb2.MountedShare) -> None:
@@ -107,5 +156,9 @@ def _parts_with_inodes(kind: Descriptor) -> tuple[tuple[str, bool], ...]:
         (field.name, field.is_repeated)
         for field in kind.fields
         if field.message_type is not None
-        and ("inode" in field.message_type.fields_by_name or _parts_with_inodes(field.message_type))
+        and (
+            field.message_type is kind
+            or "inode" in field.message_type.fields_by_name
+            or _parts_with_inodes(field.message_type)
+        )
     )

@@ -123,11 +123,13 @@ class OwnAnswers:
 
     def make_node(self, *, opens: bool = False, **fields: Any) -> Inode | None:
         """Make an inode. `fields`: as for `decide_make_node`."""
-        directory, numbers = self._held.directories.get(fields["parent"]), self._held.numbers
-        if directory is None or not numbers or fields["uid"] in self._held.limited_uids:
+        directory, number = self._held.directories.get(fields["parent"]), self._grants.next_number()
+        if directory is None or not number or not self._session.root.allows_new(fields):
+            return None
+        if fields["uid"] in self._held.limited_uids:
             return None
         at = At(0, self._now_ns())
-        granted = namespace.Granted(next(reversed(numbers)), directory.policy)
+        granted = namespace.Granted(number, directory.policy)
         try:
             decision = namespace.decide_make_node(self._view, at, granted=granted, **fields)
         except (WormError, NotHeldError):
@@ -135,7 +137,8 @@ class OwnAnswers:
         fields["exclusive"], fields["open"] = True, opens
         row = self._perform(decision, at, make_node=fields, made=granted.inode, policy=granted.policy)
         if row is not None:
-            self._losses.made(numbers.popitem()[0])
+            del self._held.numbers[number]
+            self._losses.made(number)
             if row.is_dir:
                 self._held.directories[row.inode] = replace(directory, names={})
         return row
@@ -179,6 +182,9 @@ class OwnAnswers:
 
     def setattr(self, inode: int, **fields: Any) -> Inode | None:
         """Set mode, owner or times. `fields`: as for `decide_set_attr`."""
+        row = self._held.rows.get(inode)
+        if row is not None and not self._session.root.allows_attributes(fields, row.mode):
+            return None
         if fields.get("uid") in self._held.limited_uids:
             return None
         state = self._states.get(inode)

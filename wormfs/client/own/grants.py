@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Sequence
+from copy import copy
 from typing import NoReturn
 
 import trio
@@ -47,6 +48,19 @@ class Grants:
         self._asking = trio.Lock()
         self._number_count = NUMBERS_FIRST
 
+    def next_number(self) -> int:
+        """The granted inode number for the next command; 0: there is none.
+
+        For an identity that is bound to shares each number belongs to one operation, and ends with it.
+        """
+        numbers, own = self._state.numbers, self._session.own
+        if own.grant is None:
+            return next(reversed(numbers), 0)
+        due = own.grant.first_number + own.next_operation - own.grant.first_operation
+        while numbers and (passed := next(reversed(numbers))) < due:
+            self._state.drop(passed)
+        return due if due in numbers else 0
+
     async def prepare(self, inodes: Sequence[int], directories: Sequence[int], *, makes: bool) -> bool:
         """Get what an own change of these inodes and directories lacks. False: the master must decide."""
         state, own = self._state, self._session.own
@@ -63,7 +77,7 @@ class Grants:
                 await self._ask_apart(directory, makes=False)
             if not all(each in state.directories for each in directories):
                 return False
-            if makes and not state.numbers:
+            if makes and self._lacks_numbers():
                 await self._ask_apart(0, makes=True)
             with trio.move_on_after(BLIND_WAIT_S):
                 await self._holdings.wait_sighted()
@@ -71,6 +85,9 @@ class Grants:
                 await own.wait_round()
             return True
         return False
+
+    def _lacks_numbers(self) -> bool:
+        return not self.next_number() and not self._state.numbers
 
     async def _ask_apart(self, directory: int, *, makes: bool) -> None:
         """Ask in another task: a cancelled request would cost the connection."""
@@ -93,8 +110,10 @@ class Grants:
             request = self._misses.request(
                 0 if directory in state.directories else directory, trio.current_time()
             )
-            request.number_count = self._number_count if makes and not state.numbers else 0
-            own = self._session.own  # commands that wait for a pack need their leases
+            request.number_count = self._number_count if makes and self._lacks_numbers() else 0
+            own = self._session.own
+            request.next_operation = own.next_operation
+            # Commands that wait for a pack need their leases.
             request.released.extend(state.released - own.inodes() if own.has_files else state.released)
             state.released.difference_update(request.released)
             holdings.disturbed = disturbed
@@ -109,14 +128,17 @@ class Grants:
             finally:
                 holdings.disturbed = None
             if reply is not None:
-                self._adopt_numbers(range(reply.first_number, reply.end_number), disturbed)
+                self._adopt_numbers(reply, disturbed)
                 for each in (reply, *reply.more):
                     if each.HasField("directory"):
                         self._adopt(each, disturbed)
                 if reply.more:
                     self._misses.tree_granted()
 
-    def _adopt_numbers(self, numbers: range, disturbed: set[int]) -> None:
+    def _adopt_numbers(self, reply: metadata_pb2.TakeExclusiveReply, disturbed: set[int]) -> None:
+        numbers = range(reply.first_number, reply.end_number)
+        if numbers:
+            self._session.own.grant = copy(reply.number_grant) if reply.HasField("number_grant") else None
         if BLIND in disturbed or not disturbed.isdisjoint(numbers):
             self._state.released.update(numbers)
         elif numbers:

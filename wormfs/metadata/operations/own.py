@@ -1,6 +1,6 @@
 """Operations for own answers: changes that a mount decided by itself (docs/own-answers.md)."""
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from wormfs.core.access import Permission
 from wormfs.core.errors import InvalidError, StaleError
@@ -17,21 +17,31 @@ from wormfs.rpc.v1 import metadata_pb2 as md
 if TYPE_CHECKING:
     from wormfs.metadata.state.sqlite_state import SqliteState
 
-# Identities that are bound to shares are not trusted to choose inode numbers and times.
 TAKE_EXCLUSIVE = Operation(
-    m.METADATA_TAKE_EXCLUSIVE, Permission.WRITE, inodes=(), for_shares=False, early=True
+    m.METADATA_TAKE_EXCLUSIVE, Permission.WRITE, inodes=("inode", "tree"), reported=("released",), early=True
 )
-TELL_OWN = Operation(m.METADATA_TELL_OWN, Permission.WRITE, inodes=(), for_shares=False)
-CONFIRM_OWN = Operation(m.METADATA_CONFIRM_OWN, Permission.WRITE, inodes=(), for_shares=False, early=True)
+TELL_OWN = Operation(m.METADATA_TELL_OWN, Permission.WRITE, inodes=(), has_own_commands=True)
+CONFIRM_OWN = Operation(
+    m.METADATA_CONFIRM_OWN, Permission.WRITE, inodes=(), has_own_commands=True, early=True
+)
 
-_RULES = {
-    "link": names.LINK.decide,
-    "unlink": names.UNLINK.decide,
-    "remove_dir": names.REMOVE_DIR.decide,
-    "rename": names.RENAME.decide,
-    "set_attr": attributes.SET_ATTR.decide,
-    "commit_write": content.COMMIT_WRITE.decide,
+_CHANGES: dict[str, Operation[Any, Any]] = {
+    "make_node": names.MAKE_NODE,
+    "link": names.LINK,
+    "unlink": names.UNLINK,
+    "remove_dir": names.REMOVE_DIR,
+    "rename": names.RENAME,
+    "set_attr": attributes.SET_ATTR,
+    "commit_write": content.COMMIT_WRITE,
 }
+
+
+def change_of(command: md.OwnCommand) -> tuple[Operation[Any, Any], Any]:
+    """The ordinary request in an own command, with its record. Raises InvalidError."""
+    kind = command.WhichOneof("change")
+    if kind is None:
+        raise InvalidError("an own command of an unknown kind")
+    return _CHANGES[kind], getattr(command, kind)
 
 
 def _whole_file(state: "SqliteState", at: At, command: md.OwnCommand) -> Decision:
@@ -51,21 +61,20 @@ def _whole_file(state: "SqliteState", at: At, command: md.OwnCommand) -> Decisio
 
 def _decide(state: "SqliteState", at: At, command: md.OwnCommand) -> Decision:
     """Decide the command again. Raises StaleError unless it changes the same inodes as in the mount."""
-    kind = command.WhichOneof("change") or ""
-    if kind == "make_node":
+    operation, change = change_of(command)
+    if operation is names.MAKE_NODE:
         made = command.made
         if not ROOT_INODE < made < state.inodes.next_number or state.inodes.get(made) is not None:
             raise InvalidError(f"inode number {made} was not granted, or is in use")
         if command.policy not in state.policies.all or command.make_node.unnamed:
             raise InvalidError(f"inode {made} needs a name and a known policy")
         decision = names.make_node(state, at, command.make_node, Granted(made, command.policy))
-    elif kind == "commit_write" and command.for_pack and not command.made:
+    elif command.made or operation.decide is None:
+        raise InvalidError("only a MakeNode makes an inode")
+    elif operation is content.COMMIT_WRITE and command.for_pack:
         decision = _whole_file(state, at, command)
     else:
-        rule = _RULES.get(kind)
-        if rule is None or command.made:
-            raise InvalidError("an own command of an unknown kind")
-        decision = rule(state, at, getattr(command, kind))
+        decision = operation.decide(state, at, change)
     if not decision.events or command.touched != [touch.inode for touch in decision.touched]:
         raise StaleError("the name belongs to another file now")
     return decision
@@ -75,7 +84,7 @@ OWN_COMMAND = Operation(
     m.Method("OwnCommand", md.OwnCommand, md.OwnResult),
     Permission.WRITE,
     inodes=(),
-    for_shares=False,
+    has_own_commands=True,
     decide=_decide,
     make_reply=lambda _state, _decision, sequence: md.OwnResult(sequence=sequence),
 )

@@ -10,7 +10,9 @@ import trio
 
 from wormfs.core.errors import InvalidError, NotMasterError, SessionExpiredError, UnavailableError
 from wormfs.core.leases import LeaseTable
+from wormfs.core.rights import ShareGrant
 from wormfs.metadata.master.machine import Machine
+from wormfs.node.master.number_grants import GrantedNumbers
 from wormfs.rpc.registry import Connection
 
 
@@ -32,6 +34,9 @@ class Notes:
     attempt: int = 0  # number of the last OpenSession
     host: str = ""  # of the client: a name or an IP address
     identity: str = ""  # of the client, as in Rights; empty: it has none
+    grants: Mapping[int, ShareGrant] | None = None  # as in Principal
+    share: int = 0  # the number of the share that is its root; 0: it sees the cluster's root
+    numbers: GrantedNumbers = field(default_factory=GrantedNumbers)  # for own commands, if it has `grants`
     label: str = ""  # for people
     activity: bytes = b""  # of a mount: its last RenewSessionRequest.activity
     reads_holes: bool = True  # False: a mount of an older program, which ignores holes

@@ -1,14 +1,14 @@
 """Adds capabilities to the stripes that the master shows to identities bound to shares."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from wormfs.core.access import Principal
-from wormfs.core.capabilities import issue, key_in_use
-from wormfs.core.errors import RefusedError
+from wormfs.core.capabilities import check, issue, key_in_use
+from wormfs.core.errors import CapabilityError, RefusedError
 from wormfs.core.packs import is_foreign
 from wormfs.core.patches import is_pack
-from wormfs.core.rights import CapabilityKey
+from wormfs.core.rights import CapabilityKey, ShareGrant
 from wormfs.core.shares import share_with
 from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.core.state import StateView
@@ -47,7 +47,7 @@ class Capabilities:
                 stripes = self._machine.read(
                     lambda state: [each for each in reply.stripes if _is_allocated(state, request, each)]
                 )
-                self._issue(principal, request.inode, stripes, write=True)
+                self._issue(principal, request.inode, stripes, write=True, share=request.pack.share)
             case metadata_pb2.FileMapReply():
                 self._issue(principal, reply.attributes.inode, reply.stripes)
             case filesystem_pb2.ReadDirReply():
@@ -58,6 +58,23 @@ class Capabilities:
                 for listing in reply.listings:
                     self._issue_for_listing(principal, listing.page)
 
+    def may_write(self, identity: str, grants: Mapping[int, ShareGrant], stripe: types_pb2.Stripe) -> bool:
+        """Whether the capability of a pack shows that it was allocated to this identity."""
+        first_chunk = 0, next(iter(stripe.disks), 0)
+        try:
+            check(
+                self._keys(),
+                identity,
+                grants,
+                stripe.file,
+                stripe.stripe_id,
+                stripe.capability,
+                write=first_chunk,
+            )
+        except CapabilityError:
+            return False
+        return True
+
     def _issue_for_listing(self, principal: Principal, listing: filesystem_pb2.ReadDirReply) -> None:
         for entry in listing.entries:
             try:
@@ -67,14 +84,21 @@ class Capabilities:
                     entry.ClearField(content)
 
     def _issue(
-        self, principal: Principal, inode: int, stripes: Iterable[types_pb2.Stripe], *, write: bool = False
+        self,
+        principal: Principal,
+        inode: int,
+        stripes: Iterable[types_pb2.Stripe],
+        *,
+        write: bool = False,
+        share: int = 0,
     ) -> None:
+        """`share`: that of a pack, whose `inode` need not exist."""
         stripes = tuple(stripes)
         keys = self._keys()
         if not stripes or not keys:
             return
         identity, key, hosted = principal.short, key_in_use(keys), self._nodes.hosted
-        share = self._machine.read(lambda state: share_with(state, inode))
+        share = share or self._machine.read(lambda state: share_with(state, inode))
         for stripe in stripes:
             if is_pack(stripe.index) and self._is_foreign(inode, stripe.stripe_id):
                 if inode >= MADE_UP:  # a snapshot is never packed anew

@@ -11,15 +11,17 @@ from wormfs.core.leases import LeaseTable
 from wormfs.core.limits import EXCLUSIVE_NAMES_MAX, GRANTED_NUMBERS_MAX
 from wormfs.core.policies import policy_below
 from wormfs.core.quotas import uid_of
-from wormfs.core.shares import share_of
+from wormfs.core.records import Inode
+from wormfs.core.shares import share_of, share_with
 from wormfs.core.snapshot_inodes import MADE_UP
 from wormfs.core.space_settings import OFF, settings_for
 from wormfs.core.state import Decision
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state.convert import attributes_message, fill_attributes, policy_message
 from wormfs.metadata.state.sqlite_state import SqliteState
-from wormfs.node.master.admission import SessionAdmission
+from wormfs.node.master.admission import Notes, SessionAdmission
 from wormfs.node.master.format_gate import FormatGate
+from wormfs.node.master.number_grants import GrantedNumbers, NumberGrants
 from wormfs.node.master.own_queue import OwnQueues
 from wormfs.node.master.quotas import Quotas
 from wormfs.node.master.recalls import Recalls
@@ -28,6 +30,8 @@ from wormfs.node.master.unpaid import UnpaidShares
 from wormfs.rpc.registry import DataBuffer, RequestContext
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 
+BOUND_HELD_MAX = 250_000
+"""An identity that is bound to shares gets no more exclusive leases. One mount holds about 50,000."""
 _NAMING_FIELDS = ("inode", "parent", "new_parent", "source")
 _NO_INODES = (0,)
 """A recall of these takes no lease away. The holder only has its own commands confirmed."""
@@ -46,6 +50,7 @@ class Exclusive:
         unpaid: UnpaidShares,
         queues: OwnQueues,
         formats: FormatGate,
+        numbers: NumberGrants,
         is_upgrading: Callable[[], bool],
     ) -> None:
         self._machine = machine
@@ -57,6 +62,7 @@ class Exclusive:
         self._unpaid = unpaid
         self._queues = queues
         self._formats = formats
+        self._numbers = numbers
         quotas.recall_exclusive = self.recall_sessions
         self._is_upgrading = is_upgrading
         self._recalling_all = 0
@@ -78,25 +84,45 @@ class Exclusive:
         reply = metadata_pb2.TakeExclusiveReply()
         directories = await self._make_free(request) if 0 < request.inode < MADE_UP else []
         self._admission.check(session, context.connection)
-        numbers = range(0)
-        if request.number_count and self.has_credit:
-            first = machine.read(lambda state: state.inodes.next_number)
-            numbers = range(first, first + min(request.number_count, GRANTED_NUMBERS_MAX))
-            machine.change(lambda _: Decision((NumbersSkipped(numbers[-1]),)))
-            await machine.log.wait_durable(machine.sequence)  # no later master may give them out again
-            self._admission.check(session, context.connection)
+        notes = self._admission.notes[session]
+        numbers = await self._new_numbers(notes, min(request.number_count, GRANTED_NUMBERS_MAX))
+        self._admission.check(session, context.connection)
         if not machine.read(
             lambda state: self._quotas.may_answer(state, session, gets_numbers=bool(numbers))
         ):
             if session in self._leases.exclusive.sessions:
                 self._recall(session, ())
-        elif self.has_credit and not self._recalling_all and self._leases.exclusive_recall(session) is None:
+        elif self._may_grant(session):
             # Others may learn such a number from a program, before the command that makes the inode is here.
             self._leases.exclusive.grant(session, numbers)
             reply.first_number, reply.end_number = numbers.start, numbers.stop
+            if numbers and notes.grants is not None:
+                reply.number_grant.CopyFrom(self._numbers.issue(session, numbers, request.next_operation))
+                notes.numbers = GrantedNumbers([reply.number_grant])
             machine.read(lambda state: self._grant_all(state, request, directories, reply))
         reply.sequence, reply.time_ns = machine.sequence, machine.now_ns()
         return reply
+
+    async def _new_numbers(self, notes: Notes, count: int) -> range:
+        """Reserve so many inode numbers, or none."""
+        machine = self._machine
+        if not count or not self.has_credit:
+            return range(0)
+        if notes.grants is not None and not self._numbers.allows(notes.identity, count, trio.current_time()):
+            return range(0)
+        first = machine.read(lambda state: state.inodes.next_number)
+        machine.change(lambda _: Decision((NumbersSkipped(first + count - 1),)))
+        await machine.log.wait_durable(machine.sequence)  # no later master may give them out again
+        return range(first, first + count)
+
+    def _may_grant(self, session: int) -> bool:
+        if not self.has_credit or self._recalling_all or self._leases.exclusive_recall(session) is not None:
+            return False
+        notes, exclusive = self._admission.notes, self._leases.exclusive
+        if notes[session].grants is None:
+            return True
+        same = [each for each in exclusive.sessions if notes[each].identity == notes[session].identity]
+        return sum([len(exclusive.of(each)) for each in same]) < BOUND_HELD_MAX
 
     async def _make_free(self, request: metadata_pb2.TakeExclusiveRequest) -> list[tuple[int, int]]:
         """Ask readers to give way. Returns the directories to grant, with the most names for each."""
@@ -142,11 +168,8 @@ class Exclusive:
             return
         if len(state.names.page(inode, b"", limit + 1)) > limit:
             return
-        quota = self._quotas.may_answer_in(state, session, row.inode)
-        if quota is None:
+        if not self._grant_room(state, session, row, reply):
             return
-        reply.quota = quota
-        reply.limited_uids.extend([uid_of(subject) for subject in state.quotas.all if subject < 0])
         granted = [row.inode]
         listing = state.names.listing(row.inode, b"", limit)
         in_use = self._in_use(request, {child.inode for _, child in listing})
@@ -163,6 +186,29 @@ class Exclusive:
         reply.takes_packs = settings.dedup == OFF and self._formats.is_open  # dedup skips packs
         reply.compress = settings.compression != OFF
         self._leases.exclusive.grant(session, granted)
+
+    def _grant_room(
+        self, state: SqliteState, session: int, row: Inode, reply: metadata_pb2.TakeExclusiveReply
+    ) -> bool:
+        """Promise room in the quotas over a directory. False: the session cannot answer there.
+
+        An identity that is bound to shares learns neither which users have quotas, nor a directory outside.
+        """
+        limited = [uid_of(subject) for subject in state.quotas.all if subject < 0]
+        grants, share = self._admission.notes[session].grants, share_of(state, row)
+        if grants is not None and (
+            share not in grants or (limited and grants[share].uid in (None, *limited))
+        ):
+            return False
+        quota = self._quotas.may_answer_in(state, session, row.inode)
+        if quota is None:
+            return False
+        if grants is None:
+            reply.limited_uids.extend(limited)
+        elif quota and share_with(state, quota) != share:
+            quota = state.shares.all[share].inode
+        reply.quota = quota
+        return True
 
     # --- recalls ------------------------------------------------------------------------------
 

@@ -7,10 +7,13 @@ from typing import cast
 from wormfs.core.errors import NoSpaceError, StaleError, UnavailableError, WormError
 from wormfs.core.leases import LeaseTable
 from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.operations.own import change_of
 from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.exclusive import Exclusive
+from wormfs.node.master.own_gate import OwnGate
 from wormfs.node.master.own_queue import OwnQueues, give_places
 from wormfs.node.master.recalls import Recalls
+from wormfs.node.master.share_gate import ShareGate
 from wormfs.node.master.unsaved import Unsaved
 from wormfs.rpc.registry import DataBuffer, RequestContext
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
@@ -33,6 +36,8 @@ class OwnCommandService:
         recalls: Recalls,
         unsaved: Unsaved,
         queues: OwnQueues,
+        gate: OwnGate,
+        shares: ShareGate,
     ) -> None:
         self._machine = machine
         self._leases = leases
@@ -41,6 +46,8 @@ class OwnCommandService:
         self._recalls = recalls
         self._unsaved = unsaved
         self._queues = queues
+        self._gate = gate
+        self._shares = shares
 
     async def tell(
         self, context: RequestContext, request: metadata_pb2.TellOwnRequest, _: DataBuffer | None
@@ -58,10 +65,11 @@ class OwnCommandService:
                     if inode and holder_of(inode) != session:
                         raise StaleError(f"session {session} has no exclusive lease of inode {inode}")
                 _sign(request, command, now_ns)
+                self._gate.admit(command)
                 if command.for_pack or session in waiting:
                     self._queues.add(command)
                 else:
-                    self._machine.execute(command, now_ns=command.time_ns)
+                    self._gate.perform(command)
                 if made and command.make_node.open:
                     leases.opened(session, made)
                     leases.grant_write(session, made)
@@ -77,8 +85,9 @@ class OwnCommandService:
         if request.again.commands:
             await self._perform_again(context, request, reply)
             return reply
+        packs = self._gate.packs(session, request.packs)
         try:
-            self._queues.perform(session, max(request.operations, default=0), request.packs)
+            self._queues.perform(session, max(request.operations, default=0), packs)
         except WormError as error:
             raise UnavailableError(f"session {session} must send its own commands again: {error}") from error
         reply.sequences.extend([self._result(session, operation) for operation in request.operations])
@@ -100,8 +109,9 @@ class OwnCommandService:
         """Perform commands up to the first one that fails. Other sessions may have been served meanwhile."""
         session, commands = request.session_id, request.again.commands
         inodes = {inode for command in commands for inode in command.touched}
+        inodes = set(self._shares.usable(context.principal, inodes, writes=True))
         undone = [command for command in commands if not self._result(session, command.operation)]
-        needed = {inode for command in undone for inode in command.touched}
+        needed = inodes & {inode for command in undone for inode in command.touched}
         while owed := self._exclusive.recall_inodes(session, needed):
             await self._recalls.wait_answered(owed)
             self._admission.check(session, context.connection)
@@ -111,14 +121,15 @@ class OwnCommandService:
         changed |= notes.changed_by_others.get(last, set())
         notes.changed_by_others = {last: changed}
         self._queues.drop(session)  # they all came again
-        give_places(commands, request.packs)
+        give_places(commands, self._gate.packs(session, request.packs))
         try:
             for command in commands:
                 sequence = self._result(session, command.operation)
                 if not sequence:
                     _check_unchanged(command, changed)
                     _sign(request.again, command, self._machine.now_ns())
-                    outcome = self._machine.execute(command, now_ns=command.time_ns)
+                    self._gate.admit(command)
+                    outcome = self._gate.perform(command)
                     self._recalls.recall_readers(session, command.operation, outcome.touched)
                     sequence = cast("metadata_pb2.OwnResult", outcome.reply).sequence
                 reply.sequences.append(sequence)
@@ -155,7 +166,7 @@ def _sign(request: metadata_pb2.TellOwnRequest, command: metadata_pb2.OwnCommand
 
 def _check_unchanged(command: metadata_pb2.OwnCommand, changed: Container[int]) -> None:
     """Raise StaleError if the command could undo a change. Other names in its directories do not matter."""
-    change = getattr(command, command.WhichOneof("change") or "unlink")
+    _, change = change_of(command)
     parents = getattr(change, "parent", 0), getattr(change, "new_parent", 0)
     for inode in command.touched:
         if inode in changed and inode not in parents:

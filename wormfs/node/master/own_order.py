@@ -4,6 +4,7 @@ from typing import Any
 
 from wormfs.metadata.operations import attributes, content, own, sessions
 from wormfs.metadata.operations.record import Operation
+from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.exclusive import Exclusive
 from wormfs.node.master.own_queue import OwnQueues
 from wormfs.rpc.registry import DataBuffer, RequestContext
@@ -31,7 +32,8 @@ _NEVER_WAIT = frozenset(
 class OwnOrder:
     """See the module. Queries about other inodes pass: a reader must not cut each pack short."""
 
-    def __init__(self, queues: OwnQueues, exclusive: Exclusive) -> None:
+    def __init__(self, admission: SessionAdmission, queues: OwnQueues, exclusive: Exclusive) -> None:
+        self._admission = admission
         self._queues = queues
         self._exclusive = exclusive
 
@@ -39,12 +41,13 @@ class OwnOrder:
         """Serve by `handler`, after the commands that must come first."""
         if operation in _NEVER_WAIT:
             return handler
-        waiting = self._queues.sessions
+        waiting, connection_of = self._queues.sessions, self._admission.connections.get
 
         async def handle(context: RequestContext, request: Any, data: DataBuffer | None) -> Any:
             if waiting:
                 session = request.caller.session_id if hasattr(request, "caller") else request.session_id
-                if session in waiting and self._must_wait(session, operation, request):
+                is_behind = session in waiting and connection_of(session) is context.connection
+                if is_behind and self._must_wait(session, operation, request):
                     await self._exclusive.wait_queued(session)
             return await handler(context, request, data)
 

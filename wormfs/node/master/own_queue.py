@@ -10,17 +10,18 @@ Invariant: a session keeps the exclusive leases of all inodes that its waiting c
 import logging
 from collections import Counter, deque
 from collections.abc import Collection, Iterable, Sequence
+from copy import copy
 from dataclasses import dataclass, field
 from itertools import takewhile
 from typing import NamedTuple
 
 import trio
 
-from wormfs.core.errors import WormError
 from wormfs.core.limits import NUMBER_MAX, OWN_PACK_WAIT_S
 from wormfs.core.wording import counted
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.admission import SessionAdmission
+from wormfs.node.master.own_gate import OwnGate, weight_bytes
 from wormfs.rpc.v1 import metadata_pb2
 
 log = logging.getLogger(__name__)
@@ -44,10 +45,11 @@ class _Queue:
     waiting: deque[_Waiting] = field(default_factory=deque)
     inodes: Counter[int] = field(default_factory=Counter)
     size_bytes: int = 0
+    bound_identity: str = ""
 
 
 def give_places(commands: Iterable[metadata_pb2.OwnCommand], packs: Iterable[metadata_pb2.OwnPack]) -> None:
-    """Note in each command where its bytes lie, if one of the packs has them."""
+    """Note in each command where its bytes lie, if one of the packs has them. Other places are dropped."""
     places = {
         operation: (pack.stripe, offset_bytes)
         for pack in packs
@@ -57,13 +59,17 @@ def give_places(commands: Iterable[metadata_pb2.OwnCommand], packs: Iterable[met
         if command.operation in places:
             stripe, command.place.offset_bytes = places[command.operation]
             command.place.stripe.CopyFrom(stripe)
+        elif command.for_pack:
+            command.ClearField("place")
 
 
 class OwnQueues:
     """The waiting commands of all sessions."""
 
-    def __init__(self, machine: Machine, admission: SessionAdmission) -> None:
+    def __init__(self, machine: Machine, admission: SessionAdmission, gate: OwnGate) -> None:
         self._machine = machine
+        self._gate = gate
+        self._notes = admission.notes
         self._connections = admission.connections
         self._queues: dict[int, _Queue] = {}  # by session; none is empty
         self.sessions: Collection[int] = self._queues.keys()
@@ -74,12 +80,23 @@ class OwnQueues:
         session = command.caller.session_id
         queue = self._queues.setdefault(session, _Queue())
         inodes = [*command.touched, command.made] if command.made else command.touched[:]
-        size_bytes = command.commit_write.size_bytes
+        size_bytes, notes = command.commit_write.size_bytes, self._notes[session]
+        if notes.grants is not None:
+            # It may lie about the size. A copy does not keep the rest of the request in memory.
+            command = copy(command)
+            size_bytes, queue.bound_identity = weight_bytes(command), notes.identity
         queue.waiting.append(_Waiting(command, inodes, size_bytes, trio.current_time()))
         queue.inodes.update(inodes)
         queue.size_bytes += size_bytes
-        if queue.size_bytes > QUEUE_MAX_BYTES or len(queue.waiting) > QUEUE_MAX:
+        if self._counted_bytes(queue) > QUEUE_MAX_BYTES or len(queue.waiting) > QUEUE_MAX:
             self.perform(session)
+
+    def _counted_bytes(self, queue: _Queue) -> int:
+        """All sessions of an identity that is bound to shares count together."""
+        identity = queue.bound_identity
+        if not identity:
+            return queue.size_bytes
+        return sum([each.size_bytes for each in self._queues.values() if each.bound_identity == identity])
 
     def inodes(self, session: int) -> Collection[int]:
         """The inodes that the waiting commands of a session change."""
@@ -108,7 +125,7 @@ class OwnQueues:
         give_places(due, packs)
         with self._machine.together():
             for command in due:
-                self._machine.execute(command, now_ns=command.time_ns)
+                self._gate.perform(command)
         for _ in due:
             done = queue.waiting.popleft()
             queue.inodes.subtract(done.inodes)
@@ -125,9 +142,9 @@ class OwnQueues:
         """Perform all waiting commands of a session, because it loses leases that they need."""
         try:
             self.perform(session)
-        except WormError as error:
+        except Exception as error:  # nonsense in a command may raise anything; it must not end the master
             changes = counted(len(self._queues[session].waiting), "change")
-            log.error("session %d: %s may be lost, unless it comes back: %s", session, changes, error.message)
+            log.error("session %d: %s may be lost, unless it comes back: %s", session, changes, error)
             self.drop(session)
             self._connections.pop(session, None)  # it must resume: no later command may pass these
 

@@ -11,7 +11,6 @@ from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
-from wormfs.core import events as ev
 from wormfs.core.credits import OWN_AMOUNT, Ledger, unused
 from wormfs.core.errors import QuotaError, TooLargeError, UnavailableError
 from wormfs.core.leases import LeaseTable
@@ -92,21 +91,34 @@ class Quotas:
         ledger.take(amounts)
 
     def _check_request(self, state: SqliteState, request: Message, decision: Decision) -> None:
-        """Never refuse what a mount has answered under its credits."""
+        """Never refuse what a mount has answered under its credits. One that is bound to shares may lie."""
         session = request.caller.session_id  # type: ignore[attr-defined]
         if isinstance(request, metadata_pb2.OwnCommand):
+            has_credit = request.make_node.open and bool(quotas_over(state, request.make_node.parent))
+            notes = self._admission.notes.get(session)
+            if notes is not None and notes.grants is not None and may_grow(decision.events):
+                self._check_own(state, session, decision, OWN_CREDIT_BYTES if has_credit else 0)
             self.ledger.note_nameless(state, decision.events)
-            event = decision.events[0]
-            if (
-                request.make_node.open
-                and isinstance(event, ev.InodeMade)
-                and quotas_over(state, event.parent)
-            ):
-                self.ledger.give(session, event.inode, OWN_CREDIT_BYTES)
+            if has_credit:
+                self.ledger.give(session, request.made, OWN_CREDIT_BYTES)
             return
         reporter = self.unsaved.reporters.get(session)
         if not isinstance(request, metadata_pb2.CommitWriteRequest) or reporter is None or reporter.is_bound:
             self.check(state, decision, self._settled.get(id(request), ()))
+
+    def _check_own(self, state: SqliteState, session: int, decision: Decision, credit_bytes: int) -> None:
+        """Check that an own command fits into the free room, and the room that came with the leases."""
+        self._check_figures(state, (_FIGURES,))
+        ledger = self.ledger
+        grown = ledger.growth(state).add_events(decision.events).amounts()
+        amounts = {each: Amount(amount.bytes + credit_bytes, amount.files) for each, amount in grown.items()}
+        for subject in ledger.short(state, amounts):
+            room = ledger.counted_room(state, subject)
+            if subject in ledger.answering.get(session, ()):
+                room = room.minus(Amount(-OWN_AMOUNT.bytes, -OWN_AMOUNT.files))
+            if not room.holds(amounts[subject]):
+                raise self._exceeded(state, subject, amounts[subject])
+        ledger.take(amounts)
 
     def _check_figures(self, state: SqliteState, settled: Collection[int]) -> None:
         if _FIGURES not in settled and (not state.totals.are_counted or self.unsaved.resending):

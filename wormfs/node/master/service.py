@@ -16,7 +16,6 @@ from wormfs.core.access import EVERYTHING, Permission, Principal
 from wormfs.core.errors import (
     InvalidError,
     NoSpaceError,
-    RefusedError,
     WormError,
 )
 from wormfs.core.leases import LeaseTable, first_recall_of
@@ -40,7 +39,9 @@ from wormfs.node.master.format_gate import FormatGate
 from wormfs.node.master.gates import Gates
 from wormfs.node.master.locks import LockService
 from wormfs.node.master.nodes import Nodes
+from wormfs.node.master.number_grants import NumberGrants
 from wormfs.node.master.own_commands import OwnCommandService
+from wormfs.node.master.own_gate import OwnGate
 from wormfs.node.master.own_order import OwnOrder
 from wormfs.node.master.own_queue import OwnQueues
 from wormfs.node.master.placing import place
@@ -97,7 +98,9 @@ class MasterService:
         self.figures = Figures(machine, self._admission, quotas.unsaved)
         self._unpaid = UnpaidShares(machine)
         self.formats = FormatGate(machine, nodes, self._admission)
-        self.own_queues = queues = OwnQueues(machine, self._admission)
+        capabilities, numbers = Capabilities(machine, nodes, capability_keys), NumberGrants(capability_keys)
+        own_gate = OwnGate(machine, self._admission, capabilities, self._unpaid, lambda: nodes.is_upgrading)
+        self.own_queues = queues = OwnQueues(machine, self._admission, own_gate)
         self._exclusive = Exclusive(
             machine,
             self.leases,
@@ -107,9 +110,10 @@ class MasterService:
             self._unpaid,
             queues,
             self.formats,
+            numbers,
             lambda: nodes.is_upgrading,
         )
-        self._order = OwnOrder(queues, self._exclusive)
+        self._order = OwnOrder(self._admission, queues, self._exclusive)
         self.share_keys = ShareKeyService(
             machine, nodes, self._admission, self._exclusive, cluster_keys or ClusterKeys(None)
         )
@@ -120,9 +124,8 @@ class MasterService:
             share_of=lambda inode: machine.read(lambda state: share_with(state, inode)),
         )
         self.locks = LockService(machine, self.leases, self._admission, recalls)
-        capabilities = Capabilities(machine, nodes, capability_keys)
         self.foreign_packs = capabilities.foreign_packs
-        self._gate = ShareGate(machine, capabilities)
+        self._gate = ShareGate(machine, self.leases, capabilities)
         self.sessions = SessionService(
             machine,
             self.leases,
@@ -134,9 +137,18 @@ class MasterService:
             self._gate,
             quotas,
             queues,
+            numbers,
         )
         self._own = OwnCommandService(
-            machine, self.leases, self._admission, self._exclusive, recalls, quotas.unsaved, queues
+            machine,
+            self.leases,
+            self._admission,
+            self._exclusive,
+            recalls,
+            quotas.unsaved,
+            queues,
+            own_gate,
+            self._gate,
         )
         self._requests = Requests(
             machine, self.leases, self._admission, gates, recalls, self._exclusive, self.formats, self._unpaid
@@ -194,7 +206,8 @@ class MasterService:
             self._serve(registry, operation, handler)
 
     def _serve(self, registry: Registry, operation: Operation[Any, Any], handler: Any) -> None:
-        guarded = self._gate.guarded(operation, self._order.guarded(operation, handler))
+        # In this order: the gate must see the inodes that waiting own commands make.
+        guarded = self._order.guarded(operation, self._gate.guarded(operation, handler))
         registry.add(operation.method, guarded, permission=Permission.MOUNT | operation.permission)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -302,9 +315,8 @@ class MasterService:
         content.ALLOCATE_STRIPES.check_real(request)
         if not 1 <= request.count <= ALLOCATE_MAX:
             raise InvalidError(f"between 1 and {ALLOCATE_MAX} stripes can be allocated at once")
-        for_packs = request.HasField("pack")
-        if for_packs and context.principal.grants is not None:
-            raise RefusedError("a client that may use only some shares writes no packs")
+        if request.HasField("pack") and context.principal.grants is not None:
+            self.formats.require("packs")
         if Permission.SERVE not in context.principal.permissions:  # upkeep goes on in read-only shares
             self._unpaid.check(content.ALLOCATE_STRIPES, request)
         outcome = self._machine.remembered(request)
@@ -385,7 +397,9 @@ class MasterService:
         notes = self._admission.notes.get(session)
         if notes is not None and not 0 < request.number <= notes.closes:
             notes.closes = request.number
-            for inode in self._gate.usable(context.principal, request.opened):
+            for inode in self._gate.usable(
+                context.principal, request.opened, self.leases.exclusive.of(session)
+            ):
                 self.leases.opened(session, inode)
             self.leases.closed(session, request.inodes)
         return types_pb2.Empty()

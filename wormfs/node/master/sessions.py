@@ -9,11 +9,13 @@ import trio
 from wormfs.core.access import Permission, Principal
 from wormfs.core.errors import InvalidError, NotSupportedError, UnavailableError, WormError
 from wormfs.core.leases import LeaseTable
+from wormfs.core.shares import share_named
 from wormfs.core.wording import printable
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.admission import Notes, SessionAdmission
 from wormfs.node.master.early_answers import EarlyAnswers
 from wormfs.node.master.locks import LockService
+from wormfs.node.master.number_grants import GrantedNumbers, NumberGrants
 from wormfs.node.master.own_queue import OwnQueues
 from wormfs.node.master.quotas import Quotas
 from wormfs.node.master.recalls import Recalls
@@ -61,6 +63,7 @@ class SessionService:
         gate: ShareGate,
         quotas: Quotas,
         queues: OwnQueues,
+        numbers: NumberGrants,
     ) -> None:
         self._machine = machine
         self._leases = leases
@@ -72,6 +75,7 @@ class SessionService:
         self._gate = gate
         self._quotas = quotas
         self._queues = queues
+        self._numbers = numbers
         self._unclosed: set[int] = set()  # ended, but not in the log yet
         self._ignored: dict[str, list[float]] = {}  # by identity: when it ignored a recall
         self._watched_until_s = float("-inf")
@@ -144,16 +148,15 @@ class SessionService:
             cluster_id=self._machine.cluster.id,
             time_ns=self._machine.now_ns(),
         )
-        reply.lost_locks.extend(self._gate.leave_out_locks(principal, request))
-        mounted = self._gate.mounted(principal, request.share)
-        if mounted is not None:
-            reply.share.CopyFrom(mounted)
-        reply.grants_exclusive = request.answers_itself and mounted is None
-        if mounted is not None or principal.grants is not None:
-            request.gives_way = False  # such a recall may have names from outside its share
+        share = self._mount(principal, request, reply)
+        if principal.grants is not None:
+            request.keeps_entries = False
+            del request.kept_entries[:]
         if request.kept_entries:
             lost_entries = not self._admission.adopt(request.session_id, request.kept_entries)
         reply.entries_lost = lost_entries
+        numbers = self._numbers.verified(request.session_id, request.number_grants)
+        reply.lost_locks.extend(self._gate.limit_claims(principal, request, numbers))
         if request.session_id and self._resume(request, reply):
             self._machine.sessions.identify(request.session_id, request.label, principal.short)
         else:
@@ -168,10 +171,11 @@ class SessionService:
         )
         watched = self._admission.connections.get(number) is connection
         self._admission.connections[number] = connection
-        self._note(number, request, principal)
+        notes = self._note(number, request, principal)
+        notes.host, notes.share = context.principal.host, share
+        notes.numbers = numbers if reply.resumed else GrantedNumbers()
         self._quotas.unsaved.opened(number, request, principal)
         reply.has_quotas = self._quotas.exist
-        self._admission.notes[number].host = context.principal.host
         self._recalls.wake()
         self._admission.grace_changed()
         for recall in self._leases.sessions[number].recalls.values():
@@ -179,6 +183,22 @@ class SessionService:
         if self._nursery is not None and not watched:
             self._nursery.start_soon(self._watch, number, connection, context.principal.pid)
         return reply
+
+    def _mount(
+        self,
+        principal: Principal,
+        request: metadata_pb2.OpenSessionRequest,
+        reply: metadata_pb2.OpenSessionReply,
+    ) -> int:
+        """Choose the session's root, and whether it gets exclusive leases. Returns the share, or 0."""
+        mounted = self._gate.mounted(principal, request.share)
+        if mounted is None:
+            reply.grants_exclusive = request.answers_itself
+            return 0
+        reply.share.CopyFrom(mounted)
+        reply.grants_exclusive = request.answers_itself and request.answers_in_share and not mounted.read_only
+        request.gives_way &= request.answers_in_share
+        return self._machine.read(lambda state: share_named(state, mounted.name).number)
 
     def _resume(self, request: metadata_pb2.OpenSessionRequest, reply: metadata_pb2.OpenSessionReply) -> bool:
         """Resume a session with its client's leases, open files and locks; False when it has ended."""
@@ -232,9 +252,9 @@ class SessionService:
                 f"{principal.short} has {SESSIONS_MAX} sessions: end programs there that use WormFS"
             )
 
-    def _note(self, number: int, request: metadata_pb2.OpenSessionRequest, principal: Principal) -> None:
+    def _note(self, number: int, request: metadata_pb2.OpenSessionRequest, principal: Principal) -> Notes:
         notes = self._admission.notes.setdefault(number, Notes())
-        notes.identity = principal.short
+        notes.identity, notes.grants = principal.short, principal.grants
         notes.attempt, notes.label = request.attempt, request.label
         notes.reads_holes, notes.reads_shared = request.reads_holes, request.reads_shared
         notes.reads_sealed, notes.reads_patches = request.reads_sealed, request.reads_patches
@@ -245,6 +265,7 @@ class SessionService:
             self._early.begin(number, keeps_others=request.keeps_others)
         if request.has_kernel:
             self._removed.begin(number, principal.grants)
+        return notes
 
     async def renew(
         self, context: RequestContext, request: metadata_pb2.RenewSessionRequest, _: DataBuffer | None
@@ -277,7 +298,14 @@ class SessionService:
     ) -> types_pb2.Empty:
         """Take a session's answer to a recall."""
         self._admission.check_own(request.session_id, context.connection)
-        if self._leases.answered(request.session_id, request.recall_id, request.kept) is not None:
+        session = request.session_id
+        recall = self._leases.answered(session, request.recall_id, request.kept)
+        if recall is not None:
+            held = self._leases.exclusive.of(session)
+            if recall.exclusive is not None and any(
+                each not in held for each in self._queues.inodes(session)
+            ):
+                self._queues.finish(session)  # it answered before its commands were confirmed
             self._recalls.wake()
         return types_pb2.Empty()
 

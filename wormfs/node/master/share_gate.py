@@ -3,13 +3,14 @@
 MasterService puts every operation of the Metadata service behind it. The check reads the operation's record:
 the inodes that the request names, those that it reaches by name, and whether it changes them. So a request
 that asks for a lease is checked before the lease is granted. Identities that may use all files pass.
+Own commands are checked one by one, when they are performed (own_gate.py).
 Stripes in the replies get capabilities, because the nodes that have the chunks ask for them.
 
 A gateway serves such an identity through a session of its own: the connection speaks for the identity then.
 """
 
 import stat
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Coroutine, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import islice
 from typing import Any
@@ -20,8 +21,10 @@ from google.protobuf.message import Message
 from wormfs.core.access import Link, Permission, Principal, authorize, resolve
 from wormfs.core.errors import InvalidError, NotPermittedError, RefusedError
 from wormfs.core.identities import Identity, Kind
+from wormfs.core.leases import LeaseTable
+from wormfs.core.limits import UNCONFIRMED_MAX
 from wormfs.core.rights import ShareGrant
-from wormfs.core.share_access import check_access, grant_for, may_use, share_to_mount
+from wormfs.core.share_access import allowed_mode, check_access, grant_for, is_device, may_use, share_to_mount
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.operations.record import Operation
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -35,6 +38,7 @@ ROWS_MAX = 10_000
 """How long any other list may be."""
 PAGE = 500
 """How many inodes are checked at once."""
+_TOUCHED_MAX = 4  # a rename: two directories, the moved inode and the replaced one
 
 Handler = Callable[[RequestContext, Any, DataBuffer | None], Coroutine[Any, Any, Any]]
 
@@ -42,8 +46,9 @@ Handler = Callable[[RequestContext, Any, DataBuffer | None], Coroutine[Any, Any,
 class ShareGate:
     """See the module."""
 
-    def __init__(self, machine: Machine, capabilities: Capabilities) -> None:
+    def __init__(self, machine: Machine, leases: LeaseTable, capabilities: Capabilities) -> None:
         self._machine = machine
+        self._leases = leases
         self._capabilities = capabilities
 
     def guarded(self, operation: Operation[Any, Any], handler: Handler) -> Handler:
@@ -66,21 +71,19 @@ class ShareGate:
         request: Any,
         data: DataBuffer | None,
     ) -> Any:
-        if not operation.for_shares:
-            raise RefusedError("only identities that may use all files answer changes by themselves")
         _check_length(operation, request)
-        for _ in self._check(context.principal, operation, request):
+        for _ in self._check(context.principal, operation, request, self._held_for_pack(context, request)):
             await trio.lowlevel.checkpoint()
         reply = await handler(context, request, data)
         self._capabilities.add_to(reply, context.principal, request)
         return reply
 
     def _check(
-        self, principal: Principal, operation: Operation[Any, Any], request: Message
+        self, principal: Principal, operation: Operation[Any, Any], request: Message, held: Collection[int]
     ) -> Iterator[None]:
         """Check that the principal may use all inodes of the request. Raises as check_access().
 
-        Pauses after each page of a long list, so that others are served meanwhile.
+        Pauses after each page of a long list, so that others are served meanwhile. `held`: need not exist.
         """
         grants = principal.grants
         if grants is None:
@@ -96,32 +99,31 @@ class ShareGate:
                 )
                 if len(page) == PAGE:
                     yield
-            if missing:
+            if missing := {inode for inode in missing if inode not in held}:
                 _name_nothing(request, path, missing)
 
         def check(state: SqliteState) -> None:
-            reached = [inode for inode in operation.reaches(state, request) if inode is not None]
             if operation.opens:  # a stored reply may be from before the identity was bound to shares
                 stored: Any = self._machine.remembered(request)
-                reached += [stored.reply.attributes.inode] if stored is not None else []
-            check_access(state, grants, reached, writes=False)
-            if isinstance(request, filesystem_pb2.MakeNodeRequest):
-                _check_device(request)
-                _own(request, grant_for(state, grants, request.parent))
-            elif isinstance(request, filesystem_pb2.SetAttrRequest):
-                grant = grant_for(state, grants, request.inode)
-                _keep_owner(request, grant)
-                row = state.inodes.get(request.inode)
-                if request.HasField("mode") and row is not None:
-                    request.mode = _allowed_mode(stat.S_IFMT(row.mode) | stat.S_IMODE(request.mode), grant)
+                if stored is not None:
+                    check_access(state, grants, [stored.reply.attributes.inode], writes=False)
+            _check_effects(state, grants, operation, request)
 
         self._machine.read(check)
+
+    def _held_for_pack(self, context: RequestContext, request: Message) -> Collection[int]:
+        """The inodes that may name the chunks of packs before they exist. Raises RefusedError."""
+        if not isinstance(request, metadata_pb2.AllocateStripesRequest) or not request.HasField("pack"):
+            return ()
+        grant = (context.principal.grants or {}).get(request.pack.share)
+        if grant is None or grant.read_only:
+            raise RefusedError(f"this identity may not write in share {request.pack.share}")
+        return self._leases.exclusive.of(request.caller.session_id)
 
     def admit_session(self, context: RequestContext, request: metadata_pb2.OpenSessionRequest) -> Principal:
         """Check who may open or resume a session; returns who it is for. Raises RefusedError.
 
-        Log entries could hold any change, so the master takes none from an identity that is bound to shares
-        or may not write, and gives it none.
+        Log entries could hold any change, so an identity that may not write neither gets nor replays any.
         """
         principal = context.principal
         if request.identity not in ("", principal.short):
@@ -136,35 +138,58 @@ class ShareGate:
         may_take = principal.grants is None and not (owner and principal.identity)
         if owner not in (None, principal.short) and not may_take:
             raise RefusedError(f"session {request.session_id} belongs to {owner or 'somebody else'}")
-        grants = principal.grants
-        if grants is not None or Permission.WRITE not in principal.permissions:
+        if Permission.WRITE not in principal.permissions:
             request.keeps_entries = False
             del request.kept_entries[:]
-        if grants is not None:
-            request.open_inodes[:] = self.usable(principal, request.open_inodes)
-            leases = self.usable(principal, request.write_leases)
-            request.write_leases[:] = self._machine.read(lambda state: _writable(state, grants, leases))
         return principal
 
-    def usable(self, principal: Principal, inodes: Iterable[int]) -> Iterable[int]:
-        """Those of the inodes in a session's report that its client may use.
+    def limit_claims(
+        self, principal: Principal, request: metadata_pb2.OpenSessionRequest, numbers: Container[int]
+    ) -> list[int]:
+        """Remove from a session's report what its client may not use. Returns the inodes of lost locks.
 
-        A file is gone from a share when only names outside are left, or when a power cut took it.
+        `numbers`: granted to the session, whose own commands may still make these inodes.
         """
-        grants = principal.grants
-        if grants is None:
-            return inodes
-        return self._machine.read(lambda state: [each for each in inodes if may_use(state, grants, each)])
-
-    def leave_out_locks(self, principal: Principal, request: metadata_pb2.OpenSessionRequest) -> list[int]:
-        """Remove the locks of inodes that the client may not use from its report; returns these inodes."""
-        usable = set(self.usable(principal, [each.inode for each in request.locks]))
+        if principal.grants is None:
+            return []
+        request.open_inodes[:] = self.usable(principal, request.open_inodes, numbers)
+        request.write_leases[:] = self.usable(principal, request.write_leases, numbers, writes=True)
+        claimed = request.exclusive_leases[:]
+        session = self._leases.sessions.get(request.session_id)
+        if session is not None and session.resumed:  # this master knows what it has granted
+            claimed = [each for each in claimed if each in self._leases.exclusive.of(session.number)]
+        request.exclusive_leases[:] = self.usable(principal, claimed, numbers, writes=True)
+        usable = set(self.usable(principal, [each.inode for each in request.locks], numbers))
         lost = [each.inode for each in request.locks if each.inode not in usable]
         if lost:
             kept = [each for each in request.locks if each.inode in usable]
             del request.locks[:]
             request.locks.extend(kept)
         return lost
+
+    def usable(
+        self,
+        principal: Principal,
+        inodes: Iterable[int],
+        numbers: Container[int] = (),
+        *,
+        writes: bool = False,
+    ) -> Iterable[int]:
+        """Those of the inodes in a session's report that its client may use, and change if `writes`.
+
+        A file is gone from a share when only names outside are left, or when a power cut took it.
+        `numbers`: these need not exist.
+        """
+        grants = principal.grants
+        if grants is None:
+            return inodes
+
+        def is_usable(state: SqliteState, inode: int) -> bool:
+            if inode in numbers and state.inodes.get(inode) is None:
+                return True
+            return may_use(state, grants, inode, writes=writes)
+
+        return self._machine.read(lambda state: [each for each in inodes if is_usable(state, each)])
 
     def _identified(self, gateway: Principal, identity: str) -> Principal:
         """A client of a gateway, which has checked the client's certificate."""
@@ -197,6 +222,33 @@ class ShareGate:
         )
 
 
+def check_change(
+    state: SqliteState, grants: Mapping[int, ShareGrant], operation: Operation[Any, Any], request: Any
+) -> None:
+    """The whole check of a change that is performed without a task switch. Raises as check_access()."""
+    _check_length(operation, request)
+    operation.check_real(request)
+    check_access(state, grants, [getattr(request, field) for field in operation.inodes], writes=True)
+    _check_effects(state, grants, operation, request)
+
+
+def _check_effects(
+    state: SqliteState, grants: Mapping[int, ShareGrant], operation: Operation[Any, Any], request: Message
+) -> None:
+    """Check the inodes that a request reaches by name, and put the grant's owner into it."""
+    reached = [inode for inode in operation.reaches(state, request) if inode is not None]
+    check_access(state, grants, reached, writes=False)
+    if isinstance(request, filesystem_pb2.MakeNodeRequest):
+        if is_device(request.mode, request.rdev):
+            raise NotPermittedError("a machine that is bound to shares cannot make devices")
+        _own(request, grant_for(state, grants, request.parent))
+    elif isinstance(request, filesystem_pb2.SetAttrRequest):
+        grant, row = grant_for(state, grants, request.inode), state.inodes.get(request.inode)
+        _keep_owner(request, grant)
+        if request.HasField("mode") and row is not None and grant is not None:
+            request.mode = allowed_mode(stat.S_IFMT(row.mode) | stat.S_IMODE(request.mode), grant.uid)
+
+
 def _check_page(
     state: SqliteState, *, grants: Mapping[int, ShareGrant], inodes: Iterable[int], writes: bool
 ) -> set[int]:
@@ -217,7 +269,7 @@ def _name_nothing(request: Message, field: str, missing: set[int]) -> None:
         value[:] = [0 if inode in missing else inode for inode in value]
 
 
-def _check_length(operation: Operation[Any, Any], request: Message) -> None:
+def _check_length(operation: Operation[Any, Any], request: Any) -> None:
     """Refuse lists that no honest client sends: the master would serve nobody else. Raises InvalidError."""
     for field, value in request.ListFields():
         if field.is_repeated:
@@ -228,12 +280,13 @@ def _check_length(operation: Operation[Any, Any], request: Message) -> None:
                 raise InvalidError(f"a request with {len(value)} {field.name}")
         elif isinstance(value, metadata_pb2.Unsaved) and len(value.files) > INODES_MAX:
             raise InvalidError(f"a request with {len(value.files)} unsaved files")
+    if operation.has_own_commands:
+        _check_commands(getattr(request, "again", request).commands)
 
 
-def _writable(state: SqliteState, grants: Mapping[int, ShareGrant], inodes: Iterable[int]) -> list[int]:
-    """Those of the inodes that an identity may change."""
-    found = [(inode, grant_for(state, grants, inode)) for inode in inodes]
-    return [inode for inode, grant in found if grant is not None and not grant.read_only]
+def _check_commands(commands: Sequence[metadata_pb2.OwnCommand]) -> None:
+    if len(commands) > UNCONFIRMED_MAX or any(len(each.touched) > _TOUCHED_MAX for each in commands):
+        raise InvalidError("more own commands, or more inodes in one, than a mount sends")
 
 
 def _inodes_at(message: Any, path: Sequence[str]) -> Iterator[int]:
@@ -248,28 +301,12 @@ def _inodes_at(message: Any, path: Sequence[str]) -> Iterator[int]:
             yield from _inodes_at(each, path[1:])
 
 
-def _check_device(request: filesystem_pb2.MakeNodeRequest) -> None:
-    """Refuse devices: on a machine that may use all files, a user could read its disks with one."""
-    if request.rdev and stat.S_IFMT(request.mode) in (stat.S_IFCHR, stat.S_IFBLK):
-        raise NotPermittedError("a machine that is bound to shares cannot make devices")
-
-
-def _allowed_mode(mode: int, grant: ShareGrant | None) -> int:
-    """The mode without the bits that would let programs run as another user, on other machines.
-
-    A grant without an owner lets the machine's root act as every user of the share.
-    """
-    if grant is None or grant.uid is None:
-        return mode
-    return mode & ~(stat.S_ISUID if stat.S_ISDIR(mode) else stat.S_ISUID | stat.S_ISGID)
-
-
 def _own(request: filesystem_pb2.MakeNodeRequest, grant: ShareGrant | None) -> None:
     """Give a new inode to the user that owns everything for this identity."""
     if grant is not None:
         request.uid = request.uid if grant.uid is None else grant.uid
         request.gid = request.gid if grant.gid is None else grant.gid
-        request.mode = _allowed_mode(request.mode, grant)
+        request.mode = allowed_mode(request.mode, grant.uid)
 
 
 def _keep_owner(request: filesystem_pb2.SetAttrRequest, grant: ShareGrant | None) -> None:

@@ -10,6 +10,7 @@ import trio
 
 from wormfs.core.leases import LeaseTable
 from wormfs.core.limits import EXCLUSIVE_NAMES_MAX, ROOT_INODE
+from wormfs.core.shares import share_with
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.recalls import Recalls
@@ -27,6 +28,7 @@ class Wanted(NamedTuple):
     inode: int
     page: Sequence[tuple[bytes, int]]
     subdirectories: Collection[int]
+    share: int
 
     @property
     def inodes(self) -> set[int]:
@@ -40,7 +42,14 @@ def wanted_by(state: SqliteState, request: metadata_pb2.TakeExclusiveRequest) ->
     page = state.names.page(request.inode, b"", limit + 1)
     if len(page) > limit:
         return []
-    found = [Wanted(request.inode, page, subdirectories_of(state, request.inode, limit))]
+    found = [
+        Wanted(
+            request.inode,
+            page,
+            subdirectories_of(state, request.inode, limit),
+            share_with(state, request.inode),
+        )
+    ]
     left = min(request.tree_names_max, EXCLUSIVE_NAMES_MAX)
     waiting = [request.tree] if _lies_below(state, request.inode, request.tree) else []
     while waiting and left > 0:
@@ -48,7 +57,9 @@ def wanted_by(state: SqliteState, request: metadata_pb2.TakeExclusiveRequest) ->
         listing = state.names.listing(inode, b"", left + 1)
         below = [row.inode for _, row in listing if row.is_dir]
         if len(listing) <= left and inode != request.inode:
-            found.append(Wanted(inode, [(name, row.inode) for name, row in listing], below))
+            found.append(
+                Wanted(inode, [(name, row.inode) for name, row in listing], below, share_with(state, inode))
+            )
         if len(listing) <= left or inode != request.tree:  # a long list of subdirectories ends no tree
             left -= len(listing) + 1
         waiting += reversed(below)
@@ -94,14 +105,19 @@ class Takeover:
         asked = [(each, each.inodes) for each in wanted if each.inode not in hopeless]
         owed = []
         for reader, read in leases.read_by_others(session, set().union(*[each for _, each in asked])).items():
-            if self._gives_way(reader) and (
-                recall := leases.ask_to_give_way(reader, read, trio.current_time())
-            ):
-                shown = [_message(each) for each, inodes in asked if not read.isdisjoint(inodes)]
-                self._recalls.push(recall, directories=shown)
+            shown = [
+                each for each in asked if not read.isdisjoint(each[1]) and self._is_shown(reader, each[0])
+            ]
+            leaving = read & set().union(*[inodes for _, inodes in shown])
+            if shown and (recall := leases.ask_to_give_way(reader, leaving, trio.current_time())):
+                self._recalls.push(recall, directories=[_message(each) for each, _ in shown])
                 owed.append(recall.recall_id)
         with trio.move_on_after(ANSWER_S):
             await self._recalls.wait_answered(owed)
+
+    def _is_shown(self, session: int, wanted: Wanted) -> bool:
+        """The mount of a share must see no names outside, where its root and its files may have some."""
+        return self._gives_way(session) and self._notes[session].share in (0, wanted.share)
 
     def _gives_way(self, session: int) -> bool:
         return session in self._notes and self._notes[session].gives_way

@@ -65,13 +65,16 @@ class UnpaidShares:
                     break
                 await trio.sleep(RETRY_S)
 
-    def check(self, operation: Operation[Any, Any], request: Any) -> None:
-        """Raise ReadOnlyError if a client's request would change a read-only share."""
+    def check(self, operation: Operation[Any, Any], request: Any, *, is_answered: bool = False) -> None:
+        """Raise ReadOnlyError if a client's request would change a read-only share.
+
+        `is_answered`: it is an own command, which only step 2 refuses.
+        """
         if not self.reasons or not operation.changes(request) or operation in _ALLOWED:
             return
         if operation is attributes.SET_ATTR and not request.HasField("size_bytes"):
             return
-        refused = self._saved if operation in _SAVING else self.reasons
+        refused = self._saved if is_answered or operation in _SAVING else self.reasons
         inodes = [getattr(request, field) for field in operation.inodes if field not in operation.only_reads]
         for share in self._machine.read(lambda state: [share_with(state, inode) for inode in inodes]):
             # A command from before keeps its reply when the client repeats it.

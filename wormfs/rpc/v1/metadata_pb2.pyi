@@ -23,7 +23,7 @@ LOCK_STATE_CIRCLE: LockState
 LOCK_STATE_WAITS: LockState
 
 class OpenSessionRequest(_message.Message):
-    __slots__ = ("session_id", "label", "open_inodes", "write_leases", "cached_ms", "keeps_entries", "kept_entries", "keeps_others", "gives_way", "attempt", "has_kernel", "locks", "reads_holes", "reads_sealed", "reads_patches", "reads_shared", "share", "identity", "unsaved", "answers_itself", "exclusive_leases")
+    __slots__ = ("session_id", "label", "open_inodes", "write_leases", "cached_ms", "keeps_entries", "kept_entries", "keeps_others", "gives_way", "attempt", "has_kernel", "locks", "reads_holes", "reads_sealed", "reads_patches", "reads_shared", "share", "identity", "unsaved", "answers_itself", "exclusive_leases", "answers_in_share", "number_grants")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     LABEL_FIELD_NUMBER: _ClassVar[int]
     OPEN_INODES_FIELD_NUMBER: _ClassVar[int]
@@ -45,6 +45,8 @@ class OpenSessionRequest(_message.Message):
     UNSAVED_FIELD_NUMBER: _ClassVar[int]
     ANSWERS_ITSELF_FIELD_NUMBER: _ClassVar[int]
     EXCLUSIVE_LEASES_FIELD_NUMBER: _ClassVar[int]
+    ANSWERS_IN_SHARE_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_GRANTS_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     label: str
     open_inodes: _containers.RepeatedScalarFieldContainer[int]
@@ -66,7 +68,9 @@ class OpenSessionRequest(_message.Message):
     unsaved: Unsaved
     answers_itself: bool
     exclusive_leases: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ..., open_inodes: _Optional[_Iterable[int]] = ..., write_leases: _Optional[_Iterable[int]] = ..., cached_ms: _Optional[int] = ..., keeps_entries: _Optional[bool] = ..., kept_entries: _Optional[_Iterable[bytes]] = ..., keeps_others: _Optional[bool] = ..., gives_way: _Optional[bool] = ..., attempt: _Optional[int] = ..., has_kernel: _Optional[bool] = ..., locks: _Optional[_Iterable[_Union[HeldLocks, _Mapping]]] = ..., reads_holes: _Optional[bool] = ..., reads_sealed: _Optional[bool] = ..., reads_patches: _Optional[bool] = ..., reads_shared: _Optional[bool] = ..., share: _Optional[str] = ..., identity: _Optional[str] = ..., unsaved: _Optional[_Union[Unsaved, _Mapping]] = ..., answers_itself: _Optional[bool] = ..., exclusive_leases: _Optional[_Iterable[int]] = ...) -> None: ...
+    answers_in_share: bool
+    number_grants: _containers.RepeatedCompositeFieldContainer[NumberGrant]
+    def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ..., open_inodes: _Optional[_Iterable[int]] = ..., write_leases: _Optional[_Iterable[int]] = ..., cached_ms: _Optional[int] = ..., keeps_entries: _Optional[bool] = ..., kept_entries: _Optional[_Iterable[bytes]] = ..., keeps_others: _Optional[bool] = ..., gives_way: _Optional[bool] = ..., attempt: _Optional[int] = ..., has_kernel: _Optional[bool] = ..., locks: _Optional[_Iterable[_Union[HeldLocks, _Mapping]]] = ..., reads_holes: _Optional[bool] = ..., reads_sealed: _Optional[bool] = ..., reads_patches: _Optional[bool] = ..., reads_shared: _Optional[bool] = ..., share: _Optional[str] = ..., identity: _Optional[str] = ..., unsaved: _Optional[_Union[Unsaved, _Mapping]] = ..., answers_itself: _Optional[bool] = ..., exclusive_leases: _Optional[_Iterable[int]] = ..., answers_in_share: _Optional[bool] = ..., number_grants: _Optional[_Iterable[_Union[NumberGrant, _Mapping]]] = ...) -> None: ...
 
 class OpenSessionReply(_message.Message):
     __slots__ = ("session_id", "lease_ms", "resumed", "granted_write_leases", "cluster_id", "entries_lost", "time_ns", "lost_locks", "share", "has_quotas", "grants_exclusive")
@@ -693,7 +697,7 @@ class SyncRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ...) -> None: ...
 
 class TakeExclusiveRequest(_message.Message):
-    __slots__ = ("session_id", "inode", "names_max", "number_count", "released", "takes_over", "insists", "tree", "tree_names_max")
+    __slots__ = ("session_id", "inode", "names_max", "number_count", "released", "takes_over", "insists", "tree", "tree_names_max", "next_operation")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     NAMES_MAX_FIELD_NUMBER: _ClassVar[int]
@@ -703,6 +707,7 @@ class TakeExclusiveRequest(_message.Message):
     INSISTS_FIELD_NUMBER: _ClassVar[int]
     TREE_FIELD_NUMBER: _ClassVar[int]
     TREE_NAMES_MAX_FIELD_NUMBER: _ClassVar[int]
+    NEXT_OPERATION_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     inode: int
     names_max: int
@@ -712,10 +717,11 @@ class TakeExclusiveRequest(_message.Message):
     insists: bool
     tree: int
     tree_names_max: int
-    def __init__(self, session_id: _Optional[int] = ..., inode: _Optional[int] = ..., names_max: _Optional[int] = ..., number_count: _Optional[int] = ..., released: _Optional[_Iterable[int]] = ..., takes_over: _Optional[bool] = ..., insists: _Optional[bool] = ..., tree: _Optional[int] = ..., tree_names_max: _Optional[int] = ...) -> None: ...
+    next_operation: int
+    def __init__(self, session_id: _Optional[int] = ..., inode: _Optional[int] = ..., names_max: _Optional[int] = ..., number_count: _Optional[int] = ..., released: _Optional[_Iterable[int]] = ..., takes_over: _Optional[bool] = ..., insists: _Optional[bool] = ..., tree: _Optional[int] = ..., tree_names_max: _Optional[int] = ..., next_operation: _Optional[int] = ...) -> None: ...
 
 class TakeExclusiveReply(_message.Message):
-    __slots__ = ("directory", "entries", "policy_number", "policy", "share_root", "quota", "limited_uids", "first_number", "end_number", "sequence", "time_ns", "more", "takes_packs", "compress")
+    __slots__ = ("directory", "entries", "policy_number", "policy", "share_root", "quota", "limited_uids", "first_number", "end_number", "sequence", "time_ns", "more", "takes_packs", "compress", "number_grant")
     DIRECTORY_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     POLICY_NUMBER_FIELD_NUMBER: _ClassVar[int]
@@ -730,6 +736,7 @@ class TakeExclusiveReply(_message.Message):
     MORE_FIELD_NUMBER: _ClassVar[int]
     TAKES_PACKS_FIELD_NUMBER: _ClassVar[int]
     COMPRESS_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_GRANT_FIELD_NUMBER: _ClassVar[int]
     directory: _types_pb2.Attributes
     entries: _containers.RepeatedCompositeFieldContainer[_filesystem_pb2.DirEntry]
     policy_number: int
@@ -744,7 +751,20 @@ class TakeExclusiveReply(_message.Message):
     more: _containers.RepeatedCompositeFieldContainer[TakeExclusiveReply]
     takes_packs: bool
     compress: bool
-    def __init__(self, directory: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[_filesystem_pb2.DirEntry, _Mapping]]] = ..., policy_number: _Optional[int] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., share_root: _Optional[int] = ..., quota: _Optional[int] = ..., limited_uids: _Optional[_Iterable[int]] = ..., first_number: _Optional[int] = ..., end_number: _Optional[int] = ..., sequence: _Optional[int] = ..., time_ns: _Optional[int] = ..., more: _Optional[_Iterable[_Union[TakeExclusiveReply, _Mapping]]] = ..., takes_packs: _Optional[bool] = ..., compress: _Optional[bool] = ...) -> None: ...
+    number_grant: NumberGrant
+    def __init__(self, directory: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[_filesystem_pb2.DirEntry, _Mapping]]] = ..., policy_number: _Optional[int] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., share_root: _Optional[int] = ..., quota: _Optional[int] = ..., limited_uids: _Optional[_Iterable[int]] = ..., first_number: _Optional[int] = ..., end_number: _Optional[int] = ..., sequence: _Optional[int] = ..., time_ns: _Optional[int] = ..., more: _Optional[_Iterable[_Union[TakeExclusiveReply, _Mapping]]] = ..., takes_packs: _Optional[bool] = ..., compress: _Optional[bool] = ..., number_grant: _Optional[_Union[NumberGrant, _Mapping]] = ...) -> None: ...
+
+class NumberGrant(_message.Message):
+    __slots__ = ("first_number", "end_number", "first_operation", "mac")
+    FIRST_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    END_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    FIRST_OPERATION_FIELD_NUMBER: _ClassVar[int]
+    MAC_FIELD_NUMBER: _ClassVar[int]
+    first_number: int
+    end_number: int
+    first_operation: int
+    mac: bytes
+    def __init__(self, first_number: _Optional[int] = ..., end_number: _Optional[int] = ..., first_operation: _Optional[int] = ..., mac: _Optional[bytes] = ...) -> None: ...
 
 class OwnCommand(_message.Message):
     __slots__ = ("caller", "operation", "time_ns", "touched", "made", "policy", "make_node", "link", "unlink", "remove_dir", "rename", "set_attr", "commit_write", "for_pack", "place")
