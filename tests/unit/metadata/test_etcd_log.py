@@ -281,6 +281,9 @@ async def test_a_session_is_answered_over_few_entries_of_others_but_not_over_an_
         one, other = machine.sessions.open("one"), machine.sessions.open("other")
         machine.handover.begin_serving()
         await machine.log.confirm()
+        machine.garbage.collected(1, [1])
+        assert (machine.answers_early(one), machine.answers_early(one, with_upkeep=False)) == (True, False)
+        await machine.log.confirm()
         for number in range(1, OTHERS_MAX_ENTRIES + 2):
             assert machine.answers_with_others(0)
             caller = types_pb2.Caller(session_id=one, operation=number)

@@ -3,6 +3,9 @@
 from collections.abc import Callable
 from typing import Any, cast
 
+import pytest
+
+from tests.unit.node.serving import CAPABILITY_KEYS
 from wormfs.client.master.kept_entries import KeptEntries
 from wormfs.core.access import Principal
 from wormfs.core.errors import UnavailableError
@@ -19,14 +22,17 @@ class Unsettled:
     def __init__(self) -> None:
         self.log = self
         self.settled_sequence = 9
-        self.log = self  # of the machine; both are this
+        self.has_others = self.has_upkeep = self.is_upgrading = False
         self.records: list[LogRecord] = []
 
     def settle(self, sequence: int) -> None:
         self.settled_sequence = sequence
         self.records = [record for record in self.records if record.sequence > sequence]
 
-    def answers_early(self, _: int) -> bool:
+    def answers_early(self, _: int, *, with_upkeep: bool = True) -> bool:
+        return not self.has_others and (with_upkeep or not self.has_upkeep)
+
+    def answers_with_others(self, _: int) -> bool:
         return True
 
     def unsettled(self, after: int) -> list[LogRecord]:
@@ -62,11 +68,17 @@ class Connection:
 class Master:
     """Early answers to one session, after each of which one more entry is unsettled."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_bound: bool = False) -> None:
         self.machine, self.end = Unsettled(), Connection()
         connection: Any = self.end
-        self._answers = EarlyAnswers(cast("Machine", self.machine), {1: connection})
-        self._answers.begin(1)
+        self._answers = EarlyAnswers(
+            cast("Machine", self.machine),
+            {1: connection},
+            lambda: self.machine.is_upgrading,
+            CAPABILITY_KEYS.copy,
+        )
+        self._answers.begin(1, keeps_others=True, is_bound=is_bound)
+        self.genuine = self._answers.genuine
         self._context = RequestContext(connection, "stream", Principal("one"))
         self._request = filesystem_pb2.GetAttrRequest(inode=1)
         self._request.caller.session_id = 1
@@ -97,6 +109,16 @@ def test_a_push_that_leaves_at_once_has_what_the_answer_tells() -> None:
     assert master.answers(10)
     assert master.answers(11)
     assert (master.end.kept.all(), master.end.gaps) == ([b"10", b"11"], 0)
+
+
+@pytest.mark.parametrize("obstacle", ["has_others", "has_upkeep", "is_upgrading"])
+def test_a_session_that_is_bound_to_shares_gets_only_its_own_entries(obstacle: str) -> None:
+    master = Master(is_bound=True)
+    assert master.answers(10)
+    setattr(master.machine, obstacle, True)
+    assert not master.answers(11)
+    master.end.send()
+    assert master.genuine(1, master.end.kept.all()) == [b"10"]
 
 
 def test_answers_that_leave_together_share_a_push() -> None:

@@ -13,8 +13,9 @@ import trio.testing
 from tests.unit.metadata.test_adopt import make
 from tests.unit.node.serving import Mount, Served, open_machine, serving
 from tests.waiting import until
-from wormfs.core.access import Permission, Principal
+from wormfs.core.access import EVERYTHING, Permission, Principal
 from wormfs.core.errors import NotFoundError, UnavailableError
+from wormfs.metadata.state.entries import read_entry
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import RequestContext
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
@@ -208,3 +209,25 @@ async def test_only_a_client_that_may_write_replays_entries(kept, may_write):
     async with serving(kept.folder) as served:
         served.master._gate.admit_session(context, request)
     assert (request.keeps_entries, len(request.kept_entries)) == (may_write, 2 * may_write)
+
+
+@pytest.mark.parametrize(
+    ("signed_for", "names"), [((MINE, MINE), 2), ((MINE, OTHER), 1), ((0, MINE), 0), ((MINE, -1), 1)]
+)
+async def test_a_machine_with_a_share_replays_only_what_a_master_gave_to_its_session(kept, signed_for, names):
+    """0: the entry has no MAC. -1: the client has changed it."""
+    async with serving(kept.folder) as served, served.mount(session=False) as mine:
+        machine, early = served.machine, served.master._early
+        entries = [
+            early._with_mac(abs(session), each) if session else each
+            for session, each in zip(signed_for, kept.entries, strict=True)
+        ]
+        if -1 in signed_for:
+            entries[1] = entries[1].replace(b"two", b"own")
+        assert [read_entry(each).sequence for each in entries]  # clients can still read them
+        gate, bound = served.master._gate, Principal("laptop", permissions=EVERYTHING, grants={})
+        gate.admit_session, gate.mounted = lambda *_: bound, lambda *_: None
+        request = metadata_pb2.OpenSessionRequest(session_id=MINE, kept_entries=entries)
+        assert (await mine.call(m.METADATA_OPEN_SESSION, request)).entries_lost == (names < 2)
+        found = machine.read(lambda state: [name for name, _ in state.names.page(1, b"", 10)])
+        assert found == [*[b"one", b"two"][:names], b"zero"]

@@ -260,8 +260,9 @@ class EmbeddedLog:
     async def confirm(self, *, hurry: bool = True) -> None:
         """Nothing to wait for: the kernel has every appended entry."""
 
-    def answers_early(self, session: int) -> bool:
+    def answers_early(self, session: int, *, with_upkeep: bool = True) -> bool:
         """True: a crash of this process takes back no entry."""
+        del with_upkeep
         return True
 
     def answers_with_others(self, kept: int) -> bool:

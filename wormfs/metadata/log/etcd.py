@@ -186,9 +186,9 @@ class EtcdLog:
                 raise self._not_master()
             await self._mastership.moved()
 
-    def answers_early(self, session: int) -> bool:
-        """True if a reply may show the current state to this session, which keeps the `unsettled` entries."""
-        own_count = self._pending_of[session] + self._pending_of[UPKEEP] if session > 0 else 0
+    def answers_early(self, session: int, *, with_upkeep: bool = True) -> bool:
+        """As EventLog."""
+        own_count = self._pending_of[session] + with_upkeep * self._pending_of[UPKEEP] if session > 0 else 0
         return own_count == len(self._pending) and self._may_answer()
 
     def answers_with_others(self, kept: int) -> bool:

@@ -60,8 +60,11 @@ class EventLog(Protocol):
         Raises NotMasterError when this log's node is no longer master.
         """
 
-    def answers_early(self, session: int) -> bool:
-        """True if a reply may show the current state to this session, which keeps the `unsettled` entries."""
+    def answers_early(self, session: int, *, with_upkeep: bool = True) -> bool:
+        """True if a reply may show the current state to this session, which keeps the `unsettled` entries.
+
+        `with_upkeep=False`: all of these must be its own operations.
+        """
 
     def answers_with_others(self, kept: int) -> bool:
         """As `answers_early`, for a session that keeps others' entries too, and has those up to `kept`."""

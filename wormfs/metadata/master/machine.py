@@ -170,9 +170,9 @@ class Machine:
         """Every job, by number."""
         return self.read(lambda state: state.jobs.all())
 
-    def answers_early(self, session_id: int) -> bool:
+    def answers_early(self, session_id: int, *, with_upkeep: bool = True) -> bool:
         """True if a reply may show the current state to this session, which keeps `unsettled` entries."""
-        return self._sequencer.answers_early(session_id)
+        return self._sequencer.answers_early(session_id, with_upkeep=with_upkeep)
 
     def answers_with_others(self, kept: int) -> bool:
         """As `answers_early`, for a session that keeps others' entries too, and has those up to `kept`."""

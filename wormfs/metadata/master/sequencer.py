@@ -55,9 +55,10 @@ class Sequencer:
             self.append(decision, self.next_place(), None, None)
         return decision
 
-    def answers_early(self, session_id: int) -> bool:
-        """True if a reply may show the current state to this session, which keeps the `unsettled` entries."""
-        return 0 < self._first_served <= self._log.settled_sequence and self._log.answers_early(session_id)
+    def answers_early(self, session_id: int, *, with_upkeep: bool = True) -> bool:
+        """See EventLog."""
+        has_begun = 0 < self._first_served <= self._log.settled_sequence
+        return has_begun and self._log.answers_early(session_id, with_upkeep=with_upkeep)
 
     def answers_with_others(self, kept: int) -> bool:
         """See EventLog."""

@@ -1,18 +1,25 @@
 """Early answers: replies that leave before the entries that they show are settled.
 
-Sessions keep these entries (docs/many-servers.md).
+Sessions keep these entries (docs/many-servers.md). A session that is bound to shares gets only the entries of
+its own operations, each with a MAC: the next master replays nothing that the session has made up.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
+from itertools import takewhile
 from typing import Any
 
 from wormfs.core.errors import UnavailableError
+from wormfs.core.macs import MAC_BYTES, Purpose, is_genuine, make_mac
+from wormfs.core.rights import CapabilityKey
 from wormfs.metadata.master.machine import Machine
 from wormfs.rpc.registry import Connection, DataBuffer, RequestContext
 from wormfs.rpc.v1 import metadata_pb2
 
 EarlyAnswer = Callable[[RequestContext, Any], bool]
+_MAC_FIELD = b"\xfa\x7f" + bytes([MAC_BYTES])
+"""Begins the protobuf field 2047, which LogEntry lacks. So clients of every release can read the entry."""
+_SUFFIX_BYTES = len(_MAC_FIELD) + MAC_BYTES
 
 
 def confirming(
@@ -42,9 +49,11 @@ def confirming(
 class _Keeper:
     """The entries that a session got on its current connection."""
 
-    __slots__ = ("keeps_others", "pushed", "pushing", "told")
+    __slots__ = ("is_bound", "keeps_others", "pushed", "pushing", "session", "told")
 
-    def __init__(self, keeps_others: bool) -> None:
+    def __init__(self, session: int, keeps_others: bool, is_bound: bool) -> None:
+        self.session = session
+        self.is_bound = is_bound
         self.keeps_others = keeps_others
         self.pushed = 0  # the last entry pushed there
         self.told = 0  # the last entry that an early answer shows; other sessions' entries may follow
@@ -55,20 +64,26 @@ class EarlyAnswers:
     """Which sessions may be answered early, and which entries they got to keep."""
 
     def __init__(
-        self, machine: Machine, connections: Mapping[int, Connection], is_upgrading: Callable[[], bool] = bool
+        self,
+        machine: Machine,
+        connections: Mapping[int, Connection],
+        is_upgrading: Callable[[], bool] = bool,
+        keys: Callable[[], Sequence[CapabilityKey]] = tuple,
     ) -> None:
         """`connections`: where each session lives now.
 
-        `is_upgrading`: whether the next master may be older. It would replay only a session's own entries.
+        `is_upgrading`: whether the next master may be older. It replays only a session's own entries, and
+        none of a session that is bound to shares. `keys`: those that all nodes know.
         """
+        self._keys = keys
         self._is_upgrading = is_upgrading
         self._machine = machine
         self._connections = connections
         self._keepers: dict[int, _Keeper] = {}  # by session
 
-    def begin(self, session: int, *, keeps_others: bool = False) -> None:
+    def begin(self, session: int, *, keeps_others: bool = False, is_bound: bool = False) -> None:
         """A session that keeps entries was opened, or resumed on a new connection."""
-        self._keepers[session] = _Keeper(keeps_others)
+        self._keepers[session] = _Keeper(session, keeps_others, is_bound)
 
     def end(self, session: int) -> None:
         """The session keeps no entries, or has ended."""
@@ -81,11 +96,7 @@ class EarlyAnswers:
         connection = context.connection
         if keeper is None or connection is None or self._connections.get(session) is not connection:
             return False
-        if not self._machine.answers_early(session) and not (
-            keeper.keeps_others
-            and self._machine.answers_with_others(keeper.told)
-            and not self._is_upgrading()
-        ):
+        if not self._may_keep_all(keeper):
             return False
         entries = self._machine.log.unsettled(keeper.pushed)
         if entries:
@@ -99,6 +110,26 @@ class EarlyAnswers:
                     return False  # the client does not read: the reply waits; a later push has the entries
         return True
 
+    def _may_keep_all(self, keeper: _Keeper) -> bool:
+        """Whether the session may get all unsettled entries."""
+        machine = self._machine
+        if keeper.is_bound:
+            are_own = machine.answers_early(keeper.session, with_upkeep=False)
+            return are_own and bool(self._keys()) and not self._is_upgrading()
+        return machine.answers_early(keeper.session) or (
+            keeper.keeps_others and machine.answers_with_others(keeper.told) and not self._is_upgrading()
+        )
+
+    def genuine(self, session: int, kept: Iterable[bytes]) -> list[bytes]:
+        """The entries that a master gave to a session that is bound to shares, up to the first other one."""
+        keys = self._keys()
+        parts = ((each[:-_SUFFIX_BYTES], each[-MAC_BYTES:]) for each in kept)
+        good = takewhile(lambda each: is_genuine(keys, Purpose.ENTRY, session, *each), parts)
+        return [payload for payload, _ in good]
+
+    def _with_mac(self, session: int, payload: bytes) -> bytes:
+        return b"".join((payload, _MAC_FIELD, make_mac(self._keys(), Purpose.ENTRY, session, payload)))
+
     def _entries(self, keeper: _Keeper) -> metadata_pb2.KeepEntries:
         """The unsettled entries up to `told` that were not pushed yet; none if etcd has them all by now."""
         keeper.pushing = False
@@ -107,8 +138,11 @@ class EarlyAnswers:
             each for each in self._machine.log.unsettled(keeper.pushed) if each.sequence <= keeper.told
         ]
         keeper.pushed = keeper.told
+        payloads = [each.payload for each in entries]
         return metadata_pb2.KeepEntries(
             settled_sequence=settled,
             first_sequence=entries[0].sequence if entries else settled + 1,
-            entries=[each.payload for each in entries],
+            entries=[self._with_mac(keeper.session, each) for each in payloads]
+            if keeper.is_bound
+            else payloads,
         )

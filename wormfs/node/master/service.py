@@ -93,7 +93,7 @@ class MasterService:
         connections = self._admission.connections
         gates = Gates(self.leases)
         self.recalls = recalls = Recalls(self.leases, self._admission, gates)
-        self._early = EarlyAnswers(machine, connections, lambda: nodes.is_upgrading)
+        self._early = EarlyAnswers(machine, connections, lambda: nodes.is_upgrading, capability_keys)
         self.quotas = quotas = Quotas(machine, self.leases, self._admission)
         self.figures = Figures(machine, self._admission, quotas.unsaved)
         self._unpaid = UnpaidShares(machine)

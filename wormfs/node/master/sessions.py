@@ -131,7 +131,7 @@ class SessionService:
         if connection is None:
             raise InvalidError("a session needs a stream connection; over gRPC use the FileSystem service")
         self._admission.check_running()
-        lost_entries = bool(request.kept_entries)
+        kept_count = len(request.kept_entries)
         principal = self._gate.admit_session(context, request)
         request.label = _one_line(request.label)
         if principal.grants is not None:
@@ -149,12 +149,11 @@ class SessionService:
             time_ns=self._machine.now_ns(),
         )
         share = self._mount(principal, request, reply)
+        kept = request.kept_entries[:]
         if principal.grants is not None:
-            request.keeps_entries = False
-            del request.kept_entries[:]
-        if request.kept_entries:
-            lost_entries = not self._admission.adopt(request.session_id, request.kept_entries)
-        reply.entries_lost = lost_entries
+            kept = self._early.genuine(request.session_id, kept)
+        are_logged = not kept or self._admission.adopt(request.session_id, kept)
+        reply.entries_lost = not are_logged or len(kept) < kept_count
         numbers = self._numbers.verified(request.session_id, request.number_grants)
         reply.lost_locks.extend(self._gate.limit_claims(principal, request, numbers))
         if request.session_id and self._resume(request, reply):
@@ -262,7 +261,9 @@ class SessionService:
         notes.done = set()  # the request lists all open files: an open that is repeated now is a new one
         self._early.end(number)
         if request.keeps_entries:
-            self._early.begin(number, keeps_others=request.keeps_others)
+            self._early.begin(
+                number, keeps_others=request.keeps_others, is_bound=principal.grants is not None
+            )
         if request.has_kernel:
             self._removed.begin(number, principal.grants)
         return notes

@@ -123,7 +123,7 @@ class ShareGate:
     def admit_session(self, context: RequestContext, request: metadata_pb2.OpenSessionRequest) -> Principal:
         """Check who may open or resume a session; returns who it is for. Raises RefusedError.
 
-        Log entries could hold any change, so an identity that may not write neither gets nor replays any.
+        An identity that may not write neither gets nor replays log entries.
         """
         principal = context.principal
         if request.identity not in ("", principal.short):
