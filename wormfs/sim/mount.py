@@ -16,6 +16,7 @@ from wormfs.client import filesystem
 from wormfs.client.content.entries import KernelCache, NoKernelCache
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.master.owner import SessionOwner
+from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import DataLossError, UnavailableError, WormError
 from wormfs.sim.clocks import MachineClock
@@ -106,6 +107,7 @@ class SimMount:
         self.alias = name  # in the history; each life has its own
         self.process = MountProcess(name, clock)
         self.options = OPTIONS
+        self.identity = ""  # that its session is for; empty: the session may use all files
         self.hurry = trio.Event()
         self.done = trio.Event()  # set when all programs are done
         self.stir = Signal()
@@ -140,7 +142,11 @@ class SimMount:
             with owned_by(process), trio.CancelScope() as self._life:
                 try:
                     async with open_filesystem(
-                        self._addresses, label=self.alias, kernel=self.make_kernel(), options=self.options
+                        self._addresses,
+                        label=self.alias,
+                        kernel=self.make_kernel(),
+                        options=self.options,
+                        root=ShareRoot(identity=self.identity),
                     ) as self._fs:
                         await self.begin()
                         self._mounted.set()

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field, replace
 
 from wormfs.sim.faults import FAULTS_MEAN, KINDS, Fault
 
+SHARE_SEEDS = range(1 << 23, 1 << 24)
 OWNING_SNAPSHOT_SEEDS = range(1 << 24, 1 << 25)
 SNAPSHOT_SEEDS = range(1 << 25, 1 << 26)
 COMPRESSED_FROM = 1 << 28
@@ -35,6 +36,7 @@ class Size:
     overlays: bool = False  # even single small writes go into overlays, and files are cold within seconds
     snapshots: bool = False  # they are taken, read and deleted meanwhile
     compression: bool = False  # the files' stripes are compressed
+    in_share: bool = False  # the mounts of names and the owners are bound to a share
     saving: bool = False  # small files are packed and equal stripes merged within seconds
 
     @classmethod
@@ -42,6 +44,8 @@ class Size:
         """High seeds have one subject each: see the constants above."""
         if SAVING_FROM <= seed < OVERLAYS_FROM:
             return cls(owners=2, names=0, operations=12, own_operations=150, reads=1, changes=40, saving=True)
+        if seed in SHARE_SEEDS:
+            return replace(cls.of(OWNING_FROM if seed % 2 else 0), in_share=True)
         if seed in OWNING_SNAPSHOT_SEEDS:
             return replace(cls.of(OWNING_FROM), snapshots=True)
         if seed in SNAPSHOT_SEEDS:

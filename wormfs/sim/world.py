@@ -29,7 +29,7 @@ from wormfs.metadata.replica import Replica
 from wormfs.metadata.state import checks
 from wormfs.rpc.methods import SPACE_SET_SETTINGS
 from wormfs.rpc.v1 import space_pb2
-from wormfs.sim import content_model, small_files
+from wormfs.sim import content_model, shares, small_files
 from wormfs.sim.checks import LogWatcher
 from wormfs.sim.clocks import MachineClock, Timeline
 from wormfs.sim.content_model import Block
@@ -132,7 +132,7 @@ class World:
             def answered(node: str, epoch: int) -> None:
                 self._watcher.answered(etcd.store, node, epoch)
 
-            with faked_sockets(sockets), faked_surroundings(etcd, answered):
+            with faked_sockets(sockets), faked_surroundings(etcd, answered), shares.masters_with_keys():
                 nodes = self._make_nodes(etcd, sockets, nursery)
                 mounts = self._make_mounts(sockets, [node.address for node in nodes])
                 for node in nodes:
@@ -200,6 +200,8 @@ class World:
             self._small.sizes_bytes = small_files.PACKED_SIZES_BYTES
             for files in mounts.files:
                 files.kinds = REPEATING_KINDS
+        for names in mounts.names if size.in_share else ():
+            names.identity = shares.IDENTITY
         for owner in mounts.owners():
             owner.small = self._small
         for mount in mounts.locks:
@@ -221,12 +223,16 @@ class World:
                         await _set_for_all(fs, compression="zstd")
                     if self.size.saving:
                         await _set_for_all(fs, dedup="on")
-                    directories = [await _made_directory(fs, name) for name in (b"x", b"y")]
+                    top = ROOT_INODE
+                    if self.size.in_share:
+                        top = await _made_directory(fs, top, shares.NAME.encode())
+                        await shares.make_share(fs)
+                    directories = [await _made_directory(fs, top, name) for name in (b"x", b"y")]
                     content = await _made_file(fs, b"content", bytes(BLOCKS * HOLE_BLOCK_BYTES))
                     if mounts.files:
                         originals = await _made_file(fs, b"originals", original_bytes())
                     if mounts.owners():
-                        self._small.directory = await _made_directory(fs, b"small")
+                        self._small.directory = await _made_directory(fs, top, b"small")
                     break
             except (UnavailableError, NoSpaceError):  # the nodes are not all there yet
                 await trio.sleep(RESTART_S)
@@ -394,12 +400,12 @@ async def _set_for_all(fs: FileSystem, **settings: str) -> None:
         await master.call(SPACE_SET_SETTINGS, request, timeout_s=PROGRESS_S)
 
 
-async def _made_directory(fs: FileSystem, name: bytes) -> int:
+async def _made_directory(fs: FileSystem, parent: int, name: bytes) -> int:
     """Make a directory, if an earlier attempt has not."""
     try:
-        entry = await fs.make_node(ROOT_INODE, name, S_IFDIR | 0o755, 0, 0)
+        entry = await fs.make_node(parent, name, S_IFDIR | 0o755, 0, 0)
     except ExistsError:
-        entry = await fs.lookup(ROOT_INODE, name)
+        entry = await fs.lookup(parent, name)
     return entry.attributes.inode
 
 
