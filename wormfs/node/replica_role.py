@@ -128,6 +128,7 @@ class ReplicaRole:
                     await self._campaign()
                 else:
                     await self._follow(leader, revision)
+                    continue  # without a pause: there may be no master now
             except* UnavailableError as group:  # a role's nursery wraps what went wrong in it
                 if not silent:
                     self._nursery.start_soon(self._tell_silent, logging.WARNING, first_of(group))

@@ -79,6 +79,23 @@ async def test_leases_end_before_the_master_fences_a_session_that_owes_an_answer
     assert lease.left_s() == LEASE_S - LEASE_MARGIN_S
 
 
+async def test_caches_end_soon_after_the_last_reply_and_never_after_the_reported_time(autojump_clock):
+    lease = SessionLease()
+    lease.cache_s = 2.0
+    lease.extend(0.0)
+    lease.heard(0.0)
+    await trio.sleep(0.5)
+    assert (lease.left_s(), lease.trusted_until_s) == (1.5, 2.0)
+    lease.heard(0.5)
+    lease.resuming(0.5)
+    assert lease.left_s() == 1.5
+    await trio.sleep(2.0)
+    assert 0 < lease.left_s() < 0.001  # the leases go on
+    assert lease.trusted_until_s == 2.0
+    lease.heard(4.0)
+    assert lease.left_s() == LEASE_S - LEASE_MARGIN_S - 2.5
+
+
 async def test_a_recall_that_a_new_connection_does_not_repeat_is_over(autojump_clock: MockClock) -> None:
     lease, old, new = SessionLease(), object(), object()
     lease.renewed(trio.current_time(), old)

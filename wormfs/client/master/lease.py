@@ -2,9 +2,13 @@
 
 The master fences a session that leaves a recall unanswered for RECALL_LIMIT_S. The session gets no message
 about that. So it stops trusting its leases a little earlier, by itself.
+
+A new master must wait until the kernel's caches have expired. So where another node can take over, nothing is
+cached beyond a short time after the last reply, although the leases last longer.
 """
 
 from dataclasses import dataclass
+from math import inf
 
 import trio
 
@@ -14,6 +18,9 @@ LEASE_MARGIN_S = 1.0
 """The client stops trusting its leases this long before the master may give them away."""
 LEASE_S = 6.0
 """Until the master says how long its leases last."""
+RENEWAL_SHARE = 0.45
+"""Of the time for caches. Only a renewal shows an idle session that the master's server is gone."""
+_MOMENT_S = 1e-6
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,21 +37,38 @@ class SessionLease:
     def __init__(self) -> None:
         self._now_s = trio.lowlevel.current_clock().current_time  # a third of the cost of trio.current_time
         self.length_s = LEASE_S
+        self.cache_s = inf
+        """Caches end so long after the last reply."""
         self.valid_until_s = -1e9
         self.trusted_until_s = -1e9
         """The latest time until which a caller of `left_s` may trust something."""
+        self._cached_until_s = inf
         self._asked_s = -1e9  # send time of the last renewal with a reply; new recalls came later
         self._owed: dict[int, _Owed] = {}  # by recall
         self._lapsed = True
         self._extended = trio.Event()
 
     def left_s(self) -> float:
-        """How long the master's grants may still be trusted; 0 if they have ended."""
-        left_s = self.valid_until_s - self._now_s()
-        if left_s <= 0:
+        """How long something that the master has granted may be cached; 0 only if the leases have ended."""
+        now_s, until_s = self._now_s(), self.valid_until_s
+        if until_s <= now_s:
             return 0.0
-        self.trusted_until_s = self.valid_until_s
-        return left_s
+        if self._cached_until_s < until_s:
+            until_s = self._cached_until_s
+            if until_s <= now_s:
+                return _MOMENT_S
+        if self.trusted_until_s < until_s:  # noqa: PLR1730 - quicker than max()
+            self.trusted_until_s = until_s
+        return until_s - now_s
+
+    @property
+    def renewal_s(self) -> float:
+        """The pause between two renewals."""
+        return min(self.length_s / 3, self.cache_s * RENEWAL_SHARE)
+
+    def heard(self, now_s: float) -> None:
+        """A reply came on the session's connection."""
+        self._cached_until_s = now_s + self.cache_s
 
     def extend(self, sent_s: float) -> None:
         """The master answered a request for leases that was sent at this time."""
@@ -81,7 +105,11 @@ class SessionLease:
         return bool(self._owed)
 
     def resuming(self, sent_s: float) -> None:
-        """The session resumes. The next recalls may be old: their first pushes may have been lost."""
+        """The session resumes. The next recalls may be old: their first pushes may have been lost.
+
+        It has reported `trusted_until_s`, so nothing may be cached for longer until the reply.
+        """
+        self._cached_until_s = self.trusted_until_s
         self._asked_s = sent_s - self.length_s
 
     # --- waiting --------------------------------------------------------------------------------

@@ -11,6 +11,7 @@ import random
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
+from math import inf
 from typing import Any, NoReturn, TypeVar
 
 import trio
@@ -369,7 +370,8 @@ class Session:
         finally:
             self._watch.end(begun)
         self._check_kept(link)
-        if remembered or trio.current_time() - sent_s > LEASE_MARGIN_S:
+        self.lease.heard(now_s := trio.current_time())
+        if remembered or now_s - sent_s > LEASE_MARGIN_S:
             reply.pushes_seen = -1  # the reply may be old: its leases have ended
         else:
             reply.pushes_seen += link.pushes_before
@@ -487,6 +489,8 @@ class Session:
         self._session_id = reply.session_id
         self.cluster_id = reply.cluster_id
         self.lease.length_s = reply.lease_ms / 1000
+        self.lease.cache_s = reply.cache_ms / 1000 or inf
+        self.lease.heard(trio.current_time())
         self.lease.extend(sent_s)
         self._outage.ended()
         self._link = _Link(connection, self._incarnation, pushes_before)
@@ -537,16 +541,18 @@ class Session:
     async def _keep_alive(self) -> NoReturn:
         unrenewed = Lasting()
         while True:
+            began_s = trio.current_time()
             try:
                 await self._renew()
             except WormError as error:
                 if unrenewed.is_news(error.message):
                     log.warning("the master does not answer: %s", error.message)
-                await trio.sleep(RETRY_PAUSE_MAX_S)
+                if trio.current_time() < began_s + RETRY_PAUSE_MAX_S:  # else `_watch` must see no gap
+                    await trio.sleep(RETRY_PAUSE_MAX_S)
             else:
                 if unrenewed.ends():
                     log.warning("the master answers again")
-                pause_s = self.lease.length_s / 3
+                pause_s = self.lease.renewal_s
                 with trio.move_on_after(min(pause_s, WATCHED_PAUSE_S) if self._is_watched else pause_s):
                     await self._linked.wait()  # a new master waits for this renewal before it serves others
 

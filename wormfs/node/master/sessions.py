@@ -29,6 +29,8 @@ from wormfs.settings import linux
 log = logging.getLogger(__name__)
 
 TICK_S = 0.25
+CACHE_S = 2.2
+"""Where another node can take over: about the time of an election, so the next master waits for no cache."""
 SESSIONS_MAX = 1000
 """Of one client's identity: it must not use up the master's memory."""
 LABEL_MAX = 200
@@ -145,6 +147,7 @@ class SessionService:
             )
         reply = metadata_pb2.OpenSessionReply(
             lease_ms=round(self._leases.lease_s * 1000),
+            cache_ms=round(CACHE_S * 1000) if self._admission.confirmed else 0,
             cluster_id=self._machine.cluster.id,
             time_ns=self._machine.now_ns(),
         )
