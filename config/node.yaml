@@ -76,6 +76,9 @@ metadata:
   # member: 10.0.0.1:2379
   # folder: /var/lib/wormfs/etcd
   # binary: /usr/bin/etcd  # default: found on PATH; not older than 3.4, and none of 3.5.0 to 3.5.2
+  # While this node is master, its member hands etcd's leadership to another server: if both died together,
+  # failover would take seconds longer. true: the member may lead, which saves each commit one round trip.
+  # local_leader: false
 
   # Managed members use TLS with certificates of the cluster's own authority: there is nothing to set. These
   # files are for members that others run, or for an authority of yours. A managed member shows the

@@ -37,6 +37,7 @@ _COMPACT = EtcdMethod("/etcdserverpb.KV/Compact", etcd_pb2.EtcdCompactReply)
 _DELETE = EtcdMethod("/etcdserverpb.KV/DeleteRange", etcd_pb2.EtcdDeleteReply, repeatable=False)
 _DEFRAGMENT = EtcdMethod("/etcdserverpb.Maintenance/Defragment", etcd_pb2.EtcdDefragmentReply)
 _ALARM = EtcdMethod("/etcdserverpb.Maintenance/Alarm", etcd_pb2.EtcdAlarmReply)
+_MOVE_LEADER = EtcdMethod("/etcdserverpb.Maintenance/MoveLeader", etcd_pb2.EtcdMoveLeaderReply)
 _DISARM, _NO_SPACE = 2, 1  # see EtcdAlarmRequest
 # If a retry makes a second lease, nobody uses the first one, and it ends by itself.
 _LEASE_GRANT = EtcdMethod("/etcdserverpb.Lease/LeaseGrant", etcd_pb2.EtcdLeaseGrantReply)
@@ -249,6 +250,11 @@ class EtcdClient:
             for endpoint in self._endpoints.all:
                 nursery.start_soon(ask, endpoint)
         return tuple(found[endpoint.address] for endpoint in self._endpoints.all)
+
+    async def move_leader(self, endpoint: str, member: int) -> None:
+        """Make the leader, which is at one of the endpoints, hand over to another member."""
+        request = etcd_pb2.EtcdMoveLeaderRequest(target_id=member)
+        await self._endpoints.call_at(endpoint, _MOVE_LEADER, request, self._options.timeout_s)
 
     async def members(self, *, timeout_s: float | None = None) -> tuple[EtcdMember, ...]:
         """The members, as the one asked knows them."""

@@ -18,6 +18,7 @@ _NO_AUTHENTICATION = "etcdserver: authentication is not enabled"
 _PAUSE_S = 0.05  # when no endpoint took the call: an election, a member's restart
 _TRY_MIN_S = 0.005  # a shorter try would only hide why the others failed
 _TRIES_MAX = 3  # endpoints that a repeatable call asks within its time when all hang
+_OWN_AGAIN_S = 10.0  # after a failure, the member on this server is asked first again
 _RENEWALS_MAX = 2  # of the token, in one call
 
 
@@ -48,7 +49,14 @@ class EtcdEndpoints:
         return self._in_order()[0]
 
     def _in_order(self) -> list[EtcdEndpoint]:
-        return sorted(self.all, key=lambda endpoint: endpoint.failed_at_s)
+        """This server's member comes first: a watch at another one would hang if that server died."""
+        forgiven_s = trio.current_time() - _OWN_AGAIN_S
+
+        def rank(endpoint: EtcdEndpoint) -> tuple[bool, float]:
+            is_first = endpoint.address == self._options.own and endpoint.failed_at_s < forgiven_s
+            return not is_first, endpoint.failed_at_s
+
+        return sorted(self.all, key=rank)
 
     def note_leader(self, endpoint: EtcdEndpoint) -> None:
         """A member says that it leads. Others would only pass writes on to it."""

@@ -29,6 +29,7 @@ class EtcdOptions:
     user: str = ""  # empty: no authentication
     password: str = field(default="", repr=False)
     timeout_s: float = 2.0  # default for a whole call, with its tries at several endpoints
+    own: str = ""  # the endpoint on this server, if it is known: it is asked before all others
 
     def __post_init__(self) -> None:
         if not self.endpoints:

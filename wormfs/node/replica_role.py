@@ -7,6 +7,7 @@ the replica) stay. docs/many-servers.md has the whole picture.
 import logging
 import random
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import NoReturn
 
@@ -21,6 +22,7 @@ from wormfs.core.errors import (
     WrongClusterError,
 )
 from wormfs.etcd.client import EtcdClient
+from wormfs.etcd.leader import keep_leader_away
 from wormfs.etcd.member.changes import options_of
 from wormfs.etcd.member.managed import START_WAIT_S, ManagedMember
 from wormfs.etcd.types import EtcdFullError, EtcdOptions, put
@@ -398,6 +400,8 @@ class ReplicaRole:
             followers.register(registry)
             parts.registry.set_role(registry)
             nursery.start_soon(trimmer.run)
+            if parts.config.metadata.managed and not parts.config.metadata.local_leader:
+                nursery.start_soon(keep_leader_away, self._client, parts.config.metadata.member)
             log.info("serving the metadata from entry %d on", machine.sequence)
             while not mastership.ended:
                 await mastership.moved()
@@ -423,7 +427,7 @@ def first_of(group: BaseExceptionGroup[UnavailableError]) -> UnavailableError:
 
 def etcd_options(config: NodeConfig) -> EtcdOptions:
     """How the node reaches etcd. Raises ConfigError when its password cannot be read."""
-    return options_of(config.metadata)
+    return replace(options_of(config.metadata), own=config.metadata.member)
 
 
 def etcd_member(config: NodeConfig, *, has_run: bool) -> ManagedMember | None:

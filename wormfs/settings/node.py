@@ -115,6 +115,7 @@ class MetadataConfig:
     member: str = setting(optional(address(ETCD_PORT)), default="")
     folder: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
     binary: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
+    local_leader: bool = setting(BOOLEAN, default=False)
     plain: bool = setting(BOOLEAN, default=False)
     ca_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
     cert_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
@@ -155,7 +156,7 @@ class MetadataConfig:
         return self._member_problem()
 
     def _member_problem(self) -> str:
-        own = [name for name in ("member", "folder", "binary") if getattr(self, name)]
+        own = [name for name in ("member", "folder", "binary", "local_leader") if getattr(self, name)]
         if not self.managed:
             return f"{', '.join(own)}: only for `managed: true`" if own else ""
         if not self.member:

@@ -371,6 +371,18 @@ class EtcdStatusReply(_message.Message):
     is_learner: bool
     def __init__(self, header: _Optional[_Union[EtcdHeader, _Mapping]] = ..., version: _Optional[str] = ..., db_size_bytes: _Optional[int] = ..., leader: _Optional[int] = ..., raft_index: _Optional[int] = ..., raft_term: _Optional[int] = ..., raft_applied_index: _Optional[int] = ..., errors: _Optional[_Iterable[str]] = ..., db_size_in_use_bytes: _Optional[int] = ..., is_learner: _Optional[bool] = ...) -> None: ...
 
+class EtcdMoveLeaderRequest(_message.Message):
+    __slots__ = ("target_id",)
+    TARGET_ID_FIELD_NUMBER: _ClassVar[int]
+    target_id: int
+    def __init__(self, target_id: _Optional[int] = ...) -> None: ...
+
+class EtcdMoveLeaderReply(_message.Message):
+    __slots__ = ("header",)
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    header: EtcdHeader
+    def __init__(self, header: _Optional[_Union[EtcdHeader, _Mapping]] = ...) -> None: ...
+
 class EtcdMember(_message.Message):
     __slots__ = ("id", "name", "peer_urls", "client_urls", "is_learner")
     ID_FIELD_NUMBER: _ClassVar[int]

@@ -1,0 +1,47 @@
+"""Keeps etcd's leader off the master's server (docs/many-servers.md, "Failover").
+
+If both died together, the two waits would add up: etcd first elects a leader, and that one then gives the
+dead master's lease its whole time again, plus an election timeout.
+"""
+
+import logging
+from collections.abc import Sequence
+from typing import NoReturn
+
+import trio
+
+from wormfs.core.errors import WormError
+from wormfs.core.lasting import Lasting
+from wormfs.etcd.client import EtcdClient
+from wormfs.etcd.types import EtcdStatus
+
+LOOK_S = 5.0
+_OTHERS_MIN = 2
+"""With fewer other members, etcd would not outlive this server anyway."""
+log = logging.getLogger(__name__)
+
+
+def successor(statuses: Sequence[EtcdStatus], own: str) -> EtcdStatus | None:
+    """The member that should lead instead of the one at the endpoint `own`. None: leave it as it is."""
+    leader = next((each.member_id for each in statuses if each.endpoint == own), 0)
+    voters = [each for each in statuses if leader and each.leader == leader and not each.is_learner]
+    others = [each for each in voters if each.endpoint != own and not each.alarms]
+    return max(others, key=lambda each: each.revision) if len(others) >= _OTHERS_MIN else None
+
+
+async def keep_leader_away(client: EtcdClient, own: str) -> NoReturn:
+    """Have the member at the endpoint `own` hand over whenever it leads, until cancelled."""
+    failing = Lasting()
+    while True:
+        await trio.sleep(LOOK_S)
+        if (chosen := successor(await client.status(), own)) is None:
+            continue
+        try:
+            await client.move_leader(own, chosen.member_id)
+        except WormError as error:
+            if failing.is_news(error.message):
+                log.info("etcd's leader stays on the master's server: %s", error.message)
+        else:
+            failing.ends()
+            log.info("etcd's leader is %s now, away from the master's server", chosen.endpoint)
+            await client.status()  # appends go straight to the leader that this finds
