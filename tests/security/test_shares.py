@@ -63,6 +63,22 @@ def mount(config: Path, point: Path) -> None:
     run_well("mount", point, "--config", config, "--log-file", point.with_name("log"))
 
 
+def test_a_bound_machine_writes_packs_of_its_own(node: ClosedNode, point: Path) -> None:
+    config = config_of(node, "camera")
+    admin(node, "mkdir", "/camera")
+    admin(node, "share", "create", "/camera")
+    admin(node, "share", "grant", "camera", "camera", "--only", "--owner", "1000:100")
+    mount(config, point)
+    for number in range(8):
+        (point / str(number)).write_bytes(BYTES[number:150_000])
+    assert {each.stat().st_uid for each in point.iterdir()} == {1000}
+    run_well("umount", point)
+    assert "pack cannot be written" not in point.with_name("log").read_text("utf-8")
+    assert "pack" in admin(node, "locate", "/camera/7")
+    mount(config, point)
+    assert all((point / str(number)).read_bytes() == BYTES[number:150_000] for number in range(8))
+
+
 def test_a_bound_machine_writes_and_reads_overlays(node: ClosedNode, point: Path) -> None:
     config = config_of(node, "database")
     admin(node, "share", "grant", "photos", "database", "--only")
