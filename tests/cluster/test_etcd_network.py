@@ -30,7 +30,7 @@ pytestmark = [
 
 FAILOVER_MAX_S = 10.0
 CACHED_S = 1.5
-"""Shorter than what is left of a session's lease at any time: 5 s, renewed every 2 s."""
+"""Shorter than what is left of a session's lease at any time: 5 s, renewed every second."""
 _numbers = count(1)
 
 
