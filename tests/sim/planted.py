@@ -147,6 +147,10 @@ def _no_grace(table: Any, number: int) -> bool:
     return number in table._grace and table._grace[number] == float("inf")
 
 
+def _cache_for_longer(lease):
+    return 2 * LEASE_S if lease.valid_until_s > trio.current_time() else 0.0
+
+
 def _caches_not_told(table: LeaseTable, number: int, now_s: float, **claims: Any) -> Any:
     return RESUME(table, number, now_s, **{**claims, "cached_s": 0.0})
 
@@ -316,7 +320,7 @@ PLANTED: dict[str, Bug] = {
         LeaseTable, "resume", _caches_not_told, replace(NAMES, operations=40), faults.MASTER_HANDS_OVER
     ),
     "caches outlive the lease": Bug(
-        session_lease, "LEASE_MARGIN_S", -LEASE_S, NAMES, faults.lease_expires(3)
+        session_lease.SessionLease, "left_s", _cache_for_longer, NAMES, faults.lease_expires(3)
     ),
     "what was recalled on its way is cached": Bug(
         Session,
