@@ -20,7 +20,7 @@ from wormfs.core.namespace import (
 )
 from wormfs.core.records import Inode
 from wormfs.core.renaming import decide_rename
-from wormfs.core.snapshot_inodes import LIST_NAME, REAL_END, Shown
+from wormfs.core.snapshot_inodes import LIST_NAME, MADE_UP, REAL_END, Shown
 from wormfs.core.state import At, Decision
 from wormfs.core.unnamed import decide_make_unnamed
 from wormfs.metadata.operations.record import Operation
@@ -68,7 +68,8 @@ def _looked_up(state: "SqliteState", request: fs.LookupRequest) -> Iterable[int 
 def _look_up(state: "SqliteState", request: fs.LookupRequest) -> fs.AttrReply:
     row = resolve_child(state, request.parent, request.name)
     reply = attr_reply(row, state.head.applied)
-    if request.with_content and row.is_file and request.name != b".":
+    # The master must hear of an open in a snapshot: deleting the snapshot recalls only the open files.
+    if request.with_content and row.is_file and request.name != b"." and row.inode < MADE_UP:
         add_file(state, reply.page, request.name, row)
     return reply
 
