@@ -80,6 +80,17 @@ async def test_a_scan_of_names_asks_for_pages(tmp_path: Path) -> None:
         assert questions(made) <= FEW
 
 
+async def test_a_page_lasts_as_its_lease_but_the_kernel_gets_only_the_time_for_caches(tmp_path):
+    async with scanned(tmp_path, 10) as (made, _, scanner, folder):
+        scanner.fs.session.lease.cache_s = 0.01
+        await scanner.fs.readdir(folder, b"", 100)
+        await trio.sleep(0.02)
+        entry = await scanner.fs.lookup(folder, name_of(3))
+        page = await scanner.fs.readdir(folder, b"", 100)
+        assert 0 < max(entry.cache_s, *page.cache_s) <= 0.01
+        assert questions(made) == 1
+
+
 async def test_a_scan_of_small_files_does_not_tell_of_their_opens(tmp_path: Path) -> None:
     async with scanned(tmp_path) as (made, _, scanner, folder):
         for number in range(FILES):

@@ -61,6 +61,10 @@ class SessionLease:
             self.trusted_until_s = until_s
         return until_s - now_s
 
+    def valid_s(self) -> float:
+        """How long the leases last, which is longer than `left_s`."""
+        return max(0.0, self.valid_until_s - self._now_s())
+
     @property
     def renewal_s(self) -> float:
         """The pause between two renewals."""

@@ -150,6 +150,13 @@ class Session:
         """How long a reply's data about these inodes may be cached: 0 if one was recalled after the reply."""
         return 0.0 if self.recalls.is_recalled(pushes_seen, inodes) else self.lease_left_s()
 
+    def leased_s(self, pushes_seen: int) -> float:
+        """As `cacheable_s`, for data that only this process keeps, and drops when the session resumes.
+
+        Whatever passes on to the kernel must be limited to `lease_left_s`.
+        """
+        return 0.0 if self.recalls.is_recalled(pushes_seen, ()) else self.lease.valid_s()
+
     # --- calls -------------------------------------------------------------------------
 
     async def query(self, method: Method[Req, Rep], request: Req) -> CallReply[Rep]:

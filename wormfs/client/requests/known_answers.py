@@ -105,9 +105,11 @@ class KnownAnswers:
         if known is not None:
             return known
         found = self._ahead.by_inode(inode)
-        return (
-            None if found is None else Entry(found.entry.attributes, found.page.until_s - trio.current_time())
-        )
+        return None if found is None else Entry(found.entry.attributes, self.cache_s(found.page))
+
+    def cache_s(self, page: Page) -> float:
+        """How long the kernel may cache what a page says."""
+        return min(page.until_s - trio.current_time(), self._session.lease_left_s())
 
     def state_entry(self, state: InodeState) -> Entry | None:
         """The attributes of a file with a state."""
@@ -263,7 +265,7 @@ class KnownAnswers:
         asked = self._ahead.ask((directory,), after, is_listing=False)
         try:
             reply = await self._session.query(methods.METADATA_READ_DIR, request)
-            trusted_s = self._session.cacheable_s(reply.pushes_seen)
+            trusted_s = self._session.leased_s(reply.pushes_seen)
             return self._ahead.take(asked, directory, reply.message, trusted_s)
         except WormError:  # a program that needs an entry of the page gets the error
             return None

@@ -57,7 +57,7 @@ class KnownListings:
         page = self._ahead.listing(inode, after)
         if page is None:
             return None if after else self._held_listing(inode)
-        left_s = page.until_s - trio.current_time()
+        left_s = self._known.cache_s(page)
         found = page_of(page.entries, left_s, end=page.end)
         for position in self.positions_with_state(page.entries):
             known = self._known.state_entry(self._states[page.entries[position].inode])
@@ -91,7 +91,7 @@ class KnownListings:
         asked = self._ahead.ask((inode,), after)
         try:
             reply = await self._session.query(methods.METADATA_READ_DIR, request)
-            self._ahead.take(asked, inode, reply.message, self._session.cacheable_s(reply.pushes_seen))
+            self._ahead.take(asked, inode, reply.message, self._session.leased_s(reply.pushes_seen))
         except WormError:  # a program that lists on gets the error
             return
         finally:
@@ -166,7 +166,7 @@ class KnownListings:
         asked = self._ahead.ask(inodes)
         try:
             reply = await self._session.query(methods.METADATA_READ_TREE, request)
-            trusted_s = self._session.cacheable_s(reply.pushes_seen)
+            trusted_s = self._session.leased_s(reply.pushes_seen)
             listings = reply.message.listings
             if not listings:
                 return

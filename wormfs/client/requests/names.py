@@ -83,9 +83,7 @@ class Names:
         try:
             reply = await self._session.query(methods.METADATA_LOOKUP, request)
             if reply.message.HasField("page"):
-                self._ahead.take(
-                    asked, parent, reply.message.page, self._session.cacheable_s(reply.pushes_seen)
-                )
+                self._ahead.take(asked, parent, reply.message.page, self._session.leased_s(reply.pushes_seen))
         finally:
             self._ahead.end(asked)
         return reply
@@ -135,7 +133,7 @@ class Names:
             asked = self._ahead.ask((inode,), after)
             try:
                 reply = await self._session.query(methods.METADATA_READ_DIR, request)
-                self._ahead.take(asked, inode, reply.message, self._session.cacheable_s(reply.pushes_seen))
+                self._ahead.take(asked, inode, reply.message, self._session.leased_s(reply.pushes_seen))
             finally:
                 self._ahead.end(asked)
             if reply.message.end and not after:
