@@ -18,13 +18,15 @@ from benches.programs import BenchError
 from benches.scale.figures import MIB, Figures, timed
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.repair import Situation
+from wormfs.metadata.keeper import INDEXED_PAGE
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.replica import Replica
 from wormfs.metadata.state.columns import pack_disks
 from wormfs.metadata.state.files import state_path
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.upkeep.health import count_danger
-from wormfs.node.upkeep.survey import survey_stripes
+from wormfs.node.upkeep.survey import Damage, Survey
+from wormfs.node.upkeep.walk import count_stripes
 
 MODEL = "model"
 """`fill` copies the file MODEL/MODEL and its directory."""
@@ -33,15 +35,19 @@ _FIRST = 1_000_000
 """The first inode number and stripe id of the copies: the same on each replica, and not used yet."""
 
 
-def fill_replica(disks: Sequence[Path], directories: int, files_each: int) -> None:
+def fill_replica(disks: Sequence[Path], directories: int, files_each: int) -> Figures:
     """`fill` the state on these disks, and take a checkpoint: the log has no entries of these files."""
     with closing(Replica.open(disks)) as replica:
-        fill(replica.keeper.state, directories, files_each)
+        figures = fill(replica.keeper.state, directories, files_each)
         trio.run(replica.keeper.checkpoint)
+    return figures
 
 
-def fill(state: SqliteState, directories: int, files_each: int) -> None:
-    """Add directories with files to the root. File i is in directory i // files_each."""
+def fill(state: SqliteState, directories: int, files_each: int) -> Figures:
+    """Add directories with files to the root. File i is in directory i // files_each.
+
+    Returns what the index of their stripes costs.
+    """
     directory = state.names.get(ROOT_INODE, MODEL.encode())
     file = state.names.get(directory or 0, MODEL.encode())
     root = state.inodes.get(ROOT_INODE)
@@ -70,7 +76,21 @@ def fill(state: SqliteState, directories: int, files_each: int) -> None:
     state.totals.distrust()
     while not state.totals.are_counted:
         state.totals.count_page(50_000)
+    figures = _index(state) if stripe is not None else {}
     state.commit()
+    return figures
+
+
+def _index(state: SqliteState) -> Figures:
+    """Build the index of stripes as a node does after an upgrade."""
+    figures: Figures = {}
+    before_bytes = state.size().used_bytes
+    state.stripe_index.distrust()
+    with timed(figures, "build the index of stripes"):
+        while not state.stripe_index.is_complete:
+            state.stripe_index.build_page(INDEXED_PAGE)
+    stripes = state.head.counts().stripes
+    return figures | {"index for a stripe, bytes": (state.size().used_bytes - before_bytes) / stripes}
 
 
 def _name(pattern: str) -> str:
@@ -87,7 +107,7 @@ def _copy(sql: sqlite3.Connection, table: str, model: int, count: int, **changed
 
 
 def whole_state_figures(disks: Sequence[Path]) -> Figures:
-    """Size of the metadata, and the times to open it, to take a checkpoint and to look at all stripes."""
+    """Size of the metadata, and the times to open it, to take a checkpoint and to look at the stripes."""
     figures: Figures = {}
     with timed(figures, "open the metadata"):
         machine = Machine.open(disks, copies=min(3, len(disks)), create=False)
@@ -106,8 +126,10 @@ def _walk(machine: Machine, node_of: Mapping[int, int], figures: Figures) -> Non
     lost = frozenset({max(node_of)})
     online = {disk: node for disk, node in node_of.items() if disk not in lost}
     situation = Situation(machine.cluster.policies, lost, lost, len(online), registered=frozenset(node_of))
-    damaged: dict[int, set[int]] = {}
+    counts = trio.run(count_stripes, machine)
     with timed(figures, "survey for repair"):
-        trio.run(survey_stripes, machine, situation, damaged, clock=trio.testing.MockClock())
+        trio.run(Survey(machine, situation, counts, Damage()).run, clock=trio.testing.MockClock())
+    with timed(figures, "count with all disks online"):
+        trio.run(count_danger, machine, node_of, clock=trio.testing.MockClock())
     with timed(figures, "count for status"):
         trio.run(count_danger, machine, online, clock=trio.testing.MockClock())

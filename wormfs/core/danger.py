@@ -1,10 +1,11 @@
 """How near stripes are to loss: counts over many of them."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from wormfs.core.records import Stripe
+from wormfs.core.stripe_counts import ALL, StripeCounts, server_of
 from wormfs.core.survival import ANY, servers_outlived
 
 
@@ -46,6 +47,33 @@ class Danger:
                 self.needed_servers[node] += count > spare
         if not spare:
             self.needed_disks.update(disk for disk in stripe.disks if disk in node_of)
+
+    def remove(self, part: "Danger") -> None:
+        """Take back stripes that were counted with all disks online. `disks` and `servers` stay."""
+        self.stripes = max(0, self.stripes - part.stripes)
+        self.at_the_edge = max(0, self.at_the_edge - part.at_the_edge)
+        self.needed_disks -= part.needed_disks
+        self.needed_servers -= part.needed_servers
+
+
+def danger_while_online(counts: StripeCounts, node_of: Mapping[int, int]) -> dict[int, Danger]:
+    """By policy, what `Danger.add` would count if all disks were online. `node_of`: of all disks."""
+    found: defaultdict[int, Danger] = defaultdict(Danger)
+    chunks = Counter[tuple[int, int, int]]()  # by policy, server, and a stripe's chunks on this server
+    for group, count in counts.groups().items():
+        danger = found[group.policy]
+        if group.list == ALL:
+            danger.stripes += count
+            danger.at_the_edge += 0 if group.m else count
+            danger.disks = min(danger.disks, group.m)
+            danger.servers = min(danger.servers, group.servers)
+        elif group.crowd:
+            chunks[group.policy, server_of(group.list, node_of), group.crowd] += count
+            if not group.m:
+                danger.needed_disks[group.list] += count
+    for (policy, node, crowd), count in chunks.items():
+        found[policy].needed_servers[node] += count // crowd
+    return dict(found)
 
 
 def total(parts: Iterable[Danger]) -> Danger:

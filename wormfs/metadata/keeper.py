@@ -40,6 +40,8 @@ CHECKPOINT_LOG_BYTES = 64 << 20
 """A checkpoint is taken when the log since the last one is longer than this and than the state."""
 COUNTED_PAGE = 500
 """Names that are added to the totals at once, if they must be counted anew. Requests wait some ms then."""
+INDEXED_PAGE = 200
+"""The same for stripes that are added to their index."""
 COUNTING_S = 2.0
 """How long a care round counts."""
 WAL_MAX_BYTES = 8 << 20
@@ -467,21 +469,38 @@ class StateKeeper:
             await self.mind_space()
             raise
         await self.mind_space()
-        await self.count_totals(COUNTING_S)
+        if await self.count_totals(COUNTING_S) and not self.space.shortage:  # the index takes space
+            await self.index_stripes(COUNTING_S)
 
     async def count_totals(self, limit_s: float) -> bool:
         """Go on counting the totals, if an older program has used the state. True: they are complete."""
+        return await self._derive(
+            lambda state: state.totals.are_counted,
+            lambda state: state.totals.count_page(COUNTED_PAGE),
+            limit_s,
+        )
 
-        def count(state: SqliteState) -> None:
+    async def index_stripes(self, limit_s: float) -> bool:
+        """Go on building the index of stripes, if it is stale. True: it is complete."""
+        return await self._derive(
+            lambda state: state.stripe_index.is_complete,
+            lambda state: state.stripe_index.build_page(INDEXED_PAGE),
+            limit_s,
+        )
+
+    async def _derive(
+        self, is_done: Callable[[SqliteState], bool], do_page: Callable[[SqliteState], None], limit_s: float
+    ) -> bool:
+        def step(state: SqliteState) -> None:
             state.begin()
-            state.totals.count_page(COUNTED_PAGE)
+            do_page(state)
 
         until_s = trio.current_time() + limit_s
-        while not self.state.totals.are_counted:
+        while not is_done(self.state):
             began_s = trio.current_time()
             if began_s > until_s:
                 return False
-            self.read(count)
+            self.read(step)
             await trio.sleep(trio.current_time() - began_s)  # requests get half of the time
         return True
 

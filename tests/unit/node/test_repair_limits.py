@@ -4,6 +4,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from random import Random
+from typing import Any
 
 import pytest
 import trio
@@ -14,16 +15,15 @@ from tests.waiting import until
 from wormfs.client.master.peers import Peer
 from wormfs.client.options import ClientOptions
 from wormfs.core.records import Stripe
+from wormfs.core.stripe_counts import StripeCounts
 from wormfs.core.types import ChunkKey
 from wormfs.metadata.master.machine import Machine
-from wormfs.metadata.state.stripe_pages import StripesPage
 from wormfs.node import registration as registration_module
 from wormfs.node.admin import status as admin_status
 from wormfs.node.admin.operations import Cluster
 from wormfs.node.registration import DAMAGED_AT_ONCE, Registration, damaged_message, heartbeat_message
 from wormfs.node.snapshots.keeper import SnapshotKeeper
 from wormfs.node.upkeep import repair as repair_module
-from wormfs.node.upkeep import walk
 from wormfs.node.upkeep.health import Health
 from wormfs.node.upkeep.jobs import Jobs
 from wormfs.node.upkeep.repair import Repair
@@ -173,26 +173,23 @@ async def test_a_file_that_is_removed_while_it_is_to_be_repaired_is_no_failure(
         repair = world.repair()
         for disk, key in first_chunks(world, inode):
             repair.note_damaged(disk, key)
-        stripes_page, pages = world.machine.content.stripes_page, 0
+        rewrite, tried = repair.mover.rewrite, 0
 
-        def removing(*arguments: object) -> object:
-            nonlocal pages
-            pages += 1
-            page = stripes_page(*arguments)  # type: ignore[arg-type]
-            if pages == 2:  # the survey was the first
-                chunks = [(disk, key.stripe_id) for disk, key in first_chunks(world, inode)]
-                assert len(chunks) == STRIPES
+        async def removing(*arguments: Any, **options: Any) -> bool:
+            nonlocal tried
+            tried += 1
+            if tried == 1:
                 world.machine.execute(filesystem_pb2.UnlinkRequest(parent=1, name=b"file"))
                 assert world.machine.garbage.free_orphan(inode)
                 for disk in world.machine.garbage.disks():
                     for each in world.machine.garbage.page(disk):
                         world.store.chunk_path(disk, ChunkKey(*each)).unlink()
-            return page
+            return await rewrite(*arguments, **options)
 
-        monkeypatch.setattr(world.machine.content, "stripes_page", removing)
+        monkeypatch.setattr(repair.mover, "rewrite", removing)
         world.nursery.start_soon(repair.run)
         await world.rounds.pass_by(1)
-        assert pages > 2
+        assert tried == STRIPES
         assert (repair.progress.stuck, repair.progress.waiting) == (0, 0)
         assert not [each for each in caplog.records if each.getMessage().startswith("not repaired")]
 
@@ -200,8 +197,7 @@ async def test_a_file_that_is_removed_while_it_is_to_be_repaired_is_no_failure(
 async def test_damage_reported_during_a_survey_is_kept(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Of a stripe that the survey has passed already: the next one counts it."""
-    monkeypatch.setattr(walk, "PAGE", 2)
+    """The survey has chosen its stripes already: the next one counts it."""
     async with one_node(tmp_path) as world:
         inode = await world.write_file(CONTENT, [1, 2, 3])
         repair = world.repair()
@@ -210,7 +206,7 @@ async def test_damage_reported_during_a_survey_is_kept(
         def reporting(*arguments: object) -> object:
             nonlocal pages
             pages += 1
-            if pages == 2:
+            if pages == 1:
                 repair.note_damaged(*first_chunks(world, inode)[0])
             return stripes_page(*arguments)  # type: ignore[arg-type]
 
@@ -278,13 +274,11 @@ async def test_a_stripe_committed_long_after_its_disk_was_forgotten_is_rebuilt_a
         danger = await health.counted(10.0)
         assert (danger.missing_chunks, danger.at_the_edge, danger.disks) == (STRIPES, STRIPES, 0)
         monkeypatch.setattr(repair_module, "AGAIN_S", 0.02)
-        pages = world.machine.content.stripes_page
-        monkeypatch.setattr(
-            world.machine.content, "stripes_page", lambda *_: StripesPage([], None)
-        )  # no stripes yet
+        counts = world.machine.content.stripe_counts
+        monkeypatch.setattr(world.machine.content, "stripe_counts", StripeCounts)  # no stripes yet
         world.nursery.start_soon(repair.run)
         await world.rounds.pass_by(1)
-        monkeypatch.setattr(world.machine.content, "stripes_page", pages)
+        monkeypatch.setattr(world.machine.content, "stripe_counts", counts)
         with trio.fail_after(10):
             while repair.progress.rebuilt < STRIPES:
                 await world.rounds.pass_by(1)

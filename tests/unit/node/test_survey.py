@@ -1,14 +1,20 @@
-"""Walks over all stripes take short cuts. They must count what a look at each single stripe gives."""
+"""Surveys and counts take short cuts. They must count what a look at each single stripe gives."""
 
-from collections import Counter
+from collections import Counter, defaultdict
+from contextlib import closing
 from pathlib import Path
 from random import Random
 
-from tests.unit.node.one_node import one_node
+import pytest
+
+from tests.unit.node.serving import open_machine
 from wormfs.core.danger import Danger, total
-from wormfs.core.records import Stripe
-from wormfs.core.repair import URGENCY, Situation, need_of, spare_chunks
-from wormfs.node.upkeep.survey import survey_stripes
+from wormfs.core.records import DiskRecord, FileStripe, Stripe
+from wormfs.core.repair import URGENCY, Need, Situation, need_of, spare_chunks
+from wormfs.metadata.master.machine import Machine
+from wormfs.node.upkeep.health import count_danger
+from wormfs.node.upkeep.survey import Damage, Survey
+from wormfs.node.upkeep.walk import count_stripes
 
 DISKS = range(1, 13)
 
@@ -21,22 +27,63 @@ def random_stripes(random: Random, count: int) -> list[Stripe]:
     ]
 
 
-async def test_a_survey_counts_the_need_of_each_stripe(tmp_path: Path) -> None:
-    stripes = random_stripes(Random(1), 1200)
-    damaged = {stripe.stripe_id: {0} for stripe in stripes[::7]}
-    async with one_node(tmp_path) as world:
-        machine = world.machine
-        for stripe in stripes:
-            machine.keeper.state.content.put_stripe(99, stripe)
+def put_all(machine: Machine, stripes: list[Stripe], *, is_indexed: bool) -> None:
+    state = machine.keeper.state
+    state.begin()
+    for stripe in stripes:
+        state.content.put_stripe(99, stripe)
+    if not is_indexed:
+        state.stripe_index.distrust()
+
+
+@pytest.mark.parametrize("is_indexed", [True, False])
+async def test_a_survey_counts_the_need_of_each_stripe(tmp_path: Path, is_indexed: bool) -> None:
+    stripes, damage = random_stripes(Random(1), 1200), Damage()
+    for stripe in stripes[::2]:
+        damage.add(FileStripe(99, stripe), 0)
+    with closing(open_machine(tmp_path)) as machine:
+        put_all(machine, stripes, is_indexed=is_indexed)
         now = Situation(
             machine.cluster.policies, frozenset({1, 2}), frozenset({1}), 9, registered=frozenset(DISKS[:-1])
         )
-        survey = await survey_stripes(machine, now, damaged)
-    facts = [(stripe, now, damaged.get(stripe.stripe_id, set())) for stripe in stripes]
-    assert Counter(survey.needs) == Counter(need_of(*each) for each in facts)
-    for need in URGENCY:
-        assert survey.spares[need] == {spare_chunks(*each) for each in facts if need_of(*each) == need}
+        survey = Survey(machine, now, await count_stripes(machine), damage)
+        await survey.run()
+    facts = [(stripe, now, damage.chunks.get(stripe.stripe_id, set())) for stripe in stripes]
+    needs = Counter(need_of(*each) for each in facts)
+    assert needs[Need.WIDEN] > 0
+    assert Counter(survey.needs | {Need.NOTHING: needs[Need.NOTHING]}) == needs
+    assert survey.degrees == {
+        (need_of(*each), spare_chunks(*each)) for each in facts if need_of(*each) in URGENCY
+    }
     assert survey.used_bytes == {disk: 64 * sum(disk in each.disks for each in stripes) for disk in DISKS}
+
+
+async def test_the_danger_from_the_counts_is_that_of_all_stripes(tmp_path: Path) -> None:
+    random = Random(1)
+    with closing(open_machine(tmp_path)) as machine:
+        state = machine.keeper.state
+        for turn in range(60):
+            node_of = {
+                disk: random.randint(1, 1 + turn % 12) for disk in DISKS[turn % 2 :]
+            }  # or 1 is forgotten
+            state.begin()
+            state.content.delete_stripes(99, range(machine.counts().stripes))
+            state.cluster.delete_disk(1)
+            for disk, node in node_of.items():
+                state.cluster.put_disk(DiskRecord(disk, str(disk), node, "/"))
+            stripes = [each._replace(policy=each.m % 2) for each in random_stripes(random, 8)]
+            put_all(machine, stripes, is_indexed=turn < 50)
+            for disk in random.sample(sorted(node_of), turn % 3):
+                del node_of[disk]
+            wanted = defaultdict(Danger)
+            for stripe in stripes:
+                wanted[stripe.policy].add(stripe, node_of)
+            found = await count_danger(machine, node_of)
+            assert found.keys() == wanted.keys()
+            for policy, danger in wanted.items():
+                if danger.lost:  # then the status promises nothing anyway
+                    danger.disks, danger.servers = found[policy].disks, found[policy].servers
+                assert found[policy] == danger
 
 
 def test_danger_of_many_stripes_is_the_total_of_each() -> None:

@@ -1,10 +1,11 @@
 """Stripes of all files, for those who look after them: repair, fsck, health."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.owners import owners_of
 from wormfs.core.records import FileStripe, Stripe
+from wormfs.core.stripe_counts import StripeCounts
 from wormfs.core.writing import decide_abandon
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.master.sequencer import Sequencer
@@ -19,9 +20,17 @@ class Content:
         self._read = keeper.read
         self._change = sequencer.change
 
-    def stripes_page(self, after: tuple[int, int] | None = None, limit: int = 1_000) -> StripesPage:
-        """Every stripe once, at its first owner; `after`: the `next` of the page before."""
-        return self._read(lambda state: stripes_page(state, after, limit))
+    def stripes_page(
+        self, after: tuple[int, int] | None = None, limit: int = 1_000, lists: Collection[int] | None = None
+    ) -> StripesPage:
+        """Every stripe once, at its first owner. state/stripe_pages.py explains the arguments."""
+        return self._read(lambda state: stripes_page(state, after, limit, lists))
+
+    def stripe_counts(self) -> StripeCounts | None:
+        """The current counts of all stripes; None while their index is being built."""
+        return self._read(
+            lambda state: state.stripe_index.counts() if state.stripe_index.is_complete else None
+        )
 
     def file_stripes(self, inode: int, first_index: int, limit: int) -> list[Stripe]:
         """A file's stripes from an index on, and then its overlays."""
@@ -44,16 +53,19 @@ class Content:
             return found if found is not None and found.stripe_id == stripe_id else None
         return self._read(lambda state: state.content.stripe_by_id(file, stripe_id))
 
-    def is_owned(self, each: FileStripe) -> bool:
-        """Whether a file has the stripe still: that one, or another that shares it."""
-        inode, stripe = each
+    def owner(self, inode: int, index: int, stripe_id: int) -> FileStripe | None:
+        """A stripe that was at this place: there, or at its first owner if it is shared; None: it is gone."""
 
-        def look(state: SqliteState) -> bool:
-            now = state.content.stripe(inode, stripe.index)
-            is_there = now is not None and now.stripe_id == stripe.stripe_id
-            return is_there or bool(state.content.owners(stripe.stripe_id, 1))
+        def look(state: SqliteState) -> FileStripe | None:
+            now = state.content.stripe(inode, index)
+            here = FileStripe(inode, now) if now is not None and now.stripe_id == stripe_id else None
+            return next(iter(state.content.owners(stripe_id, 1)), here)
 
         return self._read(look)
+
+    def is_owned(self, each: FileStripe) -> bool:
+        """Whether a file has the stripe still: that one, or another that shares it."""
+        return self.owner(each.inode, each.stripe.index, each.stripe.stripe_id) is not None
 
     def owners(self, inode: int, stripe: Stripe) -> list[FileStripe]:
         """All places in files that have a stripe of `inode`."""

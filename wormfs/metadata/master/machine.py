@@ -37,6 +37,7 @@ from wormfs.metadata.state import checks
 from wormfs.metadata.state.convert import fill_attributes, stripe_message
 from wormfs.metadata.state.files import state_path
 from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.metadata.state.stripe_index import WRONG_INDEX
 from wormfs.metadata.state.totals_check import WRONG_TOTALS
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 from wormfs.settings.clocks import wall_time_ns
@@ -333,6 +334,8 @@ class Machine:
             raise UnavailableError(f"{database}: the metadata state cannot be read: {error}") from error
         if any(each.startswith(WRONG_TOTALS) for each in problems):
             self.read(lambda state: state.totals.distrust())
+        if any(each.startswith(WRONG_INDEX) for each in problems):
+            self.read(lambda state: state.stripe_index.distrust())
         return problems
 
 

@@ -1,6 +1,7 @@
 """Reading the whole state: its digest, and the problems its own structure can have (for fsck)."""
 
 from collections.abc import Iterator
+from itertools import chain
 
 import xxhash
 
@@ -159,7 +160,8 @@ def check_namespace(state: SqliteState) -> Iterator[str]:
     state.begin()
     state.flush()
     problems = list(_structure_problems(state))
-    yield from problems or totals_problems(state)  # a broken structure has no right totals
+    # A broken structure has no right totals, and no right index.
+    yield from problems or chain(totals_problems(state), state.stripe_index.problems())
 
 
 def _structure_problems(state: SqliteState) -> Iterator[str]:

@@ -5,12 +5,14 @@ import sqlite3
 from wormfs.core.identities import Kind, owner_of
 from wormfs.core.records import DiskRecord, NodeRecord
 from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.stripe_index import StripeIndex
 
 
 class Cluster:
     """Implements wormfs.core.state.Cluster. Reads all but nodes and disks from memory."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head) -> None:
+    def __init__(self, connection: sqlite3.Connection, head: Head, index: StripeIndex) -> None:
+        self._index = index
         self._execute = connection.execute
         self._head = head
 
@@ -84,8 +86,10 @@ class Cluster:
     def put_disk(self, disk: DiskRecord) -> None:
         """Make or replace."""
         self._head.raise_to("last_disk", disk.number)
+        self._index.note_disk(disk.number, disk.node)
         self._execute("INSERT OR REPLACE INTO disks VALUES (?, ?, ?, ?)", disk)
 
     def delete_disk(self, disk: int) -> None:
         """Remove a disk's row."""
+        self._index.note_disk(disk, None)
         self._execute("DELETE FROM disks WHERE number = ?", (disk,))

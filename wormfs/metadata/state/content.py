@@ -1,7 +1,8 @@
 """What files hold: committed stripes, and the patches and extents over them."""
 
 import sqlite3
-from collections.abc import Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
@@ -14,6 +15,7 @@ from wormfs.metadata.state.head import Head
 from wormfs.metadata.state.kept_rows import KeptRows
 from wormfs.metadata.state.kept_tables import EXTENTS, PATCHES, STRIPES
 from wormfs.metadata.state.schema import NEW_FORMAT_VERSION
+from wormfs.metadata.state.stripe_index import Key, StripeIndex
 
 _STRIPE_COLUMNS = (
     "stripe_index, stripe_id, codec, k, m, chunk_length_bytes, length_bytes, valid_bytes, disks, holes, "
@@ -31,7 +33,10 @@ def _stripe(row: Sequence[Any]) -> Stripe:
 class Content:
     """Implements wormfs.core.state.Content."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head, kept: KeptRows) -> None:
+    def __init__(
+        self, connection: sqlite3.Connection, head: Head, kept: KeptRows, index: StripeIndex
+    ) -> None:
+        self._note = index.note
         self._select = kept.select  # for queries about one inode, which may be in a snapshot
         self._keep = kept.keep
         self._snapshots = kept.snapshots
@@ -109,6 +114,16 @@ class Content:
         )
         return [FileStripe(row[0], _stripe(row[1:])) for row in rows]
 
+    def listed_stripes(self, lists: Collection[int], first: Key, last: Key) -> list[FileStripe]:
+        """The stripes with one owner that the index has in any of these lists, from one key to another."""
+        rows = self._execute(
+            f"SELECT inode, {_STRIPE_COLUMNS} FROM (SELECT DISTINCT inode, stripe_index FROM stripe_lists "
+            f"WHERE list IN ({','.join('?' * len(lists))}) AND (inode, stripe_index) BETWEEN (?, ?) AND (?, ?)"
+            ") CROSS JOIN stripes USING (inode, stripe_index) ORDER BY inode, stripe_index",
+            (*lists, *first, *last),
+        )
+        return [FileStripe(row[0], _stripe(row[1:])) for row in rows]
+
     def has_stripes_of(self, policy: int) -> bool:
         """Whether any stripe was written for a policy other than number 0."""
         query = "SELECT 1 FROM stripes WHERE policy = ? AND policy != 0 LIMIT 1"
@@ -126,6 +141,7 @@ class Content:
         """As `put_stripe`, for a stripe with the same bytes. Snapshots show the new one, too."""
         values = (inode, *stripe[:8], pack_disks(stripe.disks), pack_holes(stripe.holes), *stripe[10:13])
         marks = ",".join("?" * len(values))
+        self._note(inode, stripe.index, shared_id=stripe.stripe_id if stripe.file else 0)
         if self._execute(f"INSERT OR IGNORE INTO stripes VALUES ({marks})", values).rowcount:
             self._count("stripes", 1)
         else:
@@ -148,22 +164,28 @@ class Content:
 
     def share_stripes(self, inode: int, first_index: int, end_index: int) -> None:
         """Set `file` of the stripes in [first, end) where it is 0: from now on they may have more owners."""
-        self._execute(
-            "UPDATE stripes SET file = inode WHERE inode = ? AND stripe_index >= ? AND stripe_index < ? "
-            "AND file = 0",
+        rows = self._execute(
+            "SELECT inode, stripe_index FROM stripes WHERE inode = ? AND stripe_index >= ? "
+            "AND stripe_index < ? AND file = 0",
             (inode, first_index, end_index),
         )
+        for row in rows.fetchall():
+            self._note(*row, is_copied=True)
+            self._execute("UPDATE stripes SET file = inode WHERE inode = ? AND stripe_index = ?", row)
 
     def delete_stripes(self, inode: int, indexes: Iterable[int]) -> None:
         """Remove stripes that exist."""
         rows = [(inode, index) for index in indexes]
         self._keep(STRIPES, inode, [index for _, index in rows])
-        self._executemany("DELETE FROM stripes WHERE inode = ? AND stripe_index = ?", rows)
+        for row in rows:
+            self._note(*row)
+            self._execute("DELETE FROM stripes WHERE inode = ? AND stripe_index = ?", row)
         self._count("stripes", -len(rows))
 
     def take_stripe(self, inode: int, index: int) -> Stripe:
         """Remove a row that was kept for a snapshot, and return it."""
         query = f"DELETE FROM stripes WHERE inode = ? AND stripe_index = ? RETURNING {_STRIPE_COLUMNS}"
+        self._note(inode, index)
         (row,) = self._execute(query, (inode, index)).fetchall()
         self._count("stripes", -1)
         return _stripe(row)
@@ -248,6 +270,21 @@ class Content:
             Extent(offset, data if start is None else SealedBytes(data, start, length))
             for offset, data, length, start in rows
         ]
+
+    def inline_files(self, after: int, least_bytes: int, limit: int) -> tuple[list[int], int | None]:
+        """Files behind the inode `after` with at least so many bytes in extents, and the next call's `after`.
+
+        Reads `limit` entries of the extents' index. A file that this cuts off is named whatever it holds.
+        """
+        query = "SELECT inode, length_bytes FROM extents WHERE inode > ? ORDER BY inode LIMIT ?"
+        rows = self._execute(query, (after, limit)).fetchall()
+        last = rows[-1][0] if len(rows) == limit else None
+        held = Counter[int]()
+        for inode, length_bytes in rows:
+            held[inode] += length_bytes
+        return [
+            inode for inode, held_bytes in held.items() if held_bytes >= least_bytes or inode == last
+        ], last
 
     def extent_data(self, inode: int, offset_bytes: int) -> ExtentBytes:
         """The bytes of the extent that begins there."""

@@ -15,6 +15,7 @@ from wormfs.metadata.state import kept_tables
 from wormfs.metadata.state.head import Head
 from wormfs.metadata.state.kept_tables import INODES, STRIPES, KeptTable
 from wormfs.metadata.state.snapshots import SnapshotRows
+from wormfs.metadata.state.stripe_index import StripeIndex
 
 CACHED_INODES = 16_384
 _KEEP = {table: table.keep for table in kept_tables.TABLES}
@@ -34,6 +35,7 @@ class KeptRows:
         connection: sqlite3.Connection,
         head: Head,
         snapshots: SnapshotRows,
+        index: StripeIndex,
         real_row: Callable[[int], Inode | None],
         take_stripe: Callable[[int, int], Stripe],
     ) -> None:
@@ -41,6 +43,7 @@ class KeptRows:
         self._execute = connection.execute
         self._head = head
         self.snapshots = snapshots
+        self._index = index
         self._real_row = real_row
         self._take_stripe = take_stripe
         self._cached_for: object = None  # the `by_name` that the next two are true for
@@ -128,6 +131,7 @@ class KeptRows:
             return
         query = "SELECT coalesce(max(stripe_index) + 1, 0) FROM stripes WHERE inode = ?"
         (kept_index,) = self._execute(query, (inode + MADE_UP,)).fetchone()
+        self._index.note(inode, int(index), is_copied=True)
         copied = self._execute(kept_tables.COPY_STRIPE, (inode, index, kept_index)).rowcount
         self._head.count("stripes", copied)
         values = (inode, index, number, kept_index if copied else None)

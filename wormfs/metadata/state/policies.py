@@ -1,7 +1,7 @@
 """Policies by number, all in memory."""
 
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
 from wormfs.core.types import Codec, Policy
@@ -11,7 +11,9 @@ from wormfs.metadata.state.head import Head
 class Policies:
     """Implements wormfs.core.state.Policies. Can be read when the database is closed."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head) -> None:
+    def __init__(self, connection: sqlite3.Connection, head: Head, before_change: Callable[[], None]) -> None:
+        """`before_change`: called before a number gets other values."""
+        self._before_change = before_change
         self._execute = connection.execute
         self._head = head
         self._rows: dict[int, Policy] = {}
@@ -27,6 +29,8 @@ class Policies:
 
     def put(self, number: int, policy: Policy) -> None:
         """Make a policy, or replace number 0."""
+        if self._rows.get(number) not in (None, policy):
+            self._before_change()
         self._rows[number] = policy
         if number:
             values = (number, policy.k, policy.m, int(policy.codec), policy.chunk_size_bytes)

@@ -72,6 +72,7 @@ def check_backup(path: Path) -> Backup:
         state = _open_copy(path, Path(folder) / "state.db")
         try:
             state.begin()
+            state.stripe_index.distrust()  # a restore builds it anew, so it is no reason to refuse a backup
             problems = list(checks.check_namespace(state))
             found = _backup_of(path, state)
         except sqlite3.Error as error:
@@ -116,6 +117,7 @@ def begin_again(state: SqliteState) -> None:
     """Prepare a backup's state for new entries, as the module's description says. Does not commit."""
     before = state.head.applied
     state.begin()
+    state.stripe_index.distrust()
     for session in state.sessions.all():
         for allocation in state.allocations.of_session(session.session_id):
             state.allocations.delete(allocation.stripe_id)

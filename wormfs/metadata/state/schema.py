@@ -468,6 +468,28 @@ CREATE TABLE IF NOT EXISTS proof_progress (
 );
 """
 
+SCHEMA_STRIPE_INDEX = """
+-- Derived from stripes, and not in the digest: stripe_index.py. Older programs leave these tables alone.
+CREATE TABLE IF NOT EXISTS stripe_lists (
+    list         INTEGER NOT NULL,         -- a disk's number, or -k for narrow stripes: core/stripe_counts.py
+    inode        INTEGER NOT NULL,         -- of the one owner; 2^63 - 1 for a shared stripe
+    stripe_index INTEGER NOT NULL,         -- of a shared stripe: its id
+    PRIMARY KEY (list, inode, stripe_index)
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS stripe_counts ( -- Group of core/stripe_counts.py explains the key
+    list INTEGER, policy INTEGER, k INTEGER, m INTEGER, is_sealed INTEGER, servers INTEGER, crowd INTEGER,
+    stripes     INTEGER NOT NULL,          -- at least 1
+    chunk_bytes INTEGER NOT NULL,          -- of one chunk of each
+    PRIMARY KEY (list, policy, k, m, is_sealed, servers, crowd)
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS stripes_indexed (
+    one          INTEGER PRIMARY KEY,
+    applied      INTEGER NOT NULL,         -- not the head's: an older program went on, and the index is stale
+    inode        INTEGER NOT NULL,         -- with the next one: the last key that is indexed
+    stripe_index INTEGER NOT NULL
+);
+"""
+
 MIGRATIONS: tuple[str, ...] = (
     SCHEMA_V1,
     SCHEMA_V2,
@@ -498,6 +520,8 @@ NEW_FORMAT: tuple[str, ...] = (
 Only the event NewFormatUsed records the step. Until then release 0.3.0 can use the state and checkpoints.
 """
 NEW_FORMAT_VERSION = len(MIGRATIONS) + 1
+DERIVED: tuple[str, ...] = (SCHEMA_STRIPE_INDEX,)
+"""Tables that belong to no version, because they can be computed from the others. These run at each start."""
 
 DIGESTED: tuple[tuple[str, str], ...] = (
     ("nodes", "SELECT * FROM nodes ORDER BY number"),
@@ -598,4 +622,4 @@ def migrate(connection: sqlite3.Connection) -> None:
         connection.executescript(
             f"BEGIN; {MIGRATIONS[step]} INSERT INTO migrations VALUES ({step + 1}); COMMIT;"
         )
-    connection.executescript(f"BEGIN; {''.join(NEW_FORMAT)} COMMIT;")
+    connection.executescript(f"BEGIN; {''.join(NEW_FORMAT + DERIVED)} COMMIT;")

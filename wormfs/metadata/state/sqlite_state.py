@@ -35,6 +35,7 @@ from wormfs.metadata.state.share_keys import ShareKeys
 from wormfs.metadata.state.shares import Shares
 from wormfs.metadata.state.snapshots import SnapshotRows
 from wormfs.metadata.state.space_settings import SpaceSettingRows
+from wormfs.metadata.state.stripe_index import StripeIndex
 from wormfs.metadata.state.stripe_notes import StripeNoteRows
 from wormfs.metadata.state.totals import TotalsTables
 
@@ -115,28 +116,30 @@ class SqliteState:
         migrate(connection)
         self.connection = connection
         self.head = Head(connection)
+        self.policies: Policies = Policies(connection, self.head, lambda: self.stripe_index.note_policy())  # noqa: PLW0108
+        self.stripe_index: StripeIndex = StripeIndex(connection, self.head, self.policies.all)
         self.snapshots = SnapshotRows(connection, self.head)
         self.kept: KeptRows = KeptRows(
             connection,
             self.head,
             self.snapshots,
+            self.stripe_index,
             lambda inode: self.inodes.get(inode),  # noqa: PLW0108  # made below
             lambda inode, index: self.content.take_stripe(inode, index),  # noqa: PLW0108
         )
         self.inodes: Inodes = Inodes(connection, self.head, self.kept)
         self.names = Names(connection, self.inodes, self.kept)
-        self.content: Content = Content(connection, self.head, self.kept)
+        self.content: Content = Content(connection, self.head, self.kept, self.stripe_index)
         self.allocations = Allocations(connection, self.head)
         self.garbage = Garbage(connection, self.head)
         self.stripe_notes = StripeNoteRows(connection, self.head)
         self.sessions = Sessions(connection, self.head)
         self.jobs = JobRows(connection)
         self.enrollment = Enrollment(connection)
-        self.policies = Policies(connection, self.head)
         self.space_settings = SpaceSettingRows(connection)
         self.shares = Shares(connection, self.head)
         self.share_keys = ShareKeys(connection)
-        self.cluster = Cluster(connection, self.head)
+        self.cluster = Cluster(connection, self.head, self.stripe_index)
         self.access = Access(connection, self.head)
         self.accounts = Accounts(connection)
         self.hosted_days = HostedDays(connection)
@@ -157,6 +160,7 @@ class SqliteState:
         self.ledger.load()
         self.sessions.load()
         self.policies.load()
+        self.stripe_index.load()
         self.space_settings.load()
         self.shares.load()
         self.share_keys.load()
@@ -166,6 +170,7 @@ class SqliteState:
     def flush(self) -> None:
         """Write back what is kept in Python, so that queries over tables see it."""
         self.totals.flush()
+        self.stripe_index.flush()
         self.inodes.flush()
         self.sessions.flush()
         self.head.flush()

@@ -4,30 +4,42 @@ First come the stripes that have one owner, by inode and index, then the shared 
 gets its second owner during the walk comes later, perhaps a second time. No stripe that stays is left out.
 """
 
+from collections.abc import Collection
 from typing import NamedTuple
 
-from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.records import FileStripe
 from wormfs.metadata.state.sqlite_state import SqliteState
-
-_SHARED = NUMBER_MAX
-"""The inode in the cursors of shared stripes: no file has this number."""
+from wormfs.metadata.state.stripe_index import SHARED, Key
 
 
 class StripesPage(NamedTuple):
     """Some stripes, perhaps none."""
 
     stripes: list[FileStripe]
-    next: tuple[int, int] | None  # the cursor of the next page; None: the end
+    next: Key | None  # the cursor of the next page; None: the end
 
 
-def stripes_page(state: SqliteState, after: tuple[int, int] | None, limit: int) -> StripesPage:
-    """At most `limit` stripes, each at its first owner. `after`: the `next` of the page before."""
+def stripes_page(
+    state: SqliteState, after: Key | None, limit: int, lists: Collection[int] | None = None
+) -> StripesPage:
+    """About `limit` stripes at most, each at its first owner. `after`: the `next` of the page before.
+
+    `lists`: only the stripes in these lists are wanted (core/stripe_counts.py). While the index is not
+    complete, all others come, too.
+    """
     inode, position = after or (0, -1)
-    if inode == _SHARED:
+    if lists is not None and not lists:
+        return StripesPage([], None)
+    if lists and state.stripe_index.is_complete:
+        keys, last = state.stripe_index.keys_after(lists, (inode, position), limit)
+        own = [key for key in keys if key[0] != SHARED]
+        found = state.content.listed_stripes(lists, own[0], own[-1]) if own else []
+        found += [each for _, stripe_id in keys[len(own) :] for each in state.content.owners(stripe_id, 1)]
+        return StripesPage(found, last)
+    if inode == SHARED:
         shared = state.content.shared_after(position, limit)
         more = len(shared) == limit
-        return StripesPage(shared, (_SHARED, shared[-1].stripe.stripe_id) if more else None)
+        return StripesPage(shared, (SHARED, shared[-1].stripe.stripe_id) if more else None)
     rows = state.content.stripes_after((inode, position), limit)
-    following = (rows[-1].inode, rows[-1].stripe.index) if len(rows) == limit else (_SHARED, 0)
+    following = (rows[-1].inode, rows[-1].stripe.index) if len(rows) == limit else (SHARED, 0)
     return StripesPage([row for row in rows if not row.stripe.file], following)

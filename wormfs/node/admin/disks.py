@@ -4,7 +4,7 @@ from wormfs.core.access import Permission, Principal
 from wormfs.core.errors import InvalidError
 from wormfs.core.wording import counted
 from wormfs.node.admin.operations import Cluster, operation
-from wormfs.node.upkeep.walk import StripeWalk
+from wormfs.node.upkeep.walk import count_stripes
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
@@ -20,7 +20,7 @@ async def forget_disk(cluster: Cluster, _: Principal, request: pb.ForgetDiskRequ
     await cluster.master.admit()
     disk = request.disk
     cluster.nodes.check_lost(disk)
-    if count := await _stripes_on(cluster, disk):
+    if count := (await count_stripes(cluster.machine)).stripes()[disk]:
         raise InvalidError(
             f"files still need disk {disk}, for {counted(count, 'stripe')}: bring it back, or wait until "
             "they are repaired (`wormfs status`)"
@@ -31,10 +31,3 @@ async def forget_disk(cluster: Cluster, _: Principal, request: pb.ForgetDiskRequ
     cluster.nodes.forget_disk(disk)
     await cluster.machine.log.wait_durable(cluster.machine.sequence)
     return Empty()
-
-
-async def _stripes_on(cluster: Cluster, disk: int) -> int:
-    count = 0
-    async for page in StripeWalk(cluster.machine):
-        count += sum(disk in stripe.disks for _, stripe in page)
-    return count

@@ -212,4 +212,4 @@ class HostWatch:
 
         if shunned:
             await self._repair.rested()
-            await work_through(self._machine, tasks_of, at_once=2)
+            await work_through(StripeWalk(self._machine, lists=shunned), tasks_of, at_once=2)

@@ -232,7 +232,7 @@ class Fsck:
                 else:
                     result.unreadable += len(missing) > each.stripe.m
 
-        await work_through(self._machine, tasks_of, at_once=ADOPTED_AT_ONCE)
+        await work_through(StripeWalk(self._machine), tasks_of, at_once=ADOPTED_AT_ONCE)
         return result
 
     async def _compare(self, listed: set[int]) -> AsyncIterator[cluster_pb2.FsckReply]:

@@ -1,23 +1,25 @@
 """How near the stripes are to loss, counted in the background.
 
-The metadata of all stripes is read, one page at a time, so that other tasks can run in between. This happens
-when a disk comes or goes. Stripes change, too, so it is repeated: every `AGAIN_S` while a disk is missing,
-else every `CALM_S`.
+The state's counts say how the stripes are spread over disks and servers. Only the stripes on disks that are
+offline are read, one page at a time. This happens when a disk comes or goes. Stripes change, too, so it is
+repeated: every `AGAIN_S` while a disk is missing, else every `CALM_S`.
 While the stripes cannot be read, the counts stay as they were.
 """
 
 import logging
 from collections import defaultdict
 from collections.abc import Mapping
+from contextlib import nullcontext
 
 import trio
 
-from wormfs.core.danger import Danger, total
+from wormfs.core.danger import Danger, danger_while_online, total
 from wormfs.core.errors import WormError
 from wormfs.core.lasting import Lasting
+from wormfs.core.stripe_counts import server_of
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.nodes import Nodes
-from wormfs.node.upkeep.walk import StripeWalk
+from wormfs.node.upkeep.walk import StripeWalk, count_stripes
 from wormfs.rpc.v1 import cluster_pb2
 
 log = logging.getLogger(__name__)
@@ -36,12 +38,15 @@ class Health:
         self._nodes = nodes
         self._changed = trio.Event()
         self._counted = trio.Event()
+        self._urgent_count = trio.CancelScope()  # of the last count that began while a disk was offline
         self.by_policy: Mapping[int, Danger] = {}
         nodes.listen(self.note_change)
 
     def note_change(self) -> None:
         """Count anew: a disk came or went, or stripes moved."""
         self._changed.set()
+        if not self._nodes.offline():
+            self._urgent_count.cancel()  # as after each start, when the nodes come one by one
         if self._counted.is_set():
             self._counted = trio.Event()
 
@@ -68,8 +73,10 @@ class Health:
             self._changed = trio.Event()
             offline = self._offline()
             started_s = trio.current_time()
+            self._urgent_count = trio.CancelScope()
             try:
-                self.by_policy = await self._count(offline)
+                with self._urgent_count if offline else nullcontext():
+                    self.by_policy = await self._count(offline)
             except WormError as error:
                 if uncounted.is_news(error.message):
                     log.warning("stripes in danger are not counted: %s", error.message)
@@ -100,8 +107,20 @@ async def count_danger(
     machine: Machine, node_of: Mapping[int, int], *, is_urgent: bool = True
 ) -> dict[int, Danger]:
     """Count all stripes, by policy. `node_of`: the server of each online disk. Raises UnavailableError."""
-    found: defaultdict[int, Danger] = defaultdict(Danger)
-    async for page in StripeWalk(machine, is_urgent=is_urgent):
+    counts = await count_stripes(machine, is_urgent=is_urgent)
+    registered = {disk.number: disk.node for disk in machine.cluster.disks()}
+    found = danger_while_online(counts, registered)
+    missing = counts.used_bytes().keys() - node_of.keys()
+    servers = {disk: server_of(disk, registered) for disk in counts.used_bytes().keys() | registered.keys()}
+    before: defaultdict[int, Danger] = defaultdict(Danger)
+    now: defaultdict[int, Danger] = defaultdict(Danger)
+    async for page in StripeWalk(machine, lists=missing, is_urgent=is_urgent):
         for _, stripe in page:
-            found[stripe.policy].add(stripe, node_of)
-    return dict(found)
+            if not missing.isdisjoint(stripe.disks):
+                before[stripe.policy].add(stripe, servers)
+                now[stripe.policy].add(stripe, node_of)
+    for policy, danger in now.items():
+        others = found.get(policy, Danger())
+        others.remove(before[policy])
+        found[policy] = total([others, danger])
+    return found

@@ -22,7 +22,7 @@ from wormfs.core.wording import human_bytes
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
-from wormfs.node.upkeep.planners import Planner, Work, plan_round
+from wormfs.node.upkeep.planners import Plan, Planner, Work, plan_round
 from wormfs.node.upkeep.repair import Repair
 from wormfs.node.upkeep.scrub import Scrub
 from wormfs.node.upkeep.tally import Tally
@@ -226,7 +226,7 @@ class Jobs:
             await self.savers[job.kind](job, tally, lambda: self._save_sometimes(job, tally))
             return self._goes_on(job)
         plan = await plan_round(job, tally.rounds, self._machine, self._nodes, self._repair.mover)
-        tally.left_bytes = await self._count(plan.planner())
+        tally.left_bytes = await self._count(job, plan)
         if not tally.left_bytes:
             stuck = [disk for disk in job.disks if plan.used_bytes.get(disk)]
             if stuck:
@@ -241,13 +241,19 @@ class Jobs:
         """Whether a rebalance would move more than a small part of all chunks."""
         job = Job(0, JobKind.REBALANCE)
         plan = await plan_round(job, 0, self._machine, self._nodes, self._repair.mover)
-        return await self._count(plan.planner()) > SLACK * sum(plan.used_bytes.values())
+        return await self._count(job, plan) > SLACK * sum(plan.used_bytes.values())
 
-    async def _count(self, planner: Planner) -> int:
-        """Bytes that a round has to write."""
-        left_bytes = 0
-        async for page in StripeWalk(self._machine, page_size=PLANNED_AT_ONCE):
+    def _walk(self, job: Job) -> StripeWalk:
+        """The stripes that a job may have to work at: for a drain, only those on its disks."""
+        return StripeWalk(self._machine, lists=job.disks or None, page_size=PLANNED_AT_ONCE)
+
+    async def _count(self, job: Job, plan: Plan) -> int:
+        """Bytes that a round has to write. For a drain that can move anything: all that its disks hold."""
+        planner, left_bytes = plan.planner(), 0
+        async for page in self._walk(job):
             left_bytes += sum(work.length_bytes for work in planner(page))
+            if left_bytes and job.disks:
+                return max(left_bytes, sum(plan.used_bytes.get(disk, 0) for disk in job.disks))
         return left_bytes
 
     def _drop_drains_of_forgotten_disks(self) -> None:
@@ -280,7 +286,7 @@ class Jobs:
                 if self._goes_on(job):
                     yield partial(self._do_task, job, tally, work)
 
-        await work_through(self._machine, tasks_of, at_once=AT_ONCE, page_size=PLANNED_AT_ONCE)
+        await work_through(self._walk(job), tasks_of, at_once=AT_ONCE)
 
     async def _do_task(self, job: Job, tally: Tally, work: Work) -> None:
         await self._repair.rested()

@@ -1,7 +1,6 @@
 """What each kind of job has to do about a stripe, and how to do it."""
 
 import stat
-from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import NamedTuple, TypeAlias
@@ -17,7 +16,7 @@ from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.upkeep.mover import Mover
 from wormfs.node.upkeep.name_walk import NamePage, NameWalk
-from wormfs.node.upkeep.walk import Page, StripeWalk, Task
+from wormfs.node.upkeep.walk import Page, Task, count_stripes
 
 EVEN_ROUNDS = 3
 """Later rounds only spread chunks over servers: users write meanwhile, so disks are never quite even."""
@@ -46,11 +45,7 @@ async def plan_round(job: Job, rounds: int, machine: Machine, nodes: Nodes, move
         async for page in NameWalk(machine, job.inode or ROOT_INODE):
             await mover.give_policy(partial(_give_policy, page=page))
         return Plan(lambda: partial(_conversions, machine=machine, mover=mover), {})
-    used_bytes = Counter[int]()
-    async for stripes in StripeWalk(machine):
-        for _, stripe in stripes:
-            for disk in stripe.disks:
-                used_bytes[disk] += stripe.chunk_length_bytes
+    used_bytes = (await count_stripes(machine)).used_bytes()
 
     def make() -> Planner:
         levels = Levels(

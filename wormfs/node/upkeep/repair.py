@@ -1,9 +1,10 @@
 """Repair: rebuilds lost and damaged chunks, and widens narrow stripes, by itself.
 
-A disk that is offline for `after_s` is given up: its chunks count as lost. Work goes in rounds: one survey of
-all stripes counts what there is to do, then one pass over them for each degree of urgency (the stripes with
-the fewest chunks left first) works at it, `AT_ONCE` tasks side by side. Memory holds only the counts and
-the chunks reported damaged, so it is bounded for any number of stripes.
+A disk that is offline for `after_s` is given up: its chunks count as lost. Work goes in rounds: a survey
+(survey.py) counts what there is to do, and one pass for each degree of urgency (the stripes with the fewest
+chunks left first) works at it, `AT_ONCE` tasks side by side. Passes do not wait for a long survey: they begin
+with what it has found, and give way if it finds something more urgent. Memory holds only the counts and the
+chunks reported damaged, so it is bounded for any number of stripes.
 Rounds end when a survey finds no work that can be done; they begin again when a disk comes or goes, or damage
 is reported.
 
@@ -36,8 +37,8 @@ from wormfs.node.upkeep.comparison import Comparison
 from wormfs.node.upkeep.given_up import GivenUp
 from wormfs.node.upkeep.mover import Mover
 from wormfs.node.upkeep.rebuilder import Rebuilder, Replacement
-from wormfs.node.upkeep.survey import Survey, survey_stripes
-from wormfs.node.upkeep.walk import Page, Task, side_by_side, work_through
+from wormfs.node.upkeep.survey import Damage, Survey
+from wormfs.node.upkeep.walk import Page, StripeWalk, Task, count_stripes, side_by_side, work_through
 from wormfs.rpc.v1 import cluster_pb2
 
 log = logging.getLogger(__name__)
@@ -50,8 +51,8 @@ DAMAGED_MAX = 100_000
 LOGGED_FAILURES = 5  # in each round
 SETTLE_S = 10.0  # after a change of disks, before stripes are widened (or `after_s`, if that is less)
 AGAIN_S = 600.0
-AGAIN_PER_STRIPE_S = 0.001
-"""Added to AGAIN_S, so that surveys without a cause take at most about a hundredth of the master's time."""
+HEAD_START_S = 1.0
+"""Passes wait so long for the end of a survey."""
 RETRY_MIN_S = 2.0
 RETRY_MAX_S = 60.0
 
@@ -104,7 +105,9 @@ class Repair:
         self._rounds_ended = 0
         self._round_over = trio.Event()
         self.progress = Progress()
-        self.damaged: dict[int, set[int]] = {}
+        self._counted = self._counted_bytes = 0  # stripes that passes have finished since the survey began
+        self._damage = Damage()
+        self.damaged = self._damage.chunks
         """Chunks that are known to be missing or damaged: their indexes, by stripe id."""
         self.doubted: set[int] = set()
         """Ids of stripes that may have a wrong chunk with right checksums: a rebuild could spread it."""
@@ -146,7 +149,7 @@ class Repair:
         stripe = self._machine.content.stripe_by_id(key.file, key.stripe_id, index)
         if stripe is None or stripe.disks[key.index : key.index + 1] != (disk,):
             return
-        self.damaged.setdefault(key.stripe_id, known).add(key.index)
+        self._damage.add(FileStripe(key.file, stripe), key.index)
         self.bad_chunks[disk] += 1
         self.on_damaged(disk, is_forged)
         log.warning("chunk %d of stripe %d on disk %d is to be rebuilt", key.index, key.stripe_id, disk)
@@ -233,8 +236,7 @@ class Repair:
             self._round_over = trio.Event()
             retry_s = min(2 * retry_s, RETRY_MAX_S) if left else RETRY_MIN_S
             # Look again even when nothing is left: a late write may use a disk that was forgotten meanwhile.
-            again_s = AGAIN_S + AGAIN_PER_STRIPE_S * self._machine.counts().stripes
-            pause_s = min(self._next_look_s(began_s), retry_s if left else again_s)
+            pause_s = min(self._next_look_s(began_s), retry_s if left else AGAIN_S)
             with trio.move_on_after(pause_s):
                 await self._changed.wait()
                 retry_s = RETRY_MIN_S
@@ -273,18 +275,13 @@ class Repair:
     # Rounds
 
     async def _round(self) -> bool:
-        """Survey all stripes, then work at them; True if work is left that could be done."""
-        survey = await self._survey()
-        self._report(survey)
-        urgent = [(need, spare) for need in URGENCY for spare in sorted(survey.spares[need])]
-        if urgent:
-            self._rested = trio.Event()
-            try:
-                for need, spare in urgent:
-                    await self._pass(need, spare)
-            finally:
-                self._rested.set()
-            survey = await self._survey()
+        """Survey the stripes, and work at them; True if work is left that could be done."""
+        survey = await self._new_survey()
+        while not await self._work(survey):
+            survey = await self._new_survey()
+        if survey.degrees:
+            survey = await self._new_survey()
+            await survey.run()
             self._report(survey)
             log.info(
                 "repair: %d stripes rebuilt and %d widened so far, %d left, %d cannot be repaired now",
@@ -293,19 +290,75 @@ class Repair:
                 self.progress.waiting,
                 self.progress.stuck,
             )
-        return any(survey.needs[need] for need in URGENCY)
+        return bool(survey.degrees)
 
-    async def _survey(self) -> Survey:
-        situation = self._situation()
+    async def _new_survey(self) -> Survey:
         began_ns = self._machine.now_ns()
-        survey = await survey_stripes(self._machine, situation, self.damaged)
-        self.surveyed_ns = began_ns
+        counts = await count_stripes(self._machine, is_urgent=bool(self.damaged or self._nodes.offline()))
+        survey = Survey(self._machine, self._situation(), counts, self._damage)
+        self.used_bytes, self.used_policies, self.surveyed_ns = survey.used_bytes, survey.policies, began_ns
+        self._counted = self._counted_bytes = 0
         return survey
+
+    async def _work(self, survey: Survey) -> bool:
+        """Run the survey, and beside it the passes. False: another disk was given up, so both ended early."""
+        surveyed, report_s = trio.Event(), trio.current_time() + HEAD_START_S
+        failures: list[WormError] = []  # raised behind the nursery, which would wrap them in a group
+
+        def report_if_long() -> None:
+            if trio.current_time() >= report_s:
+                self._report(survey)
+
+        async def look() -> None:
+            try:
+                await survey.run(report_if_long)
+                self._report(survey)
+            except WormError as error:
+                failures.append(error)
+            surveyed.set()
+
+        is_done = False
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(look)
+            try:
+                is_done = await self._passes(survey, surveyed)
+            except WormError as error:
+                failures.insert(0, error)
+            finally:
+                self._rested.set()
+            nursery.cancel_scope.cancel()
+        if failures:
+            raise failures[0]
+        return is_done
+
+    async def _passes(self, survey: Survey, surveyed: trio.Event) -> bool:
+        """Make a pass for each degree of urgency that the survey finds. False: another disk was given up."""
+        done: set[tuple[Need, int]] = set()
+
+        def is_current() -> bool:
+            return self._given_up.disks() <= survey.gone
+
+        def is_next(degree: tuple[Need, int]) -> bool:
+            return is_current() and degree == min(survey.degrees - done)
+
+        while is_current():
+            with trio.move_on_after(HEAD_START_S):
+                await surveyed.wait()
+            if degree := min(survey.degrees - done, default=None):
+                if self._rested.is_set():
+                    self._rested = trio.Event()
+                walk = survey.walk(degree[0], partial(is_next, degree))
+                await self._pass(walk, *degree)
+                if walk.is_finished:
+                    done.add(degree)
+            elif surveyed.is_set():
+                return True
+        return False
 
     def _report(self, survey: Survey) -> None:
         now = self.progress
-        now.waiting = sum(survey.needs[need] for need in URGENCY)
-        now.waiting_bytes = survey.work_bytes
+        now.waiting = max(0, sum(survey.needs[need] for need in URGENCY) - self._counted)
+        now.waiting_bytes = max(0, survey.work_bytes - self._counted_bytes)
         now.stuck = survey.needs[Need.CHUNKS] + survey.needs[Need.DISKS] + self._failed
         now.stuck_reason = ""
         if survey.needs[Need.CHUNKS]:
@@ -314,14 +367,12 @@ class Repair:
             now.stuck_reason = "too few disks are online to write to"
         elif self._failed:
             now.stuck_reason = self._failure
-        self.used_bytes = survey.used_bytes
-        self.used_policies = survey.policies
         leaving = survey.gone | self._nodes.drained
         empty = (disk for disk in leaving if disk not in survey.used_bytes)
         self.empty_disks = tuple(sorted(disk for disk in empty if not self.comparison.may_need(disk)))
 
-    async def _pass(self, need: Need, spare: int) -> None:
-        """Work at every stripe that has this need, and may lose at most `spare` more chunks.
+    async def _pass(self, walk: StripeWalk, need: Need, spare: int) -> None:
+        """Work at every stripe of the walk that has this need, and may lose at most `spare` more chunks.
 
         What fails waits for the next round. Raises NotMasterError, UnavailableError.
         """
@@ -348,7 +399,7 @@ class Repair:
             for stripes in batches(anew, _length_bytes, REWRITTEN_TOGETHER):
                 yield partial(self._rewrite_all, stripes, need)
 
-        await work_through(self._machine, tasks_of, at_once=AT_ONCE)
+        await work_through(walk, tasks_of, at_once=AT_ONCE)
 
     def _replacements(self, stripe: Stripe, levels: Levels) -> Sequence[Move]:
         """Moves of the lost chunks alone to other disks; none when the stripe must be written anew.
@@ -410,11 +461,13 @@ class Repair:
 
     def _count(self, each: FileStripe, need: Need, *, done: bool) -> None:
         now, stripe = self.progress, each.stripe
+        self._counted += 1
+        self._counted_bytes += stripe.length_bytes
         now.waiting = max(0, now.waiting - 1)
         now.waiting_bytes = max(0, now.waiting_bytes - stripe.length_bytes)
         if stripe.stripe_id in self.damaged and not self._is_there(each):
             # Else the damage was found while single chunks were moved, or other files share the stripe.
-            del self.damaged[stripe.stripe_id]
+            self._damage.forget(stripe.stripe_id)
         if not done:
             return  # the file was changed or removed meanwhile: new stripes are whole
         if need is Need.WIDEN:

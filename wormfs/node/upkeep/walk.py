@@ -1,12 +1,13 @@
-"""The one way to go through all stripes: page by page, so that other tasks of the master run in between."""
+"""The one way to go through stripes: page by page, so that other tasks of the master run in between."""
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from typing import Self, TypeAlias
 
 import trio
 
 from wormfs.core.errors import NotMasterError, WormError
 from wormfs.core.records import FileStripe
+from wormfs.core.stripe_counts import Layout, StripeCounts
 from wormfs.metadata.master.machine import Machine
 
 PAGE = 500
@@ -33,13 +34,23 @@ class StripeWalk:
         machine: Machine,
         after: tuple[int, int] | None = None,
         *,
+        lists: Collection[int] | None = None,
         page_size: int = PAGE,
         is_urgent: bool = True,
+        goes_on: Callable[[], bool] = lambda: True,
     ) -> None:
-        """`after`: begin behind the stripe at this place of this inode."""
+        """`after`: begin behind the stripe at this place of this inode.
+
+        `lists`: only the stripes on these disks, or in these other lists, are wanted (core/stripe_counts.py).
+        The walk then costs what they hold. While the index is being built, other stripes come, too.
+        `goes_on`: asked before each page; False ends the walk early.
+        """
+        self.is_finished = False
+        """Whether the last page has come."""
+        self._lists = lists
+        self._goes_on = goes_on
         self._machine = machine
         self._after = after
-        self._ended = False
         self._page_size = page_size
         self._is_urgent = is_urgent
         self._took_s = 0.0  # to read the page before
@@ -54,21 +65,37 @@ class StripeWalk:
         await trio.sleep(REST * (self._took_s + worked_s))
         if not self._is_urgent and self._machine.request_count != requests:
             await trio.sleep((GENTLE_REST - REST) * (self._took_s + worked_s))
-        if self._ended:
+        if self.is_finished or not self._goes_on():
             raise StopAsyncIteration
         began_s = trio.current_time()
-        page = self._machine.content.stripes_page(self._after, self._page_size)
+        page = self._next_page()
         self._given_s = trio.current_time()
         self._took_s = self._given_s - began_s
+        return page
+
+    def _next_page(self) -> Page:
+        page = self._machine.content.stripes_page(self._after, self._page_size, self._lists)
         self._after = page.next
-        self._ended = page.next is None
+        self.is_finished = page.next is None
         return page.stripes
 
 
-async def work_through(
-    machine: Machine, tasks_of: Callable[[Page], Iterable[Task]], *, at_once: int, page_size: int = PAGE
-) -> None:
-    """Go through all stripes, and do the tasks that `tasks_of` finds in each page, `at_once` side by side.
+async def count_stripes(machine: Machine, *, is_urgent: bool = True) -> StripeCounts:
+    """The counts of all stripes: at once, unless their index is being built. Raises UnavailableError."""
+    walk, walked = StripeWalk(machine, is_urgent=is_urgent), StripeCounts()
+    while (indexed := machine.content.stripe_counts()) is None:
+        page = await anext(walk, None)
+        if page is None:
+            return walked
+        node_of = {disk.number: disk.node for disk in machine.cluster.disks()}
+        policies = machine.cluster.policies
+        for _, stripe in page:
+            walked.add(Layout.of(stripe), node_of, policies)
+    return indexed
+
+
+async def work_through(walk: StripeWalk, tasks_of: Callable[[Page], Iterable[Task]], *, at_once: int) -> None:
+    """Go through the stripes, and do the tasks that `tasks_of` finds in each page, `at_once` side by side.
 
     Raises NotMasterError as soon as a task does, and UnavailableError while there is no state. Tasks raise no
     other WormError.
@@ -87,7 +114,7 @@ async def work_through(
 
     async with trio.open_nursery() as nursery:
         try:
-            async for page in StripeWalk(machine, page_size=page_size):
+            async for page in walk:
                 for task in tasks_of(page):
                     await slots.acquire()
                     nursery.start_soon(do, task)
