@@ -236,6 +236,9 @@ fold_after: 10m
 # Read on the master. Small files that have not changed for so long are packed into shared stripes; 0s: never.
 # It begins only when the cluster cannot go back to release 0.3.0 any more (docs/dedup.md).
 pack_after: 30d
+# Read on the master. Files that lie in the metadata alone are packed after this shorter time, once they add up to 256 KiB;
+# 0s: only after `pack_after`.
+pack_inline_after: 5m
 # Read on the master. When a file with `dedup: on` has not changed for so long, its stripes are compared with others.
 dedup_after: 10m
 # Read on the master. After `wormfs metadata backup`, the chunks that this backup needs are kept for so long, or until the next

@@ -260,7 +260,7 @@ class MasterRole:
         packing = Packing(machine, self.nodes, master, connect)
         dedup = Dedup(machine, self.nodes, master, StripeCopier(links, machine.cluster.id), connect)
         jobs.savers |= {JobKind.PACK: packing.work, JobKind.DEDUP: dedup.work}
-        nursery.start_soon(packing.run, config.pack_after_s)
+        nursery.start_soon(packing.run, config.pack_after_s, config.pack_inline_after_s)
         nursery.start_soon(dedup.run, config.dedup_after_s)
 
     async def _watch_disks(self) -> None:

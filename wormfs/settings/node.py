@@ -299,6 +299,7 @@ class NodeConfig:
     backup_keep_s: float = setting(duration(0, 3650 * 86400), default=2 * 86400.0)
     catalog_every_s: float = setting(duration(0, 86400), default=5.0)
     repair_rate_bytes: int = setting(rate(1 << 40), default=256 << 20)
+    pack_inline_after_s: float = setting(duration(0, 3650 * 86400), default=300.0)
 
     def __post_init__(self) -> None:
         if not self.name:

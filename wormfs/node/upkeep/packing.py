@@ -41,7 +41,7 @@ from wormfs.node.master.foreign_packs import Waiting
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.master.service import MasterService
 from wormfs.node.upkeep.folding import fold_stripes
-from wormfs.node.upkeep.space_work import Connect, FilesBelow, Shift, repeat, shift
+from wormfs.node.upkeep.space_work import Connect, FilesBelow, InlineFiles, Shift, repeat, shift
 from wormfs.node.upkeep.tally import Tally
 from wormfs.rpc.v1 import metadata_pb2
 
@@ -49,6 +49,10 @@ log = logging.getLogger(__name__)
 
 LOOK_MAX_S = 12 * 3600.0
 """The master looks for cold files at least so often."""
+EARLY_LOOK_S = 60.0
+"""The same for files that lie in the metadata alone."""
+EARLY_MIN_BYTES = 256 << 10
+"""An early pack is full, or holds at least so much. Else a trickle of files would make many tiny packs."""
 MARKED_S = 0.2
 """How often it asks whether a new share is marked."""
 _NEVER_NS, _ALWAYS_NS = -NUMBER_MAX, NUMBER_MAX
@@ -146,11 +150,11 @@ class _Pass:
             group.rows[row.inode] = row
             group.has_worn |= is_worn
 
-    async def finish(self) -> None:
+    async def finish(self, least_bytes: int = 0) -> None:
         """Write the packs that are not full, unless they would gain little."""
         while self._groups:
             _, group = self._groups.popitem()
-            if group.has_worn or len(group.rows) >= packs.FILES_MIN:
+            if group.has_worn or (len(group.rows) >= packs.FILES_MIN and group.content_bytes >= least_bytes):
                 await self._write(group)
 
     async def _fold(self, row: Inode, indexes: tuple[int, ...]) -> None:
@@ -257,21 +261,51 @@ class Packing:
             await work.rest()
         await packing.finish()
 
-    async def run(self, after_s: float) -> None:
-        """Work until cancelled or no longer master. Files are cold after `after_s`; 0: never."""
+    async def run(self, after_s: float, inline_after_s: float = 0.0) -> None:
+        """Work until cancelled or no longer master. Files are cold after `after_s`; 0: never.
+
+        `inline_after_s`: a shorter time for files that lie in the metadata alone; 0: none.
+        """
         foreign = self._master.foreign_packs
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._serve, foreign.files, self._separate_files)
             nursery.start_soon(self._serve, foreign.directories, self._separate_share)
+            if 0 < inline_after_s < after_s:
+                nursery.start_soon(repeat, EARLY_LOOK_S, partial(self.look_early, inline_after_s), "packing")
             await repeat(min(after_s or LOOK_MAX_S, LOOK_MAX_S), partial(self.look, after_s), "packing")
 
     async def look(self, after_s: float) -> None:
         """Pack cold files, and those of worn packs. Does nothing while release 0.3.0 could take over."""
-        is_new_format = self._machine.read(lambda state: state.content.new_format_used)
-        if is_new_format and (after_s or self._has_packs()) and self._master.formats.is_open:
+        if self._may_pack() and (after_s or self._has_packs()):
             cold_ns = self._machine.now_ns() - int(after_s * 1e9) if after_s else _NEVER_NS
             async with shift(self._machine, self._connect, gently=True) as work:
                 await self._pack_below(ROOT_INODE, self._chooser(cold_ns), work)
+
+    async def look_early(self, after_s: float) -> None:
+        """Pack the files that lie in the metadata alone, and have not changed for `after_s`.
+
+        A file that changes in its pack is left to `look`: it would be packed again and again.
+        """
+        if not self._may_pack() or self._machine.counts().inline_bytes < EARLY_MIN_BYTES:
+            return
+        chooser = self._chooser(self._machine.now_ns() - int(after_s * 1e9))
+
+        def choose(state: SqliteState, inodes: Iterable[int]) -> list[_Wanted]:
+            inline = [
+                inode for inode in inodes if not any(state.content.stripes_from(inode, 0, 1, NUMBER_MAX))
+            ]
+            return chooser.choose(state, inline)
+
+        async with shift(self._machine, self._connect, gently=True) as work:
+            packing = _Pass(self._machine, self._master, work, self._nodes)
+            async for inodes in InlineFiles(self._machine):
+                await packing.take(self._machine.read(partial(choose, inodes=inodes)))
+                await work.rest()
+            await packing.finish(EARLY_MIN_BYTES)
+
+    def _may_pack(self) -> bool:
+        is_new_format = self._machine.read(lambda state: state.content.new_format_used)
+        return is_new_format and self._master.formats.is_open
 
     def _has_packs(self) -> bool:
         return self._machine.read(lambda state: state.stripe_notes.pack_count > 0)

@@ -13,6 +13,7 @@ from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NotMasterError, WormError
 from wormfs.core.pacing import REST_MAX_S
+from wormfs.core.packs import FILE_MIN_BYTES
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.upkeep.name_walk import NameWalk
 from wormfs.node.upkeep.tally import Tally
@@ -56,6 +57,29 @@ class FilesBelow:
             page = await anext(self._names)
             self._left = [entry.inode for entry in page.entries if stat.S_ISREG(entry.mode)]
         found, self._left = self._left[:FILES_AT_ONCE], self._left[FILES_AT_ONCE:]
+        return found
+
+
+class InlineFiles:
+    """`async for inodes in InlineFiles(machine)`: files with extents that a pack may take, the oldest first.
+
+    It costs what the metadata holds of files, however many other files there are.
+    """
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._after: int | None = 0
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> list[int]:
+        after = self._after
+        if after is None:
+            raise StopAsyncIteration
+        found, self._after = self._machine.read(
+            lambda state: state.content.inline_files(after, FILE_MIN_BYTES, FILES_AT_ONCE)
+        )
         return found
 
 
