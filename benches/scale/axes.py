@@ -15,6 +15,8 @@ from wormfs.cli.dev_layout import ETCD_MEMBERS
 
 _NODES = 6
 _FILES_EACH = 1_000
+_FAILOVER_FILES_MAX = 1_000_000
+"""The cluster on etcd needs three more copies of the state, each filled by itself."""
 _Step = Callable[[Cluster], None]
 
 
@@ -26,7 +28,9 @@ class Axis(NamedTuple):
     measure: Callable[[Path, int], Figures]
 
 
-def _point(folder: Path, prepare: _Step, *steps: _Step, nodes: int = _NODES, mounts: int = 1) -> Figures:
+def _point(
+    folder: Path, prepare: _Step, *steps: _Step, nodes: int = _NODES, mounts: int = 1, fails_over: bool = True
+) -> Figures:
     """`prepare` makes the state, and leaves the cluster stopped. `steps` follow after a new start."""
     cluster = Cluster(folder / "embedded", "embedded", nodes)
     prepare(cluster)
@@ -34,7 +38,7 @@ def _point(folder: Path, prepare: _Step, *steps: _Step, nodes: int = _NODES, mou
     with cluster.running():
         for step in steps:
             step(cluster)
-    if nodes >= ETCD_MEMBERS:
+    if fails_over and nodes >= ETCD_MEMBERS:
         second = Cluster(folder / "etcd", "etcd", nodes)
         prepare(second)
         with second.running(), second.mounted(mounts):
@@ -59,7 +63,7 @@ def fill(directories: int, files_each: int, file_bytes: int) -> _Step:
             (mount / stopped.MODEL / stopped.MODEL).write_bytes(b"x" * file_bytes)
         cluster.figures.clear()
         for disks in cluster.metadata_disks():
-            stopped.fill_replica(disks, directories, files_each)
+            cluster.figures |= stopped.fill_replica(disks, directories, files_each)
 
     return prepare
 
@@ -67,7 +71,8 @@ def fill(directories: int, files_each: int, file_bytes: int) -> _Step:
 def _files(folder: Path, count: int) -> Figures:
     each = min(count, _FILES_EACH)
     stat = partial(workloads.stat_at_random, files=count // each * each, files_each=each)
-    return _point(folder, fill(count // each, each, MIB), stat, workloads.create_small)
+    steps = (stat, workloads.create_small, workloads.lose_a_disk)
+    return _point(folder, fill(count // each, each, MIB), *steps, fails_over=count <= _FAILOVER_FILES_MAX)
 
 
 def _directory(folder: Path, count: int) -> Figures:

@@ -1,18 +1,23 @@
 """A dev cluster with mounts, and the figures that its processes give."""
 
-import os
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from benches import fs
+from benches.programs import BenchError, run
 from benches.scale.figures import MIB, Figures, latencies, processor_s
-from wormfs.cli.connection import node_map
+from wormfs.cli.connection import Target, call_master, node_map
 from wormfs.cli.dev_layout import DevFolder, DevNode
+from wormfs.rpc.methods import CLUSTER_REPAIR_NOW
+from wormfs.rpc.v1.cluster_pb2 import RepairNowRequest
 from wormfs.security.credentials import find_identity, use
+from wormfs.settings.durable import fsync_folder
 
 _DISKS_LEAST = 6
+_PATIENCE_S = 1800
+_POLL_S = 0.02
 
 
 class Cluster:
@@ -29,7 +34,8 @@ class Cluster:
         """Start all nodes, and stop them afterwards. Notes the time to start. Raises BenchError."""
         try:
             began_s = time.perf_counter()
-            fs.wormfs("dev", "up", "--dir", self._dev.path, "--no-admin", *self._options)
+            up = ("dev", "up", "--dir", self._dev.path, "--no-admin", f"--wait={_PATIENCE_S}")
+            run(fs.WORMFS, *up, *self._options, timeout_s=2 * _PATIENCE_S)
             self.figures["start of all nodes, s"] = time.perf_counter() - began_s
             self.figures["start of the master, CPU s"] = processor_s(self.master_pid())
             yield
@@ -87,28 +93,39 @@ class Cluster:
         with self.costs(name, count):
             times_s = work()
             for mount in self.mounts:
-                sync_directory(mount)
+                fsync_folder(mount)
         self.figures |= latencies(name, times_s)
+
+    def first_repair_s(self) -> float:
+        """Kill a node, and give its disks up; the seconds from then until a disk has a new chunk."""
+
+        def chunks() -> set[Path]:
+            return {path for node in self._dev.nodes() for path in node.folder.glob("disk-*/chunks/*/*/*")}
+
+        master, before = self._master(), chunks()
+        victim = next(node for node in self._dev.nodes() if node != master)
+        fs.wormfs("dev", "stop", "--dir", self._dev.path, f"--node={victim.number}", "--kill")
+        target, until_s = Target((master.addresses().streams,), 30), time.perf_counter() + _PATIENCE_S
+        is_given_up, began_s = False, 0.0
+        while not is_given_up or chunks() <= before:
+            if time.perf_counter() > until_s:
+                raise BenchError(f"no chunk of {victim.name} was rebuilt in {_PATIENCE_S} s")
+            if not is_given_up:  # the master takes some seconds to miss the node
+                began_s = time.perf_counter()
+                is_given_up = bool(call_master(target, CLUSTER_REPAIR_NOW, RepairNowRequest()).disks)
+            time.sleep(_POLL_S)
+        return time.perf_counter() - began_s
 
     def fail_over_s(self) -> float:
         """Kill the master; the seconds until each mount has made a new directory durable."""
         for mount in self.mounts:
             (mount / f"before-{mount.name}").mkdir()
-            sync_directory(mount)
+            fsync_folder(mount)
         master = self._master().process()
         began_s = time.perf_counter()
         if master is not None:
             master.end(timeout_s=0, kill=True)
         for mount in self.mounts:
             (mount / f"after-{mount.name}").mkdir()
-            sync_directory(mount)
+            fsync_folder(mount)
         return time.perf_counter() - began_s
-
-
-def sync_directory(path: Path) -> None:
-    """Wait until all changes of names on this mount are durable."""
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

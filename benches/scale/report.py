@@ -53,7 +53,7 @@ def plot(title: str, points: Mapping[int, Figures], path: Path) -> None:
         shown = [value for values in lines.values() for value in values.values() if value > 0] or [1]
         low, high = math.floor(math.log10(min(shown))), math.floor(math.log10(max(shown))) + 1
         script.append(f"set title '{unit}' font ',13'; set yrange [1e{low}:1e{high}]")
-        script.append("plot " + ", ".join(f"'-' with linespoints title '{name}'" for name in lines))
+        script.append("plot " + ", ".join(f"'-' with linespoints title \"{name}\"" for name in lines))
         for values in lines.values():
             script += [*(f"{size} {value}" for size, value in values.items()), "e"]
     with tempfile.NamedTemporaryFile("w") as file:

@@ -8,9 +8,10 @@ from pathlib import Path
 from random import Random
 
 from benches.programs import BenchError, run
-from benches.scale.cluster import Cluster, sync_directory
+from benches.scale.cluster import Cluster
 from benches.scale.figures import MIB, processor_s, time_each
 from benches.scale.stopped import DIRECTORY_NAME, FILE_NAME
+from wormfs.settings.durable import fsync_folder
 
 OPERATIONS = 3_200
 _BLOCK = Random(1).randbytes(4096)
@@ -60,11 +61,27 @@ def idle(cluster: Cluster) -> None:
 
 
 def stat_at_random(cluster: Cluster, files: int, files_each: int) -> None:
-    """Look up random files of a filled cluster."""
-    numbers = Random(1).sample(range(files), min(files, OPERATIONS))
+    """Look up random files of a filled cluster.
+
+    Among many directories most paths need two lookups. So a second turn times only that of the file.
+    """
+
+    def paths(seed: int) -> list[str]:
+        numbers = Random(seed).sample(range(files), min(files, OPERATIONS))
+        return [f"{mount}/{DIRECTORY_NAME % (each // files_each)}/{FILE_NAME % each}" for each in numbers]
+
     with cluster.mounted() as mount:
-        paths = [f"{mount}/{DIRECTORY_NAME % (each // files_each)}/{FILE_NAME % each}" for each in numbers]
-        cluster.measure("random stat", len(paths), lambda: time_each(os.stat, paths))
+        first = paths(1)
+        cluster.measure("random stat", len(first), lambda: time_each(os.stat, first))
+    with cluster.mounted() as mount:
+        both = [each for path in paths(2) for each in (path.rpartition("/")[0], path)]
+        times_s = time_each(os.stat, both)[1::2]
+        cluster.figures["random stat in a cached directory, 1/s"] = len(times_s) / sum(times_s)
+
+
+def lose_a_disk(cluster: Cluster) -> None:
+    """Lose a disk for good. In a filled cluster each stripe has a chunk on it."""
+    cluster.figures["repair's first chunk, s"] = cluster.first_repair_s()
 
 
 def list_directory(cluster: Cluster, names: int) -> None:
@@ -83,7 +100,7 @@ def remove_directory(cluster: Cluster, names: int) -> None:
     """Remove the one directory of a filled cluster."""
     with cluster.mounted() as mount, cluster.costs("rm -rf", names):
         run("rm", "-rf", mount / (DIRECTORY_NAME % 0), timeout_s=3600)
-        sync_directory(mount)
+        fsync_folder(mount)
 
 
 def use_sparse_file(cluster: Cluster, size_bytes: int) -> None:

@@ -15,7 +15,7 @@ import trio
 from wormfs.cli.connection import node_map
 from wormfs.cli.dev_admin import open_admin
 from wormfs.cli.dev_layout import DevFolder, DevNode, DevSize
-from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions, positive_int
+from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions, positive_int, seconds
 from wormfs.cli.processes import Process, spawn_detached
 from wormfs.core.errors import DeadlineError, InvalidError, UnavailableError, WormError
 from wormfs.core.limits import CHUNK_SIZE_DEFAULT_BYTES
@@ -59,6 +59,13 @@ def add_parsers(subparsers: Subparsers) -> None:
         help="without identities and TLS: everybody who reaches the nodes may do everything",
     )
     up.add_argument("--no-admin", action="store_true", help="without the web page and the REST API")
+    up.add_argument(
+        "--wait",
+        type=seconds,
+        default=START_TIMEOUT_S,
+        metavar="TIME",
+        help="for the nodes to be online (1m)",
+    )
     stop = command(
         actions,
         "stop",
@@ -117,7 +124,7 @@ def _up(arguments: argparse.Namespace) -> int:
         nodes = folder.nodes()
         down = [node for node in nodes if node.process() is None]
         try:
-            _start_nodes(folder, down, nodes)
+            _start_nodes(folder, down, nodes, arguments.wait)
         except BaseException:
             _end(down, kill=False)  # as it was before: nothing half-started stays behind
             raise
@@ -254,7 +261,9 @@ def _node_command() -> list[str]:
     return [sys.executable, str(script)] if script.exists() else [sys.executable, "-m", "wormfs.cli.node"]
 
 
-def _start_nodes(folder: DevFolder, down: Sequence[DevNode], awaited: Sequence[DevNode]) -> None:
+def _start_nodes(
+    folder: DevFolder, down: Sequence[DevNode], awaited: Sequence[DevNode], limit_s: float = START_TIMEOUT_S
+) -> None:
     """Start nodes and wait until all of `awaited` serve and are online in the master's map.
 
     Raises UnavailableError with a node's last words when one ends, DeadlineError when it takes too long.
@@ -263,7 +272,7 @@ def _start_nodes(folder: DevFolder, down: Sequence[DevNode], awaited: Sequence[D
     for node in down:
         spawn_node(node)
     processes = {node: _running(node) for node in down}
-    deadline = time.monotonic() + START_TIMEOUT_S
+    deadline = time.monotonic() + limit_s
     waiting = list(awaited)
     while waiting:
         for node, process in processes.items():
@@ -273,7 +282,7 @@ def _start_nodes(folder: DevFolder, down: Sequence[DevNode], awaited: Sequence[D
                 )
         if time.monotonic() > deadline:
             raise DeadlineError(
-                f"not online after {START_TIMEOUT_S:.0f} s: {', '.join(node.name for node in waiting)};"
+                f"not online after {limit_s:.0f} s: {', '.join(node.name for node in waiting)};"
                 f" see {folder.path}/node-*/log"
             )
         waiting = _not_ready(folder.nodes(), awaited)
