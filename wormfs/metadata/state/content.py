@@ -118,8 +118,9 @@ class Content:
         """The stripes with one owner that the index has in any of these lists, from one key to another."""
         rows = self._execute(
             f"SELECT inode, {_STRIPE_COLUMNS} FROM (SELECT DISTINCT inode, stripe_index FROM stripe_lists "
-            f"WHERE list IN ({','.join('?' * len(lists))}) AND (inode, stripe_index) BETWEEN (?, ?) AND (?, ?)"
-            ") CROSS JOIN stripes USING (inode, stripe_index) ORDER BY inode, stripe_index",
+            f"WHERE list IN ({','.join('?' * len(lists))}) "
+            "AND (inode, stripe_index) BETWEEN (?, ?) AND (?, ?)) "
+            "CROSS JOIN stripes USING (inode, stripe_index) ORDER BY inode, stripe_index",
             (*lists, *first, *last),
         )
         return [FileStripe(row[0], _stripe(row[1:])) for row in rows]
