@@ -158,6 +158,18 @@ class NetCluster:
                 START_S,
             )
 
+    def wait_leader_away(self) -> None:
+        """Wait until all members of etcd are well, and the master has moved their leader off its server."""
+
+        def is_away() -> bool:
+            done = self.wormfs("members", "list", "--node-config", self._config(1), "--json")
+            members = json.loads(done.stdout)["members"] if done.stdout else []
+            leaders = [each["client_urls"][0] for each in members if each["leader"]]
+            is_whole = [each["healthy"] for each in members] == [True] * MEMBERS and len(leaders) == 1
+            return is_whole and f"//{self._address(self.master())}:" not in leaders[0]
+
+        wait_until(is_away, "etcd's leader is not on the master's server", START_S)
+
     def wait_online(self) -> None:
         """Wait until every node is online in the master's map."""
 

@@ -89,6 +89,7 @@ def test_another_node_becomes_master_when_it_is_cut_off(
     took_s = []
     with work() as done:
         for _ in range(rounds(1, 3)):
+            net.wait_leader_away()  # else two elections add up, and etcd's takes a random time
             took_s.append(next_write_s(net))
             master = net.master()
             if fault == "all":
