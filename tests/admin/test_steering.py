@@ -57,6 +57,7 @@ def test_long_operations_reach_the_master(site: Site, tmp_path: Path) -> None:
     wait_until(lambda: ok(site.admin.get("/status"))["repair"]["rebuilt_stripes"] == "1", "it is repaired")
 
 
+@pytest.mark.unsampled
 def test_snapshots_bring_a_file_back(site: Site) -> None:
     ok(put(site.admin, "/kept", DATA))
     assert ok(site.admin.post("/snapshots", json={"name": "v1"}))["name"] == "v1"

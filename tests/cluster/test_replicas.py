@@ -183,6 +183,7 @@ def test_verify_names_the_replica_that_differs(cluster: ClusterFactory) -> None:
     assert len({replica["digest"] for replica in found["replicas"]}) == 2
 
 
+@pytest.mark.unsampled
 def test_a_node_stands_still_at_an_event_of_a_newer_program(cluster: ClusterFactory) -> None:
     three = cluster(nodes=3, policy="2+1", engine="etcd")
     older = next(node for node in (1, 2, 3) if node != three.master())

@@ -67,6 +67,7 @@ def new_share(site: Site, name: str, *options: str) -> Path:
     return folder
 
 
+@pytest.mark.unsampled
 def test_a_share_costs_its_chunks_and_what_snapshots_keep(site: Site) -> None:
     def wait_for(size_bytes: int) -> None:
         def is_counted() -> bool:

@@ -55,6 +55,7 @@ def wait_all_online(cluster: Cluster) -> None:
     wait_until(are_online, "all nodes have registered with the master", 60)
 
 
+@pytest.mark.unsampled
 def test_the_example_registers_stores_and_pays_and_hosts_earn(site: HostedSite, tmp_path: Path) -> None:
     data = random.Random(1).randbytes(5 * STRIPE_BYTES)
     (tmp_path / "film").write_bytes(data)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sampling import rounds, runs_unsampled
+from tests.sampling import rounds
 from tests.sim.planted import PLANTED
 from wormfs.sim.__main__ import guarded
 from wormfs.sim.runs import (
@@ -18,6 +18,7 @@ from wormfs.sim.runs import (
     OWNING_FROM,
     OWNING_SNAPSHOT_SEEDS,
     SAVING_FROM,
+    SHARE_SEEDS,
     SNAPSHOT_SEEDS,
 )
 
@@ -30,6 +31,7 @@ QUICKLY_FOUND = (
     "fsync saves nothing",
     "lock rights are not recalled",
 )
+LONG = pytest.mark.unsampled
 pytestmark = pytest.mark.timeout(300)
 
 
@@ -55,14 +57,21 @@ def test_the_fixed_seeds_keep_every_promise() -> None:
 @pytest.mark.parametrize(
     ("first", "count", "seen"),
     [
-        pytest.param(LOCKING_FROM, rounds(1, 3), rf"; \d{{{rounds(2, 3)},}} locks taken$", id="locks"),
+        pytest.param(
+            LOCKING_FROM, rounds(1, 3), rf"; \d{{{rounds(2, 3)},}} locks taken$", id="locks", marks=LONG
+        ),
         pytest.param(
             OWNING_FROM, rounds(1, 3), r"; \d{2,} own answers, [1-9]\d* with bytes;", id="own-answers"
         ),
         pytest.param(OVERLAYS_FROM, 1, r"; [1-9]\d* overlays", id="overlays"),
-        pytest.param(SNAPSHOT_SEEDS[1], 1, r"; [1-9]\d* snapshots read again", id="snapshots"),
-        pytest.param(OWNING_SNAPSHOT_SEEDS[1], 1, r"; [1-9]\d* snapshots read again", id="own-snapshots"),
-        pytest.param(COMPRESSED_FROM, rounds(1, 2), r"; [1-9]\d* compressed stripes", id="compression"),
+        pytest.param(SNAPSHOT_SEEDS[1], 1, r"; [1-9]\d* snapshots read again", id="snapshots", marks=LONG),
+        pytest.param(
+            OWNING_SNAPSHOT_SEEDS[1], 1, r"; [1-9]\d* snapshots read again", id="own-snapshots", marks=LONG
+        ),
+        pytest.param(
+            COMPRESSED_FROM, rounds(1, 2), r"; [1-9]\d* compressed stripes", id="compression", marks=LONG
+        ),
+        pytest.param(SHARE_SEEDS[1], rounds(1, 4), r"; \d{2,} own answers", id="share", marks=LONG),
         pytest.param(
             SAVING_FROM, rounds(1, 2), r"; [1-9]\d* packs, [1-9]\d* stripes merged", id="packs-and-dedup"
         ),
@@ -92,6 +101,7 @@ def test_fresh_seeds_keep_every_promise() -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.unsampled
 def test_a_seed_is_one_run() -> None:
     """Its trace is the same in another process, and behind another run."""
     code = (
@@ -99,7 +109,7 @@ def test_a_seed_is_one_run() -> None:
         "from wormfs.sim.world import simulate\n"
         "for seed in sys.argv[1:]: print(simulate(int(seed)).trace_digest)"
     )
-    seeds = ("3", str(LOCKING_FROM)) if runs_unsampled() else (str(OVERLAYS_FROM), str(OWNING_FROM))
+    seeds = ("3", str(LOCKING_FROM), str(OVERLAYS_FROM), str(OWNING_FROM))
     done = subprocess.run(
         [sys.executable, "-c", code, *seeds],
         cwd=ROOT,

@@ -82,6 +82,7 @@ def test_every_page_fits_a_phone_and_names_its_controls(tab: Tab) -> None:
     expect(tab.page.locator("body")).to_have_css("background-color", "rgb(14, 18, 26)")
 
 
+@pytest.mark.unsampled
 def test_files_are_dropped_previewed_shared_moved_and_deleted(tab: Tab, mount: Path, tmp_path: Path) -> None:
     odd = "<img src=x onerror=alert(1)> #?%.txt"
     (tmp_path / "trip ü#").mkdir()
