@@ -5,6 +5,19 @@ import sqlite3
 from contextlib import closing, suppress
 from pathlib import Path
 
+CHECKED_AT_START_MAX_BYTES = 64 << 20
+
+
+def is_checked_at_start(length_bytes: int) -> bool:
+    """Whether a state or a checkpoint is read whole before it is used. Else late_checks.py reads it."""
+    return length_bytes <= CHECKED_AT_START_MAX_BYTES
+
+
+def corruption(connection: sqlite3.Connection) -> str:
+    """Read a whole database; returns what is wrong with its pages, or nothing. Raises sqlite3.Error."""
+    found = connection.execute("PRAGMA quick_check(1)").fetchone()[0]
+    return "" if found == "ok" else f"corrupt: {found}"
+
 
 def connect(path: Path, *, writable: bool = False) -> sqlite3.Connection:
     """Open a database in autocommit mode; never make one. Raises sqlite3.Error.

@@ -19,6 +19,7 @@ import trio
 
 from wormfs.core.errors import DiskError, InvalidError, NoSpaceError, UnavailableError, WormError
 from wormfs.core.lasting import Lasting
+from wormfs.metadata import late_checks
 from wormfs.metadata.log import spare_disks
 from wormfs.metadata.log.checkpoints import Taken, take
 from wormfs.metadata.log.embedded import EmbeddedLog
@@ -62,6 +63,8 @@ class StateKeeper:
         self.space = SpaceKeeper(self, self._spare_disks, places)
         self.is_copying = False  # a thread copies the state, for a checkpoint or to another place
         self._wal_moved_at = 0  # the last entry then; only the next one begins the write-ahead log anew
+        self._is_checked = False  # what the start has left for later
+        self._needs_checkpoint = False  # a copy of the last one is damaged
         self._no_rebuild_before_s = 0.0  # the last attempt failed just now
         self.log_full = ""
         """Set from outside while the shared log has no room, as "WHAT: REMEDY"; see `short_of_space`."""
@@ -376,6 +379,7 @@ class StateKeeper:
         for disk in joining:
             self._log.copies.finish_join(disk)
         self._log.checkpoint_stored(taken.info)
+        self._needs_checkpoint = False
 
     async def checkpoint(self, joining: Sequence[Path] = ()) -> None:
         """Store a checkpoint on every metadata disk, make joining copies current, trim the log.
@@ -463,7 +467,9 @@ class StateKeeper:
             if joining:
                 await self.checkpoint(joining)
             await self._move_wal()
-            if self._log.log_bytes > max(CHECKPOINT_LOG_BYTES, self.read(SqliteState.size).total_bytes):
+            await self._check_once()
+            size_bytes = self.read(SqliteState.size).total_bytes
+            if self._needs_checkpoint or self._log.log_bytes > max(CHECKPOINT_LOG_BYTES, size_bytes):
                 await self.checkpoint()
         except (WormError, OSError, sqlite3.Error):  # the disk may be full
             await self.mind_space()
@@ -471,6 +477,21 @@ class StateKeeper:
         await self.mind_space()
         if await self.count_totals(COUNTING_S) and not self.space.shortage:  # the index takes space
             await self.index_stripes(COUNTING_S)
+
+    async def _check_once(self) -> None:
+        """See late_checks.py."""
+        if self._is_checked:
+            return
+        checkpoint = self._log.checkpoint
+        problem = await late_checks.checkpoint_problem(checkpoint, self._log.copy_disks())
+        if problem and checkpoint == self._log.checkpoint:
+            logger.warning("a new metadata checkpoint replaces a damaged one: %s", problem)
+            self._needs_checkpoint = True
+        state = self.state
+        problem = await late_checks.state_problem(state_files.state_path(self.disk))
+        self._is_checked = True
+        if problem and self._state is state:
+            self.rebuild_state(problem)
 
     async def count_totals(self, limit_s: float) -> bool:
         """Go on counting the totals, if an older program has used the state. True: they are complete."""

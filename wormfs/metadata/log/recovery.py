@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from wormfs.core.errors import DataLossError
+from wormfs.metadata.database import is_checked_at_start
 from wormfs.metadata.log import disks as files
-from wormfs.metadata.log.checkpoints import CheckpointInfo, copy_checkpoint, verify
+from wormfs.metadata.log.checkpoints import HEADER_BYTES, CheckpointInfo, copy_checkpoint, read_header, verify
 from wormfs.metadata.log.disks import CopyList
 from wormfs.metadata.log.segment import merge
 from wormfs.settings.durable import fsync_folder, write_file
@@ -37,7 +38,7 @@ def recover(disks: list[Path]) -> Recovered | None:
     here, copy_list = files.current_copies(disks)
     if copy_list is None:
         return None
-    bases = _checkpoints(here)
+    bases = _large_checkpoint(here) or _checkpoints(here)
     newest = max(bases.values(), key=lambda info: info.sequence, default=None)
     base = newest.sequence if newest is not None else 0
     log_id = bytes.fromhex(copy_list.log_id)
@@ -55,6 +56,22 @@ def recover(disks: list[Path]) -> Recovered | None:
     if not sound:
         raise DataLossError(f"no disk takes the mended metadata log: {', '.join(map(str, here.values()))}")
     return Recovered(copy_list, sound, newest, last)
+
+
+def _large_checkpoint(here: dict[str, Path]) -> dict[Path, CheckpointInfo]:
+    """As `_checkpoints`, by the headers alone: if all disks have the same large checkpoint, and no other."""
+    found: dict[Path, CheckpointInfo] = {}
+    for disk in here.values():
+        try:
+            (sequence,) = files.checkpoints(disk)
+            path = files.checkpoint_path(disk, sequence)
+            info = found[disk] = read_header(path)
+            if path.stat().st_size != HEADER_BYTES + info.length_bytes:
+                return {}
+        except (ValueError, OSError, DataLossError):
+            return {}
+    kinds = set(found.values())
+    return found if len(kinds) == 1 and not is_checked_at_start(kinds.pop().length_bytes) else {}
 
 
 def _checkpoints(here: dict[str, Path]) -> dict[Path, CheckpointInfo]:

@@ -14,7 +14,7 @@ from itertools import chain
 from pathlib import Path
 
 from wormfs.core.errors import DataLossError, UnavailableError
-from wormfs.metadata.database import copy_compact
+from wormfs.metadata.database import copy_compact, corruption, is_checked_at_start
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log.checkpoints import extract
 from wormfs.metadata.log.embedded import EmbeddedLog
@@ -98,7 +98,8 @@ def _reopen(log: EmbeddedLog, path: Path) -> SqliteState | None:
     state: SqliteState | None = None
     try:
         state = SqliteState.at(path)
-        problem = _problem(log, state)
+        problem = corruption(state.connection) if is_checked_at_start(path.stat().st_size) else ""
+        problem = problem or _problem(log, state)
         if not problem:
             replay(state, log)
             return state
@@ -111,9 +112,6 @@ def _reopen(log: EmbeddedLog, path: Path) -> SqliteState | None:
 
 
 def _problem(log: EmbeddedLog, state: SqliteState) -> str:
-    found = state.connection.execute("PRAGMA quick_check(1)").fetchone()[0]
-    if found != "ok":
-        return f"corrupt: {found}"
     if state.head.log_id != log.log_id:
         return "it belongs to another log"
     if state.head.applied > log.last_sequence:

@@ -1,0 +1,76 @@
+"""A start does not read large metadata files; the first care round finds their damage."""
+
+import sqlite3
+from contextlib import closing
+
+import pytest
+import trio
+
+from tests.unit.metadata.test_machine import Owner
+from wormfs.core.errors import DataLossError
+from wormfs.metadata import database
+from wormfs.metadata.log import disks as files
+from wormfs.metadata.log.checkpoints import verify
+from wormfs.metadata.state.files import state_path
+
+
+@pytest.fixture
+def stopped(tmp_path, monkeypatch):
+    """A closed machine with a checkpoint, whose files count as large."""
+    monkeypatch.setattr(database, "CHECKED_AT_START_MAX_BYTES", 0)
+    disks = [tmp_path / f"disk-{number}" for number in range(3)]
+    for disk in disks:
+        disk.mkdir()
+    owner = Owner(disks)
+    owner.fill(0, 40)
+    trio.run(owner.machine.keeper.checkpoint)
+    owner.before = owner.names()
+    owner.machine.close()
+    yield owner
+    owner.machine.close()
+
+
+def checkpoints_of(owner):
+    return [files.checkpoint_path(disk, files.checkpoints(disk)[-1]) for disk in owner.disks]
+
+
+def overwrite(path, offset):
+    with path.open("r+b") as file:
+        file.seek(offset)
+        file.write(b"\xff" * 64)
+
+
+@pytest.mark.parametrize("damaged", [1, 3])
+def test_a_damaged_checkpoint_is_replaced_after_the_start(stopped, damaged):
+    for path in checkpoints_of(stopped)[:damaged]:
+        overwrite(path, 5000)
+    stopped.machine = stopped.opened()
+    with pytest.raises(DataLossError):
+        verify(checkpoints_of(stopped)[0])
+    trio.run(stopped.machine.keeper.care)
+    assert len({verify(path) for path in checkpoints_of(stopped)}) == 1
+    stopped.machine.keeper.rebuild_state("test")
+    assert stopped.names() == stopped.before
+
+
+def test_a_checkpoint_that_was_cut_short_is_mended_at_the_start(stopped):
+    path = checkpoints_of(stopped)[0]
+    path.write_bytes(path.read_bytes()[:-1])
+    stopped.machine = stopped.opened()
+    assert len({verify(path) for path in checkpoints_of(stopped)}) == 1
+
+
+def test_a_corrupt_state_is_rebuilt_after_the_start(stopped):
+    path = state_path(stopped.disks[0])
+    with closing(sqlite3.connect(path)) as connection:
+        (page,) = connection.execute("SELECT rootpage FROM sqlite_master WHERE name = 'xattrs'").fetchone()
+        (page_bytes,) = connection.execute("PRAGMA page_size").fetchone()
+    overwrite(path, (page - 1) * page_bytes)
+    stopped.machine = stopped.opened()
+    keeper = stopped.machine.keeper
+    opened = keeper.state
+    assert keeper.disk == stopped.disks[0]
+    trio.run(keeper.care)
+    assert keeper.state is not opened
+    assert database.corruption(keeper.state.connection) == ""
+    assert stopped.names() == stopped.before
