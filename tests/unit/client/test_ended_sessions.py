@@ -9,6 +9,7 @@ import trio.testing
 
 from tests.unit.client.chunk_stand_in import IN_STRIPES_BYTES, Stripes, add_disks
 from tests.unit.client.masters import masters
+from tests.waiting import until
 from wormfs.client.content.entries import Handle
 from wormfs.client.filesystem import FileSystem
 from wormfs.core.limits import ROOT_INODE
@@ -56,6 +57,28 @@ async def test_a_stripe_of_a_session_that_ended_is_stored_anew(tmp_path: Path) -
                 ended.set()
         assert stripes.puts == 2
         assert bytes(await one.fs.read(handle, 0, len(OLD))) == OLD
+
+
+@pytest.mark.parametrize("call", ["read", "fsync"])
+async def test_calls_wait_for_servers_that_start_after_the_master(tmp_path, call):
+    async with masters(tmp_path) as made, made.mount("one") as one:
+        add_disks(made)
+        stripes = Stripes()
+        stripes.serve(one.fs)
+        handle = await written(one.fs, OLD)
+        await one.fs.fsync(handle)
+        await made.lead(1)
+        made.nodes.touch()  # as when the master's own node joins
+        await one.fs.make_node(ROOT_INODE, b"resumed", 0o100644, 0, 0)
+        await one.fs.write(handle, 0, NEW[:-1])
+        stripes.down, reads = True, stripes.reads
+        async with trio.open_nursery() as nursery:
+            arguments = (0, len(OLD)) if call == "read" else ()
+            nursery.start_soon(getattr(one.fs, call), handle, *arguments)
+            await until(lambda: stripes.reads >= reads + 3, "the chunks are asked for again")
+            stripes.down = False
+            add_disks(made)
+        assert bytes(await one.fs.read(handle, 0, len(OLD))) == NEW[:-1] + OLD[-1:]
 
 
 async def test_an_fsync_of_part_of_a_stripe_waits_for_a_server_that_is_restarted(tmp_path: Path) -> None:

@@ -107,19 +107,21 @@ class StripeMerger:
 
     async def _fill_base(self, state: InodeState, index: int, buffer: bytearray) -> list[tuple[int, int]]:
         """Read a stripe's committed bytes into `buffer`. Returns the ranges (start, end) that hold data."""
-        attempts = self._session.attempts
-        before, held = _sources(state, index), state.committed_ranges(index)
-        try:
-            await self._reader.fill_base(state, index, buffer)
-        except TooFewChunksError:
-            await self._maps.fetch(state, index)  # waits for the master
-            await self.have_map(state, index)
-            # Try again if a node was restarted, or if an unanswered commit of this mount replaced the stripe.
-            if self._session.attempts == attempts and _sources(state, index) == before:
-                raise
-            held = state.committed_ranges(index)
-            await self._reader.fill_base(state, index, buffer)
-        return held
+        while True:
+            attempts = self._session.attempts
+            before, held = _sources(state, index), state.committed_ranges(index)
+            try:
+                await self._reader.fill_base(state, index, buffer)
+            except TooFewChunksError:
+                await self._maps.fetch(state, index)  # waits for the master
+                await self.have_map(state, index)
+                # Try again if a node was restarted, or if an unanswered own commit replaced the stripe.
+                if self._session.attempts == attempts and _sources(state, index) == before:
+                    if not await self._session.pause_for_disks():
+                        raise
+                    await self.have_map(state, index)
+            else:
+                return held
 
     async def have_map(self, state: InodeState, index: int) -> None:
         """Fetch the map page of a stripe index if it is missing: another open or read may have dropped it.

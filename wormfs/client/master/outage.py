@@ -5,6 +5,7 @@ elect a master, somebody must start a server, so programs soon get an error. In 
 for one search only.
 """
 
+from math import inf
 from typing import Any
 
 import trio
@@ -12,6 +13,8 @@ import trio
 from wormfs.core.errors import DeadlineError, NoQuorumError, UnavailableError
 from wormfs.metadata.operations.index import BY_METHOD
 from wormfs.rpc.methods import Method
+
+DISKS_PAUSE_S = 0.2
 
 
 class Outage:
@@ -27,12 +30,21 @@ class Outage:
         self._since_s: float | None = None
         self._no_quorum_since_s: float | None = None
         self._last: UnavailableError | None = None
+        self._disks_expected_until_s = -inf
         self.search_count = 0
         """The number of failed searches."""
 
-    def ended(self) -> None:
-        """The master was reached."""
+    def ended(self, disks_expected_s: float = 0.0) -> None:
+        """The master was reached. For `disks_expected_s` other servers may still be starting."""
         self._since_s = self._no_quorum_since_s = self._last = None
+        self._disks_expected_until_s = trio.current_time() + disks_expected_s
+
+    async def pause_for_disks(self) -> bool:
+        """After too few chunks could be read: wait a moment, if disks are expected. False: none are."""
+        if trio.current_time() >= self._disks_expected_until_s:
+            return False
+        await trio.sleep(DISKS_PAUSE_S)
+        return True
 
     def goes_on(self, error: UnavailableError) -> None:
         """A search failed."""

@@ -111,6 +111,7 @@ class Session:
         self._link: _Link | None = None
         self._linking = trio.Lock()
         self._outage = Outage(options.no_master_s, options.deadline_s)
+        self.pause_for_disks = self._outage.pause_for_disks
         self._watch = LinkWatch(peers)
         self.clock = MasterClock()
         self._operations = Operations()
@@ -499,7 +500,7 @@ class Session:
         self.lease.cache_s = reply.cache_ms / 1000 or inf
         self.lease.heard(trio.current_time())
         self.lease.extend(sent_s)
-        self._outage.ended()
+        self._outage.ended(reply.disks_expected_ms / 1000)
         self._link = _Link(connection, self._incarnation, pushes_before)
         self._linked.set()
         return self._link

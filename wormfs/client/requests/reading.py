@@ -72,7 +72,13 @@ class Reading:
         length_bytes = min(length_bytes, max(0, state.size_bytes - offset_bytes))
         if length_bytes == 0:
             return b""
-        return await self._read_range(handle, offset_bytes, length_bytes)
+        while True:
+            try:
+                return await self._read_range(handle, offset_bytes, length_bytes)
+            except DataLossError as error:
+                lacks_chunks = isinstance(error.__cause__, TooFewChunksError)
+                if not (lacks_chunks and await self._session.pause_for_disks()):
+                    raise
 
     async def _read_range(self, handle: Handle, offset_bytes: int, length_bytes: int) -> Buffer:
         """Read a range that the file had a moment ago."""

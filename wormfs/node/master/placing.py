@@ -1,5 +1,6 @@
 """Places new stripes for the master. When too few disks are online, it waits a short time for more."""
 
+from math import inf
 from random import Random
 
 import trio
@@ -19,6 +20,11 @@ The time does not start anew with each request: a file needs many, and its write
 _PAUSE_S = 0.1
 
 
+def disks_expected_s(nodes: Nodes) -> float:
+    """How much longer writers and readers wait for disks that are offline."""
+    return max(0.0, max(nodes.offline().values(), default=-inf) + PATIENCE_S - trio.current_time())
+
+
 async def place(
     nodes: Nodes,
     policy: Policy,
@@ -36,7 +42,7 @@ async def place(
             disks = nodes.views(request.suspect_disks, hosted=hosted)
             placements = place_stripes(disks, policy, request.count, random)
         except TooFewDisksError:
-            if trio.current_time() > max(nodes.offline().values(), default=0.0) + PATIENCE_S:
+            if not disks_expected_s(nodes):
                 raise
             await trio.sleep(_PAUSE_S)
             continue

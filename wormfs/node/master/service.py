@@ -44,7 +44,7 @@ from wormfs.node.master.own_commands import OwnCommandService
 from wormfs.node.master.own_gate import OwnGate
 from wormfs.node.master.own_order import OwnOrder
 from wormfs.node.master.own_queue import OwnQueues
-from wormfs.node.master.placing import place
+from wormfs.node.master.placing import disks_expected_s, place
 from wormfs.node.master.quotas import Quotas
 from wormfs.node.master.recalls import Recalls
 from wormfs.node.master.removed_inodes import RemovedInodes
@@ -138,6 +138,7 @@ class MasterService:
             quotas,
             queues,
             numbers,
+            lambda: disks_expected_s(nodes),
         )
         self._own = OwnCommandService(
             machine,

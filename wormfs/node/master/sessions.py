@@ -2,6 +2,7 @@
 
 import logging
 import os
+from collections.abc import Callable
 from typing import NoReturn
 
 import trio
@@ -66,6 +67,7 @@ class SessionService:
         quotas: Quotas,
         queues: OwnQueues,
         numbers: NumberGrants,
+        disks_expected_s: Callable[[], float],
     ) -> None:
         self._machine = machine
         self._leases = leases
@@ -78,6 +80,7 @@ class SessionService:
         self._quotas = quotas
         self._queues = queues
         self._numbers = numbers
+        self._disks_expected_s = disks_expected_s
         self._unclosed: set[int] = set()  # ended, but not in the log yet
         self._ignored: dict[str, list[float]] = {}  # by identity: when it ignored a recall
         self._watched_until_s = float("-inf")
@@ -148,6 +151,7 @@ class SessionService:
         reply = metadata_pb2.OpenSessionReply(
             lease_ms=round(self._leases.lease_s * 1000),
             cache_ms=round(CACHE_S * 1000) if self._admission.confirmed else 0,
+            disks_expected_ms=round(self._disks_expected_s() * 1000),
             cluster_id=self._machine.cluster.id,
             time_ns=self._machine.now_ns(),
         )
