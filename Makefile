@@ -25,6 +25,7 @@ help:
 	@echo 'make fuzz      strangers send nonsense to a node for a minute (FUZZ="--seconds 3600"; root)'
 	@echo 'make bench     figures, beside GlusterFS: bench-results/*.json (root)'
 	@echo 'make bench-peers  three servers and two clients, beside GlusterFS, MooseFS and SeaweedFS (root)'
+	@echo 'make bench-costs  processor time, syncs, inodes and failover on three servers, beside MooseFS (root)'
 	@echo 'make bench-heal  how fast a wiped disk heals under load, beside GlusterFS and MooseFS (root)'
 	@echo 'make bench-scale  costs as files, mounts, nodes and threads grow: JSON, tables, plots (root)'
 	@echo 'make bench-etcd  metadata of many servers, beside JuiceFS on the same etcd members (root)'
@@ -84,7 +85,7 @@ sim-year: setup
 sim: setup
 	@$(python) -m wormfs.sim $(SIM)
 
-.PHONY: storm bench-heal
+.PHONY: storm bench-heal bench-costs
 storm: setup
 	@$(python) -m tests.storm $(STORM)
 
@@ -96,6 +97,9 @@ bench: setup
 
 bench-peers: setup
 	@$(python) -m benches.peers $(BENCH)
+
+bench-costs: setup
+	@$(python) -m benches.peers.costs
 
 bench-heal: setup
 	@$(python) -m benches.heal $(BENCH)

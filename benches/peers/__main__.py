@@ -72,8 +72,8 @@ def _running(system: str, folder: Path, *, one_machine: bool) -> Iterator[tuple[
         with running(system, folder) as (mount, version):
             yield [mount], version
     else:
-        with deployed.running(system, folder) as started:
-            yield started
+        with deployed.started(system, folder) as (site, version):
+            yield [client.mount for client in site.clients], version
 
 
 def _options() -> argparse.Namespace:

@@ -109,10 +109,10 @@ SYSTEMS: dict[str, Callable[[Site], str]] = {
 
 
 @contextmanager
-def running(system: str, folder: Path) -> Iterator[tuple[list[Path], str]]:
-    """Start one of SYSTEMS in `folder`; gives its two mounts and its version. Raises BenchError."""
+def started(system: str, folder: Path) -> Iterator[tuple[Site, str]]:
+    """Start and mount one of SYSTEMS in `folder`; gives its machines and its version. Raises BenchError."""
     with _site(folder) as site:
         version = systems.version_in(SYSTEMS[system](site))
         mounts = [client.mount for client in site.clients]
         programs.wait_until(lambda: all(map(os.path.ismount, mounts)), f"the mounts of {system}")
-        yield mounts, version
+        yield site, version

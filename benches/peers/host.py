@@ -78,13 +78,17 @@ class Host:
         if not self._kill_all(argument):
             raise BenchError(f"no process has the argument {argument}")
 
+    def pids(self) -> list[int]:
+        """The processes in the namespace."""
+        return [int(pid) for pid in run("ip", "netns", "pids", self.name).split()]
+
     def _kill_all(self, argument: str | Path = "") -> int:
         count = 0
-        for pid in run("ip", "netns", "pids", self.name).split():
+        for pid in self.pids():
             with suppress(ProcessLookupError, FileNotFoundError):
                 if os.fsencode(argument) in Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0"):
-                    with open(linux.pidfd_open(int(pid)), "rb") as process:
-                        os.kill(int(pid), signal.SIGKILL)
+                    with open(linux.pidfd_open(pid), "rb") as process:
+                        os.kill(pid, signal.SIGKILL)
                         select.select([process], [], [], _END_S)
                     count += 1
         return count
