@@ -392,6 +392,7 @@ async def test_a_huge_directory_is_fetched_where_the_program_is(tmp_path: Path) 
                 for number in range(start, start + 1000):
                     assert (await scanner.fs.lookup(ROOT_INODE, name_of(number))).attributes.nlink == 1
                 assert questions(made) <= 2 * FEW
+        async with made.mount("sampler") as scanner:
             made.asked.clear()
             for number in Random(3).sample(range(names), 1000):
                 await scanner.fs.lookup(ROOT_INODE, name_of(number))

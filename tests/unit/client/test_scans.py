@@ -172,8 +172,8 @@ def test_empty_pages_are_fetched_ever_more_rarely():
     assert count >= 60
 
 
-def sweep(sweeps, now_s, pages, misses, *, ends=True):
-    """Let so many names miss. Returns the pages that were fetched, of 256 names each."""
+def sweep(sweeps, now_s, pages, misses, *, ends=True, hits=0):
+    """Let so many names miss. Returns the pages that were fetched, of 256 names and so many hits each."""
     fetched = []
     for _ in range(misses):
         if (after := sweeps.missed(1, now_s)) is not None:
@@ -182,6 +182,7 @@ def sweep(sweeps, now_s, pages, misses, *, ends=True):
             fetched.append(tell(FetchedAhead(lambda: 0.0, MIB), 1, range(first, first + 256)))
             fetched[-1].end = ends and len(fetched) == pages
             sweeps.fetched(after, fetched[-1])
+            fetched[-1].use.used += hits
     return fetched
 
 
@@ -194,7 +195,11 @@ def test_a_sweep_takes_a_page_for_eight_misses_and_fewer_if_it_has_not_paid():
     assert len(sweep(sweeps, 2 * PERIOD_S, 3, 24)) == 3
 
 
+def test_a_sweep_ends_early_if_its_pages_are_not_used():
+    assert len(sweep(Sweeps(16 * MIB), 0, 0, 1000, ends=False)) == 16
+
+
 def test_a_huge_directory_is_swept_once():
     sweeps = Sweeps(16 * MIB)
-    assert len(sweep(sweeps, 0, 0, 1000, ends=False)) == 64
+    assert len(sweep(sweeps, 0, 0, 1000, ends=False, hits=1)) == 64
     assert sweep(sweeps, 100 * PERIOD_S, 0, 1000) == []

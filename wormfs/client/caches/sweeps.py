@@ -15,6 +15,8 @@ MISSES_FIRST = 8
 MISSES_MAX = 128
 NAMES_PER_HIT = 32
 """A sweep has paid if it saved one request for so many of its names."""
+TRIAL_NAMES, NAMES_PER_TRIAL_HIT = 4096, 512
+"""A sweep ends if it has fetched so many names, and they are hardly used: the directory is too large."""
 PERIOD_S = 4.0
 """About as long as a page's read leases last. Then the sweep begins again."""
 
@@ -64,3 +66,5 @@ class Sweeps:
         sweep.after = None if page.end or not page.entries else page.entries[-1].name
         if not page.end and (2 * sweep.use.count >= ENTRIES_MAX or 2 * sweep.size_bytes >= self._limit_bytes):
             sweep.after, sweep.until_s = None, float("inf")
+        elif sweep.use.count >= max(TRIAL_NAMES, sweep.use.used * NAMES_PER_TRIAL_HIT):
+            sweep.after = None
