@@ -202,7 +202,16 @@ def test_lost_servers_and_disks(programs: Path, short_folder: Callable[[], Path]
         subprocess.run(["umount", cluster.disk(4)], check=True)
         cluster.up()
         lasting = {"ScrubFoundDamage", "MountErrors"}  # for a day, and for five minutes
+        _wait_for_the_end(prometheus, cluster, lasting)
+
+
+def _wait_for_the_end(prometheus, cluster, lasting):
+    """Wait until no other alerts are left. On disks of 1 GiB a backup is soon stale, so take another."""
+    wait_until(lambda: not run("fsck", "--cluster", cluster.addresses).returncode, "a clean fsck", NOTICED_S)
+    run_well("metadata", "backup", "--cluster", cluster.addresses, cluster.folder / "new-backup")
+    with suppress(AssertionError):  # the next line names them
         wait_until(lambda: prometheus.alerts("") <= lasting, "the alerts have ended", NOTICED_S)
+    assert prometheus.alerts("") - lasting == set(), run("status", "--cluster", cluster.addresses).stdout
 
 
 def _hide(disk: Path) -> None:
@@ -274,4 +283,4 @@ def test_an_account_in_debt(programs: Path, short_folder: Callable[[], Path]) ->
                 lambda: bool(prometheus.alerts('alertname="WormFSCreditsOut"')), "7 days are over", 240
             )
         cluster.wormfs("credits give", "anna", "1")
-        wait_until(lambda: not prometheus.alerts(""), "the alerts have ended", NOTICED_S)
+        _wait_for_the_end(prometheus, cluster, set())
