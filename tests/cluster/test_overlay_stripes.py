@@ -75,7 +75,6 @@ def test_overlays_survive_sigkill_and_are_folded_when_cold(cluster: ClusterFacto
     one.fsck()
 
 
-@pytest.mark.unsampled
 def test_overlays_through_lost_nodes_repair_scrub_conversion_and_drain(cluster: ClusterFactory) -> None:
     six = cluster(nodes=6, policy="4+2")
     table = Table(six)

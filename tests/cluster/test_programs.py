@@ -243,7 +243,6 @@ def described(folder: Path) -> dict[str, object]:
     }
 
 
-@pytest.mark.unsampled
 def test_rsync_finds_no_difference(place: Place, tmp_path: Path) -> None:
     make_tree(tmp_path / "tree", 300, Random(1))
     target = place.one / "rsync"
@@ -326,7 +325,6 @@ def test_tar_keeps_modes_links_and_times(place: Place, tmp_path: Path) -> None:
         assert described(tree) == expected
 
 
-@pytest.mark.unsampled
 def test_git_commits_clones_and_finds_nothing_wrong(place: Place, tmp_path: Path) -> None:
     # Without GIT_PROGRESS_DELAY git prints its progress on a slow machine.
     who = {"GIT_CONFIG_NOSYSTEM": "1", "HOME": str(tmp_path), "GIT_PROGRESS_DELAY": "3600"}

@@ -108,6 +108,7 @@ def assert_read_only(change: Callable[[], object]) -> None:
         change()
 
 
+@pytest.mark.unsampled
 def test_who_runs_out_is_warned_then_read_only_until_paid(site: Site) -> None:
     cluster, ben = site.cluster, site.new_user("ben", uid=0)
     folder = new_share(site, "ben", "--encrypted")

@@ -127,6 +127,7 @@ def test_a_planted_cheat_is_found(cluster: HostedCluster, tmp_path: Path, cheat:
     check_all_is_well(cluster, tmp_path)
 
 
+@pytest.mark.unsampled
 def test_chunks_leave_a_disk_with_a_bad_reputation_and_status_says_why(
     cluster: HostedCluster, tmp_path: Path
 ) -> None:

@@ -75,6 +75,7 @@ async def test_a_share_sees_only_its_own_past(tmp_path: Path) -> None:
         each
         for each in OPERATIONS
         if each.method in m.METHODS and each.inodes and each.changes(each.method.request())
+        if each.method is not m.METADATA_TAKE_EXCLUSIVE
     ],
     ids=lambda each: each.method.name.rpartition("/")[2],
 )
@@ -89,6 +90,15 @@ async def test_no_operation_changes_a_snapshot(tmp_path: Path, operation: Operat
             with pytest.raises(WormError if operation.needs_write_lease else ReadOnlyError):
                 await mount.call(operation.method, request)
         assert world.served.machine.sequence == sequence
+
+
+async def test_a_directory_of_a_snapshot_gets_no_exclusive_lease(tmp_path):
+    async with shared(tmp_path) as world, world.served.mount() as mount:
+        slot = await take(world, "s")
+        for inode in (Shown(world.photos, slot).number, Shown(1).number, world.photos):
+            request = m.METADATA_TAKE_EXCLUSIVE.request(session_id=mount.session, inode=inode, names_max=64)
+            reply = await mount.call(m.METADATA_TAKE_EXCLUSIVE, request)
+            assert reply.HasField("directory") == (inode == world.photos)
 
 
 async def test_a_restore_reports_what_it_cannot_change_and_does_the_rest(tmp_path: Path) -> None:
