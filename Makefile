@@ -26,6 +26,7 @@ help:
 	@echo 'make bench     figures, beside GlusterFS: bench-results/*.json (root)'
 	@echo 'make bench-peers  three servers and two clients, beside GlusterFS, MooseFS and SeaweedFS (root)'
 	@echo 'make bench-costs  processor time, syncs, inodes and failover on three servers, beside MooseFS (root)'
+	@echo 'make bench-page  how soon the web page of 30 nodes can be used (root)'
 	@echo 'make bench-heal  how fast a wiped disk heals under load, beside GlusterFS and MooseFS (root)'
 	@echo 'make bench-scale  costs as files, mounts, nodes and threads grow: JSON, tables, plots (root)'
 	@echo 'make bench-etcd  metadata of many servers, beside JuiceFS on the same etcd members (root)'
@@ -49,12 +50,15 @@ demo: setup
 demo-cluster: setup
 	@$(python) scripts/demo.py --engine etcd $(DEMO)
 
-.PHONY: setup-browser screenshots
+.PHONY: setup-browser screenshots bench-page
 setup-browser:
 	@scripts/setup.sh --browser
 
 screenshots: setup-browser
 	@$(python) scripts/run_tests.py --limit 1200 -- tests/web/screenshots.py
+
+bench-page: setup-browser
+	@$(python) scripts/run_tests.py --limit 1200 -- -s tests/web/load_times.py
 
 test-unit: setup
 	@$(python) scripts/run_tests.py --limit 600 -- -n 5 $(workers) -m 'not process and not long' $(or $(PYTEST),tests/unit)
