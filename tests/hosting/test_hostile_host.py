@@ -193,13 +193,23 @@ def test_no_plain_byte_reaches_a_host_when_a_share_is_removed(cluster: HostedClu
     assert not any(word in each for each in kept)
 
 
+def backed_up(cluster, path):
+    """Take a backup; returns a file's places in it. Chunks may still be leaving disks that have lied."""
+    while True:
+        places = cluster.places(path)
+        (cluster.server.folder / "backup").unlink(missing_ok=True)
+        cluster.wormfs("metadata", "backup", cluster.server.folder / "backup")
+        if cluster.places(path) == places:
+            return places
+
+
 @contextmanager
-def restored(cluster: HostedCluster) -> Iterator[None]:
-    """The server loses its metadata, and runs from a backup while the block lasts."""
+def restored(cluster: HostedCluster, meanwhile: Callable[[], None]) -> Iterator[None]:
+    """The server loses its metadata, and runs from its backup. `meanwhile`: called while it is down."""
     server = cluster.server
-    cluster.wormfs("metadata", "backup", server.folder / "backup")
     server.process.kill()
     server.process.wait()
+    meanwhile()
     disks = sorted(server.folder.glob("disk-*"))
     for disk in disks:
         shutil.rmtree(disk / "metadata", ignore_errors=True)
@@ -226,17 +236,20 @@ def restored(cluster: HostedCluster) -> Iterator[None]:
 
 def test_after_a_restore_only_the_true_chunk_is_adopted(cluster: HostedCluster) -> None:
     """A chunk has moved since the backup. Two hosted disks claim it, and the first one lies."""
-    folder, stripe = cluster.hosts[ENEMY].folder, cluster.places("/private/file")[1]
+    folder, stripe = cluster.hosts[ENEMY].folder, backed_up(cluster, "/private/file")[1]
     old = next(each.file for each in stripe if each.node == ENEMY)
     disks = [folder / f"disk-{number}" for number in range(1, 24)]
     free = [disk for disk in disks if not any(each.file.is_relative_to(disk) for each in stripe)]
     forged, true = (disk.joinpath(*old.relative_to(folder).parts[1:]) for disk in free[:2])
-    for path in (forged, true):
-        path.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(old, path)
-    flip(forged, 40_000, fix_checksums=True)
-    old.unlink()
-    with restored(cluster):
+
+    def move():
+        for path in (forged, true):
+            path.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(old, path)
+        flip(forged, 40_000, fix_checksums=True)
+        old.unlink()
+
+    with restored(cluster, move):
         config = cluster.server.config_of(cluster.server.folder / "security")
         assert "collected: " in run("fsck", "--collect-unknown", "--config", config).stdout
         assert (forged.exists(), true.exists()) == (False, True)

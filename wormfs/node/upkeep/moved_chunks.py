@@ -75,11 +75,10 @@ class MovedChunks:
                 if not self._is_held(disk):
                     continue  # the collector may delete the chunk right after the check
                 self._machine.garbage.collected(disk, [stripe_id])  # drops the row, and leaves the chunk
-            if self._links.has_hosted([disk]) and not await self._is_true(
-                each, index, dict(places) | taken | {index: disk}
+            if await self._is_sound(each, index, disk) and (
+                not self._links.has_hosted([disk])
+                or await self._is_true(each, index, dict(places) | taken | {index: disk})
             ):
-                continue
-            if await self._is_sound(each, index, disk):
                 taken[index] = disk
         return taken
 
@@ -94,7 +93,10 @@ class MovedChunks:
             found = await copier.read_true(inode, stripe._replace(disks=disks), ())
         except WormError as error:
             log.info("a chunk on disk %d is not adopted: %s", moved[index], error.message)
+            self.unchecked.add(moved[index])
             return False
+        if index in found.unread:
+            self.unchecked.add(moved[index])
         return index not in (*found.forged, *found.unread)
 
     async def _is_sound(self, each: FileStripe, index: int, disk: int) -> bool:

@@ -1,0 +1,32 @@
+"""After a restore, a hosted chunk that cannot be checked now keeps its disk from being collected."""
+
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from wormfs.client.content.true_stripes import TrueStripe
+from wormfs.core.errors import SealBrokenError
+from wormfs.core.records import FileStripe, Stripe
+from wormfs.node.upkeep.moved_chunks import MovedChunks
+from wormfs.node.upkeep.stripe_copier import StripeCopier
+from wormfs.rpc.v1.chunk_pb2 import CheckChunksReply
+
+
+@pytest.mark.parametrize(
+    ("read", "unchecked"),
+    [
+        (TrueStripe([], forged=[], unread=[0]), {9}),
+        (SealBrokenError("too few chunks came"), {9}),
+        (TrueStripe([], forged=[0], unread=[]), set()),
+    ],
+)
+async def test_only_a_chunk_that_is_proved_wrong_is_ruled_out(monkeypatch, read, unchecked):
+    monkeypatch.setattr(StripeCopier, "read_true", AsyncMock(side_effect=[read]))
+    machine, links = Mock(), Mock()
+    machine.garbage.has.return_value = False
+    links.has_hosted.return_value = True
+    links.of_disk.return_value.call = AsyncMock(return_value=Mock(message=CheckChunksReply()))
+    moved = MovedChunks(machine, Mock(), links)
+    stripe = Stripe(0, 5, 0, 2, 1, 4096, 8192, 8192, (1, 2, 3), seal=b"sealed")
+    assert await moved.adopt_all(FileStripe(7, stripe), [(0, 9)]) == {}
+    assert moved.unchecked == unchecked
