@@ -29,7 +29,10 @@ _NOT_TRACED = re.compile(
 
 # On a busy machine the time of an example says nothing.
 hypothesis.settings.register_profile(
-    "busy", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+    "busy",
+    deadline=None,
+    suppress_health_check=[hypothesis.HealthCheck.too_slow],
+    derandomize="WORMFS_ROUNDS" not in os.environ,  # `make test` tries the same examples in each run
 )
 hypothesis.settings.load_profile("busy")
 

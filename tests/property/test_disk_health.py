@@ -1,7 +1,7 @@
 """The rules that judge disks take out no sound disk, whatever the mix of drives and the load."""
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from wormfs.core.disk_health import Day, DiskGrade, Evidence, judge_disks, slow_disks, why_left_in
@@ -44,6 +44,7 @@ def test_a_load_on_all_drives_of_a_kind_takes_out_none(
 
 
 @given(clusters(st.floats(1e-5, 30)))
+@example([measured(disk, 1 + disk // 4, "hdd", fast_s) for disk, fast_s in enumerate([1, 1, 10, 10], 1)])
 def test_fewer_than_half_of_the_disks_and_one_of_each_server_fail_by_latency(disks: list[Evidence]) -> None:
     found = failing(disks)
     assert not found or 2 * len(found) < len(disks)

@@ -133,8 +133,9 @@ def slow_disks(disks: Sequence[Evidence]) -> dict[int, float]:
     slow = {}
     for disk in measured:
         if disk.fast_probe_s >= SLOW_MIN_S:
-            peers = [each.usual_probe_s for each in measured if each.kind == disk.kind and each is not disk]
-            if len(peers) >= PEERS_MIN and disk.fast_probe_s >= SLOW_FACTOR * median_high(peers):
+            # With the disk itself: then fewer than half of the disks can be far above the median.
+            peers = [each.usual_probe_s for each in measured if each.kind == disk.kind]
+            if len(peers) > PEERS_MIN and disk.fast_probe_s >= SLOW_FACTOR * median_high(peers):
                 slow[disk.disk] = median_high(peers)
     return slow
 
