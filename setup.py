@@ -1,4 +1,4 @@
-"""Builds the compiled extension. Everything else about the package is in pyproject.toml."""
+"""Builds the compiled extensions. Everything else about the package is in pyproject.toml."""
 
 import shlex
 import subprocess
@@ -22,6 +22,7 @@ setup(
             "fuse_client.native.requests",
             ["fuse_client/native/requests.c", "fuse_client/native/replies.c"],
             extra_compile_args=fuse_flags(),
-        )
+        ),
+        Extension("wormfs.rpc.native_records", ["wormfs/rpc/native_records.c"]),
     ]
 )

@@ -83,10 +83,11 @@ get_test_servers() {
   rm -rf "$folder"
 }
 
-# Build the extension for FUSE requests that pyfuse3 does not support again, if its source is newer.
-build_extension() {
-  local built=(fuse_client/native/requests.*.so)
-  [ fuse_client/native/requests.c -nt "${built[0]}" ] || [ fuse_client/native/replies.c -nt "${built[0]}" ] || return 0
+# Build the compiled extensions again, if a source is newer.
+build_extensions() {
+  local requests=(fuse_client/native/requests.*.so) records=(wormfs/rpc/native_records.*.so)
+  [ fuse_client/native/requests.c -nt "${requests[0]}" ] || [ fuse_client/native/replies.c -nt "${requests[0]}" ] ||
+    [ wormfs/rpc/native_records.c -nt "${records[0]}" ] || return 0
   quietly .venv/bin/python setup.py build_ext --inplace --force
 }
 
@@ -102,7 +103,7 @@ wanted=$( { pwd -P; "$python" -c 'import sys; print(sys.version)'; pkg-config --
             cat requirements.lock pyproject.toml setup.py scripts/{setup,get_etcd}.sh; } | sha256sum)
 if [ "$(cat $stamp 2>/dev/null)" = "$wanted" ] && .venv/bin/python -c 'import wormfs' 2>/dev/null; then
   [ -x .venv/bin/etcd ] || has etcd || get_etcd
-  build_extension
+  build_extensions
   get_test_servers
   exit 0
 fi
@@ -122,7 +123,7 @@ quietly .venv/bin/python -m pip install -r requirements.lock
 # pip may have kept a pyfuse3 that it built with another libfuse.
 .venv/bin/python -c 'import pyfuse3' 2>/dev/null ||
   quietly .venv/bin/python -m pip install --force-reinstall --no-cache-dir --no-deps -c requirements.lock pyfuse3
-rm -f fuse_client/native/requests*.so  # it may be built for another Python
+rm -f fuse_client/native/requests*.so wormfs/rpc/native_records*.so  # they may be built for another Python
 quietly .venv/bin/python -m pip install --no-deps --no-build-isolation -e .
 get_etcd
 get_test_servers

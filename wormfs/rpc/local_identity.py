@@ -28,7 +28,8 @@ from cryptography import x509
 from wormfs.core.access import Permission, Principal, resolve
 from wormfs.core.identities import Kind
 from wormfs.core.rights import AccessTable
-from wormfs.rpc.tls import plain_error, receive_some, shake_hands
+from wormfs.rpc.tls import receive_some, shake_hands
+from wormfs.rpc.tls_errors import plain_error
 from wormfs.security.authority import identity_in, issued_s
 from wormfs.security.credentials import Credentials
 

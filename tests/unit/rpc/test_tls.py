@@ -1,6 +1,8 @@
 """The stream protocol between machines with identities, and with those that have none."""
 
 import datetime
+import errno
+import os
 import random
 import socket
 import ssl
@@ -18,6 +20,7 @@ from tests.unit.security.machines import CLUSTER, make_machine
 from wormfs.core.access import Permission
 from wormfs.core.errors import NotPermittedError, UnavailableError
 from wormfs.core.identities import Kind
+from wormfs.rpc import tls
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.link import FrameLink, Outgoing
 from wormfs.rpc.registry import Registry
@@ -26,13 +29,21 @@ from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.tls import TlsSocket
 from wormfs.rpc.v1 import chunk_pb2, filesystem_pb2
 from wormfs.security import credentials
-from wormfs.security.authority import NODE_DNS_NAME, Authority
+from wormfs.security.authority import Authority
 from wormfs.security.credentials import Credentials
 
 pytestmark = pytest.mark.timeout(30)
 NOW = datetime.datetime.now(datetime.UTC)
 LIMIT_S = 10.0
 ASK = filesystem_pb2.GetAttrRequest(inode=7)
+
+
+@pytest.fixture(params=["compiled", "python"])
+def records(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Both ways to send and receive records."""
+    assert tls.native_records is not None, "the extension is not built: run `make setup`"
+    if request.param == "python":
+        monkeypatch.setattr(tls, "native_records", None)
 
 
 @pytest.fixture
@@ -63,6 +74,7 @@ async def serving(admission: Admission, registry: Registry | None = None) -> Asy
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.usefixtures("records")
 async def test_bytes_arrive_over_tls_and_the_server_knows_whose_they_are(
     node: Credentials, laptop: Credentials
 ) -> None:
@@ -228,21 +240,25 @@ def _pair(node: Credentials, laptop: Credentials) -> tuple[ssl.SSLSocket, ssl.SS
     for end in (near, far):
         end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 8192)
     with ThreadPoolExecutor(1) as thread:
-        accepted = thread.submit(node.server_context().wrap_socket, far, server_side=True)
-        dialed = laptop.client_context().wrap_socket(near, server_hostname=NODE_DNS_NAME)
-        return dialed, accepted.result()
+        accepted = tls.wrap(far, node.server_context(), server=True)
+        dialed = tls.wrap(near, laptop.client_context(), server=False)
+        shaken = thread.submit(accepted.do_handshake)
+        dialed.do_handshake()
+        shaken.result()
+    for end in (dialed, accepted):
+        end.setblocking(False)
+    return dialed, accepted
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.usefixtures("records")
+@pytest.mark.parametrize("seed", range(10))
 async def test_frames_that_were_withdrawn_from_a_full_socket_leave_no_trace(
     node: Credentials, laptop: Credentials, seed: int
 ) -> None:
     """Random frames; some are withdrawn, at once or later. The receiver reads in random steps."""
     randomness = random.Random(seed)
     near, far = _pair(node, laptop)
-    near.setblocking(False)
-    far.setblocking(False)
     link, receiver = FrameLink(TlsSocket(near)), TlsSocket(far)
     frames: list[tuple[Outgoing, bytes]] = []
     received = bytearray()
@@ -274,4 +290,42 @@ async def test_frames_that_were_withdrawn_from_a_full_socket_leave_no_trace(
     assert received == expected
     link.close()
     assert receiver.recv_into(memoryview(bytearray(1))) == 0
+    receiver.close()
+
+
+def _received(receiver: TlsSocket, size: int) -> bytes:
+    target = bytearray(size)
+    return bytes(target[: receiver.recv_into(memoryview(target))])
+
+
+@pytest.mark.usefixtures("records")
+def test_a_short_receive_leaves_no_bytes_behind_that_the_kernel_does_not_have(
+    node: Credentials, laptop: Credentials
+) -> None:
+    """The receiver waits for the descriptor after a short receive, so it would never see such bytes."""
+    sender, receiver = map(TlsSocket, _pair(node, laptop))
+    for word in (b"one", b"two", b"three"):
+        assert sender.send(word) == len(word)
+    assert _received(receiver, 4) == b"onet"
+    assert _received(receiver, 100) == b"wothree"
+    with pytest.raises(BlockingIOError):
+        _received(receiver, 100)
+    sender.close()
+    assert _received(receiver, 100) == b""
+    receiver.close()
+
+
+@pytest.mark.usefixtures("records")
+def test_bytes_before_a_forged_record_arrive_and_then_the_connection_fails(
+    node: Credentials, laptop: Credentials
+) -> None:
+    near, far = _pair(node, laptop)
+    sender, receiver = TlsSocket(near), TlsSocket(far)
+    sender.send(b"true")
+    os.write(near.fileno(), b"\x17\x03\x03\x00\x20" + bytes(32))
+    assert _received(receiver, 4) == b"true"
+    with pytest.raises(OSError, match="TLS failed: DECRYPTION_FAILED_OR_BAD_RECORD_MAC") as failure:
+        _received(receiver, 100)
+    assert failure.value.errno == errno.EPROTO
+    sender.close()
     receiver.close()

@@ -1,0 +1,19 @@
+from collections.abc import Callable, Sequence
+from typing import final, type_check_only
+
+from wormfs.rpc.frames import Buffer
+
+@final
+@type_check_only
+class Records:
+    def start(self) -> None: ...
+    def recv_into(self, target: memoryview, /) -> int: ...
+    def send(self, data: Buffer, /) -> int: ...
+    def sendmsg(self, buffers: Sequence[Buffer], /) -> int: ...
+    def close(self) -> None: ...
+
+# Call it right after `wrap_socket`, in the same thread. `owner`: the new socket's `_sslobj`. `explain` makes an
+# error of OpenSSL's reason. None: use SslRecords.
+def of_new_connection(
+    owner: object, descriptor: int, explain: Callable[[str], OSError], /
+) -> Records | None: ...
