@@ -231,6 +231,9 @@ drain: 10s
 repair_after: 5m
 # File bytes that repair rebuilds each second, at most; 0: as many as it can.
 repair_rate: 256MiB/s
+# Threads that encrypt, decrypt and copy chunks on their way to and from clients; 0: the node's main thread does it.
+# Default: two fewer than the server has cores, and at most 16.
+# link_threads: 6
 # Read on the master. When a file has not changed for so long, its overlays (random writes) are folded into its stripes.
 fold_after: 10m
 # Read on the master. Small files that have not changed for so long are packed into shared stripes; 0s: never.

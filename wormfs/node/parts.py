@@ -129,7 +129,7 @@ class NodeParts:
             nursery.start_soon(self.log_members.run)
         await self.monitoring.start(nursery)
         self.disk_records.start(nursery)
-        streams = partial(serve_streams, admission=self.admission)
+        streams = partial(serve_streams, admission=self.admission, threads=self.config.link_threads)
         addresses = await nursery.start(streams, self.registry, self.config.stream_addresses())
         if self.config.grpc_listen:
             public = partial(serve_grpc, admission=self.admission)

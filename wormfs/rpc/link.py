@@ -278,9 +278,13 @@ class FrameLink:
                     await self._wait_readable()
                 # Get the destination only now: it may have been taken away while this task waited.
                 target = sink.target(remaining)
-                count = self._receive_now(target)
+                count = await self._receive_raw(target)
             sink.advance(count)
             remaining -= count
+
+    async def _receive_raw(self, target: memoryview) -> int:
+        """As `_receive_now`, for raw data. It switches no task here, but does in a ThreadedLink."""
+        return self._receive_now(target)
 
     def _receive_now(self, target: memoryview) -> int:
         """Bytes received; 0 when there are none yet."""
@@ -488,9 +492,13 @@ class FrameLink:
             if not self._queue:
                 self._writer = trio.lowlevel.current_task()
                 await trio.lowlevel.wait_task_rescheduled(abort)
-            elif not self.flush():
+            elif not await self._write_some():
                 with contextlib.suppress(trio.ClosedResourceError, OSError):
                     await trio.lowlevel.wait_writable(self._fd)
+
+    async def _write_some(self) -> bool:
+        """The writer's step. False: wait until the socket is writable."""
+        return self.flush()
 
     async def wait_for_room(self) -> None:
         """Wait until some of the queue was sent, or the connection is lost."""

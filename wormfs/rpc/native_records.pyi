@@ -12,8 +12,8 @@ class Records:
     def sendmsg(self, buffers: Sequence[Buffer], /) -> int: ...
     def close(self) -> None: ...
 
-# Call it right after `wrap_socket`, in the same thread. `owner`: the new socket's `_sslobj`. `explain` makes an
-# error of OpenSSL's reason. None: use SslRecords.
+# Call it right after `wrap_socket`, in the same thread. `owner`: the new socket's `_sslobj`.
+# `explain` makes an error of OpenSSL's reason. None: use SslRecords.
 def of_new_connection(
     owner: object, descriptor: int, explain: Callable[[str], OSError], /
 ) -> Records | None: ...

@@ -48,7 +48,7 @@ from wormfs.rpc.frames import (
     Buffer,
     pack_frame,
 )
-from wormfs.rpc.link import DataSink, Frame, FrameLink
+from wormfs.rpc.link import DataSink, Frame, FrameLink, LinkSocket
 from wormfs.rpc.methods import NOTICES, number_of
 from wormfs.rpc.registry import (
     Answer,
@@ -61,6 +61,7 @@ from wormfs.rpc.registry import (
     reported,
 )
 from wormfs.rpc.sockets import Listener, address_of, listen
+from wormfs.rpc.threaded_link import ThreadedLink
 from wormfs.settings import descriptors
 
 __all__ = [
@@ -438,16 +439,18 @@ async def serve_streams(
     *,
     admission: Admission | None = None,
     drain_s: float = 0.0,
+    threads: int = 0,
     task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Serve a registry on addresses ("unix:/path" or "host:port") until cancelled.
 
     Started with the addresses as bound (port 0 replaced by the real one). When cancelled it accepts
     no more connections and gives the requests under way `drain_s` to be answered. `admission` decides who may
-    connect. Raises ConfigError for an address that cannot be used.
+    connect. `threads`: how many may move long raw data; 0: the event loop does.
+    Raises ConfigError for an address that cannot be used.
     """
     listeners: list[Listener] = []
-    clients = _Clients(registry, admission or Admission())
+    clients = _Clients(registry, admission or Admission(), threads)
     try:
         for address in addresses:
             listeners.append(await listen(address))
@@ -479,7 +482,8 @@ def _unless_reserved(sock: socket.socket) -> socket.socket:
 class _Clients:
     """All connections of a server. They outlive its cancellation until they are drained."""
 
-    def __init__(self, registry: Registry, admission: Admission) -> None:
+    def __init__(self, registry: Registry, admission: Admission, threads: int) -> None:
+        self._threads = trio.CapacityLimiter(threads) if threads else None
         self.scope = trio.CancelScope(shield=True)
         self._admission = admission
         self._registry = registry
@@ -527,17 +531,18 @@ class _Clients:
                 frames = FrameLink(link, message_max_bytes=strangers.MESSAGE_MAX_BYTES)
             else:
                 self._strangers.welcome(scope)
-                frames = FrameLink(
-                    link,
-                    message_max_bytes=MESSAGE_MAX_BYTES
-                    if principal.grants is None
-                    else BOUND_MESSAGE_MAX_BYTES,
-                )
+                frames = self._frames_of(link, principal)
                 self._make_room(principal)
             if principal.identity:
                 self._registry.trail.logged_in(principal)
             # No task switch since its rights were looked up: if they change, `cut` finds the connection.
             await self._run(ServerConnection(frames, self._registry, principal))
+
+    def _frames_of(self, link: LinkSocket, principal: Principal) -> FrameLink:
+        most_bytes = MESSAGE_MAX_BYTES if principal.grants is None else BOUND_MESSAGE_MAX_BYTES
+        if self._threads is None:
+            return FrameLink(link, message_max_bytes=most_bytes)
+        return ThreadedLink(link, self._threads, message_max_bytes=most_bytes)
 
     def _make_room(self, principal: Principal) -> None:
         """End the oldest connection of a client that has too many. Nodes may have any number."""

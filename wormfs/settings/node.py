@@ -51,6 +51,8 @@ from wormfs.settings.metrics import MetricsConfig
 ENVIRONMENT_PREFIX = "WORMFS_NODE_"
 DEFAULT_LISTEN = f"127.0.0.1:{NODE_PORT}"
 _SYSLOG_PORT = 514
+_LINK_THREADS = min(16, max(0, len(os.sched_getaffinity(0)) - 2))
+"""Two cores are left to the event loop, the disks' threads and etcd."""
 _UNIX_PATH_MAX_BYTES = 107  # sun_path of unix(7), without its NUL
 _ETCD_HOST = re.compile(r"[A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\]")  # what a member's name in etcd may hold
 _CODECS = {"auto": Codec.UNSPECIFIED, "zfec": Codec.ZFEC, "isal": Codec.ISAL_CAUCHY}
@@ -300,6 +302,7 @@ class NodeConfig:
     catalog_every_s: float = setting(duration(0, 86400), default=5.0)
     repair_rate_bytes: int = setting(rate(1 << 40), default=256 << 20)
     pack_inline_after_s: float = setting(duration(0, 3650 * 86400), default=300.0)
+    link_threads: int = setting(integer(0, 256), default=_LINK_THREADS)
 
     def __post_init__(self) -> None:
         if not self.name:

@@ -6,6 +6,8 @@ import os
 import random
 import socket
 import ssl
+import threading
+from collections import Counter
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
@@ -62,11 +64,17 @@ def laptop(tmp_path: Path, authority: Authority) -> Credentials:
 
 
 @asynccontextmanager
-async def serving(admission: Admission, registry: Registry | None = None) -> AsyncIterator[Server]:
+async def serving(
+    admission: Admission, registry: Registry | None = None, threads: int = 0
+) -> AsyncIterator[Server]:
     server = Server([])
     async with trio.open_nursery() as nursery:
         serve = partial(
-            serve_streams, registry or make_registry(server), ["127.0.0.1:0"], admission=admission
+            serve_streams,
+            registry or make_registry(server),
+            ["127.0.0.1:0"],
+            admission=admission,
+            threads=threads,
         )
         server.addresses = await nursery.start(serve)
         with trio.fail_after(20):
@@ -103,6 +111,53 @@ async def test_bytes_arrive_over_tls_and_the_server_knows_whose_they_are(
                 nursery.start_soon(put, size)
                 nursery.start_soon(get, size)
         assert sorted(server.put, key=len) == [pattern(size, size) for size in sizes]
+
+
+@pytest.mark.usefixtures("records")
+async def test_threads_move_long_data_both_ways_while_short_calls_go_on(
+    node: Credentials, laptop: Credentials, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    moved, start = Counter(), TlsSocket.__init__
+
+    def counted(transfer, argument):
+        count = transfer(argument)
+        moved[threading.current_thread() is threading.main_thread()] += count
+        return count
+
+    def start_counting(link, sock):
+        start(link, sock)
+        if sock.server_side:
+            link.recv_into, link.sendmsg = partial(counted, link.recv_into), partial(counted, link.sendmsg)
+
+    monkeypatch.setattr(TlsSocket, "__init__", start_counting)
+    sizes = [(1 << 20) + extra for extra in range(12)]
+    async with (
+        serving(Admission(node), threads=2) as server,
+        open_connection(server.addresses, timeout_s=LIMIT_S, tls=laptop.client_context()) as connection,
+    ):
+
+        async def exchange(size: int) -> None:
+            data, into = pattern(size, size), bytearray(size)
+            await connection.call(PUT, chunk_pb2.PutChunkRequest(), timeout_s=LIMIT_S, data=[data])
+            request = chunk_pb2.GetChunkRequest(offset_bytes=size, length_bytes=size)
+            await connection.call(GET, request, timeout_s=LIMIT_S, into=[memoryview(into)])
+            assert into == data
+
+        async def chatter() -> None:
+            while len(server.put) < 3 * len(sizes):
+                assert (await connection.call(ECHO, ASK, timeout_s=LIMIT_S)).message.sequence == 7
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(chatter)
+            for size in sizes:
+                nursery.start_soon(repeat, partial(exchange, size), 3)
+        assert sorted(server.put, key=len) == [pattern(size, size) for size in sizes for _ in range(3)]
+    assert moved[False] > 3 * moved[True]
+
+
+async def repeat(work, times: int) -> None:
+    for _ in range(times):
+        await work()
 
 
 async def test_a_process_shows_its_own_identity(node: Credentials) -> None:
