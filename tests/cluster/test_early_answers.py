@@ -14,6 +14,8 @@ from tests.conftest import ClusterFactory
 from tests.harness import Cluster, mount_pid, run, wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(240)]
+STRIPED = bytes(range(256)) * 4000
+"""Too long for a pack: its stripe is allocated, written and committed before etcd has any of that."""
 
 
 @pytest.fixture
@@ -49,9 +51,11 @@ def serving(mount: Path) -> None:
 
 
 def change_much(folder: Path, answered: list[int]) -> None:
-    """Five changes; the inode number of `made` after each."""
+    """Six changes; the inode number of `made` after each."""
     made = folder / "made"
     made.mkdir()
+    answered.append(made.stat().st_ino)
+    (made / "striped").write_bytes(STRIPED)
     answered.append(made.stat().st_ino)
     (made / "file").write_bytes(b"few bytes")
     answered.append(made.stat().st_ino)
@@ -85,15 +89,16 @@ def test_what_was_answered_before_the_master_died_is_there_afterwards(
             answered = list(early)
             kill(etcd_cluster.pid(master))
         thread.join(60)
-        assert len(early) == 5
+        assert len(early) == 6
         assert answered
-        print(f"{len(answered)} of 5 changes answered while etcd stood still")
+        print(f"{len(answered)} of 6 changes answered while etcd stood still")
         assert {each.lstat().st_ino for each in (folder / "made", other / f"round-{number}/made")} == {
             early[0]
         }
         for seen in (folder, other / f"round-{number}"):
             assert {each.name for each in seen.iterdir()} == {"made", "warm-1", "warm-2"}
             assert (seen / "made" / "file").read_bytes() == b"few bytes"
+            assert (seen / "made" / "striped").read_bytes() == STRIPED
             assert (seen / "made" / "new").read_bytes() == b"old"
             assert (seen / "made" / "link").readlink() == Path("file")
         (folder / "made" / "after").write_bytes(b"after")

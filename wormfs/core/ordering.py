@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from wormfs.core import events as ev
+from wormfs.core.limits import ALLOCATE_MAX
 
 
 class Place(NamedTuple):
@@ -25,7 +26,8 @@ class Place(NamedTuple):
 EARLY_MAX_ENTRIES = 1024
 """Early answers stop while this many entries are not committed. Each entry makes one inode at most."""
 SKIPPED_INODES = 1 << 16  # enough for what a log that syncs every 0.5 s may lose in a power cut
-SKIPPED_STRIPES = 1 << 16
+SKIPPED_STRIPES = EARLY_MAX_ENTRIES * ALLOCATE_MAX
+"""So many stripe ids a master may give out before the log has them: its successor skips them."""
 
 
 def skip_told(next_inode: int) -> ev.NumbersSkipped:

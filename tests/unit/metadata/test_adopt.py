@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from wormfs.core.errors import InvalidError, NotMasterError, StaleError, TooLargeError, UnavailableError
+from wormfs.core.limits import ALLOCATE_MAX
 from wormfs.core.ordering import EARLY_MAX_ENTRIES, SKIPPED_INODES, Place
 from wormfs.core.types import Policy
 from wormfs.metadata.master.machine import Machine
@@ -178,6 +179,15 @@ def test_nothing_is_adopted_behind_a_command_of_a_later_master(made: Masters, lo
     third, _ = made.lead(made.copy(folder))
     assert not third.handover.adopt(lost.session, lost.kept)
     assert set(names(third)) == {b"zero", b"mine"}
+
+
+def test_a_new_master_gives_out_no_stripe_id_that_an_early_answer_may_have_told(
+    made: Masters, lost: Lost
+) -> None:
+    second, _ = made.lead(lost.folder)
+    before = second.content.next_stripe_id
+    second.handover.begin_serving()
+    assert second.content.next_stripe_id >= before + EARLY_MAX_ENTRIES * ALLOCATE_MAX
 
 
 def test_nothing_is_adopted_behind_a_master_that_only_answered_questions(made: Masters, lost: Lost) -> None:

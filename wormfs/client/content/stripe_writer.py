@@ -57,7 +57,7 @@ _Purpose: TypeAlias = int | PackKind
 class _Ahead:
     """Placements allocated for one inode, or for one kind of packs, and not used yet."""
 
-    session_id: int = 0
+    epoch: int = 0  # see Session.allocation_epoch
     batch: int = 1
     compress: bool = False  # the file's setting, as it came with the last placements
     stripes: list[types_pb2.Stripe] = field(default_factory=list)
@@ -257,9 +257,9 @@ class StripeWriter:
     async def _placement(self, purpose: _Purpose, inode: int, suspects: set[int]) -> types_pb2.Stripe:
         async with self._allocating[purpose]:
             ahead = self._ahead[purpose]
-            if ahead.session_id != self._session.session_id:
-                ahead.stripes.clear()  # the old session's placements are garbage now
-                ahead.session_id = self._session.session_id
+            if ahead.epoch != self._session.allocation_epoch:
+                self._give_back(purpose)
+                ahead.epoch = self._session.allocation_epoch
             while ahead.stripes:
                 stripe = ahead.stripes.pop(0)
                 down = [disk for disk in stripe.disks if disk in suspects or self._peers.likely_down(disk)]
@@ -289,7 +289,7 @@ class StripeWriter:
         except BaseException:  # the deadline of `store` cancels, too
             self._abandoned.extend(abandoned)
             raise
-        ahead.session_id = self._session.session_id
+        ahead.epoch = self._session.allocation_epoch
         ahead.batch = min(ahead.batch * 2, ALLOCATE_AHEAD_MAX)
         stripes = list(reply.message.stripes)
         ahead.compress = reply.message.compress

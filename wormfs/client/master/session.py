@@ -120,6 +120,8 @@ class Session:
         self.own = OwnCommands(self, self._operations, root)
         self.recalls = RecallOrder()
         self.recall_count = 0
+        self.allocation_epoch = 0
+        """Changes when the stripes that were allocated so far may not belong to the session any more."""
         self._questions = Questions(self, nursery)
         self.report_activity: Callable[[], bytes] = bytes
         """Makes RenewSessionRequest.activity."""
@@ -479,6 +481,7 @@ class Session:
         self._kept.clear()
         self.own.connected(connection, reply)
         kept = bool(self._session_id) and reply.resumed and reply.session_id == self._session_id
+        self.allocation_epoch += reply.entries_lost or not kept
         if kept:
             self.owner.on_resumed(frozenset(reply.granted_write_leases))
         else:

@@ -32,15 +32,15 @@ class Handover:
         self._sequencer = sequencer
         self._is_over = False
 
-    def begin_serving(self, *, stripes: bool = False) -> None:
+    def begin_serving(self) -> None:
         """Log a barrier: entries that clients kept from an earlier master cannot be replayed after it.
 
         Call it when all kept entries are adopted, before any request is served; then wait for `confirm`.
-        The barrier also skips the inode numbers that the earlier master may have given out in entries that
-        are lost. `stripes`: skip stripe ids, too, where clients may learn them before the log has them.
+        The barrier also skips the inode numbers and stripe ids that the earlier master may have given out in
+        entries that are lost.
         """
         if not self._is_over:
-            self._sequencer.change(lambda state: _barrier(state, stripes=stripes))
+            self._sequencer.change(_barrier)
             self._is_over = True
 
     def adopt(self, session_id: int, kept: Sequence[bytes]) -> bool:
@@ -109,9 +109,7 @@ class Handover:
             return set()
 
 
-def _barrier(state: SqliteState, *, stripes: bool) -> Decision:
-    events: tuple[ev.Event, ...] = (skip_told(state.inodes.next_number),)
-    if stripes:
-        last = Stripe(0, state.allocations.next_id + SKIPPED_STRIPES, Codec.ZFEC, 1, 0, 0, 0, 0, ())
-        events += (ev.StripesAllocated(0, 0, (last,)), ev.StripesAbandoned((last.stripe_id,)))
-    return Decision(events)
+def _barrier(state: SqliteState) -> Decision:
+    last = Stripe(0, state.allocations.next_id + SKIPPED_STRIPES, Codec.ZFEC, 1, 0, 0, 0, 0, ())
+    skip_stripes = ev.StripesAllocated(0, 0, (last,)), ev.StripesAbandoned((last.stripe_id,))
+    return Decision((skip_told(state.inodes.next_number), *skip_stripes))

@@ -103,9 +103,9 @@ ACQUIRE_WRITE_LEASE = Operation(
 )
 
 ALLOCATE_STRIPES = Operation(
-    m.METADATA_ALLOCATE_STRIPES, Permission.WRITE, inodes=("inode",), of_one_session=True
+    m.METADATA_ALLOCATE_STRIPES, Permission.WRITE, inodes=("inode",), of_one_session=True, early=True
 )
-"""Never answered early: a client writes chunks under the new ids at once, so no id may be given out twice."""
+"""A client writes chunks under the new ids at once. No id is given out twice: see SKIPPED_STRIPES."""
 
 
 def written_stripe(stripe: types_pb2.Stripe) -> WrittenStripe:

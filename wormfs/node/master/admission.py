@@ -79,7 +79,7 @@ class SessionAdmission:
         if not self.has_served:
             # A log on one server may also have lost entries that clients saw: in a power cut, with mounts
             # elsewhere.
-            self._machine.handover.begin_serving(stripes=not self.confirmed)
+            self._machine.handover.begin_serving()
             self.has_served = True
 
     async def admit_session(self, session: int, connection: Connection | None) -> None:

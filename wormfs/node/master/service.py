@@ -32,7 +32,7 @@ from wormfs.metadata.operations.index import OPERATIONS
 from wormfs.metadata.operations.record import Operation
 from wormfs.node.master.admission import SessionAdmission
 from wormfs.node.master.capabilities import Capabilities
-from wormfs.node.master.early_answers import EarlyAnswers, confirming
+from wormfs.node.master.early_answers import EarlyAnswer, EarlyAnswers, confirming
 from wormfs.node.master.exclusive import Exclusive
 from wormfs.node.master.figures import Figures
 from wormfs.node.master.format_gate import FormatGate
@@ -199,12 +199,18 @@ class MasterService:
                 if operation.decide is not None:
                     handler = self.quotas.guarded(handler)
                 if confirmed and operation.shows_state:
-                    early = self._early.answers if operation.early else None
-                    handler = confirming(self._machine, handler, early)
+                    handler = confirming(self._machine, handler, self._early_answer(operation))
                 self._serve(registry, operation, handler)
         self._serve(registry, own.TELL_OWN, self._own.tell)  # it has no reply that could wait
         for operation, handler in self.locks.handlers().items():
             self._serve(registry, operation, handler)
+
+    def _early_answer(self, operation: Operation[Any, Any]) -> EarlyAnswer | None:
+        if operation is content.ALLOCATE_STRIPES:  # a master of an older program skips no stripe ids
+            return lambda context, request: (
+                self._nodes.have_one_version and self._early.answers(context, request)
+            )
+        return self._early.answers if operation.early else None
 
     def _serve(self, registry: Registry, operation: Operation[Any, Any], handler: Any) -> None:
         # In this order: the gate must see the inodes that waiting own commands make.
