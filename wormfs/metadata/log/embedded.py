@@ -257,6 +257,9 @@ class EmbeddedLog:
     async def admit(self) -> None:
         """Nothing to wait for."""
 
+    def hurry(self) -> None:
+        """Nothing to do: every entry is settled."""
+
     async def confirm(self, *, hurry: bool = True) -> None:
         """Nothing to wait for: the kernel has every appended entry."""
 

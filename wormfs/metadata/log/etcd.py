@@ -175,6 +175,10 @@ class EtcdLog:
         while self._held_back:
             await self._open.wait()
 
+    def hurry(self) -> None:
+        """Send the pending entries without lingering."""
+        self._wanted.set()
+
     async def confirm(self, *, hurry: bool = True) -> None:
         """Return when a reply may show the current state: etcd has all entries, this node is still master.
 

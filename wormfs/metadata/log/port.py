@@ -53,6 +53,9 @@ class EventLog(Protocol):
     async def admit(self) -> None:
         """Wait until commands may be decided."""
 
+    def hurry(self) -> None:
+        """Begin to settle the entries so far, although nobody waits for them."""
+
     async def confirm(self, *, hurry: bool = True) -> None:
         """Return when a crash of this process can take back no entry appended so far.
 

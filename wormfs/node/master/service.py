@@ -206,11 +206,14 @@ class MasterService:
             self._serve(registry, operation, handler)
 
     def _early_answer(self, operation: Operation[Any, Any]) -> EarlyAnswer | None:
-        if operation is content.ALLOCATE_STRIPES:  # a master of an older program skips no stripe ids
-            return lambda context, request: (
-                self._nodes.have_one_version and self._early.answers(context, request)
-            )
+        if operation is content.ALLOCATE_STRIPES:
+            return self._allocates_early
         return self._early.answers if operation.early else None
+
+    def _allocates_early(self, context: RequestContext, request: metadata_pb2.AllocateStripesRequest) -> bool:
+        """Not if the next master may run an older program, which skips no stripe ids."""
+        self._machine.log.hurry()  # if master and mount die before the commit, nobody deletes the chunks
+        return self._nodes.have_one_version and self._early.answers(context, request)
 
     def _serve(self, registry: Registry, operation: Operation[Any, Any], handler: Any) -> None:
         # In this order: the gate must see the inodes that waiting own commands make.
