@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 import trio
 
 from tests.sim import schedules as faults
+from wormfs.client.caches.held_state import Directory
 from wormfs.client.caches.holdings import Holdings
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_leases import InodeLeases
@@ -204,10 +205,11 @@ def _give_first_place(commands, packs):
             command.place.offset_bytes = 0
 
 
-async def _end_read_leases(takeover, session, wanted, *, insists):
+async def _end_read_leases(takeover, request, wanted):
     for number, other in takeover._leases.sessions.items():
-        for inode in wanted[0].inodes if number != session else ():
+        for inode in wanted[0].inodes if number != request.session_id else ():
             other.reads.end(inode)
+    return set()
 
 
 def _ask_again_without_bytes(commands: OwnCommands) -> Any:
@@ -230,6 +232,7 @@ NAMES = Size(files=0, operations=24, length_s=faults.LENGTH_S)
 CONTENT = replace(NAMES, names=1, operations=2, files=3, changes=40, reads=2)
 LOCKS = replace(Size.of(LOCKING_FROM), length_s=faults.LENGTH_S)
 OWN = replace(Size.of(OWNING_FROM), length_s=faults.LENGTH_S)
+PAGES = replace(Size.of(OWNING_FROM + 2), length_s=faults.LENGTH_S)
 ONE_WRITER = replace(NAMES, names=1, operations=40, reads=200)
 """Only one mount changes anything. While it is away, a master serves the reader."""
 SCRIPTED = replace(CONTENT, changes=150, length_s=3000.0)
@@ -399,6 +402,12 @@ PLANTED: dict[str, Bug] = {
     ),
     "a takeover waits for no reader": Bug(
         Takeover, "clear_way", _end_read_leases, replace(OWN, reads=20), faults.OWN_COMMANDS_LOST
+    ),
+    "a page is taken for the whole directory": Bug(
+        Directory, "knows", lambda *_: True, PAGES, faults.NO_FAULT
+    ),
+    "a reader that gave way for one page is forgotten": Bug(
+        LeaseTable, "named_by_others", lambda *_: {}, replace(PAGES, reads=40), faults.NO_FAULT
     ),
     "holes leave patches": Bug(
         overlays, "without", lambda packed, *_: packed, OVERLAYS, faults.PATCHED_AND_PUNCHED

@@ -63,6 +63,7 @@ def test_the_fixed_seeds_keep_every_promise() -> None:
         pytest.param(
             OWNING_FROM, rounds(1, 3), r"; \d{2,} own answers, [1-9]\d* with bytes;", id="own-answers"
         ),
+        pytest.param(OWNING_FROM + 2, 2, r"; \d{2,} own answers", id="pages", marks=LONG),
         pytest.param(OVERLAYS_FROM, 1, r"; [1-9]\d* overlays", id="overlays"),
         pytest.param(SNAPSHOT_SEEDS[1], 1, r"; [1-9]\d* snapshots read again", id="snapshots", marks=LONG),
         pytest.param(

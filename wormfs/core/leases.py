@@ -7,6 +7,8 @@ This table is in the master's memory only, never in the log (the log has the ses
   open files, and gets the replies that it waits for;
 - *read leases*: the inodes whose attributes, entries or content a session may serve from a cache. They lapse
   by themselves (read_leases.py), so the table has only those that were granted within a lease's time;
+- *name leases*: what is left of a directory's read lease when the session has given way for one page of it.
+  Its kernel may still cache other names. They are recalled and lapse like read leases;
 - *write leases*: at most one session for each inode may keep unsaved changes of it;
 - *exclusive leases* (exclusive_leases.py). When one ends, the session keeps a read lease;
 - *open counts* for each session and inode: an orphan is freed only when no session has it open;
@@ -76,6 +78,8 @@ class SessionLeases:
     expires_s: float
     resumed: bool  # false: from before a restart, and no message came since it resumed
     reads: ReadLeases = field(default_factory=ReadLeases)
+    names: ReadLeases = field(default_factory=ReadLeases)
+    last_give_way: int = 0  # the id of the last recall that asked it to give way
     wanted: ReadLeases = field(default_factory=ReadLeases)
     """Exclusive leases that were recalled from it lately: other sessions want these inodes."""
     writes: set[int] = field(default_factory=set)
@@ -243,7 +247,7 @@ class LeaseTable:
             del self.writers[inode]
         session.writes = set()
         self.exclusive.end(session.number)
-        session.reads = ReadLeases()
+        session.reads, session.names = ReadLeases(), ReadLeases()
         return over
 
     def expired(self, now_s: float) -> list[int]:
@@ -275,6 +279,7 @@ class LeaseTable:
         """Drop read leases that have lapsed. Call this several times in a lease's length."""
         for session in self.sessions.values():
             session.reads.age(now_s, self.lease_s)
+            session.names.age(now_s, self.lease_s)
             session.wanted.age(now_s, self.lease_s)
         self.shown.age(now_s, self.lease_s, lambda inode: bool(self.other_readers(0, inode)))
 
@@ -333,10 +338,14 @@ class LeaseTable:
         return len(self.writers) != (len(session.writes) if session is not None else 0)
 
     def other_readers(self, number: int, inode: int) -> list[int]:
-        """Other sessions that hold the read lease of `inode`."""
+        """Other sessions that hold a read lease or a name lease of `inode`."""
         if number in self.sessions and len(self.sessions) < 2:
             return []
-        return [key for key, other in self.sessions.items() if key != number and inode in other.reads]
+        return [
+            key
+            for key, other in self.sessions.items()
+            if key != number and (inode in other.reads or inode in other.names)
+        ]
 
     def can_grant_write(self, number: int, inode: int) -> bool:
         """Whether no other session has any lease of `inode` or owes an answer to a recall of it."""
@@ -374,13 +383,28 @@ class LeaseTable:
         others = [each for each in self.sessions.values() if each.number != number]
         return {each.number: found for each in others if (found := each.reads.among(inodes))}
 
-    def ask_to_give_way(self, number: int, inodes: set[int], now_s: float) -> Recall | None:
-        """Ask a session for its read leases of these inodes. None: it has not answered the last time yet."""
+    def named_by_others(self, number: int, directories: set[int]) -> dict[int, set[int]]:
+        """As `read_by_others`, for name leases."""
+        others = [each for each in self.sessions.values() if each.number != number]
+        return {each.number: found for each in others if (found := each.names.among(directories))}
+
+    def ask_to_give_way(
+        self, number: int, inodes: set[int], now_s: float, in_part: Iterable[int] = ()
+    ) -> Recall | None:
+        """Ask a session for its read leases of these inodes. None: it has not answered the last time yet.
+
+        `in_part`: directories among them of which the recall does not list all names.
+        """
         session = self.sessions[number]
         if any(recall.gives_way for recall in session.recalls.values()):
             return None
+        named = session.names.among(inodes)
+        session.names.grant(session.reads.among(inodes.intersection(in_part)), ())
+        session.reads.grant(named, ())  # in the way until the answer, and later if it is kept
         session.reads.begin_leaving(inodes)
-        return self._recall(number, 0, now_s, (0, 0), gives_way=True)
+        recall = self._recall(number, 0, now_s, (0, 0), gives_way=True)
+        session.last_give_way = recall.recall_id
+        return recall
 
     def end_exclusive(self, number: int, inodes: Iterable[int] | None = None) -> set[int]:
         """Turn a session's exclusive leases of these inodes (None: all) into read leases; returns those."""

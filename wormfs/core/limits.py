@@ -47,8 +47,12 @@ HOLE_BLOCK_BYTES = 4096
 RECALL_LIMIT_S = 20.0
 """A session that leaves a recall unanswered for so long loses its leases, however often it renews them."""
 
-EXCLUSIVE_NAMES_MAX = 16_384
-"""The master grants no exclusive lease of a directory with more names: it sends them in one reply."""
+EXCLUSIVE_PAGE_MAX = 4096
+"""The master sends at most so many names of a directory with its exclusive lease, and does nothing else."""
+SMALL_DIRECTORY_MAX = 16_384
+"""Up to so many names a mount may hold all of a directory before it has used any of them."""
+NAMES_END = b"\xff" * (NAME_MAX_BYTES + 1)
+"""Sorts behind every name."""
 OWN_PACK_WAIT_S = 4.0
 """How long the master waits for the pack of a file that a mount has closed."""
 UNCONFIRMED_MAX = 1024

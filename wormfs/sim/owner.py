@@ -12,13 +12,15 @@ from wormfs.client.master.own_commands import Place
 from wormfs.client.master.pack_files import PackFile
 from wormfs.client.own import answers
 from wormfs.core.leases import LeaseTable, Recall
-from wormfs.core.limits import INLINE_MAX_BYTES
+from wormfs.core.limits import EXCLUSIVE_PAGE_MAX, INLINE_MAX_BYTES
+from wormfs.node.master import takeover
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.sim.seams import replaced
 from wormfs.sim.small_files import SmallFilesMount
 
 RACE_SHARE = 0.25
 _PACKED_ABOVE_BYTES = 150
+_SHORT_PAGE = 2
 
 
 class _Kernel(NoKernelCache):
@@ -95,10 +97,11 @@ class OwnerMount(SmallFilesMount):
 
 
 @contextmanager
-def eager_owners(mounts: Sequence[OwnerMount], *, packs: bool) -> Iterator[None]:
+def eager_owners(mounts: Sequence[OwnerMount], *, packs: bool, pages: bool) -> Iterator[None]:
     """In this block, mounts ask for leases at each change, and learn when a session lapses.
 
-    `packs`: the mounts put the longer half of their small files into packs.
+    `packs`: the mounts put the longer half of their small files into packs. `pages`: their directories do not
+    fit into one page.
     """
     lapse = LeaseTable.lapse
 
@@ -110,6 +113,7 @@ def eager_owners(mounts: Sequence[OwnerMount], *, packs: bool) -> Iterator[None]
     with (
         replaced(LeaseTable, "lapse", lapse_noted),
         replaced(misses, "ASK_EVERY", 1),
+        replaced(takeover, "EXCLUSIVE_PAGE_MAX", _SHORT_PAGE if pages else EXCLUSIVE_PAGE_MAX),
         replaced(answers, "INLINE_MAX_BYTES", _PACKED_ABOVE_BYTES if packs else INLINE_MAX_BYTES),
     ):
         yield

@@ -37,6 +37,7 @@ class Size:
     snapshots: bool = False  # they are taken, read and deleted meanwhile
     compression: bool = False  # the files' stripes are compressed
     in_share: bool = False  # the mounts of names and the owners are bound to a share
+    pages: bool = False  # the owners get two names of a directory at a time
     saving: bool = False  # small files are packed and equal stripes merged within seconds
 
     @classmethod
@@ -45,7 +46,7 @@ class Size:
         if SAVING_FROM <= seed < OVERLAYS_FROM:
             return cls(owners=2, names=0, operations=12, own_operations=150, reads=1, changes=40, saving=True)
         if seed in SHARE_SEEDS:
-            return replace(cls.of(OWNING_FROM if seed % 2 else 0), in_share=True)
+            return replace(cls.of(OWNING_FROM + seed % 4 if seed % 2 else 0), in_share=True)
         if seed in OWNING_SNAPSHOT_SEEDS:
             return replace(cls.of(OWNING_FROM), snapshots=True)
         if seed in SNAPSHOT_SEEDS:
@@ -55,7 +56,8 @@ class Size:
         if OVERLAYS_FROM <= seed < OWNING_FROM:
             return cls(names=1, reads=2, files=3, changes=40, overlays=True)
         if OWNING_FROM <= seed < LOCKING_FROM:  # the others come seldom: else nobody gets exclusive leases
-            return cls(owners=2, names=0, operations=3, reads=1, files=0, faults=_OWN_FAULTS, fault_mean=5)
+            size = cls(owners=2, names=0, operations=3, reads=1, files=0, faults=_OWN_FAULTS, fault_mean=5)
+            return replace(size, pages=True, reads=8) if seed % 4 >= 2 else size
         return cls(names=1, reads=1, files=0, locks=3) if seed >= LOCKING_FROM else cls()
 
 

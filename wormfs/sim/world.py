@@ -249,7 +249,10 @@ class World:
             return
         size = self.size
         async with trio.open_nursery() as nursery:
-            with observed_filesystems(), eager_owners(mounts.owners(), packs=not self.size.saving):
+            with (
+                observed_filesystems(),
+                eager_owners(mounts.owners(), packs=not size.saving, pages=size.pages),
+            ):
                 for mount in (*mounts.names, *mounts.locks):
                     is_busy = size.owners and mount is mounts.names[0]
                     operations = size.own_operations if is_busy else size.operations

@@ -29,6 +29,11 @@ class Caches:
         self.misses = Misses()
         self.access_times = AccessTimes(session, kept=options.access_times)
 
+    def place(self, inode: int) -> tuple[int, bytes] | None:
+        """A directory and a name under which a program has found an inode lately. Only a hint."""
+        found = self.ahead.by_inode(inode)
+        return self.scans.place(inode) if found is None else (found.page.directory, found.entry.name)
+
     def recalled(self, recall: metadata_pb2.Recall) -> None:
         """Another mount changes what the recall names."""
         self.access_times.forget(recall.inode)

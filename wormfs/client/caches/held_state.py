@@ -4,17 +4,22 @@ It has what the rules for names need of `core.state.State`, so the mount decides
 same code as the master. A rule that needs anything else gets NotHeldError.
 """
 
-from collections.abc import Iterator
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
 from wormfs.client.master.pack_files import PackKind
+from wormfs.core.limits import NAMES_END
 from wormfs.core.records import Inode, Share
 from wormfs.core.types import Policy
 from wormfs.rpc.v1 import types_pb2
 
+ALL_NAMES = (b"", NAMES_END)
+"""The bounds of a directory whose names are all known."""
+
 
 class NotHeldError(LookupError):
-    """The mount has no exclusive lease of an inode: the master must decide."""
+    """The mount has no exclusive lease of an inode, or lacks the page of a name: the master must decide."""
 
 
 def row_of(has: types_pb2.Attributes) -> Inode:
@@ -44,12 +49,40 @@ def row_of(has: types_pb2.Attributes) -> Inode:
 
 @dataclass(slots=True)
 class Directory:
-    """A directory whose names are all known. `policy`: the number of the policy for new files."""
+    """A held directory. `policy`: the number of the policy for new files.
+
+    `bounds` has the ranges (after, last] of known names: ascending, two items for each, and no two adjacent.
+    `names` has all names in these ranges, and no other.
+    """
 
     policy: int
     names: dict[bytes, int] = field(default_factory=dict)
     quota: int = 0  # the nearest directory with a quota, or 0
     packs: PackKind | None = None  # for its new files; None: they go into no pack
+    bounds: tuple[bytes, ...] = ()
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether all names are known."""
+        return self.bounds == ALL_NAMES
+
+    def knows(self, name: bytes) -> bool:
+        """Whether `names` tells if this name exists."""
+        return bisect_left(self.bounds, name) % 2 == 1
+
+    def gap_at(self, name: bytes) -> tuple[bytes, bytes]:
+        """The unknown range (after, last] around a name; for a known name, the whole directory."""
+        at = bisect_left(self.bounds, name)
+        padded = (b"", *self.bounds, NAMES_END)
+        return ALL_NAMES if at % 2 else (padded[at], padded[at + 1])
+
+    def add_page(self, after: bytes, last: bytes, entries: Iterable[tuple[bytes, int]]) -> None:
+        """Learn all names in (after, last]. Known ranges stay as they are: the page may lack own changes."""
+        bounds = self.bounds
+        self.names.update([each for each in entries if not self.knows(each[0])] if bounds else entries)
+        start, end = bisect_left(bounds, after), bisect_right(bounds, last)
+        first, second = () if start % 2 else (after,), () if end % 2 else (last,)
+        self.bounds = (*bounds[:start], *first, *second, *bounds[end:])
 
 
 class _Inodes:
@@ -79,15 +112,19 @@ class _Names:
         self.places: dict[int, tuple[int, bytes]] = {}
 
     def get(self, parent: int, name: bytes) -> int | None:
-        try:
-            return self._directories[parent].names.get(name)
-        except KeyError:
-            raise NotHeldError from None
+        directory = self._directories.get(parent)
+        if directory is None:
+            raise NotHeldError
+        inode = directory.names.get(name)
+        if inode is None and not directory.knows(name):
+            raise NotHeldError
+        return inode
 
     def has_any(self, parent: int) -> bool:
-        if parent not in self._directories:
+        directory = self._directories.get(parent)
+        if directory is None or not (directory.names or directory.is_whole):
             raise NotHeldError
-        return bool(self._directories[parent].names)
+        return bool(directory.names)
 
     def put(self, parent: int, name: bytes, inode: int) -> None:
         self._directories[parent].names[name] = inode
@@ -134,6 +171,13 @@ class HeldState:
         """A directory and a name that a held inode had. Only a hint, for fetching ahead and for the log."""
         return self.names.places.get(inode)
 
+    def covers(self, parent: int, name: bytes) -> bool:
+        """Whether a name is known, and its inode, if it has one, is held."""
+        directory = self.directories.get(parent)
+        if directory is None or not directory.knows(name):
+            return False
+        return name not in directory.names or directory.names[name] in self.rows
+
     def drop(self, inode: int) -> None:
         """Give up an inode or a granted number, if it is held."""
         if self.rows.pop(inode, None) is not None:
@@ -149,9 +193,9 @@ class HeldState:
         if len(self.rows) > rows_max:
             oldest = sorted(self.rows, key=self.directories.__contains__)
             yield from oldest[: len(oldest) - rows_max * 3 // 4]
-        names = sum(len(each.names) for each in self.directories.values())
+        names = sum(len(each.names) + len(each.bounds) for each in self.directories.values())
         for inode, directory in list(self.directories.items()):
             if names <= names_max:
                 break
-            names -= len(directory.names)
+            names -= len(directory.names) + len(directory.bounds)
             yield inode

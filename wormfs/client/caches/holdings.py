@@ -50,7 +50,7 @@ class Holdings:
         return self.state.rows.get(inode)
 
     def directory(self, inode: int) -> Directory | None:
-        """As `row`, for a directory's names."""
+        """As `row`, for a directory's known names."""
         if self.changing and (inode in self.changing or BLIND in self.changing):
             return None
         return self.state.directories.get(inode)
@@ -109,10 +109,11 @@ class Holdings:
         for parent, name in (("parent", "name"), ("new_parent", "new_name")):
             if parent in fields:
                 inode = getattr(request, parent)
-                directory = self.directory(inode)
                 inodes.add(inode)
                 if not needs_new_name:
-                    inodes.add(directory.names.get(getattr(request, name), inode) if directory else BLIND)
+                    directory, key = self.directory(inode), getattr(request, name)
+                    is_known = directory is not None and directory.knows(key)
+                    inodes.add(directory.names.get(key, inode) if directory and is_known else BLIND)
         for inode in inodes:
             if count := self.changing.get(inode, 0):
                 self._overlapped.add(inode)
@@ -160,13 +161,15 @@ class Holdings:
         if source is None or not self._overlapped.isdisjoint(parents):
             return False
         if isinstance(request, fs.MakeNodeRequest):
-            source.names[request.name] = reply.attributes.inode
+            if source.knows(request.name):
+                source.names[request.name] = reply.attributes.inode
             return True
-        if getattr(request, "flags", 0) & ~RENAME_NOREPLACE or request.name not in source.names:
+        if getattr(request, "flags", 0) & ~RENAME_NOREPLACE:
             return False
-        inode = source.names.pop(request.name)
-        if isinstance(request, fs.RenameRequest) and target is not None:
-            target.names[request.new_name] = inode
+        if source.knows(request.name) and source.names.pop(request.name, None) is None:
+            return False
+        if isinstance(request, fs.RenameRequest) and target is not None and target.knows(request.new_name):
+            target.names[request.new_name] = reply.touched[0]
         return True
 
 

@@ -6,7 +6,7 @@ its program before `is_sent`.
 """
 
 import stat
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, TypeVar, cast
@@ -14,7 +14,7 @@ from typing import Any, TypeVar, cast
 import trio
 
 from wormfs.client.caches.caches import Caches
-from wormfs.client.caches.held_state import NotHeldError
+from wormfs.client.caches.held_state import ALL_NAMES, NotHeldError
 from wormfs.client.content.commits import sealed_extents
 from wormfs.client.content.entries import Entry, Handle, held_entry
 from wormfs.client.content.file_writer import FileWriter
@@ -23,6 +23,7 @@ from wormfs.client.content.keyring import Keyring
 from wormfs.client.content.pieces import DirtyStripe, Piece
 from wormfs.client.leases.credits import Credits
 from wormfs.client.leases.lost_changes import LostChanges
+from wormfs.client.master.own_commands import Place
 from wormfs.client.master.pack_files import PackFile
 from wormfs.client.master.session import Session
 from wormfs.client.own.grants import Grants
@@ -76,13 +77,14 @@ class OwnAnswers:
     async def attempt(
         self,
         change: Callable[[], T | None],
-        *directories: int,
-        inodes: Sequence[int] = (),
+        *places: Place,
+        inode: int = 0,
         makes: bool = False,
         undo: Callable[[T], object] = bool,
     ) -> T | None:
         """Call one of the methods below; get leases or wait for credit if that helps.
 
+        `places`: the names that it changes. `inode`: the one whose attributes it changes.
         Raises CallerGoneError, and DeadlineError if it is not known whether the master gets the change.
         Then `undo` gets the result instead of the caller.
         """
@@ -90,7 +92,12 @@ class OwnAnswers:
             return None
         self._session.owner.check_heard()
         result = change()
-        if result is None and await self._grants.prepare(inodes, [*dict.fromkeys(directories)], makes=makes):
+        if result is None and inode and inode not in self._held.rows:
+            place = self._caches.place(inode)
+            if place is None:
+                return None
+            places = (place,)
+        if result is None and await self._grants.prepare(places, makes=makes):
             self._session.owner.check_heard()
             result = change()
         if result is not None and not self._commands.is_sent:
@@ -140,7 +147,7 @@ class OwnAnswers:
             del self._held.numbers[number]
             self._losses.made(number)
             if row.is_dir:
-                self._held.directories[row.inode] = replace(directory, names={})
+                self._held.directories[row.inode] = replace(directory, names={}, bounds=ALL_NAMES)
         return row
 
     def create(self, parent: int, name: bytes, mode: int, uid: int, gid: int, flags: int) -> Handle | None:
@@ -265,6 +272,11 @@ class OwnAnswers:
         apply(self._view, decision.events[0], at)
         for touch in decision.touched:
             self._changed(touch)
+        first = decision.touched[0]
+        if first.names:
+            self._caches.misses.hit(first.inode)
+        elif place := self._held.place(first.inode):
+            self._caches.misses.hit(place[0])
         if orphans := self._held.inodes.orphans:
             self._holdings.drop(orphans)
             orphans.clear()

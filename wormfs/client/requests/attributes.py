@@ -96,7 +96,7 @@ class AttributeChanges:
             change = partial(
                 self._own.setattr, **{field.name: value for field, value in request.ListFields()}
             )
-            if inode and (row := await self._own.attempt(change, inodes=(inode,))):
+            if inode and (row := await self._own.attempt(change, inode=inode)):
                 return self._own.entry(row, self._own.cache_s(inode))
         return await self._set_after_writes(request, size_bytes)
 

@@ -61,6 +61,7 @@ class KnownAnswers:
         self._directories = caches.directories
         self._ahead = caches.ahead
         self._holdings = caches.holdings
+        self._place = caches.place
         self._scans = caches.scans
         self._sweeps = caches.sweeps
         self._locks = locks
@@ -74,7 +75,7 @@ class KnownAnswers:
     def known_missing(self, parent: int, name: bytes) -> bool:
         """Whether a directory certainly has no such name, although it could have."""
         held = self._holdings.directory(parent)
-        if held is None:
+        if held is None or not held.knows(name):
             is_missing = self._directories.lacks(parent, name)
         else:
             is_missing = name not in held.names and self._session.lease_left_s() > 0
@@ -222,9 +223,7 @@ class KnownAnswers:
 
     async def missed_open(self, inode: int) -> bool:
         """As `missed`, for a file that a program opens for reading."""
-        found = self._ahead.by_inode(inode)
-        place = self._scans.place(inode) if found is None else (found.page.directory, found.entry.name)
-        place = place or self._holdings.state.place(inode)
+        place = self._place(inode) or self._holdings.state.place(inode)
         return place is not None and await self.missed(*place, opening=True)
 
     def looked_up(self, inode: int, directory: int, name: bytes) -> None:

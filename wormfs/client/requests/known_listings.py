@@ -20,7 +20,7 @@ from wormfs.client.content.inode_state import InodeState
 from wormfs.client.master.session import Session
 from wormfs.client.requests.known_answers import PAGE_WAIT_S, KnownAnswers
 from wormfs.core.errors import WormError
-from wormfs.core.limits import EXCLUSIVE_NAMES_MAX, LISTING_PAGE_DEFAULT
+from wormfs.core.limits import LISTING_PAGE_DEFAULT, SMALL_DIRECTORY_MAX
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 
@@ -106,7 +106,7 @@ class KnownListings:
         """All of a held directory. None if programs read the files: the master's page has their bytes."""
         holdings, left_s = self._holdings, self._session.lease_left_s()
         held, rows = holdings.directory(inode), holdings.state.rows
-        if held is None or len(held.names) > EXCLUSIVE_NAMES_MAX or left_s <= 0:
+        if held is None or not held.is_whole or len(held.names) > SMALL_DIRECTORY_MAX or left_s <= 0:
             return None
         if held.names and self._scans.wants_content(inode):
             return None

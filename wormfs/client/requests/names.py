@@ -10,6 +10,7 @@ from wormfs.client.caches.known_directories import Change
 from wormfs.client.content.entries import DirPage, Entry
 from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.leases.open_inodes import OpenInodes
+from wormfs.client.master.own_commands import Place
 from wormfs.client.master.session import Session
 from wormfs.client.own.answers import OwnAnswers
 from wormfs.client.requests.attributes import AttributeChanges
@@ -182,7 +183,7 @@ class Names:
             rdev=rdev,
             target=target,
         )
-        if row := await self._own.attempt(make, parent, makes=True):
+        if row := await self._own.attempt(make, (parent, name), makes=True):
             return self._own.entry(row, self._own.cache_s(parent, row.inode))
         request = filesystem_pb2.MakeNodeRequest(
             parent=parent, name=name, mode=mode, uid=uid, gid=gid, rdev=rdev, target=target, exclusive=True
@@ -207,7 +208,7 @@ class Names:
 
     async def link(self, inode: int, parent: int, name: bytes) -> Entry:
         """Give an inode another name."""
-        if row := await self._own.attempt(partial(self._own.link, inode, parent, name), parent):
+        if row := await self._own.attempt(partial(self._own.link, inode, parent, name), (parent, name)):
             return self._own.entry(row, self._own.cache_s(parent, row.inode))
         request = filesystem_pb2.LinkRequest(inode=inode, parent=parent, name=name)
         request.caller.SetInParent()
@@ -218,7 +219,7 @@ class Names:
 
     async def unlink(self, parent: int, name: bytes, *, condition: Condition | None = None) -> None:
         """Remove a name; the content stays while it is open or has other names."""
-        if await self._done_here(condition, partial(self._own.unlink, parent, name), parent):
+        if await self._done_here(condition, partial(self._own.unlink, parent, name), (parent, name)):
             return
         request = filesystem_pb2.UnlinkRequest(parent=parent, name=name, condition=from_condition(condition))
         method = methods.METADATA_UNLINK if condition is None else methods.METADATA_UNLINK_IF
@@ -229,7 +230,7 @@ class Names:
 
     async def rmdir(self, parent: int, name: bytes, *, condition: Condition | None = None) -> None:
         """Remove an empty directory."""
-        if await self._done_here(condition, partial(self._own.rmdir, parent, name), parent):
+        if await self._done_here(condition, partial(self._own.rmdir, parent, name), (parent, name)):
             return
         request = filesystem_pb2.RemoveDirRequest(
             parent=parent, name=name, condition=from_condition(condition)
@@ -252,7 +253,7 @@ class Names:
     ) -> None:
         """Rename, replacing what `new_name` was, if that meets the `condition`; `flags` as renameat2(2)."""
         rename = partial(self._own.rename, parent, name, new_parent, new_name, flags)
-        if await self._done_here(condition, rename, parent, new_parent):
+        if await self._done_here(condition, rename, (parent, name), (new_parent, new_name)):
             return
         self._inodes.reports.hurry()  # a rename often publishes a file that was just closed
         request = filesystem_pb2.RenameRequest(
@@ -278,12 +279,12 @@ class Names:
             self._names_changed(reply, old_directory, new_directory)
 
     async def _done_here(
-        self, condition: Condition | None, change: Callable[[], Inode | None], *directories: int
+        self, condition: Condition | None, change: Callable[[], Inode | None], *places: Place
     ) -> bool:
         """Try an own answer. A change with a condition is left to the master."""
         if condition is not None:
             return False
-        changed = await self._own.attempt(change, *directories)
+        changed = await self._own.attempt(change, *places)
         return changed is not None
 
     def _names_changed(

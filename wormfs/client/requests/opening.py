@@ -62,7 +62,9 @@ class Opening:
     ) -> tuple[Entry, Handle]:
         """Make a regular file and open it; an existing one is opened unless O_EXCL is given."""
         create = partial(self._own.create, parent, name, mode, uid, gid, flags)
-        if made := await self._own.attempt(create, parent, makes=True, undo=self._known.known_release):
+        if made := await self._own.attempt(
+            create, (parent, name), makes=True, undo=self._known.known_release
+        ):
             return Entry(made.state.attributes, self._own.cache_s(parent, made.inode)), made
         request = filesystem_pb2.MakeNodeRequest(
             parent=parent,

@@ -106,6 +106,14 @@ class Names:
             (parent, after, limit),
         ).fetchall()
 
+    def before(self, parent: int, name: bytes, skipped: int = 0) -> bytes:
+        """The name that precedes `name`, with `skipped` others between them. Empty if there is none."""
+        row = self._execute(
+            "SELECT name FROM entries WHERE parent = ? AND name < ? ORDER BY name DESC LIMIT 1 OFFSET ?",
+            (parent, name, skipped),
+        ).fetchone()
+        return b"" if row is None else bytes(row[0])
+
     def listing(self, parent: int, after: bytes, limit: int) -> list[tuple[bytes, Inode]]:
         """Names behind `after` in byte order, with their inodes' rows."""
         cached = self._inodes.cached if parent < MADE_UP else self._inodes.get

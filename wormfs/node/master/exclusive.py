@@ -8,7 +8,7 @@ import trio
 
 from wormfs.core.events import NumbersSkipped
 from wormfs.core.leases import LeaseTable
-from wormfs.core.limits import EXCLUSIVE_NAMES_MAX, GRANTED_NUMBERS_MAX
+from wormfs.core.limits import GRANTED_NUMBERS_MAX, NAMES_END, SMALL_DIRECTORY_MAX
 from wormfs.core.policies import policy_below
 from wormfs.core.quotas import uid_of
 from wormfs.core.records import Inode
@@ -25,13 +25,13 @@ from wormfs.node.master.number_grants import GrantedNumbers, NumberGrants
 from wormfs.node.master.own_queue import OwnQueues
 from wormfs.node.master.quotas import Quotas
 from wormfs.node.master.recalls import Recalls
-from wormfs.node.master.takeover import Takeover, subdirectories_of, wanted_by
+from wormfs.node.master.takeover import Takeover, Wanted, subdirectories_of, wanted_by
 from wormfs.node.master.unpaid import UnpaidShares
 from wormfs.rpc.registry import DataBuffer, RequestContext
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 
 BOUND_HELD_MAX = 250_000
-"""An identity that is bound to shares gets no more exclusive leases. One mount holds about 50,000."""
+"""An identity that is bound to shares gets no more exclusive leases. One mount holds 120,000 at most."""
 _NAMING_FIELDS = ("inode", "parent", "new_parent", "source")
 _NO_INODES = (0,)
 """A recall of these takes no lease away. The holder only has its own commands confirmed."""
@@ -75,17 +75,18 @@ class Exclusive:
     async def take(
         self, context: RequestContext, request: metadata_pb2.TakeExclusiveRequest, _: DataBuffer | None
     ) -> metadata_pb2.TakeExclusiveReply:
-        """Take leases back, then grant inode numbers and a directory."""
+        """Take leases back, then grant inode numbers, and a directory with a page of its names."""
         session, machine = request.session_id, self._machine
         await self._admission.admit_session(session, context.connection)
         if not set(request.released).isdisjoint(self._queues.inodes(session)):
             self._queues.finish(session)
         self._leases.end_exclusive(session, request.released)
         reply = metadata_pb2.TakeExclusiveReply()
-        directories = await self._make_free(request) if 0 < request.inode < MADE_UP else []
-        self._admission.check(session, context.connection)
         notes = self._admission.notes[session]
         numbers = await self._new_numbers(notes, min(request.number_count, GRANTED_NUMBERS_MAX))
+        self._admission.check(session, context.connection)
+        # No task switch may follow: the result is true only now.
+        directories = await self._make_free(request) if 0 < request.inode < MADE_UP else []
         self._admission.check(session, context.connection)
         if not machine.read(
             lambda state: self._quotas.may_answer(state, session, gets_numbers=bool(numbers))
@@ -124,25 +125,23 @@ class Exclusive:
         same = [each for each in exclusive.sessions if notes[each].identity == notes[session].identity]
         return sum([len(exclusive.of(each)) for each in same]) < BOUND_HELD_MAX
 
-    async def _make_free(self, request: metadata_pb2.TakeExclusiveRequest) -> list[tuple[int, int]]:
-        """Ask readers to give way. Returns the directories to grant, with the most names for each."""
-        limit = min(request.names_max, EXCLUSIVE_NAMES_MAX)
-        if not request.takes_over or not self.has_credit:
-            return [(request.inode, limit)]
+    async def _make_free(self, request: metadata_pb2.TakeExclusiveRequest) -> list[Wanted]:
+        """Ask readers to give way. Returns the pages to grant."""
+        if not self.has_credit or (not request.takes_over and self._in_use(request, {request.inode})):
+            return []
         wanted = self._machine.read(lambda state: wanted_by(state, request))
-        if wanted:
-            await self._takeover.clear_way(request.session_id, wanted, insists=request.insists)
-        return [(each.inode, limit if each is wanted[0] else len(each.page)) for each in wanted]
+        cached = await self._takeover.clear_way(request, wanted) if wanted else set()
+        return [] if request.inode in cached else [each for each in wanted if each.inode not in cached]
 
     def _grant_all(
         self,
         state: SqliteState,
         request: metadata_pb2.TakeExclusiveRequest,
-        directories: list[tuple[int, int]],
+        directories: list[Wanted],
         reply: metadata_pb2.TakeExclusiveReply,
     ) -> None:
-        for inode, limit in directories:
-            self._grant(state, request, inode, limit, reply if inode == request.inode else reply.more.add())
+        for each in directories:
+            self._grant(state, request, each, reply if each.inode == request.inode else reply.more.add())
             if not reply.HasField("directory"):
                 return
 
@@ -156,22 +155,23 @@ class Exclusive:
         self,
         state: SqliteState,
         request: metadata_pb2.TakeExclusiveRequest,
-        inode: int,
-        limit: int,
+        wanted: Wanted,
         reply: metadata_pb2.TakeExclusiveReply,
     ) -> None:
-        session, row = request.session_id, state.inodes.get(inode)
+        session, row = request.session_id, state.inodes.get(wanted.inode)
         if row is None or not row.is_dir or not row.nlink or state.shares.unmarked:
             return
         share = share_of(state, row)
-        if share in self._unpaid.reasons or self._in_use(request, {inode}):
+        if share in self._unpaid.reasons or self._in_use(request, {row.inode}):
             return
-        if len(state.names.page(inode, b"", limit + 1)) > limit:
+        listing = state.names.listing(row.inode, wanted.after, len(wanted.page) + 1)
+        while listing and listing[-1][0] > wanted.last:
+            listing.pop()
+        if len(listing) > len(wanted.page):  # names were made while the readers gave way
             return
         if not self._grant_room(state, session, row, reply):
             return
         granted = [row.inode]
-        listing = state.names.listing(row.inode, b"", limit)
         in_use = self._in_use(request, {child.inode for _, child in listing})
         for name, child in listing:
             entry = reply.entries.add(name=name, inode=child.inode)
@@ -179,6 +179,8 @@ class Exclusive:
                 fill_attributes(entry.attributes, child)
                 granted.append(child.inode)
         reply.directory.CopyFrom(attributes_message(row))
+        reply.after, reply.last = wanted.after, b"" if wanted.last == NAMES_END else wanted.last
+        reply.is_large = wanted.is_large
         reply.policy_number = policy_below(state, row)
         reply.policy.CopyFrom(policy_message(state.policies.all[reply.policy_number]))
         reply.share_root = state.shares.all[share].inode if share else 0
@@ -257,15 +259,17 @@ class Exclusive:
         for inode in inodes:
             if holder := self._leases.exclusive.foreign_holder(session, inode):
                 wanted[holder].append(inode)
-        return [self._recall(holder, self._with_entries(held)) for holder, held in wanted.items()]
+        return [self._recall(holder, self._with_entries(holder, held)) for holder, held in wanted.items()]
 
-    def _with_entries(self, inodes: list[int]) -> tuple[int, ...]:
+    def _with_entries(self, holder: int, inodes: list[int]) -> tuple[int, ...]:
         """Add the files in the first inode: who looks at a directory soon looks at them, too."""
+        held = self._leases.exclusive.of(holder)
+        limit = min(len(held), SMALL_DIRECTORY_MAX)  # a recall costs no more than the grants did
 
         def files(state: SqliteState) -> list[int]:
-            below = subdirectories_of(state, inodes[0], EXCLUSIVE_NAMES_MAX)
-            page = state.names.page(inodes[0], b"", EXCLUSIVE_NAMES_MAX)
-            return [inode for _, inode in page if inode not in below]
+            below = subdirectories_of(state, inodes[0], b"", limit)
+            page = state.names.page(inodes[0], b"", limit)
+            return [inode for _, inode in page if inode in held and inode not in below]
 
         return (*inodes, *self._machine.read(files))
 

@@ -701,7 +701,7 @@ class SyncRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ...) -> None: ...
 
 class TakeExclusiveRequest(_message.Message):
-    __slots__ = ("session_id", "inode", "names_max", "number_count", "released", "takes_over", "insists", "tree", "tree_names_max", "next_operation")
+    __slots__ = ("session_id", "inode", "names_max", "number_count", "released", "takes_over", "insists", "tree", "tree_names_max", "next_operation", "page")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     NAMES_MAX_FIELD_NUMBER: _ClassVar[int]
@@ -712,6 +712,7 @@ class TakeExclusiveRequest(_message.Message):
     TREE_FIELD_NUMBER: _ClassVar[int]
     TREE_NAMES_MAX_FIELD_NUMBER: _ClassVar[int]
     NEXT_OPERATION_FIELD_NUMBER: _ClassVar[int]
+    PAGE_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     inode: int
     names_max: int
@@ -722,10 +723,23 @@ class TakeExclusiveRequest(_message.Message):
     tree: int
     tree_names_max: int
     next_operation: int
-    def __init__(self, session_id: _Optional[int] = ..., inode: _Optional[int] = ..., names_max: _Optional[int] = ..., number_count: _Optional[int] = ..., released: _Optional[_Iterable[int]] = ..., takes_over: _Optional[bool] = ..., insists: _Optional[bool] = ..., tree: _Optional[int] = ..., tree_names_max: _Optional[int] = ..., next_operation: _Optional[int] = ...) -> None: ...
+    page: WantedPage
+    def __init__(self, session_id: _Optional[int] = ..., inode: _Optional[int] = ..., names_max: _Optional[int] = ..., number_count: _Optional[int] = ..., released: _Optional[_Iterable[int]] = ..., takes_over: _Optional[bool] = ..., insists: _Optional[bool] = ..., tree: _Optional[int] = ..., tree_names_max: _Optional[int] = ..., next_operation: _Optional[int] = ..., page: _Optional[_Union[WantedPage, _Mapping]] = ...) -> None: ...
+
+class WantedPage(_message.Message):
+    __slots__ = ("name", "after", "last", "names_max")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    LAST_FIELD_NUMBER: _ClassVar[int]
+    NAMES_MAX_FIELD_NUMBER: _ClassVar[int]
+    name: bytes
+    after: bytes
+    last: bytes
+    names_max: int
+    def __init__(self, name: _Optional[bytes] = ..., after: _Optional[bytes] = ..., last: _Optional[bytes] = ..., names_max: _Optional[int] = ...) -> None: ...
 
 class TakeExclusiveReply(_message.Message):
-    __slots__ = ("directory", "entries", "policy_number", "policy", "share_root", "quota", "limited_uids", "first_number", "end_number", "sequence", "time_ns", "more", "takes_packs", "compress", "number_grant")
+    __slots__ = ("directory", "entries", "policy_number", "policy", "share_root", "quota", "limited_uids", "first_number", "end_number", "sequence", "time_ns", "more", "takes_packs", "compress", "number_grant", "after", "last", "is_large")
     DIRECTORY_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     POLICY_NUMBER_FIELD_NUMBER: _ClassVar[int]
@@ -741,6 +755,9 @@ class TakeExclusiveReply(_message.Message):
     TAKES_PACKS_FIELD_NUMBER: _ClassVar[int]
     COMPRESS_FIELD_NUMBER: _ClassVar[int]
     NUMBER_GRANT_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    LAST_FIELD_NUMBER: _ClassVar[int]
+    IS_LARGE_FIELD_NUMBER: _ClassVar[int]
     directory: _types_pb2.Attributes
     entries: _containers.RepeatedCompositeFieldContainer[_filesystem_pb2.DirEntry]
     policy_number: int
@@ -756,7 +773,10 @@ class TakeExclusiveReply(_message.Message):
     takes_packs: bool
     compress: bool
     number_grant: NumberGrant
-    def __init__(self, directory: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[_filesystem_pb2.DirEntry, _Mapping]]] = ..., policy_number: _Optional[int] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., share_root: _Optional[int] = ..., quota: _Optional[int] = ..., limited_uids: _Optional[_Iterable[int]] = ..., first_number: _Optional[int] = ..., end_number: _Optional[int] = ..., sequence: _Optional[int] = ..., time_ns: _Optional[int] = ..., more: _Optional[_Iterable[_Union[TakeExclusiveReply, _Mapping]]] = ..., takes_packs: _Optional[bool] = ..., compress: _Optional[bool] = ..., number_grant: _Optional[_Union[NumberGrant, _Mapping]] = ...) -> None: ...
+    after: bytes
+    last: bytes
+    is_large: bool
+    def __init__(self, directory: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[_filesystem_pb2.DirEntry, _Mapping]]] = ..., policy_number: _Optional[int] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., share_root: _Optional[int] = ..., quota: _Optional[int] = ..., limited_uids: _Optional[_Iterable[int]] = ..., first_number: _Optional[int] = ..., end_number: _Optional[int] = ..., sequence: _Optional[int] = ..., time_ns: _Optional[int] = ..., more: _Optional[_Iterable[_Union[TakeExclusiveReply, _Mapping]]] = ..., takes_packs: _Optional[bool] = ..., compress: _Optional[bool] = ..., number_grant: _Optional[_Union[NumberGrant, _Mapping]] = ..., after: _Optional[bytes] = ..., last: _Optional[bytes] = ..., is_large: _Optional[bool] = ...) -> None: ...
 
 class NumberGrant(_message.Message):
     __slots__ = ("first_number", "end_number", "first_operation", "mac")
