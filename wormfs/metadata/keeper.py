@@ -17,9 +17,17 @@ from typing import TypeVar
 
 import trio
 
-from wormfs.core.errors import DiskError, InvalidError, NoSpaceError, UnavailableError, WormError
+from wormfs.core.errors import (
+    DataLossError,
+    DiskError,
+    InvalidError,
+    NoSpaceError,
+    UnavailableError,
+    WormError,
+)
 from wormfs.core.lasting import Lasting
 from wormfs.metadata import late_checks
+from wormfs.metadata.database import is_checked_at_start
 from wormfs.metadata.log import spare_disks
 from wormfs.metadata.log.checkpoints import Taken, take
 from wormfs.metadata.log.embedded import EmbeddedLog
@@ -35,13 +43,18 @@ COMMIT_INTERVAL_S = 1.0
 """With etcd, a master holds commands back during each commit, until etcd has all pending entries."""
 SYNC_INTERVAL_S = 0.5
 CARE_INTERVAL_S = 1.0
+CHECK_INTERVAL_S = 3600.0
+"""How often the keeper asks whether the checks of large files are due."""
 CARE_DESCRIPTORS = 16
 """A care round begins only with so many free: without them, sound disks would seem to fail."""
 CHECKPOINT_LOG_BYTES = 64 << 20
-"""A checkpoint is taken when the log since the last one is longer than this and than the state."""
+"""A checkpoint is taken when the log since the last one is longer than this and than the state.
+
+So no more is copied than has changed. Until then the changes are stored as increments, which copy nothing.
+"""
 COUNTED_PAGE = 500
 """Names that are added to the totals at once, if they must be counted anew. Requests wait some ms then."""
-INDEXED_PAGE = 200
+INDEXED_PAGE = 500
 """The same for stripes that are added to their index."""
 COUNTING_S = 2.0
 """How long a care round counts."""
@@ -51,6 +64,11 @@ WAL_PASSES = 3
 T = TypeVar("T")
 _NO_COPIES = "no disk holds the metadata log: bring a metadata disk back, and start the node again"
 logger = logging.getLogger(__name__)
+
+
+def _require_descriptors() -> None:
+    if not descriptors.can_open(CARE_DESCRIPTORS):
+        raise UnavailableError("the node is out of file descriptors")
 
 
 class StateKeeper:
@@ -63,8 +81,7 @@ class StateKeeper:
         self.space = SpaceKeeper(self, self._spare_disks, places)
         self.is_copying = False  # a thread copies the state, for a checkpoint or to another place
         self._wal_moved_at = 0  # the last entry then; only the next one begins the write-ahead log anew
-        self._is_checked = False  # what the start has left for later
-        self._needs_checkpoint = False  # a copy of the last one is damaged
+        self._needs_checkpoint = False  # a copy of the last one, or of an increment, is damaged
         self._no_rebuild_before_s = 0.0  # the last attempt failed just now
         self.log_full = ""
         """Set from outside while the shared log has no room, as "WHAT: REMEDY"; see `short_of_space`."""
@@ -421,6 +438,7 @@ class StateKeeper:
             nursery.start_soon(self._every, COMMIT_INTERVAL_S, self.commit_when_settled)
             nursery.start_soon(self._every, SYNC_INTERVAL_S, self._sync)
             nursery.start_soon(self._every, CARE_INTERVAL_S, self.care)
+            nursery.start_soon(self._every, CHECK_INTERVAL_S, self.check_large_files)
             task_status.started()
 
     async def _every(self, interval_s: float, duty: Callable[[], Awaitable[None]]) -> None:
@@ -448,8 +466,7 @@ class StateKeeper:
 
     async def care(self) -> None:
         """One round: lost files, missing copies, checkpoints, the length of the write-ahead log."""
-        if not descriptors.can_open(CARE_DESCRIPTORS):
-            raise UnavailableError("the node is out of file descriptors")
+        _require_descriptors()
         self._log.copies.check()
         if self._state is None:
             self._make_again()
@@ -467,10 +484,7 @@ class StateKeeper:
             if joining:
                 await self.checkpoint(joining)
             await self._move_wal()
-            await self._check_once()
-            size_bytes = self.read(SqliteState.size).total_bytes
-            if self._needs_checkpoint or self._log.log_bytes > max(CHECKPOINT_LOG_BYTES, size_bytes):
-                await self.checkpoint()
+            await self._store_changes()
         except (WormError, OSError, sqlite3.Error):  # the disk may be full
             await self.mind_space()
             raise
@@ -478,20 +492,35 @@ class StateKeeper:
         if await self.count_totals(COUNTING_S) and not self.space.shortage:  # the index takes space
             await self.index_stripes(COUNTING_S)
 
-    async def _check_once(self) -> None:
-        """See late_checks.py."""
-        if self._is_checked:
+    async def _store_changes(self) -> None:
+        """Store increments, or a checkpoint; see CHECKPOINT_LOG_BYTES."""
+        log, size_bytes = self._log, self.read(SqliteState.size).total_bytes
+        try:
+            if not self._needs_checkpoint and not is_checked_at_start(log.log_bytes):
+                await log.store_increments()
+        except DataLossError as error:
+            self._replace_damaged(error.message)
+        if self._needs_checkpoint or log.log_bytes > max(CHECKPOINT_LOG_BYTES, size_bytes):
+            await self.checkpoint()
+
+    def _replace_damaged(self, problem: str) -> None:
+        logger.warning("a new metadata checkpoint replaces a damaged file: %s", problem)
+        self._needs_checkpoint = True
+
+    async def check_large_files(self) -> None:
+        """Read the files that a start does not read, if that is due; see late_checks.py."""
+        if self._state is None or not late_checks.are_due(self._log, self.disk):
             return
-        checkpoint = self._log.checkpoint
-        problem = await late_checks.checkpoint_problem(checkpoint, self._log.copy_disks())
-        if problem and checkpoint == self._log.checkpoint:
-            logger.warning("a new metadata checkpoint replaces a damaged one: %s", problem)
-            self._needs_checkpoint = True
-        state = self.state
-        problem = await late_checks.state_problem(state_files.state_path(self.disk))
-        self._is_checked = True
+        _require_descriptors()
+        state, disk, checkpoint = self._state, self.disk, self._log.checkpoint
+        problem = await late_checks.state_problem(state_files.state_path(disk))
         if problem and self._state is state:
             self.rebuild_state(problem)
+        problem = await late_checks.log_problem(self._log)
+        if problem and checkpoint is self._log.checkpoint:
+            self._replace_damaged(problem)
+        if not problem and self._state is state:
+            late_checks.note_passed(disk)
 
     async def count_totals(self, limit_s: float) -> bool:
         """Go on counting the totals, if an older program has used the state. True: they are complete."""

@@ -1,6 +1,8 @@
-"""A start does not read large metadata files; the first care round finds their damage."""
+"""A start does not read large metadata files; the checks that follow it find their damage."""
 
+import os
 import sqlite3
+import time
 from contextlib import closing
 
 import pytest
@@ -8,7 +10,7 @@ import trio
 
 from tests.unit.metadata.test_machine import Owner
 from wormfs.core.errors import DataLossError
-from wormfs.metadata import database
+from wormfs.metadata import database, late_checks
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log.checkpoints import verify
 from wormfs.metadata.state.files import state_path
@@ -47,6 +49,7 @@ def test_a_damaged_checkpoint_is_replaced_after_the_start(stopped, damaged):
     stopped.machine = stopped.opened()
     with pytest.raises(DataLossError):
         verify(checkpoints_of(stopped)[0])
+    trio.run(stopped.machine.keeper.check_large_files)
     trio.run(stopped.machine.keeper.care)
     assert len({verify(path) for path in checkpoints_of(stopped)}) == 1
     stopped.machine.keeper.rebuild_state("test")
@@ -70,7 +73,31 @@ def test_a_corrupt_state_is_rebuilt_after_the_start(stopped):
     keeper = stopped.machine.keeper
     opened = keeper.state
     assert keeper.disk == stopped.disks[0]
-    trio.run(keeper.care)
+    trio.run(keeper.check_large_files)
     assert keeper.state is not opened
     assert database.corruption(keeper.state.connection) == ""
     assert stopped.names() == stopped.before
+
+
+@pytest.mark.parametrize("event", ["restart", "boot", "week"])
+def test_the_files_are_read_again_after_a_boot_or_a_week(stopped, event):
+    stopped.machine = stopped.opened()
+    trio.run(stopped.machine.keeper.check_large_files)
+    stopped.kill()
+    note = late_checks.note_path(stopped.disks[0])
+    if event == "boot":
+        note.write_text("the id of another boot")
+    elif event == "week":
+        os.utime(note, (0, time.time() - late_checks.AGAIN_S - 1))
+    stopped.machine = stopped.opened()
+    assert late_checks.are_due(stopped.machine.keeper.log, stopped.disks[0]) == (event != "restart")
+
+
+async def test_a_running_keeper_checks_its_files(stopped):
+    stopped.machine = stopped.opened()
+    async with trio.open_nursery() as nursery:
+        await nursery.start(stopped.machine.keeper.run)
+        with trio.fail_after(30):
+            while not late_checks.note_path(stopped.disks[0]).exists():  # noqa: ASYNC110 - a file
+                await trio.sleep(0.01)
+        nursery.cancel_scope.cancel()

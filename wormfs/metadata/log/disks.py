@@ -2,7 +2,7 @@
 
 Under a disk's folder:
   metadata/members.json   who holds copies now, with a generation number; fsynced, replaced by rename
-  metadata/log/           segments (segment.py)
+  metadata/log/           segments (segment.py), and the list of those that are increments (increments.py)
   metadata/snapshots/     checkpoints: {sequence:020d}.snapshot (checkpoints.py)
   metadata/state/         the live SQLite file, on one disk only (state/files.py)
   metadata/staged/        a copy that is about to become the live file
@@ -112,14 +112,21 @@ def free_inodes(disk: Path) -> int:
     return found.f_favail if found.f_files else sys.maxsize  # btrfs has no limit, and reports 0 of 0
 
 
+def has_room_to_start(disk: Path) -> bool:
+    """Whether a new segment fits on a disk."""
+    with suppress(OSError):
+        found = os.statvfs(disk)
+        return found.f_bavail * found.f_frsize >= _START_BYTES and free_inodes(disk) >= _START_INODES
+    return False
+
+
 def make_room_to_start(disk: Path) -> None:
-    """On a disk too full for a new segment, remove what the log can do without. Raises OSError.
+    """On a disk too full for a new segment, remove what the log can do without.
 
     Call it only when log and checkpoint are known to be whole: the state is then rebuilt from them.
     """
     for name in ("past", "copy", "staged", "state"):
-        found = os.statvfs(disk)
-        if found.f_bavail * found.f_frsize >= _START_BYTES and free_inodes(disk) >= _START_INODES:
+        if has_room_to_start(disk):
             return
         shutil.rmtree(disk / "metadata" / name, ignore_errors=True)
 

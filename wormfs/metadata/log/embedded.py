@@ -8,19 +8,23 @@ thread.
 import uuid
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager
+from itertools import pairwise
 from pathlib import Path
 
 import trio
 
 from wormfs.core.errors import DataLossError, InvalidError
 from wormfs.metadata.log import disks as files
+from wormfs.metadata.log import increments
 from wormfs.metadata.log.checkpoints import CheckpointInfo
 from wormfs.metadata.log.copies import LogCopies
+from wormfs.metadata.log.increments import Increment
 from wormfs.metadata.log.port import LogRecord
 from wormfs.metadata.log.recovery import recover
 from wormfs.metadata.log.segment import RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, pack_record, scan
 
 SEGMENT_BYTES = 16 << 20
+INCREMENTS_AT_ONCE = 8
 
 
 class EmbeddedLog:
@@ -30,6 +34,7 @@ class EmbeddedLog:
         self.copies = copies
         self.copies_wanted = copies_wanted
         self.checkpoint: CheckpointInfo | None = None
+        self.increments: list[Increment] = []  # behind the checkpoint
         self.last_sequence = 0
         self.durable_sequence = 0
         self.log_bytes = 0  # appended or found since the last checkpoint
@@ -59,7 +64,7 @@ class EmbeddedLog:
             return log
         log = cls(LogCopies(recovered.copy_list.log_id, segment_bytes), copies)
         log.copies.resume(recovered)
-        log.checkpoint = recovered.checkpoint
+        log.checkpoint, log.increments = recovered.checkpoint, recovered.increments
         log.last_sequence = log.durable_sequence = recovered.last_sequence
         disk = log.copy_disks()[0]
         log.log_bytes = sum(
@@ -104,10 +109,37 @@ class EmbeddedLog:
     def checkpoint_stored(self, info: CheckpointInfo) -> None:
         """Remove older checkpoints, and the log up to this one, which every metadata disk holds now."""
         self.checkpoint = info
+        self.increments = [each for each in self.increments if each.last > info.sequence]
         self.durable_sequence = max(self.durable_sequence, info.sequence)
         self.log_bytes = 0
         self.copies.remove_checkpoints(before=info.sequence)
         self.trim(info.sequence)
+
+    async def store_increments(self) -> None:
+        """Make increments of the oldest closed segments that are none yet, INCREMENTS_AT_ONCE at most.
+
+        Raises DataLossError when a copy of one is damaged, UnavailableError, OSError.
+        """
+        self.copies.need_any()
+        checkpoint, known = self.checkpoint, {each.first for each in self.increments}
+        closed = [pair for pair in pairwise(files.segments(self.copy_disks()[0])) if pair[0] not in known]
+        if not closed:
+            return
+        await self.close_sealed()
+        self.copies.need_any()
+        disks = self.copy_disks()
+        try:
+            made = [
+                await increments.of_segment(disks, self.log_id, first, following - 1)
+                for first, following in closed[:INCREMENTS_AT_ONCE]
+            ]
+        except DataLossError:
+            if self.checkpoint is checkpoint and self.copy_disks() == disks:
+                raise
+            return  # the segment was trimmed meanwhile, or its disk dropped
+        if self.checkpoint is checkpoint:
+            self.increments = sorted(self.increments + made)
+            await trio.to_thread.run_sync(increments.write_lists, disks, self.log_id, self.increments)
 
     # --- the port -----------------------------------------------------------------------------
 
@@ -199,17 +231,20 @@ class EmbeddedLog:
                 await self.copies.sync()
 
     def read(self, after: int) -> Iterator[LogRecord]:
-        """Entries behind `after`, from the first copy that has them."""
+        """Entries behind `after`, each from any copy that has it whole."""
         error: Exception | str = "no disk holds it; bring a metadata disk back"
-        for disk in self.copy_disks():
-            try:
-                for record in self._read_copy(disk, after):
-                    after = record.sequence
-                    yield record
-            except (OSError, DataLossError) as caught:
-                error = caught
-                continue
-            return
+        tried = None
+        while tried != after:  # copies may be damaged in different places
+            tried = after
+            for disk in self.copy_disks():
+                try:
+                    for record in self._read_copy(disk, after):
+                        after = record.sequence
+                        yield record
+                except (OSError, DataLossError) as caught:
+                    error = caught
+                    continue
+                return
         raise DataLossError(f"the metadata log behind {after} cannot be read: {error}")
 
     def _read_copy(self, disk: Path, after: int) -> Iterator[LogRecord]:
@@ -217,6 +252,8 @@ class EmbeddedLog:
         for at, first in enumerate(firsts):
             if at + 1 < len(firsts) and firsts[at + 1] <= after + 1:
                 continue
+            if first > after + 1:
+                break
             for record in scan(files.segment_path(disk, first).read_bytes()):
                 if record.sequence <= after:
                     continue

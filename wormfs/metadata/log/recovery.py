@@ -3,6 +3,9 @@
 The newest generation of members.json names the current copies. Each record comes from any copy that holds it
 whole; the longest run without a gap wins. A gap before an entry that was durable is data loss, and stops the
 start. Anything else behind the end is a torn tail, and is cut off.
+
+A large checkpoint and the increments (increments.py) are not read if all copies are there: late_checks.py
+looks for damage in them.
 """
 
 import logging
@@ -13,9 +16,11 @@ from typing import NamedTuple
 from wormfs.core.errors import DataLossError
 from wormfs.metadata.database import is_checked_at_start
 from wormfs.metadata.log import disks as files
+from wormfs.metadata.log import increments
 from wormfs.metadata.log.checkpoints import HEADER_BYTES, CheckpointInfo, copy_checkpoint, read_header, verify
 from wormfs.metadata.log.disks import CopyList
-from wormfs.metadata.log.segment import merge
+from wormfs.metadata.log.increments import Increment
+from wormfs.metadata.log.segment import MergedSegment, merge
 from wormfs.settings.durable import fsync_folder, write_file
 
 logger = logging.getLogger(__name__)
@@ -28,6 +33,7 @@ class Recovered(NamedTuple):
     copies: dict[str, Path]  # the sound copies; the others in the list are lost
     checkpoint: CheckpointInfo | None
     last_sequence: int
+    increments: list[Increment]
 
 
 def recover(disks: list[Path]) -> Recovered | None:
@@ -38,24 +44,31 @@ def recover(disks: list[Path]) -> Recovered | None:
     here, copy_list = files.current_copies(disks)
     if copy_list is None:
         return None
-    bases = _large_checkpoint(here) or _checkpoints(here)
+    # On a full disk the state may have to go. Before that, all that it is rebuilt from must have been read.
+    may_skip = all(map(files.has_room_to_start, here.values()))
+    large = _large_checkpoint(here) if may_skip else {}
+    bases = large or _checkpoints(here)
     newest = max(bases.values(), key=lambda info: info.sequence, default=None)
     base = newest.sequence if newest is not None else 0
     log_id = bytes.fromhex(copy_list.log_id)
-    segments, last = _survey(here, log_id, base)
+    listed = [each for each in increments.read_lists(here.values(), copy_list.log_id) if each.last > base]
+    unread = {each.first: each for each in listed if may_skip and increments.is_present(each, here.values())}
+    segments, last = _survey(here, log_id, base, unread, promised=listed[-1].last if listed else base)
     sound: dict[str, Path] = {}
     for copy, disk in here.items():
         try:
             _mend_checkpoint(disk, newest, here, bases)
-            _mend_segments(disk, segments, here, log_id, base)
-            files.make_room_to_start(disk)
+            _mend_segments(disk, [first for first in segments if first not in unread], here, log_id)
+            _remove_others(disk, segments, base)
+            if not large and not unread:
+                files.make_room_to_start(disk)
         except OSError as error:
             logger.warning("metadata copy on %s dropped: %s", disk, error)
         else:
             sound[copy] = disk
     if not sound:
         raise DataLossError(f"no disk takes the mended metadata log: {', '.join(map(str, here.values()))}")
-    return Recovered(copy_list, sound, newest, last)
+    return Recovered(copy_list, sound, newest, last, list(unread.values()))
 
 
 def _large_checkpoint(here: dict[str, Path]) -> dict[Path, CheckpointInfo]:
@@ -101,19 +114,23 @@ def _copies(here: dict[str, Path], first: int) -> list[bytes]:
     return copies
 
 
-def _survey(here: dict[str, Path], log_id: bytes, base: int) -> tuple[list[int], int]:
+def _survey(
+    here: dict[str, Path], log_id: bytes, base: int, unread: dict[int, Increment], *, promised: int
+) -> tuple[list[int], int]:
     """First sequences of the segments needed behind `base`, and the last sequence of the log.
 
-    Reads one segment at a time, and changes nothing.
+    Reads one segment at a time, and changes nothing. `promised`: this entry is known to have been durable.
     """
     firsts = sorted({first for disk in here.values() for first in files.segments(disk)})
     needed = [first for at, first in enumerate(firsts) if at + 1 == len(firsts) or firsts[at + 1] > base + 1]
     last = base
-    promised = base
     beyond = 0
     kept: list[int] = []
     for first in needed:
-        merged = merge(_copies(here, first), first, log_id)
+        if first in unread:
+            merged = MergedSegment(b"", unread[first].last, durable_sequence=unread[first].last, beyond=0)
+        else:
+            merged = merge(_copies(here, first), first, log_id)
         promised = max(promised, merged.durable_sequence)
         if first > last + 1 or beyond:
             beyond = max(beyond, merged.beyond, merged.last_sequence if merged.last_sequence >= first else 0)
@@ -149,13 +166,9 @@ def _mend_checkpoint(
             (disk / "metadata" / "snapshots" / name).unlink()
 
 
-def _mend_segments(disk: Path, segments: list[int], here: dict[str, Path], log_id: bytes, base: int) -> None:
-    """Write the merged segments to one disk. Copies mended before are read again.
-
-    `base`: the checkpoint has the entries up to this one.
-    """
-    folder = disk / "metadata" / "log"
-    folder.mkdir(exist_ok=True)
+def _mend_segments(disk: Path, segments: list[int], here: dict[str, Path], log_id: bytes) -> None:
+    """Write the merged segments to one disk. Copies mended before are read again."""
+    (disk / "metadata" / "log").mkdir(exist_ok=True)
     for first in segments:
         path = files.segment_path(disk, first)
         data = merge(_copies(here, first), first, log_id).data
@@ -167,7 +180,12 @@ def _mend_segments(disk: Path, segments: list[int], here: dict[str, Path], log_i
         with path.open("rb+") as file:
             file.truncate(len(data))
             os.fsync(file.fileno())
-    wanted = {files.segment_path(disk, first).name for first in segments}
+
+
+def _remove_others(disk: Path, segments: list[int], base: int) -> None:
+    """Leave only these segments in a disk's log. `base`: the checkpoint has the entries up to this one."""
+    folder = disk / "metadata" / "log"
+    wanted = {increments.NAME, *(files.segment_path(disk, first).name for first in segments)}
     for first in files.segments(disk):
         if first <= base and first not in segments:
             files.retire_segment(disk, first)
