@@ -170,3 +170,16 @@ async def test_fsck_finds_a_wrong_index_and_has_it_built_anew(tmp_path: Path, da
         assert machine.content.stripe_counts() is None
         await machine.keeper.index_stripes(10.0)
         assert_exact(machine.keeper.state)
+
+
+@pytest.mark.parametrize("disks_max", [0, 1000], ids=["Python", "SQL"])
+def test_disk_numbers_whose_bytes_overlap_are_told_apart(
+    disks_max: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(stripe_index, "SQL_DISKS_MAX", disks_max)
+    state = Model(0).state
+    for index, disks in enumerate([(1, 2, 3), (1, 2, 256), (256, 512, 3), (65536, 3, 1)]):
+        state.content.put_stripe(9, Stripe(index, index + 1, 1, 2, 1, 64, 9, 9, disks))
+    state.stripe_index.distrust()
+    build(state)
+    assert_exact(state)

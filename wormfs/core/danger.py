@@ -1,11 +1,11 @@
 """How near stripes are to loss: counts over many of them."""
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from wormfs.core.records import Stripe
-from wormfs.core.stripe_counts import ALL, StripeCounts, server_of
+from wormfs.core.stripe_counts import ALL, Layout, StripeCounts, server_of
 from wormfs.core.survival import ANY, servers_outlived
 
 
@@ -25,15 +25,15 @@ class Danger:
     needed_disks: Counter[int] = field(default_factory=Counter)  # stripes that each disk's loss would cost
     needed_servers: Counter[int] = field(default_factory=Counter)  # the same for servers
 
-    def add(self, stripe: Stripe, node_of: Mapping[int, int]) -> None:
-        """Count a stripe. `node_of`: the server of each disk that is online."""
+    def add(self, stripe: Stripe | Layout, node_of: Mapping[int, int], times: int = 1) -> None:
+        """Count a stripe, or so many of one layout. `node_of`: the server of each disk that is online."""
         nodes = [node_of[disk] for disk in stripe.disks if disk in node_of]
         missing = len(stripe.disks) - len(nodes)
-        self.stripes += 1
-        self.missing_chunks += missing
-        self.at_the_edge += missing == stripe.m
+        self.stripes += times
+        self.missing_chunks += times * missing
+        self.at_the_edge += times * (missing == stripe.m)
         if missing > stripe.m:
-            self.lost += 1
+            self.lost += times
             return
         spare = stripe.m - missing
         if spare and spare >= max(self.disks, self.servers) and len(set(nodes)) == len(nodes):
@@ -44,9 +44,9 @@ class Danger:
         self.servers = min(self.servers, servers)
         if not servers:
             for node, count in on_each.items():
-                self.needed_servers[node] += count > spare
+                self.needed_servers[node] += times * (count > spare)
         if not spare:
-            self.needed_disks.update(disk for disk in stripe.disks if disk in node_of)
+            self.needed_disks.update({disk: times for disk in stripe.disks if disk in node_of})
 
     def remove(self, part: "Danger") -> None:
         """Take back stripes that were counted with all disks online. `disks` and `servers` stay."""
@@ -74,6 +74,25 @@ def danger_while_online(counts: StripeCounts, node_of: Mapping[int, int]) -> dic
     for (policy, node, crowd), count in chunks.items():
         found[policy].needed_servers[node] += count // crowd
     return dict(found)
+
+
+def danger_from_counts(
+    counts: StripeCounts, node_of: Mapping[int, int], missing: Collection[int]
+) -> dict[int, Danger] | None:
+    """As `danger_while_online`, but without some disks. None: only the stripes on these disks can tell.
+
+    The counts suffice if the disks are of one server, and their stripes have each chunk on another server,
+    and a parity chunk left.
+    """
+    hit = {group: count for group, count in counts.groups().items() if group.list in missing}
+    is_spread = all(group.servers == group.m > 1 for group in hit)
+    if not is_spread or len({server_of(disk, node_of) for disk in missing}) > 1:
+        return None
+    found = danger_while_online(counts, node_of)
+    for group, count in hit.items():
+        part = Danger(missing_chunks=count, disks=group.m - 1, servers=group.m - 1)
+        found[group.policy] = total([found[group.policy], part])
+    return found
 
 
 def total(parts: Iterable[Danger]) -> Danger:

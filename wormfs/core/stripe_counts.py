@@ -63,9 +63,17 @@ class StripeCounts:
         """By the fields of a Group: its stripes, and the bytes of one chunk of each."""
 
     def add(
-        self, layout: Layout, node_of: Mapping[int, int], policies: Mapping[int, Policy], sign: int = 1
+        self,
+        layout: Layout,
+        node_of: Mapping[int, int],
+        policies: Mapping[int, Policy],
+        sign: int = 1,
+        count: int = 1,
     ) -> list[int]:
-        """Count a stripe, or with `sign` -1 take it back. Returns its lists, without ALL."""
+        """Count a stripe, or with `sign` -1 take it back. Returns its lists, without ALL.
+
+        `count`: the layout stands for so many stripes, and has the sum of their lengths.
+        """
         number, k, m, is_sealed, length_bytes, disks = layout
         nodes = [server_of(disk, node_of) for disk in disks]
         on_each = {node: nodes.count(node) for node in nodes}
@@ -76,7 +84,7 @@ class StripeCounts:
             crowds[narrow_list(k)] = 0
         for each, crowd in (*crowds.items(), (ALL, 0)):
             sums = self.sums[each, number, k, m, is_sealed, servers, crowd if crowd > m else 0]
-            sums[0] += sign
+            sums[0] += sign * count
             sums[1] += sign * length_bytes
         return list(crowds)
 

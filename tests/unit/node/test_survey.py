@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from tests.unit.node.serving import open_machine
-from wormfs.core.danger import Danger, total
+from wormfs.core.danger import Danger, danger_from_counts, total
 from wormfs.core.records import DiskRecord, FileStripe, Stripe
 from wormfs.core.repair import URGENCY, Need, Situation, need_of, spare_chunks
 from wormfs.metadata.master.machine import Machine
@@ -84,6 +84,24 @@ async def test_the_danger_from_the_counts_is_that_of_all_stripes(tmp_path: Path)
                 if danger.lost:  # then the status promises nothing anyway
                     danger.disks, danger.servers = found[policy].disks, found[policy].servers
                 assert found[policy] == danger
+
+
+@pytest.mark.parametrize("offline", [{1}, {1, 7}, {1, 2}], ids=["a disk", "a server", "two servers"])
+async def test_the_counts_alone_give_the_danger_of_spread_stripes(tmp_path: Path, offline: set[int]) -> None:
+    random, node_of = Random(1), {disk: disk % 6 for disk in DISKS}
+    stripes = [
+        Stripe(index, index + 1, 0, 3, 2, 64, 9, 9, tuple(node + random.choice((0, 6)) for node in nodes))
+        for index, nodes in enumerate(random.sample(range(1, 7), 5) for _ in range(50))
+    ]
+    online, wanted = {disk: node for disk, node in node_of.items() if disk not in offline}, Danger()
+    for stripe in stripes:
+        wanted.add(stripe, online)
+    with closing(open_machine(tmp_path)) as machine:
+        for disk, node in node_of.items():
+            machine.keeper.state.cluster.put_disk(DiskRecord(disk, str(disk), node, "/"))
+        put_all(machine, stripes, is_indexed=True)
+        assert await count_danger(machine, online) == {0: wanted}
+        assert (danger_from_counts(await count_stripes(machine), node_of, offline) is None) == (2 in offline)
 
 
 def test_danger_of_many_stripes_is_the_total_of_each() -> None:

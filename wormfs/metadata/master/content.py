@@ -10,7 +10,7 @@ from wormfs.core.writing import decide_abandon
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.master.sequencer import Sequencer
 from wormfs.metadata.state.sqlite_state import SqliteState
-from wormfs.metadata.state.stripe_pages import StripesPage, stripes_page
+from wormfs.metadata.state.stripe_pages import LayoutsPage, StripesPage, layouts_page, stripes_page
 
 
 class Content:
@@ -25,6 +25,12 @@ class Content:
     ) -> StripesPage:
         """Every stripe once, at its first owner. state/stripe_pages.py explains the arguments."""
         return self._read(lambda state: stripes_page(state, after, limit, lists))
+
+    def layouts_page(
+        self, after: tuple[int, int] | None, limit: int, lists: Collection[int] | None
+    ) -> LayoutsPage:
+        """As `stripes_page`, but only how many stripes have which layout."""
+        return self._read(lambda state: layouts_page(state, after, limit, lists))
 
     def stripe_counts(self) -> StripeCounts | None:
         """The current counts of all stripes; None while their index is being built."""

@@ -10,13 +10,14 @@ Both are derived from the table `stripes`: no event and no digest knows of them,
 """
 
 import sqlite3
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, TypeAlias
 
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.stripe_counts import ALL, Layout, StripeCounts
 from wormfs.core.types import Policy
-from wormfs.metadata.state.columns import unpack_disks
+from wormfs.metadata.state.columns import pack_disks, unpack_disks
 from wormfs.metadata.state.head import Head
 
 Key: TypeAlias = tuple[int, int]
@@ -24,9 +25,15 @@ SHARED = NUMBER_MAX
 """The inode in the keys of shared stripes: no file has this number."""
 NOTES_MAX = 256
 """So many notes are settled at once. All requests wait some milliseconds for that."""
+SQL_DISKS_MAX = 24
+"""Indexing in SQL reads each page once for each disk. With more disks, Python is as fast."""
 WRONG_INDEX = "wrong index of stripes"
 """Each problem that `problems` finds begins with this."""
-_BEGIN, _END = (0, -1), (SHARED, NUMBER_MAX)
+_BEGIN, _FIRST_SHARED, _END = (0, -1), (SHARED, 0), (SHARED, NUMBER_MAX)
+_BETWEEN = "(inode, stripe_index) > (?, ?) AND (inode, stripe_index) <= (?, ?)"
+_OWN_BETWEEN = f"{_BETWEEN} AND file = 0"
+_PYTHON_COST = 2
+"""SQL indexes so many stripes in the time in which Python indexes one."""
 _LAYOUT = "policy, k, m, seal != x'', chunk_length_bytes, disks"
 _GROUP = "list, policy, k, m, is_sealed, servers, crowd"
 _Row: TypeAlias = Sequence[Any]  # the columns of _LAYOUT
@@ -98,6 +105,36 @@ class StripeIndex:
         last = min((page[-1] for page in pages if len(page) == share), default=None)
         return sorted({key for page in pages for key in page if last is None or key <= last}), last
 
+    def layouts_after(self, lists: Collection[int], after: Key, limit: int) -> tuple[Counter[Layout], Key]:
+        """Count the next stripes that have one owner and are in any of these lists, by their layouts.
+
+        Returns the last key, too. It is (SHARED, 0) when only shared stripes are left.
+        """
+        self.settle()
+        query = (
+            "SELECT inode, stripe_index FROM stripe_lists "
+            "WHERE list = ? AND (inode, stripe_index) > (?, ?) ORDER BY inode, stripe_index LIMIT 1 OFFSET ?"
+        )
+        ends = [self._execute(query, (each, *after, limit // len(lists))).fetchone() for each in lists]
+        last = min([_FIRST_SHARED, *filter(None, ends)])
+        marks = ",".join("?" * len(lists))
+        keys = f"SELECT DISTINCT inode, stripe_index FROM stripe_lists WHERE list IN ({marks}) AND {_BETWEEN}"
+        rows = f"({keys}) CROSS JOIN stripes USING (inode, stripe_index)"
+        return Counter(self._layouts(rows, (*lists, *after, *last))), last
+
+    def _layouts(self, rows: str, values: Sequence[int]) -> dict[Layout, int]:
+        """Count rows of `stripes` by layout, with sorted disks. Each layout has the sum of the lengths."""
+        sums: defaultdict[tuple[Any, ...], list[int]] = defaultdict(lambda: [0, 0])
+        query = (
+            "SELECT disks, policy, k, m, seal != x'', count(*), sum(chunk_length_bytes) "
+            f"FROM {rows} GROUP BY 1, 2, 3, 4, 5"
+        )
+        for disks, policy, k, m, is_sealed, count, length_bytes in self._execute(query, values):
+            each = sums[policy, k, m, is_sealed, tuple(sorted(unpack_disks(disks)))]
+            each[0] += count
+            each[1] += length_bytes
+        return {Layout(*key[:4], length_bytes, key[4]): count for key, (count, length_bytes) in sums.items()}
+
     # --- following changes --------------------------------------------------------------------
 
     def note(self, inode: int, index: int, *, shared_id: int = 0, is_copied: bool = False) -> None:
@@ -168,6 +205,10 @@ class StripeIndex:
         write = self._executemany
         write("DELETE FROM stripe_lists WHERE list = ? AND inode = ? AND stripe_index = ?", removed)
         write("INSERT OR IGNORE INTO stripe_lists VALUES (?, ?, ?)", added)
+        self._add_counts(deltas)
+
+    def _add_counts(self, deltas: StripeCounts) -> None:
+        write = self._executemany
         write(
             f"INSERT INTO stripe_counts VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT ({_GROUP}) DO UPDATE "
             "SET stripes = stripes + excluded.stripes, chunk_bytes = chunk_bytes + excluded.chunk_bytes",
@@ -193,13 +234,46 @@ class StripeIndex:
         if self._place is None:
             some = "SELECT * FROM stripe_lists LIMIT ?"
             query = f"DELETE FROM stripe_lists WHERE (list, inode, stripe_index) IN ({some})"
-            if not self._execute(query, (8 * page_size,)).rowcount:
+            if not self._execute(query, (2 * page_size,)).rowcount:
                 self._execute("DELETE FROM stripe_counts")
                 self._place = _BEGIN
+        elif self._place < _FIRST_SHARED and len(self._node_of) <= SQL_DISKS_MAX:
+            self._place = self._index_own(self._place, page_size)
         elif self._place != _END:
-            page, place = self._page_after(self._place, page_size)
+            page, place = self._page_after(self._place, max(1, page_size // _PYTHON_COST))
             self._write([(key, None, row) for key, row in page])
             self._place = place
+
+    def _index_own(self, after: Key, limit: int) -> Key:
+        """Index the next stripes that have one owner, in SQL. Returns the place that this reaches."""
+        query = "SELECT inode, stripe_index FROM stripes WHERE (inode, stripe_index) > (?, ?) ORDER BY 1, 2"
+        last: Key = (
+            self._execute(f"{query} LIMIT 1 OFFSET ?", (*after, limit - 1)).fetchone() or _FIRST_SHARED
+        )
+        deltas, span = StripeCounts(), (*after, *last)
+        disks: set[int] = set()
+        narrow: set[tuple[int, int, int, int]] = set()  # a list, and the policy, k and m of its stripes
+        widest = 1
+        for layout, count in self._layouts(f"stripes WHERE {_OWN_BETWEEN}", span).items():
+            lists = deltas.add(layout, self._node_of, self._policies, count=count)
+            narrow.update((each, *layout[:3]) for each in lists if each < ALL)
+            disks.update(layout.disks)
+            widest = max(widest, len(layout.disks))
+        self._add_counts(deltas)
+        insert = "INSERT OR IGNORE INTO stripe_lists SELECT"
+        self._executemany(
+            f"{insert} ?, inode, stripe_index FROM stripes "
+            f"WHERE (policy, k, m) = (?, ?, ?) AND {_OWN_BETWEEN}",
+            [(*each, *span) for each in narrow],
+        )
+        # `instr` is quick, but it may find the bytes across two numbers.
+        numbers = ",".join(f"substr(disks, {1 + 4 * at}, 4)" for at in range(widest))
+        self._executemany(
+            f"{insert} ?, inode, stripe_index FROM stripes WHERE {_OWN_BETWEEN} "
+            f"AND instr(disks, ?6) AND (instr(disks, ?6) % 4 = 1 OR ?6 IN ({numbers}))",
+            [(disk, *span, pack_disks((disk,))) for disk in disks],
+        )
+        return last
 
     def _page_after(self, after: Key, limit: int) -> tuple[list[tuple[Key, _Row]], Key]:
         """The next stripes in the table `stripes`, and the place that this reaches."""
@@ -210,7 +284,7 @@ class StripeIndex:
                 (*after, limit),
             ).fetchall()
             page = [(row[:2], row[3:]) for row in rows if not row[2]]
-            return page, rows[-1][:2] if len(rows) == limit else (SHARED, 0)
+            return page, rows[-1][:2] if len(rows) == limit else _FIRST_SHARED
         page = []
         query = (
             f"SELECT stripe_id, {_LAYOUT} FROM stripes WHERE stripe_id > ? AND file != 0 "

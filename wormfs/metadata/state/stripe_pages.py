@@ -4,12 +4,17 @@ First come the stripes that have one owner, by inode and index, then the shared 
 gets its second owner during the walk comes later, perhaps a second time. No stripe that stays is left out.
 """
 
+from collections import Counter
 from collections.abc import Collection
 from typing import NamedTuple
 
 from wormfs.core.records import FileStripe
+from wormfs.core.stripe_counts import Layout
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.metadata.state.stripe_index import SHARED, Key
+
+_COUNTED_FOR_ONE = 4
+"""SQLite counts so many stripes in the time in which one is read."""
 
 
 class StripesPage(NamedTuple):
@@ -17,6 +22,24 @@ class StripesPage(NamedTuple):
 
     stripes: list[FileStripe]
     next: Key | None  # the cursor of the next page; None: the end
+
+
+class LayoutsPage(NamedTuple):
+    """How many of some stripes have which layout. The lengths in the layouts mean nothing."""
+
+    counts: Counter[Layout]
+    next: Key | None
+
+
+def layouts_page(
+    state: SqliteState, after: Key | None, limit: int, lists: Collection[int] | None
+) -> LayoutsPage:
+    """As `stripes_page`, for more stripes in the same time."""
+    after = after or (0, -1)
+    if lists and state.stripe_index.is_complete and after[0] != SHARED:
+        return LayoutsPage(*state.stripe_index.layouts_after(lists, after, _COUNTED_FOR_ONE * limit))
+    page = stripes_page(state, after, limit, lists)
+    return LayoutsPage(Counter(Layout.of(each.stripe) for each in page.stripes), page.next)
 
 
 def stripes_page(

@@ -1,8 +1,8 @@
 """How near the stripes are to loss, counted in the background.
 
-The state's counts say how the stripes are spread over disks and servers. Only the stripes on disks that are
-offline are read, one page at a time. This happens when a disk comes or goes. Stripes change, too, so it is
-repeated: every `AGAIN_S` while a disk is missing, else every `CALM_S`.
+The state's counts say how the stripes are spread over disks and servers. Where that does not suffice, the
+stripes on offline disks are read, one page at a time. This happens when a disk comes or goes. Stripes change,
+too, so it is repeated: every `AGAIN_S` while a disk is missing, else every `CALM_S`.
 While the stripes cannot be read, the counts stay as they were.
 """
 
@@ -13,13 +13,13 @@ from contextlib import nullcontext
 
 import trio
 
-from wormfs.core.danger import Danger, danger_while_online, total
+from wormfs.core.danger import Danger, danger_from_counts, danger_while_online, total
 from wormfs.core.errors import WormError
 from wormfs.core.lasting import Lasting
 from wormfs.core.stripe_counts import server_of
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.nodes import Nodes
-from wormfs.node.upkeep.walk import StripeWalk, count_stripes
+from wormfs.node.upkeep.walk import LayoutWalk, count_stripes
 from wormfs.rpc.v1 import cluster_pb2
 
 log = logging.getLogger(__name__)
@@ -109,16 +109,18 @@ async def count_danger(
     """Count all stripes, by policy. `node_of`: the server of each online disk. Raises UnavailableError."""
     counts = await count_stripes(machine, is_urgent=is_urgent)
     registered = {disk.number: disk.node for disk in machine.cluster.disks()}
-    found = danger_while_online(counts, registered)
     missing = counts.used_bytes().keys() - node_of.keys()
+    if (found := danger_from_counts(counts, registered, missing)) is not None:
+        return found
+    found = danger_while_online(counts, registered)
     servers = {disk: server_of(disk, registered) for disk in counts.used_bytes().keys() | registered.keys()}
     before: defaultdict[int, Danger] = defaultdict(Danger)
     now: defaultdict[int, Danger] = defaultdict(Danger)
-    async for page in StripeWalk(machine, lists=missing, is_urgent=is_urgent):
-        for _, stripe in page:
-            if not missing.isdisjoint(stripe.disks):
-                before[stripe.policy].add(stripe, servers)
-                now[stripe.policy].add(stripe, node_of)
+    async for page in LayoutWalk(machine, lists=missing, is_urgent=is_urgent):
+        for layout, count in page.items():
+            if not missing.isdisjoint(layout.disks):
+                before[layout.policy].add(layout, servers, count)
+                now[layout.policy].add(layout, node_of, count)
     for policy, danger in now.items():
         others = found.get(policy, Danger())
         others.remove(before[policy])

@@ -1,7 +1,7 @@
 """The one way to go through stripes: page by page, so that other tasks of the master run in between."""
 
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
-from typing import Self, TypeAlias
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from typing import Generic, Self, TypeAlias, TypeVar
 
 import trio
 
@@ -20,10 +20,11 @@ WORK_MAX_S = 0.05
 """What the loop does about a page counts up to this time: beyond it the loop has waited, not worked."""
 Page: TypeAlias = Sequence[FileStripe]
 Task: TypeAlias = Callable[[], Awaitable[object]]
+T = TypeVar("T")
 
 
-class StripeWalk:
-    """`async for page in StripeWalk(machine)`: every stripe once, at the first file that has it.
+class _Walk(Generic[T]):
+    """Pages about the stripes, with a rest after each.
 
     The loop raises UnavailableError while there is no state. (No async generator: those must be closed when a
     loop over them ends early.)
@@ -59,7 +60,7 @@ class StripeWalk:
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> Page:
+    async def __anext__(self) -> T:
         worked_s = min(trio.current_time() - self._given_s, WORK_MAX_S)
         requests = self._machine.request_count
         await trio.sleep(REST * (self._took_s + worked_s))
@@ -73,11 +74,28 @@ class StripeWalk:
         self._took_s = self._given_s - began_s
         return page
 
+    def _next_page(self) -> T:
+        raise NotImplementedError
+
+
+class StripeWalk(_Walk[Page]):
+    """`async for page in StripeWalk(machine)`: every stripe once, at the first file that has it."""
+
     def _next_page(self) -> Page:
         page = self._machine.content.stripes_page(self._after, self._page_size, self._lists)
         self._after = page.next
         self.is_finished = page.next is None
         return page.stripes
+
+
+class LayoutWalk(_Walk[Mapping[Layout, int]]):
+    """A faster walk for those who only count: each page says how many stripes have which layout."""
+
+    def _next_page(self) -> Mapping[Layout, int]:
+        page = self._machine.content.layouts_page(self._after, self._page_size, self._lists)
+        self._after = page.next
+        self.is_finished = page.next is None
+        return page.counts
 
 
 async def count_stripes(machine: Machine, *, is_urgent: bool = True) -> StripeCounts:
