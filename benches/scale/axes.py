@@ -17,6 +17,9 @@ _NODES = 6
 _FILES_EACH = 1_000
 _FAILOVER_FILES_MAX = 1_000_000
 """The cluster on etcd needs three more copies of the state, each filled by itself."""
+_CATALOG_FILES_MAX = 10_000_000
+"""The catalog needs room for three more copies of the state."""
+_DIRECTORIES = 5_000
 _Step = Callable[[Cluster], None]
 
 
@@ -71,8 +74,29 @@ def fill(directories: int, files_each: int, file_bytes: int) -> _Step:
 def _files(folder: Path, count: int) -> Figures:
     each = min(count, _FILES_EACH)
     stat = partial(workloads.stat_at_random, files=count // each * each, files_each=each)
-    steps = (stat, workloads.create_small, workloads.lose_a_disk)
-    return _point(folder, fill(count // each, each, MIB), *steps, fails_over=count <= _FAILOVER_FILES_MAX)
+
+    def prepare(cluster: Cluster) -> None:
+        fill(count // each, each, MIB)(cluster)
+        if count > _CATALOG_FILES_MAX:
+            cluster.turn_catalog_off()
+
+    steps: list[_Step] = [
+        partial(stat, name="random stat right after the start", seed=2),
+        Cluster.settle,
+        stat,
+    ]
+    steps += [workloads.create_small, Cluster.kill_and_start, workloads.lose_a_disk]
+    figures = _point(folder, prepare, *steps, fails_over=count <= _FAILOVER_FILES_MAX)
+    return figures | stopped.increment_figures(
+        Cluster(folder / "embedded", "embedded", _NODES).metadata_disks()[0]
+    )
+
+
+def _tree(folder: Path, count: int) -> Figures:
+    """With as many directories at each size, a mount sends as many requests for a `stat`."""
+    each = max(1, count // _DIRECTORIES)
+    stat = partial(workloads.stat_at_random, files=_DIRECTORIES * each, files_each=each)
+    return _point(folder, fill(_DIRECTORIES, each, MIB), Cluster.settle, stat, fails_over=False)
 
 
 def _directory(folder: Path, count: int) -> Figures:
@@ -103,6 +127,7 @@ def _sparse(folder: Path, gib: int) -> Figures:
 
 AXES = {
     "files": Axis("files of one stripe", (10_000, 100_000, 1_000_000, 5_000_000), _files),
+    "tree": Axis("files in 5,000 directories", (10_000, 5_000_000), _tree),
     "directory": Axis("names in one directory", (10_000, 100_000, 1_000_000), _directory),
     "mounts": Axis("mounts", (1, 2, 4, 8), _mounts),
     "nodes": Axis("nodes", (1, 6, 12, 30), _nodes),

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from benches import fs
 from benches.programs import BenchError, run
-from benches.scale.figures import MIB, Figures, latencies, processor_s
+from benches.scale.figures import MIB, Figures, latencies, moved_mib, processor_s
 from wormfs.cli.connection import Target, call_master, node_map
 from wormfs.cli.dev_layout import DevFolder, DevNode
 from wormfs.rpc.methods import CLUSTER_REPAIR_NOW
@@ -18,6 +18,8 @@ from wormfs.settings.durable import fsync_folder
 _DISKS_LEAST = 6
 _PATIENCE_S = 1800
 _POLL_S = 0.02
+_QUIET_S, _QUIET_MIB = 8, 4
+"""The catalog's copy begins 5 s after a start."""
 
 
 class Cluster:
@@ -33,14 +35,43 @@ class Cluster:
     def running(self) -> Iterator[None]:
         """Start all nodes, and stop them afterwards. Notes the time to start. Raises BenchError."""
         try:
-            began_s = time.perf_counter()
-            up = ("dev", "up", "--dir", self._dev.path, "--no-admin", f"--wait={_PATIENCE_S}")
-            run(fs.WORMFS, *up, *self._options, timeout_s=2 * _PATIENCE_S)
-            self.figures["start of all nodes, s"] = time.perf_counter() - began_s
-            self.figures["start of the master, CPU s"] = processor_s(self.master_pid())
+            self._start("start of all nodes")
             yield
         finally:
             fs.wormfs("dev", "down", "--dir", self._dev.path)
+
+    def _start(self, name: str) -> None:
+        began_s = time.perf_counter()
+        up = ("dev", "up", "--dir", self._dev.path, "--no-admin", f"--wait={_PATIENCE_S}")
+        run(fs.WORMFS, *up, *self._options, timeout_s=2 * _PATIENCE_S)
+        self.figures[f"{name}, s"] = time.perf_counter() - began_s
+        master = self.master_pid()
+        self.figures[f"{name}: master, CPU s"] = processor_s(master)
+        self.figures[f"{name}: master reads, MiB"] = moved_mib(master)[0]
+
+    def kill_and_start(self) -> None:
+        """Kill all nodes, and note what their start costs."""
+        fs.wormfs("dev", "down", "--dir", self._dev.path, "--kill")
+        self._start("start after SIGKILL")
+
+    def settle(self) -> None:
+        """Wait until the master has done what it leaves for after its start, and note that work."""
+        master, began_s = self.master_pid(), time.perf_counter()
+        busy_s, read_mib = began_s, moved_mib(master)[0]
+        while time.perf_counter() < busy_s + _QUIET_S:
+            time.sleep(0.5)
+            if (now_mib := moved_mib(master)[0]) > read_mib + _QUIET_MIB:
+                busy_s, read_mib = time.perf_counter(), now_mib
+            if busy_s > began_s + _PATIENCE_S:
+                raise BenchError(f"the master still reads, {_PATIENCE_S} s after its start")
+        self.figures["master until it is quiet, CPU s"] = processor_s(master)
+        self.figures["master until it is quiet: reads, MiB"] = moved_mib(master)[0]
+
+    def turn_catalog_off(self) -> None:
+        """From the next start on."""
+        for node in self._dev.nodes():
+            with node.config.open("a", encoding="utf-8") as file:
+                file.write("catalog_every: 0s\n")
 
     @contextmanager
     def mounted(self, count: int = 1) -> Iterator[Path]:

@@ -1,8 +1,10 @@
 """Figures of one point of an axis, and how they are taken."""
 
+import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from pathlib import Path
 from typing import TypeAlias, TypeVar
 
 Figures: TypeAlias = dict[str, float]
@@ -30,6 +32,21 @@ def latencies(name: str, times_s: Sequence[float], unit: str = "ms") -> Figures:
 def processor_s(*pids: int) -> float:
     """Processor time of these processes since their start, of all their threads."""
     return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)  # Linux's clock_getcpuclockid(3)
+
+
+def moved_mib(pid: int) -> tuple[float, float]:
+    """What a process has read and written since its start, through the page cache or not."""
+    counts = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text("ascii").splitlines())
+    return int(counts["rchar"]) / MIB, int(counts["wchar"]) / MIB
+
+
+@contextmanager
+def moved(figures: Figures, name: str) -> Iterator[None]:
+    """Note what this process reads and writes."""
+    before = moved_mib(os.getpid())
+    yield
+    for what, then, now in zip(("read", "written"), before, moved_mib(os.getpid()), strict=True):
+        figures[f"{name}: {what}, MiB"] = now - then
 
 
 @contextmanager

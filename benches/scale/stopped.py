@@ -6,6 +6,7 @@ copies their rows in SQLite. The copies have stripes, but no chunks: nothing tha
 
 import itertools
 import sqlite3
+import time
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
@@ -15,7 +16,7 @@ import trio
 import trio.testing
 
 from benches.programs import BenchError
-from benches.scale.figures import MIB, Figures, timed
+from benches.scale.figures import MIB, Figures, moved, timed
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.repair import Situation
 from wormfs.metadata.keeper import INDEXED_PAGE
@@ -31,6 +32,8 @@ from wormfs.node.upkeep.walk import count_stripes
 MODEL = "model"
 """`fill` copies the file MODEL/MODEL and its directory."""
 DIRECTORY_NAME, FILE_NAME = "album-%05d", "IMG_%08d.jpg"
+_SURVEYED_PAGES = 200
+_PAGES_IN_A_COMMIT = 50
 _FIRST = 1_000_000
 """The first inode number and stripe id of the copies: the same on each replica, and not used yet."""
 
@@ -39,7 +42,8 @@ def fill_replica(disks: Sequence[Path], directories: int, files_each: int) -> Fi
     """`fill` the state on these disks, and take a checkpoint: the log has no entries of these files."""
     with closing(Replica.open(disks)) as replica:
         figures = fill(replica.keeper.state, directories, files_each)
-        trio.run(replica.keeper.checkpoint)
+        with timed(figures, "checkpoint"):
+            trio.run(replica.keeper.checkpoint)
     return figures
 
 
@@ -53,15 +57,18 @@ def fill(state: SqliteState, directories: int, files_each: int) -> Figures:
     root = state.inodes.get(ROOT_INODE)
     if directory is None or file is None or root is None:
         raise BenchError("the state has no model file")
-    state.begin()
-    state.flush()
     sql, files = state.connection, directories * files_each
+    state.commit()
+    sql.execute("PRAGMA journal_mode=OFF")  # a write-ahead log would grow as large as the state
+    state.begin()
     inode = f"{_FIRST} + i"
     _copy(sql, "inodes", directory, directories, inode=inode)
     _copy(sql, "entries", directory, directories, inode=inode, name=_name(DIRECTORY_NAME))
     inode, parent = f"{_FIRST + directories} + i", f"{_FIRST} + i / {files_each}"
     _copy(sql, "inodes", file, files, inode=inode)
     _copy(sql, "entries", file, files, inode=inode, name=_name(FILE_NAME), parent=parent)
+    _copy(sql, "homes", file, files, inode=inode, directory=parent)
+    _add_totals(state, directory, directories, files_each)
     stripe = state.content.stripe(file, 0)
     if stripe is not None:
         orders, random = list(map(pack_disks, itertools.permutations(stripe.disks))), Random(1)
@@ -73,12 +80,26 @@ def fill(state: SqliteState, directories: int, files_each: int) -> Figures:
     state.inodes.put(root._replace(nlink=root.nlink + directories))
     state.inodes.use_number(_FIRST + directories + files)
     state.head.count("inodes", directories + files)
-    state.totals.distrust()
-    while not state.totals.are_counted:
-        state.totals.count_page(50_000)
-    figures = _index(state) if stripe is not None else {}
     state.commit()
-    return figures
+    sql.execute("PRAGMA journal_mode=WAL")
+    return _index(state) if stripe is not None else {}
+
+
+def _add_totals(state: SqliteState, model: int, directories: int, files_each: int) -> None:
+    """Add the copies to the totals. To count them anew would take half an hour for 50 million."""
+    sql, one, files = state.connection, state.totals.of(model), directories * files_each
+    sums = {name: f":{name} * {files_each}" for name in ("bytes", "stored_bytes", "files")}
+    _copy(sql, "totals", model, directories, key="directory", directory=f"{_FIRST} + i", **sums)
+    sql.execute(
+        "UPDATE totals SET bytes = bytes + ?, stored_bytes = stored_bytes + ?, files = files + ?, "
+        "directories = directories + ? WHERE directory = ?",
+        (files * one.bytes, files * one.stored_bytes, files, directories, ROOT_INODE),
+    )
+    sql.execute(
+        "UPDATE user_totals SET bytes = bytes + ?, inodes = inodes + ? "
+        "WHERE uid = (SELECT uid FROM inodes WHERE inode = ?)",
+        (files * one.bytes, files + directories, model),
+    )
 
 
 def _index(state: SqliteState) -> Figures:
@@ -88,7 +109,11 @@ def _index(state: SqliteState) -> Figures:
     state.stripe_index.distrust()
     with timed(figures, "build the index of stripes"):
         while not state.stripe_index.is_complete:
-            state.stripe_index.build_page(INDEXED_PAGE)
+            state.begin()
+            for _ in range(_PAGES_IN_A_COMMIT):
+                state.stripe_index.build_page(INDEXED_PAGE)
+            state.commit()
+            state.restart_write_ahead_log()
     stripes = state.head.counts().stripes
     return figures | {"index for a stripe, bytes": (state.size().used_bytes - before_bytes) / stripes}
 
@@ -97,9 +122,11 @@ def _name(pattern: str) -> str:
     return f"CAST(printf('{pattern}', i) AS BLOB)"
 
 
-def _copy(sql: sqlite3.Connection, table: str, model: int, count: int, **changed: str) -> None:
-    """Copy the row of inode `model`. `changed`: SQL for some columns, in which i counts from 0."""
-    found = sql.execute(f"SELECT * FROM {table} WHERE inode = ? LIMIT 1", (model,))
+def _copy(
+    sql: sqlite3.Connection, table: str, model: int, count: int, key: str = "inode", **changed: str
+) -> None:
+    """Copy the row whose `key` is `model`. `changed`: SQL for some columns, in which i counts from 0."""
+    found = sql.execute(f"SELECT * FROM {table} WHERE {key} = ? LIMIT 1", (model,))
     row = dict(zip([each[0] for each in found.description], found.fetchone(), strict=True))
     values = ", ".join(changed.get(column, f":{column}") for column in row)
     numbers = f"WITH RECURSIVE numbers(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM numbers LIMIT {count})"
@@ -107,13 +134,11 @@ def _copy(sql: sqlite3.Connection, table: str, model: int, count: int, **changed
 
 
 def whole_state_figures(disks: Sequence[Path]) -> Figures:
-    """Size of the metadata, and the times to open it, to take a checkpoint and to look at the stripes."""
+    """Size of the metadata, and the times to open it and to look at the stripes."""
     figures: Figures = {}
     with timed(figures, "open the metadata"):
-        machine = Machine.open(disks, copies=min(3, len(disks)), create=False)
+        machine = _open(disks)
     with closing(machine):
-        with timed(figures, "checkpoint"):
-            trio.run(machine.keeper.checkpoint)
         _walk(machine, {disk.number: disk.node for disk in machine.cluster.disks()}, figures)
     size_bytes = state_path(machine.keeper.disk).stat().st_size
     figures["metadata, MiB"] = size_bytes / MIB
@@ -121,15 +146,38 @@ def whole_state_figures(disks: Sequence[Path]) -> Figures:
     return figures
 
 
+def increment_figures(disks: Sequence[Path]) -> Figures:
+    """What it costs to store the changes since the checkpoint as increments."""
+    figures: Figures = {}
+    with closing(_open(disks)) as machine:
+        log = machine.keeper.log
+        with moved(figures, "increments"), timed(figures, "increments"):
+            trio.run(log.store_increments)
+        figures["increments: changes, MiB"] = sum(each.length_bytes for each in log.increments) / MIB
+    return figures
+
+
+def _open(disks: Sequence[Path]) -> Machine:
+    return Machine.open(disks, copies=min(3, len(disks)), create=False)
+
+
 def _walk(machine: Machine, node_of: Mapping[int, int], figures: Figures) -> None:
-    """With one disk lost. A master rests between pages; a clock that stands still leaves that out."""
+    """With lost disks. A master rests between pages; a clock that stands still leaves that out."""
+    for count, name in enumerate(("all disks online", "one disk offline", "two disks offline")):
+        online = dict(sorted(node_of.items())[: len(node_of) - count])
+        with timed(figures, f"count with {name}"):
+            trio.run(count_danger, machine, online, clock=trio.testing.MockClock())
     lost = frozenset({max(node_of)})
-    online = {disk: node for disk, node in node_of.items() if disk not in lost}
-    situation = Situation(machine.cluster.policies, lost, lost, len(online), registered=frozenset(node_of))
-    counts = trio.run(count_stripes, machine)
-    with timed(figures, "survey for repair"):
-        trio.run(Survey(machine, situation, counts, Damage()).run, clock=trio.testing.MockClock())
-    with timed(figures, "count with all disks online"):
-        trio.run(count_danger, machine, node_of, clock=trio.testing.MockClock())
-    with timed(figures, "count for status"):
-        trio.run(count_danger, machine, online, clock=trio.testing.MockClock())
+    situation = Situation(
+        machine.cluster.policies, lost, lost, len(node_of) - 1, registered=frozenset(node_of)
+    )
+    survey = Survey(machine, situation, trio.run(count_stripes, machine), Damage())
+
+    async def survey_some() -> None:
+        pages = itertools.count(1)
+        with trio.CancelScope() as scope:
+            await survey.run(lambda: scope.cancel() if next(pages) == _SURVEYED_PAGES else None)
+
+    used_s = time.process_time()
+    trio.run(survey_some, clock=trio.testing.MockClock())
+    figures["survey for repair, stripes/CPU s"] = sum(survey.needs.values()) / (time.process_time() - used_s)

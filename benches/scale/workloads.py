@@ -60,23 +60,14 @@ def idle(cluster: Cluster) -> None:
     cluster.figures["idle master, CPU percent"] = 100 * (processor_s(master) - used_s) / _IDLE_S
 
 
-def stat_at_random(cluster: Cluster, files: int, files_each: int) -> None:
-    """Look up random files of a filled cluster.
-
-    Among many directories most paths need two lookups. So a second turn times only that of the file.
-    """
-
-    def paths(seed: int) -> list[str]:
-        numbers = Random(seed).sample(range(files), min(files, OPERATIONS))
-        return [f"{mount}/{DIRECTORY_NAME % (each // files_each)}/{FILE_NAME % each}" for each in numbers]
-
+def stat_at_random(
+    cluster: Cluster, files: int, files_each: int, name: str = "random stat", seed: int = 1
+) -> None:
+    """Look up random files of a filled cluster through a new mount."""
+    numbers = Random(seed).sample(range(files), min(files, OPERATIONS))
     with cluster.mounted() as mount:
-        first = paths(1)
-        cluster.measure("random stat", len(first), lambda: time_each(os.stat, first))
-    with cluster.mounted() as mount:
-        both = [each for path in paths(2) for each in (path.rpartition("/")[0], path)]
-        times_s = time_each(os.stat, both)[1::2]
-        cluster.figures["random stat in a cached directory, 1/s"] = len(times_s) / sum(times_s)
+        paths = [f"{mount}/{DIRECTORY_NAME % (each // files_each)}/{FILE_NAME % each}" for each in numbers]
+        cluster.measure(name, len(paths), lambda: time_each(os.stat, paths))
 
 
 def lose_a_disk(cluster: Cluster) -> None:
