@@ -133,7 +133,7 @@ class StripeIndex:
             each = sums[policy, k, m, is_sealed, tuple(sorted(unpack_disks(disks)))]
             each[0] += count
             each[1] += length_bytes
-        return {Layout(*key[:4], length_bytes, key[4]): count for key, (count, length_bytes) in sums.items()}
+        return {Layout._make((*key[:4], total, key[4])): count for key, (count, total) in sums.items()}
 
     # --- following changes --------------------------------------------------------------------
 
