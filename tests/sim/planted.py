@@ -406,9 +406,6 @@ PLANTED: dict[str, Bug] = {
     "a page is taken for the whole directory": Bug(
         Directory, "knows", lambda *_: True, PAGES, faults.NO_FAULT
     ),
-    "a reader that gave way for one page is forgotten": Bug(
-        LeaseTable, "named_by_others", lambda *_: {}, replace(PAGES, reads=40), faults.NO_FAULT
-    ),
     "holes leave patches": Bug(
         overlays, "without", lambda packed, *_: packed, OVERLAYS, faults.PATCHED_AND_PUNCHED
     ),

@@ -183,7 +183,7 @@ def test_random_names_in_a_huge_directory_cost_few_pages():
             names = request.page.names_max
             counts.paid(request, metadata_pb2.TakeExclusiveReply(entries=[{}] * names, is_large=True), names)
             cost += names + misses.NAMES_PER_CHANGE
-    assert cost / misses.NAMES_PER_CHANGE < 0.04 * 10_000
+    assert cost / misses.NAMES_PER_CHANGE < 0.01 * 10_000
 
 
 async def test_random_changes_agree_with_a_plain_set_of_names(tmp_path, monkeypatch):

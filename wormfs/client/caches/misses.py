@@ -1,6 +1,6 @@
 """Counts the changes that the master had to decide, and says when to ask for which lease. No I/O.
 
-A *miss* is such a change, and a *hit* is an own answer. Both earn their directory an *allowance*, counted in
+A *miss* is such a change, and a *hit* is an own answer. Hits earn their directory an *allowance*, counted in
 names, which pays for its pages. So pages grow while they are used, and are small and rare while they are not.
 """
 
@@ -18,7 +18,6 @@ NAMES_PER_CHANGE = 64
 """Granting so many names costs about as much as one miss, or as the request for a page."""
 PAGE_MIN = 64
 NAMES_PER_HIT = 16
-NAMES_PER_MISS = 2
 NAMES_PER_LISTED_MISS = 8
 """The allowance for each. A program that has listed a directory will probably go on to change all of it."""
 ALLOWANCE_MAX = 2 * SMALL_DIRECTORY_MAX
@@ -67,7 +66,8 @@ class Misses:
         count.alone += 1
         if makes or now_s > count.listed_s + LISTED_S:
             count.listed = 0
-        count.allowance += NAMES_PER_LISTED_MISS if count.listed else NAMES_PER_MISS
+        if count.listed:
+            count.allowance += NAMES_PER_LISTED_MISS
         if is_held:
             if count.has_gained and count.allowance >= 2 * (PAGE_MIN + NAMES_PER_CHANGE):
                 return True
