@@ -69,9 +69,17 @@ def _large_file(site: deployed.Site) -> Figures:
                 pass
 
     for what, work, client in (("write", write, writer), ("read", read, reader)):
+        before_s = _main_threads_s(site.servers)
         used_s = _processor_s_of(work, [client], site.servers)
         figures[f"{what} a GiB: client, CPU s"], figures[f"{what} a GiB: servers, CPU s"] = used_s
+        figures[f"{what} a GiB: their main threads, CPU s"] = _main_threads_s(site.servers) - before_s
     return figures
+
+
+def _main_threads_s(hosts: Sequence[Host]) -> float:
+    """The processor time of each process's first thread. More cores do not make that work faster."""
+    paths = [Path(f"/proc/{pid}/task/{pid}/schedstat") for host in hosts for pid in host.pids()]
+    return sum(int(path.read_text().split()[0]) for path in paths) / 1e9
 
 
 def _processor_s_of(work: Callable[[], None], *groups: Sequence[Host]) -> list[float]:

@@ -109,7 +109,7 @@ async def test_a_machine_skips_them_when_it_begins_to_serve(
     machine = open_machine(tmp_path / "after")
     try:
         assert [each.session_id for each in machine.sessions.all()] == [told.session]
-        machine.handover.begin_serving(stripes=True)
+        machine.handover.begin_serving()
         assert allocate(machine, told.session, told.inode) > told.stripe_id
         assert create(machine, b"another") > told.lost
         assert list(machine.check_namespace()) == []
