@@ -108,7 +108,7 @@ async def test_round_trips_do_not_delay_heartbeats(
 class Master:
     """Places each stripe on all three disks, except those that the writer suspects."""
 
-    session_id, cluster_id = 1, ""
+    session_id, allocation_epoch, cluster_id = 1, 1, ""
 
     async def command(self, _: object, request: metadata_pb2.AllocateStripesRequest) -> CallReply[Any]:
         disks = [disk for disk in (1, 2, 3) if disk not in request.suspect_disks]
