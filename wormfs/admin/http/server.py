@@ -58,7 +58,7 @@ class Client:
 
 
 class _Stream(TLSStream):
-    """What anycorn reads a client's bytes from."""
+    """What anycorn reads a client's bytes from, and writes to."""
 
     client: Client
 
@@ -72,6 +72,12 @@ class _Stream(TLSStream):
         if self.client.allowance_bytes < 0:
             self.client.cut()
         return data
+
+    async def send(self, item: bytes) -> None:
+        try:
+            await super().send(item)
+        except anyio.EndOfStream:  # the client has left; anycorn would log this error as a bug
+            raise anyio.BrokenResourceError from None
 
 
 def _config() -> anycorn.Config:
