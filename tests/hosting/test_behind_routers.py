@@ -3,9 +3,11 @@
 import json
 import os
 import random
+import re
 import signal
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -18,8 +20,8 @@ from tests.net_hosts import BRIDGE
 from tests.net_routers import Manner
 from wormfs.client.master import peers
 from wormfs.client.options import ClientOptions
-from wormfs.core.errors import UnavailableError
-from wormfs.rpc.frames import KIND_REPLY, KIND_REQUEST, MAGIC, VERSION
+from wormfs.core.errors import ProtocolError, UnavailableError
+from wormfs.rpc.frames import HEADER_BYTES, KIND_REPLY, MAGIC, VERSION, pack_frame, parse_header
 from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS
 from wormfs.rpc.sockets import peer_of
 from wormfs.security.credentials import Credentials, use
@@ -86,6 +88,15 @@ def test_chunks_go_from_router_to_router(cluster: RoutedCluster) -> None:
     wait_until(lambda: min(passed()) > 0, "each node has passed a proof through its router")
 
 
+def frames_in(seen: bytes) -> int:
+    """Headers with a right CRC. The magic also comes by chance, and a relayed packet is seen four times."""
+    count = 0
+    for found in re.finditer(re.escape(MAGIC + bytes([VERSION])), seen[: -HEADER_BYTES + 3]):
+        with suppress(ProtocolError):
+            count += bool(parse_header(memoryview(seen), found.start()))
+    return count
+
+
 def test_with_random_ports_relays_carry_the_chunks_and_see_only_tls(cluster: RoutedCluster) -> None:
     cluster.net.behave(HOME, "random ports")
     before, capture = relayed_bytes(cluster), cluster.folder / "capture"
@@ -96,8 +107,8 @@ def test_with_random_ports_relays_carry_the_chunks_and_see_only_tls(cluster: Rou
     seen = capture.read_bytes()
     assert len(seen) > HOSTED_BYTES * 3
     assert cluster.addresses("box-1")[0].partition("@")[0].encode() in seen  # in TLS's greeting
-    for kind in (KIND_REQUEST, KIND_REPLY):
-        assert seen.count(MAGIC + bytes([VERSION, kind])) < 3  # four bytes also come by chance
+    assert frames_in(seen) == 0
+    assert frames_in(seen + pack_frame(KIND_REPLY, 0, 1, 0, b"", 0)) == 1
     assert b"a-name-that" not in seen
     chunks = [path for path in (cluster.folder / "box-1/disk/chunks").rglob("*") if path.is_file()]
     assert chunks
