@@ -8,7 +8,7 @@ This table is in the master's memory only, never in the log (the log has the ses
 - *read leases*: the inodes whose attributes, entries or content a session may serve from a cache. They lapse
   by themselves (read_leases.py), so the table has only those that were granted within a lease's time;
 - *name leases*: what is left of a directory's read lease when the session has given way for one page of it.
-  Its kernel may still cache other names. They are recalled and lapse like read leases;
+  Its kernel may still cache other names. They are recalled and expire like read leases;
 - *write leases*: at most one session for each inode may keep unsaved changes of it;
 - *exclusive leases* (exclusive_leases.py). When one ends, the session keeps a read lease;
 - *open counts* for each session and inode: an orphan is freed only when no session has it open;

@@ -77,8 +77,7 @@ class SessionAdmission:
             await self._grace_changed.wait()
         self.check(session, connection)
         if not self.has_served:
-            # A log on one server may also have lost entries that clients saw: in a power cut, with mounts
-            # elsewhere.
+            # With either engine, the log may have lost entries that clients saw.
             self._machine.handover.begin_serving()
             self.has_served = True
 
