@@ -1,7 +1,6 @@
 """Real node processes: they join, die, come back, refuse strangers, and stop when asked."""
 
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -218,7 +217,7 @@ def test_metadata_survives_the_loss_of_m_of_the_masters_disks(
     before = list(status_of(single).metadata_disks)
     assert len(before) == 3
     for path in before[:2]:
-        shutil.rmtree(path)
+        single.lose_disk(1, int(path.rpartition("-")[2]))
     single.wormfs("get", "/data", tmp_path / "while-running")
     assert (tmp_path / "while-running").read_bytes() == content
     single.stop(1, kill=True)
