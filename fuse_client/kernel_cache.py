@@ -86,15 +86,24 @@ class MountKernelCache:
         if self._notifier is not None:
             self._notifier.invalidate_inode(inode, data=False)
 
+    def invalidate_attributes(self, inode: int) -> bool:
+        """As QuickKernelCache."""
+        notify = self._prepare(inode, data=False)
+        return notify is None or _notified(notify)
+
+    def _prepare(self, inode: int, *, data: bool) -> Callable[[], bool] | None:
+        """Mark an inode as stale in open listings. Returns its invalidation, if the kernel needs one."""
+        for listing in self._tables.listings:
+            listing.note((inode,))
+        if self._notifier is None or inode not in self._tables.lookups:
+            return None
+        return partial(self._notifier.invalidate_inode, inode, data=data)
+
     async def invalidate_inode(self, inode: int, data: bool) -> None:
         """Drop attributes, and pages if `data`. Returns when done, or when waiting longer gains nothing."""
-        tables = self._tables
-        for listing in tables.listings:
-            listing.note((inode,))
-        notifier = self._notifier
-        if notifier is None or inode not in tables.lookups:
+        notify = self._prepare(inode, data=data)
+        if notify is None:
             return
-        notify = partial(notifier.invalidate_inode, inode, data=data)
         for pause_s in _UNKNOWN_PAUSES_S:
             # Only pages can block an invalidation.
             is_known = (
@@ -103,7 +112,7 @@ class MountKernelCache:
             if is_known is not False:
                 return
             await trio.sleep(pause_s)
-            if inode not in tables.lookups:  # the kernel has forgotten the inode
+            if inode not in self._tables.lookups:  # the kernel has forgotten the inode
                 return
 
     async def write_pages(self, inode: int, ranges: Sequence[tuple[int, int]] = WHOLE_FILE) -> None:

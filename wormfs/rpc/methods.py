@@ -34,5 +34,7 @@ PUSHED: Mapping[int, type[Message]] = {
 """What a server may push on a stream, by the number in its frame."""
 PUSHED_WITH_REPLY = frozenset({number_of(metadata_pb2.KeepEntries.DESCRIPTOR.full_name)})
 """These messages belong to the reply that follows them: a client does not count them as pushes."""
-NOTICES = frozenset((METADATA_TELL_OWN.number,))  # noqa: F405
+NOTICES = frozenset((METADATA_TELL_OWN.number, METADATA_RECALL_DONE.number))  # noqa: F405
 """The methods that may be sent without asking for a reply."""
+STREAMED = frozenset((METADATA_TELL_OWN.number,))  # noqa: F405
+"""Notices that nobody waits for: a server may read them in batches."""

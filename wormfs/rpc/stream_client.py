@@ -133,7 +133,9 @@ class StreamConnection:
         """Whether this process may go around the node, and read the node's chunk files itself."""
         self.is_relayed = isinstance(sock, RelayedSocket)
         self.closed = trio.Event()
-        self.on_push = on_push
+        self.on_push: Callable[[Message], bool | None] | None = on_push
+        """Returns True if it has left work to a task: a call that waits in place then lets tasks run."""
+        self._has_work = False
         self.pushes_seen = 0
         self.sock = sock
         """Only to look at: the connection owns it."""
@@ -217,9 +219,9 @@ class StreamConnection:
     def _wait_in_place(self, call: _Call, busy_descriptor: int) -> None:
         def handle(frame: Frame) -> bool:
             self._handle(frame)
-            return call.result is not None
+            return call.result is not None or self._has_work
 
-        began_s = perf_counter()
+        began_s, self._has_work = perf_counter(), False
         try:
             self._link.receive_in_place(handle, busy_descriptor, IN_PLACE_MS, stays_awake=self._is_prompt)
         except (ProtocolError, DecodeError, UnavailableError) as error:
@@ -426,7 +428,7 @@ class StreamConnection:
         if self.on_push is None:
             return
         try:
-            self.on_push(message)
+            self._has_work |= bool(self.on_push(message))
         except Exception:  # a bug of the owner's must not cost the other calls their connection
             log.exception("on_push failed for %s", message_class.__name__)
 

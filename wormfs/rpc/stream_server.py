@@ -49,7 +49,7 @@ from wormfs.rpc.frames import (
     pack_frame,
 )
 from wormfs.rpc.link import DataSink, Frame, FrameLink, LinkSocket
-from wormfs.rpc.methods import NOTICES, number_of
+from wormfs.rpc.methods import NOTICES, STREAMED, number_of
 from wormfs.rpc.registry import (
     Answer,
     DataBuffer,
@@ -253,6 +253,8 @@ class ServerConnection:
         except WormError as error:
             raise UnavailableError(f"a notice failed: {error.message}") from error
         self._registry.timings[entry.method.short_name].add(perf_counter() - began_s)
+        if method not in STREAMED:
+            return frame
         self._streak = min(_STREAK_MAX, self._streak + len(messages))
         frame = frame or self._link.poll_socket()  # the client did not wait, so it has often sent more
         if frame is None and self._streak >= _STREAK_GATHERS and self._link.is_idle:

@@ -63,7 +63,12 @@ class SimKernel:
     async def invalidate_inode(self, inode: int, data: bool) -> None:
         """As KernelCache."""
         del data
+        self.invalidate_attributes(inode)
+
+    def invalidate_attributes(self, inode: int) -> bool:
+        """As QuickKernelCache."""
         self._attributes.pop(inode, None)
+        return True
 
     async def invalidate_written(self, inode: int) -> None:
         """As KernelCache."""

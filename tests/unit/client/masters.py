@@ -244,6 +244,10 @@ class Kernel(NoKernelCache):
         self.invalidated.set()
         await self._wait(inode)
 
+    def invalidate_attributes(self, inode):
+        self.invalidated.set()
+        return inode not in self._held
+
     async def invalidate_entry(self, parent: int, name: bytes) -> None:
         await self._wait(parent)
 

@@ -109,3 +109,14 @@ async def test_a_broken_stream_ends_the_connection(pair: Pair, sent: bytes) -> N
     with pytest.raises(UnavailableError):
         await pair.call()
     assert pair.link.closed.is_set()
+
+
+async def test_a_push_that_needs_a_task_ends_the_wait_in_place(pair, nursery, monkeypatch):
+    def on_push(_):
+        nursery.start_soon(pair.send_later, reply(1))
+        return True
+
+    monkeypatch.setattr(stream_client, "IN_PLACE_MS", 3_600_000)
+    pair.link.on_push = on_push
+    pair.master.sendall(push())
+    assert (await pair.call()).message.sequence == 10

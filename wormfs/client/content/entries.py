@@ -4,7 +4,7 @@ import os
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Protocol, cast
+from typing import Protocol, cast, runtime_checkable
 
 from wormfs.client.content.file_reader import ReadPattern
 from wormfs.client.content.inode_state import InodeState
@@ -147,6 +147,14 @@ class KernelCache(Protocol):
 
     async def find_used(self, inodes: Sequence[int]) -> Sequence[int]:
         """Return the nameless inodes that programs may still use. Makes the kernel forget the others."""
+
+
+@runtime_checkable
+class QuickKernelCache(Protocol):
+    """What a KernelCache may offer in addition, so that recalls need no task."""
+
+    def invalidate_attributes(self, inode: int) -> bool:
+        """Drop an inode's attributes without waiting. False: `invalidate_inode` must do it."""
 
 
 def check_heard(kernel: KernelCache) -> None:

@@ -1,9 +1,9 @@
 """Recalls: the master takes leases back, because another mount needs them."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from wormfs.client.caches.caches import Caches
-from wormfs.client.content.entries import KernelCache
+from wormfs.client.content.entries import KernelCache, QuickKernelCache
 from wormfs.client.content.file_reader import FileReader
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.open_inodes import OpenInodes
@@ -30,6 +30,7 @@ class Recalls:
         self._reader = reader
         self._locks = locks
         self._kernel = kernel
+        self._quick = kernel if isinstance(kernel, QuickKernelCache) else None
 
     def arrived(self, recall: metadata_pb2.Recall) -> None:
         """From here on nothing that the recall names is trusted."""
@@ -67,14 +68,25 @@ class Recalls:
                 self._reader.drop(state.inode)
             state.drop_map()
             await state.gate.wait_readers_before(state.map_version)
+        for name in self._cached_names(recall):
+            await self._kernel.invalidate_entry(recall.inode, name)
+        if recall.data or recall.attributes:
+            await self._kernel.invalidate_inode(recall.inode, recall.data and not has_no_pages)
+
+    def _cached_names(self, recall: metadata_pb2.Recall) -> Iterator[bytes]:
+        """The recalled names that the kernel may cache."""
         may_be_cached = not recall.names_are_new and (
             not recall.named_inodes or self._kernel.may_cache_names_of(recall.inode, recall.named_inodes)
         )
-        for name in recall.names:
+        for name in recall.names[:]:
             if may_be_cached or self._kernel.may_cache_old_entry(recall.inode, name):
-                await self._kernel.invalidate_entry(recall.inode, name)
-        if recall.data or recall.attributes:
-            await self._kernel.invalidate_inode(recall.inode, recall.data and not has_no_pages)
+                yield name
+
+    def finish_at_once(self, recall: metadata_pb2.Recall) -> bool:
+        """Finish a recall of names and attributes, if the kernel need only drop attributes."""
+        if self._quick is None or any(self._cached_names(recall)):
+            return False
+        return self._quick.invalidate_attributes(recall.inode)
 
     def ended(self, recall: metadata_pb2.Recall) -> None:
         """The master knows that the recall is done, or the session is lost."""

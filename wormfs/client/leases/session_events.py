@@ -49,6 +49,7 @@ class SessionEvents:
         self.before_change = leases.settle_doubts
         self.on_recall = recalls.arrived
         self.finish_recall = recalls.finish
+        self.finish_at_once = recalls.finish_at_once
         self.recall_ended = recalls.ended
         self.on_changed = caches.ahead.changed
         self.idle_until = kernel.idle_until

@@ -23,12 +23,13 @@ RENEWAL_SHARE = 0.45
 _MOMENT_S = 1e-6
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _Owed:
     """A recall without an answer: no lease is trusted past `limit_s`."""
 
     limit_s: float
     connection: object  # the last one that the recall was pushed on
+    notified_s: float = inf  # when it was answered there by a notice
 
 
 class SessionLease:
@@ -83,10 +84,16 @@ class SessionLease:
             self._extended.set()
 
     def renewed(self, sent_s: float, connection: object) -> None:
-        """The master answered a renewal. It waits for no recall that it did not push on this connection."""
+        """The master answered a renewal.
+
+        It waits for no recall that it did not push on this connection, and has read all earlier notices.
+        """
         self._asked_s = sent_s
-        for recall in [each for each, owed in self._owed.items() if owed.connection is not connection]:
-            del self._owed[recall]
+        self._owed = {
+            recall: owed
+            for recall, owed in self._owed.items()
+            if owed.connection is connection and owed.notified_s >= sent_s
+        }
         self.extend(sent_s)
 
     # --- recalls --------------------------------------------------------------------------------
@@ -99,6 +106,11 @@ class SessionLease:
             limit_s = min(limit_s, owed.limit_s)
         self._owed[recall] = _Owed(limit_s, connection)
 
+    def notified(self, recall: int) -> None:
+        """The answer has left as a notice, which may be lost. The recall counts until a later renewal."""
+        if owed := self._owed.get(recall):
+            owed.notified_s = self._now_s()
+
     def answered(self, recall: int) -> None:
         """The master knows that the recall is done."""
         self._owed.pop(recall, None)
@@ -106,7 +118,7 @@ class SessionLease:
     @property
     def owes(self) -> bool:
         """Whether the answer to a recall is due."""
-        return bool(self._owed)
+        return any(owed.notified_s == inf for owed in self._owed.values())
 
     def resuming(self, sent_s: float) -> None:
         """The session resumes. The next recalls may be old: their first pushes may have been lost.

@@ -18,6 +18,9 @@ class SessionOwner(Protocol):
     async def finish_recall(self, recall: metadata_pb2.Recall) -> Sequence[int]:
         """Save and drop what the lease covered. The session then answers, with these inodes as `kept`."""
 
+    def finish_at_once(self, recall: metadata_pb2.Recall) -> bool:
+        """As `finish_recall` and `recall_ended`, for names and attributes only. False: call these."""
+
     def recall_ended(self, recall: metadata_pb2.Recall) -> None:
         """The master knows that the recall is done (or the session is lost)."""
 

@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 from wormfs.client.master.lease import SessionLease
 from wormfs.client.master.owner import SessionOwner
 from wormfs.client.master.recall_order import RecallOrder, recalled_inodes
-from wormfs.core.errors import WormError
+from wormfs.core.errors import UnavailableError, WormError
 from wormfs.rpc.methods import METADATA_RECALL_DONE, Method, Reply, Request
 from wormfs.rpc.stream_client import CallReply, StreamConnection
 from wormfs.rpc.v1 import metadata_pb2
@@ -28,9 +28,19 @@ class _Session(Protocol):
     @property
     def session_id(self) -> int: ...
 
+    @property
+    def connection(self) -> StreamConnection | None: ...
+
     async def confirm_own(self) -> None: ...
 
     async def query(self, method: Method[Request, Reply], request: Request) -> CallReply[Reply]: ...
+
+
+def _only_invalidates(recall: metadata_pb2.Recall) -> bool:
+    """Whether a recall drops only names and attributes. Nothing here must wait for the master's reply."""
+    return not (
+        recall.data or recall.write_lease or recall.lock_right or recall.exclusive or recall.directories
+    )
 
 
 class Questions:
@@ -40,8 +50,8 @@ class Questions:
         self._session = session
         self._nursery = nursery
 
-    def arrived(self, message: Message, connection: StreamConnection, push: int) -> None:
-        """Take a push. `push`: its number, counted over all connections."""
+    def arrived(self, message: Message, connection: StreamConnection, push: int) -> bool:
+        """Take a push. `push`: its number, counted over all connections. True: a task has yet to answer."""
         session = self._session
         if isinstance(message, metadata_pb2.Recall):
             for inode in recalled_inodes(message):
@@ -49,16 +59,36 @@ class Questions:
             session.recall_count += 1
             session.lease.owe(message.recall_id, connection)
             session.owner.on_recall(message)
-            self._nursery.start_soon(self._answer_recall, message)
+            is_finished = _only_invalidates(message) and session.owner.finish_at_once(message)
+            if is_finished and self._notify(message, connection):
+                return False
+            self._nursery.start_soon(self._answer_recall, message, connection)
         elif isinstance(message, metadata_pb2.AskUsed):
             self._nursery.start_soon(session.owner.tell_used, message)
         elif isinstance(message, metadata_pb2.AskUnsaved):
             session.owner.on_asked_unsaved(message)
+        return True
 
-    async def _answer_recall(self, recall: metadata_pb2.Recall) -> None:
+    def _notify(self, recall: metadata_pb2.Recall, connection: StreamConnection) -> bool:
+        """Answer by a notice. False: a call must answer."""
+        session = self._session
+        # During a resume, the master would take the notice as proof that its reply has arrived.
+        if not recall.takes_notice or connection is not session.connection:
+            return False
+        done = metadata_pb2.RecallDoneRequest(session_id=session.session_id, recall_ids=(recall.recall_id,))
+        try:
+            connection.notify(METADATA_RECALL_DONE, done.SerializeToString())
+        except UnavailableError:
+            return False
+        session.lease.notified(recall.recall_id)
+        return True
+
+    async def _answer_recall(self, recall: metadata_pb2.Recall, connection: StreamConnection) -> None:
         session = self._session
         try:
             kept = await session.owner.finish_recall(recall)
+            if _only_invalidates(recall) and self._notify(recall, connection):
+                return
             if recall.exclusive:
                 await session.confirm_own()
             await session.query(

@@ -140,9 +140,15 @@ class Session:
         return self._attempt
 
     @property
+    def connection(self) -> StreamConnection | None:
+        """The connection on which the session was opened or resumed, while it lives."""
+        link = self._link
+        return None if link is None or link.connection.closed.is_set() else link.connection
+
+    @property
     def is_connected(self) -> bool:
         """Whether there is a connection to the master, as far as is known."""
-        return self._link is not None and not self._link.connection.closed.is_set()
+        return self.connection is not None
 
     def check_master(self, what: str) -> None:
         """Raise NotSupportedError if the master is too old for the feature `what`."""
@@ -521,17 +527,18 @@ class Session:
 
     # --- leases --------------------------------------------------------------------------
 
-    def _on_push(self, connection: StreamConnection, pushes_before: int, message: Message) -> None:
+    def _on_push(self, connection: StreamConnection, pushes_before: int, message: Message) -> bool:
         if not isinstance(message, metadata_pb2.KeepEntries):
             self.root.inward(message)
-            self._questions.arrived(message, connection, pushes_before + connection.pushes_seen)
-        elif not self._kept.keep(message.settled_sequence, message.first_sequence, message.entries):
+            return self._questions.arrived(message, connection, pushes_before + connection.pushes_seen)
+        if not self._kept.keep(message.settled_sequence, message.first_sequence, message.entries):
             log.error("log entries from the master have a gap: the connection is closed")
             link = self._link
             if link is not None and link.connection is connection:
                 self._unlink(link)
             else:
                 connection.close()
+        return False
 
     async def run(self, *, task_status: trio.TaskStatus[None]) -> None:
         """Open the session, then keep its lease alive until cancelled."""

@@ -51,6 +51,7 @@ class Recalls:
             exclusive=recall.exclusive is not None,
             exclusive_inodes=recall.exclusive,
             directories=directories,
+            takes_notice=True,
         )
         try:
             connection.push(message)

@@ -304,17 +304,16 @@ class SessionService:
     async def recall_done(
         self, context: RequestContext, request: metadata_pb2.RecallDoneRequest, _: DataBuffer | None
     ) -> types_pb2.Empty:
-        """Take a session's answer to a recall."""
+        """Take a session's answer to one or more recalls."""
         self._admission.check_own(request.session_id, context.connection)
         session = request.session_id
-        recall = self._leases.answered(session, request.recall_id, request.kept)
-        if recall is not None:
-            held = self._leases.exclusive.of(session)
-            if recall.exclusive is not None and any(
-                each not in held for each in self._queues.inodes(session)
-            ):
-                self._queues.finish(session)  # it answered before its commands were confirmed
-            self._recalls.wake()
+        for key in request.recall_ids[:] or (request.recall_id,):
+            recall = self._leases.answered(session, key, request.kept)
+            if recall is not None and recall.exclusive is not None:
+                held = self._leases.exclusive.of(session)
+                if any(each not in held for each in self._queues.inodes(session)):
+                    self._queues.finish(session)  # it answered before its commands were confirmed
+        self._recalls.wake()
         return types_pb2.Empty()
 
     async def tell_used(

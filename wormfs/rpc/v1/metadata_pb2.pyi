@@ -145,7 +145,7 @@ class CloseSessionRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ...) -> None: ...
 
 class Recall(_message.Message):
-    __slots__ = ("recall_id", "inode", "names", "attributes", "data", "write_lease", "lock_right", "names_are_new", "named_inodes", "exclusive", "exclusive_inodes", "directories")
+    __slots__ = ("recall_id", "inode", "names", "attributes", "data", "write_lease", "lock_right", "names_are_new", "named_inodes", "takes_notice", "exclusive", "exclusive_inodes", "directories")
     RECALL_ID_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     NAMES_FIELD_NUMBER: _ClassVar[int]
@@ -155,6 +155,7 @@ class Recall(_message.Message):
     LOCK_RIGHT_FIELD_NUMBER: _ClassVar[int]
     NAMES_ARE_NEW_FIELD_NUMBER: _ClassVar[int]
     NAMED_INODES_FIELD_NUMBER: _ClassVar[int]
+    TAKES_NOTICE_FIELD_NUMBER: _ClassVar[int]
     EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
     EXCLUSIVE_INODES_FIELD_NUMBER: _ClassVar[int]
     DIRECTORIES_FIELD_NUMBER: _ClassVar[int]
@@ -167,10 +168,11 @@ class Recall(_message.Message):
     lock_right: bool
     names_are_new: bool
     named_inodes: _containers.RepeatedScalarFieldContainer[int]
+    takes_notice: bool
     exclusive: bool
     exclusive_inodes: _containers.RepeatedScalarFieldContainer[int]
     directories: _containers.RepeatedCompositeFieldContainer[WantedDirectory]
-    def __init__(self, recall_id: _Optional[int] = ..., inode: _Optional[int] = ..., names: _Optional[_Iterable[bytes]] = ..., attributes: _Optional[bool] = ..., data: _Optional[bool] = ..., write_lease: _Optional[bool] = ..., lock_right: _Optional[bool] = ..., names_are_new: _Optional[bool] = ..., named_inodes: _Optional[_Iterable[int]] = ..., exclusive: _Optional[bool] = ..., exclusive_inodes: _Optional[_Iterable[int]] = ..., directories: _Optional[_Iterable[_Union[WantedDirectory, _Mapping]]] = ...) -> None: ...
+    def __init__(self, recall_id: _Optional[int] = ..., inode: _Optional[int] = ..., names: _Optional[_Iterable[bytes]] = ..., attributes: _Optional[bool] = ..., data: _Optional[bool] = ..., write_lease: _Optional[bool] = ..., lock_right: _Optional[bool] = ..., names_are_new: _Optional[bool] = ..., named_inodes: _Optional[_Iterable[int]] = ..., takes_notice: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., exclusive_inodes: _Optional[_Iterable[int]] = ..., directories: _Optional[_Iterable[_Union[WantedDirectory, _Mapping]]] = ...) -> None: ...
 
 class WantedDirectory(_message.Message):
     __slots__ = ("inode", "names", "inodes")
@@ -193,14 +195,16 @@ class KeepEntries(_message.Message):
     def __init__(self, settled_sequence: _Optional[int] = ..., first_sequence: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class RecallDoneRequest(_message.Message):
-    __slots__ = ("session_id", "recall_id", "kept")
+    __slots__ = ("session_id", "recall_id", "kept", "recall_ids")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     RECALL_ID_FIELD_NUMBER: _ClassVar[int]
     KEPT_FIELD_NUMBER: _ClassVar[int]
+    RECALL_IDS_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     recall_id: int
     kept: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, session_id: _Optional[int] = ..., recall_id: _Optional[int] = ..., kept: _Optional[_Iterable[int]] = ...) -> None: ...
+    recall_ids: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, session_id: _Optional[int] = ..., recall_id: _Optional[int] = ..., kept: _Optional[_Iterable[int]] = ..., recall_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class AskUsed(_message.Message):
     __slots__ = ("question", "inodes")
