@@ -210,7 +210,7 @@ class FileSystem:
         await self._nursery.start(self.session.run)
         self._nursery.start_soon(self.inodes.reports.run)
         self._nursery.start_soon(self.access_times.run)
-        self._nursery.start_soon(self.peers.keep_fresh)
+        self._nursery.start_soon(self.peers.keep_fresh, lambda: self.session.connection)
         self._nursery.start_soon(self.write_back.run)
         self._nursery.start_soon(self._grants.run)
         task_status.started()

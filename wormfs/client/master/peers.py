@@ -2,7 +2,7 @@
 
 import logging
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import chain
 from typing import NoReturn, TypeVar
@@ -16,7 +16,7 @@ from wormfs.client.options import ClientOptions
 from wormfs.core.errors import DeadlineError, NotFoundError, UnavailableError, WormError
 from wormfs.core.lasting import Lasting
 from wormfs.rpc.frames import Buffer
-from wormfs.rpc.methods import Method
+from wormfs.rpc.methods import CLUSTER_GET_CLUSTER_MAP, Method
 from wormfs.rpc.stream_client import CallReply, StreamConnection, connect
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.security.credentials import own
@@ -276,18 +276,37 @@ class PeerTable:
             with suppress(OSError):  # then it is tried again at the next start
                 credentials.allow_plain(False)
 
-    async def keep_fresh(self) -> NoReturn:
-        """Refresh the cluster map until cancelled."""
+    async def keep_fresh(self, to_master: Callable[[], StreamConnection | None] = lambda: None) -> NoReturn:
+        """Refresh the cluster map until cancelled.
+
+        `to_master`: an open connection, if there is one. A search costs the master a TLS handshake.
+        """
         stale = Lasting()
         while True:
             await trio.sleep(self._options.suspect_s / 2)
             try:
-                await self.refresh()
+                if not await self._refresh_through(to_master()):
+                    await self.refresh()
             except WormError as error:
                 if stale.is_news(error.message):
                     log.warning("the cluster map is not refreshed: %s", error.message)
             else:
                 stale.ends()
+
+    async def _refresh_through(self, connection: StreamConnection | None) -> bool:
+        """False if the node does not answer as the master."""
+        if connection is None:
+            return False
+        request = cluster_pb2.GetClusterMapRequest()
+        try:
+            reply = await connection.call(CLUSTER_GET_CLUSTER_MAP, request, timeout_s=self._options.connect_s)
+        except WormError:
+            return False
+        found = reply.message
+        if found.version < self.map.version or not self.names_as_master(found, connection.address):
+            return False
+        self._adopt(found)
+        return True
 
     async def refresh(self, *, at_most_every_s: float = 0.5) -> None:
         """Fetch the map again, from the master if it answers. UnavailableError if no node answers."""
