@@ -14,7 +14,7 @@ import trio
 
 from fuse_client import threads
 from fuse_client.kernel_tables import KernelTables
-from fuse_client.raw_requests import Opcode, RawRequest, answers, watches
+from fuse_client.raw_requests import Opcode, RawRequest, answers, answers_at_once, watches
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.page_leases import PageLeases
 from wormfs.core.locks import Lock, LockOwner
@@ -35,10 +35,24 @@ class LockHandlers:
         self._locks = locks
         self._files = tables.files
 
+    @answers_at_once(Opcode.SETLK, Opcode.SETLKW)
+    def set_lock_at_once(self, inode: int, body: bytes) -> bytes | None:
+        """Lock or unlock without a task, if no other mount locks the file and nothing is in the way."""
+        if not self._locks.decides_alone(inode):
+            return None
+        fh, lock, kind = _wanted(body)
+        if kind == fcntl.F_UNLCK:
+            self._locks.unlock(inode, lock.owner, lock.start, lock.end)
+            return b""
+        handle = self._files.get(fh).handle
+        if lock.exclusive and self._pages.has_unleased(handle):
+            return None
+        return b"" if self._locks.lock_alone(handle, lock) else None
+
     @answers(Opcode.SETLK, Opcode.SETLKW)
     async def set_lock(self, request: RawRequest) -> bytes:
         """Lock or unlock bytes of a file; SETLKW waits, until it is interrupted."""
-        fh, lock, kind = _wanted(request)
+        fh, lock, kind = _wanted(request.body)
         if kind == fcntl.F_UNLCK:
             self._locks.unlock(request.inode, lock.owner, lock.start, lock.end)
             return await self._done()
@@ -60,7 +74,7 @@ class LockHandlers:
     @answers(Opcode.GETLK)
     async def find_lock(self, request: RawRequest) -> bytes:
         """Return the first conflicting lock, or the type F_UNLCK if there is none."""
-        _, lock, _ = _wanted(request)
+        _, lock, _ = _wanted(request.body)
         found = await self._locks.find(request.inode, lock)
         if found is None:
             return _LOCK_OUT.pack(0, 0, fcntl.F_UNLCK, 0)
@@ -75,9 +89,9 @@ class LockHandlers:
             self._locks.closed_by(inode, LockOwner(0, owner, flock=False))
 
 
-def _wanted(request: RawRequest) -> tuple[int, Lock, int]:
+def _wanted(body: bytes) -> tuple[int, Lock, int]:
     """The file handle, the lock, and its type as in fcntl(2)."""
-    fh, number, start, end, kind, pid, flags, _ = _LOCK_IN.unpack_from(request.body)
+    fh, number, start, end, kind, pid, flags, _ = _LOCK_IN.unpack_from(body)
     owner = LockOwner(0, number, bool(flags & _FLOCK))
     return fh, Lock(owner, start, end, kind == fcntl.F_WRLCK, pid), kind
 

@@ -59,7 +59,7 @@ def answers(*opcodes: Opcode, only: Callable[[bytes], bool] | None = None) -> Ca
     """Mark a method as the handler of these requests: `async def name(self, request: RawRequest) -> bytes`.
 
     It returns the reply's body, b"" for plain success. It raises WormError, or FUSEError(errno).
-    `only(body)`: whether the handler wants a request; libfuse refuses the others.
+    `only(body)`: whether the handler wants a request; the others get ENOSYS.
     """
 
     def mark(method: _Method) -> _Method:
@@ -80,14 +80,15 @@ def watches(*opcodes: Opcode) -> Callable[[_Watcher], _Watcher]:
     return mark
 
 
-def answers_at_once(opcode: Opcode) -> Callable[[_Quick], _Quick]:
+def answers_at_once(opcode: Opcode, *more: Opcode) -> Callable[[_Quick], _Quick]:
     """Mark a method that may answer such a request as soon as it is read: `def name(self, inode, body)`.
 
-    It returns the reply's body, an errno, True if the request needs no reply, or None if pyfuse3 must answer.
+    It returns the reply's body, an errno, True if the request needs no reply, or None if pyfuse3 or the
+    request's handler must answer.
     """
 
     def mark(method: _Quick) -> _Quick:
-        setattr(method, _AT_ONCE, (opcode,))
+        setattr(method, _AT_ONCE, (opcode, *more))
         return method
 
     return mark
@@ -100,11 +101,11 @@ def install(handlers: Sequence[object], nursery: trio.Nursery) -> None:
     """
     if native.requests is None:
         return
-    receiver = _Receiver(_marked(handlers, _OPCODES), _marked(handlers, _WATCHED), nursery)
-    opcodes = {*receiver.handlers, *receiver.watchers, Opcode.INTERRUPT}
     quick = {
         code: (each, counters.counter(_name_of(code))) for code, each in _marked(handlers, _AT_ONCE).items()
     }
+    receiver = _Receiver(_marked(handlers, _OPCODES), _marked(handlers, _WATCHED), nursery, quick)
+    opcodes = {*receiver.handlers, *receiver.watchers, Opcode.INTERRUPT}
     native.requests.take(bytes(opcodes), receiver.receive, quick)
 
 
@@ -162,8 +163,13 @@ class _Receiver:
     """Starts handlers, sends their replies, and cancels those whose caller was interrupted."""
 
     def __init__(
-        self, handlers: dict[int, Handler], watchers: dict[int, Watcher], nursery: trio.Nursery
+        self,
+        handlers: dict[int, Handler],
+        watchers: dict[int, Watcher],
+        nursery: trio.Nursery,
+        quick: dict[int, Any],
     ) -> None:
+        self._quick = quick
         self.handlers = handlers
         self.watchers = watchers
         self._nursery = nursery
@@ -172,7 +178,7 @@ class _Receiver:
     def receive(
         self, opcode: int, unique: int, inode: int, uid: int, gid: int, pid: int, body: bytes
     ) -> object:
-        """Take a request. None: the reply is sent later. NotImplemented: pyfuse3 answers the request."""
+        """Return the reply to a request. None: it is sent later. NotImplemented: pyfuse3 answers."""
         if opcode == Opcode.INTERRUPT:
             self._nursery.start_soon(self._interrupt, *_INTERRUPT.unpack_from(body))
             return None
@@ -184,7 +190,13 @@ class _Receiver:
             return NotImplemented
         only = getattr(handler, _ONLY)
         if only is not None and not only(body):
-            return NotImplemented
+            return errno.ENOSYS
+        if opcode in self._quick:
+            answer, count = self._quick[opcode]
+            began_s = perf_counter()
+            if (reply := answer(inode, body)) is not None:
+                count(perf_counter() - began_s)
+                return reply
         request, scope = RawRequest(opcode, unique, inode, uid, gid, pid, body), trio.CancelScope()
         self._running[unique] = request, scope
         self._nursery.start_soon(self._answer, handler, request, scope)

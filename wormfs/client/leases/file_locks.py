@@ -103,7 +103,7 @@ class FileLocks:
         shared flock lock that was to become exclusive: that lock is freed.
         """
         inode = file.inode
-        self._used.setdefault(inode, {}).setdefault(lock.owner, set()).add(file)
+        self._note_use(file, lock.owner)
         if lock.owner.flock and not self._held.get(inode, InodeLocks()).covers(lock):
             # As flock(2) does: else two programs that make a shared lock exclusive would wait for each other.
             self.unlock(inode, lock.owner, 0, LAST_BYTE)
@@ -121,6 +121,24 @@ class FileLocks:
                 raise wanted.error
             if wanted.granted:
                 return
+
+    def decides_alone(self, inode: int) -> bool:
+        """Whether locks and unlocks of an inode need neither the master nor any wait now."""
+        if inode not in self._rights or inode in self._asking or inode in self._lost:
+            return False
+        return self.is_reported and self._session.lease_left_s() > 0
+
+    def lock_alone(self, file: LockableFile, lock: Lock) -> bool:
+        """As `lock`, if `decides_alone`. False: another lock is in the way, and nothing has changed."""
+        held = self._held.get(file.inode)
+        if held is not None and any(held.in_the_way(lock)):
+            return False
+        self._note_use(file, lock.owner)
+        self._put(file.inode, lock)
+        return True
+
+    def _note_use(self, file: LockableFile, owner: LockOwner) -> None:
+        self._used.setdefault(file.inode, {}).setdefault(owner, set()).add(file)
 
     async def _decide(self, inode: int, lock: Lock, *, wait: bool) -> bool:
         """Grant or refuse a lock without the master; False when only the master can."""

@@ -141,10 +141,15 @@ class PageLeases:
             return False
         return not self._locks.has_exclusive(state.inode)
 
+    def has_unleased(self, handle: Handle) -> bool:
+        """Whether the kernel may have mappable pages of the file that no write lease covers."""
+        pages = handle.state.kernel_pages
+        return pages is not None and bool(pages.shared or pages.leftovers)
+
     async def locked(self, handle: Handle) -> None:
         """A program got an exclusive lock, under which it may store into pages that are shared now."""
         state, pages = handle.state, handle.state.kernel_pages
-        if pages is not None and (pages.shared or pages.leftovers):
+        if pages is not None and self.has_unleased(handle):
             with suppress(UnavailableError):  # the pages become leftovers
                 await self._wait_for_lease(state, pages)
 
