@@ -191,7 +191,8 @@ class FileSystem:
         copying = Copying(maps, search, reading, writing, sparse, sharing)
         self.read = reading.read
         local = LocalBlocks() if options.local_reads else None
-        self.read_now = QuickReading(self.peers, maps, self.reader, self._cache, locks, local).read_now
+        packs = self.stripe_content.packs
+        self.read_now = QuickReading(self.peers, maps, self.reader, self._cache, locks, local, packs).read_now
         self.write = writing.write
         self.known_write = writing.known_write
         self.flush = saving.flush

@@ -189,8 +189,12 @@ class FrameLink:
             if self._end < self._view.nbytes:  # `exchange` may have filled the buffer
                 self._end += self._receive_now(self._view[self._end :])
 
-    def exchange(self, frame: bytes, request_id: int, patience_ms: int) -> tuple[bytes, bytearray] | None:
-        """Send a request and block this thread until its short reply is here: returns message and raw data.
+    def exchange(
+        self, frame: bytes, request_id: int, patience_ms: int, data_max_bytes: int = 0
+    ) -> tuple[bytes, bytearray] | None:
+        """Send a request and block this thread until its reply is here: returns message and raw data.
+
+        The reply must be short, apart from `data_max_bytes` of raw data.
 
         None: the link is in use, or the reply was not the next frame within `patience_ms`. All that was
         received then stays in the buffer for the receiving task. Raises ProtocolError, UnavailableError.
@@ -198,6 +202,8 @@ class FrameLink:
         if not self._between_frames or self._end or self._queue:
             return None
         self.send(frame, now=True)
+        if self._view.nbytes < data_max_bytes + _RECEIVE_BUFFER_BYTES // 2:  # `receive` shrinks it again
+            self._view = memoryview(bytearray(data_max_bytes + _RECEIVE_BUFFER_BYTES))
         view, poll = self._view, select.poll()
         poll.register(self._fd, select.POLLIN)
         until_ms = perf_counter() * 1000 + patience_ms

@@ -279,7 +279,7 @@ class StreamConnection:
         self._scope.cancel()
 
     def call_now(
-        self, method: Method[Request, Reply], request: Request, patience_ms: int
+        self, method: Method[Request, Reply], request: Request, patience_ms: int, data_max_bytes: int = 0
     ) -> tuple[Reply, bytearray] | None:
         """Call a method that changes nothing, and block the event loop: returns the reply and its raw data.
 
@@ -292,7 +292,7 @@ class StreamConnection:
         message = request.SerializeToString()
         frame = pack_frame(KIND_REQUEST, method.number, request_id, _NOW_TIMEOUT_MS, message, 0)
         try:
-            found = self._link.exchange(frame, request_id, patience_ms)
+            found = self._link.exchange(frame, request_id, patience_ms, data_max_bytes)
             return None if found is None else (method.reply.FromString(found[0]), found[1])
         except (WormError, DecodeError):
             return None

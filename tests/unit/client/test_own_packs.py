@@ -226,3 +226,25 @@ async def test_a_file_that_stays_open_after_its_fsync_can_be_written_on(tmp_path
         await world.one.release(handle)
         world.files[handle.inode] = data
         await world.check()
+
+
+@pytest.mark.parametrize("how", [{}, {"compression": "zstd"}, {"encrypted": True}], ids=str)
+async def test_a_whole_plain_file_is_read_without_a_task(tmp_path, monkeypatch, how):
+    def from_disk(_link, _inode, pack, index, start, length_bytes, _patience_ms):
+        """The node shares this event loop, so it could not answer."""
+        (path,) = tmp_path.glob(f"chunks-*/chunks/*/*/{pack.stripe_id:016x}.{index:02d}")
+        return bytearray(path.read_bytes()[-pack.chunk_length_bytes :][start : start + length_bytes])
+
+    monkeypatch.setattr("wormfs.client.requests.quick_reading.get_block_now", from_disk)
+    async with mounted(tmp_path, **how) as world:
+        made, mount = await photos(world, 12), world.one
+        await mount.sync()
+        for inode in reversed(made):
+            handle = await mount.open(inode, os.O_RDWR)
+            assert mount.read_now(handle, 0, 1 << 20, bool) == (None if how else world.files[inode])
+            assert mount.read_now(handle, 1, 1 << 20, bool) is None
+            await mount.write(handle, 5, b"new")
+            assert mount.read_now(handle, 0, 1 << 20, bool) is None
+            await mount.flush(handle)
+            assert mount.read_now(handle, 0, 1 << 20, bool) is None
+            await mount.release(handle)

@@ -56,3 +56,23 @@ async def test_an_unfit_reply_is_not_taken(case: str, nursery: trio.Nursery) -> 
         assert room == OTHER
         assert await read_with(reply(4, BLOCK)) == bytearray(BLOCK)
         await link.aclose()
+
+
+@pytest.mark.parametrize("in_time_bytes", [9, 20_000, 60_000])
+async def test_a_long_reply_is_taken_whole_or_not_at_all(nursery, in_time_bytes):
+    data, stripe = pattern(70_000), types_pb2.Stripe(disks=[1])
+    ours, node = socket.socketpair()
+    ours.setblocking(False)
+    link = StreamConnection(ours, "node", None)
+    await nursery.start(link.run)
+    with node:
+        await trio.testing.wait_all_tasks_blocked()
+        node.sendall(reply(1, data))
+        assert get_block_now(link, 1, stripe, 0, 0, len(data), 10_000) == data
+        node.sendall(reply(2, data)[:in_time_bytes])
+        assert get_block_now(link, 1, stripe, 0, 0, len(data), 20) is None
+        node.sendall(reply(2, data)[in_time_bytes:] + reply(3, OTHER))
+        room = bytearray(len(OTHER))
+        await link.call(GET, chunk_pb2.GetChunkRequest(), timeout_s=10, into=[memoryview(room)])
+        assert room == OTHER
+        await link.aclose()

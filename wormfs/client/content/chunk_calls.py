@@ -35,9 +35,9 @@ def get_block_now(
     length_bytes: int,
     patience_ms: int,
 ) -> bytearray | None:
-    """Read and check one checksum block while the event loop waits. None on failure: use get_chunk."""
+    """Read and check whole checksum blocks while the event loop waits. None on failure: use get_chunk."""
     found = link.call_now(
-        CHUNKS_GET_CHUNK, _get_request(inode, stripe, index, start, length_bytes), patience_ms
+        CHUNKS_GET_CHUNK, _get_request(inode, stripe, index, start, length_bytes), patience_ms, length_bytes
     )
     if found is None:
         return None

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from wormfs.client.content.inode_state import InodeState
 from wormfs.core.patches import PACK_NUMBER, unpack
+from wormfs.rpc.v1 import types_pb2
 
 PACKS_MAX = 8
 """Reads are counted for so many packs. So random reads of many packs never fetch a whole one."""
@@ -23,6 +24,20 @@ class _Pack:
     score: int = 0
     end_bytes: int = -1  # of the last read
     data: bytearray | None = None
+
+    def score_after(self, start_bytes: int) -> int:
+        return self.score + (NEXT_SCORE if start_bytes == self.end_bytes else 1)
+
+
+def place_in_pack(state: InodeState, end_bytes: int) -> tuple[types_pb2.Stripe, int] | None:
+    """The pack that has all bytes [0, end) of a file without stripes, and the file's offset in it."""
+    patches = state.patches(0)
+    if patches.count != 1 or state.extents:
+        return None
+    ((start, length, number, at),) = unpack(patches.packed)
+    if start or length < end_bytes or number != PACK_NUMBER:
+        return None
+    return state.patch_pages[0].overlays[number], at
 
 
 class PacksAhead:
@@ -46,10 +61,14 @@ class PacksAhead:
         self._packs.move_to_end(stripe_id)
         if len(self._packs) > PACKS_MAX:
             self._packs.popitem(last=False)
-        before = pack.score
-        pack.score += NEXT_SCORE if start_bytes == pack.end_bytes else 1
-        pack.end_bytes = end_bytes
-        return before < FETCH_SCORE <= pack.score
+        is_due = self.is_due(stripe_id, start_bytes)
+        pack.score, pack.end_bytes = pack.score_after(start_bytes), end_bytes
+        return is_due
+
+    def is_due(self, stripe_id: int, start_bytes: int) -> bool:
+        """What `missed` would return."""
+        pack = self._packs.get(stripe_id)
+        return pack is not None and pack.score < FETCH_SCORE <= pack.score_after(start_bytes)
 
     def put(self, stripe_id: int, data: bytearray) -> None:
         """Keep the bytes of a pack, decrypted. Nobody may change them afterwards."""
@@ -64,11 +83,9 @@ class PacksAhead:
 
     def read(self, state: InodeState, start_bytes: int, end_bytes: int) -> bytes | None:
         """Bytes [start, end) of a file without stripes, if a pack that is here has all of them."""
-        patches = state.patches(0)
-        if patches.count != 1 or state.extents:
+        place = place_in_pack(state, end_bytes)
+        if place is None:
             return None
-        ((start, length, number, at),) = unpack(patches.packed)
-        if start or length < end_bytes or number != PACK_NUMBER:
-            return None
-        data = self.get(state.patch_pages[0].overlays[number].stripe_id)
+        pack, at = place
+        data = self.get(pack.stripe_id)
         return None if data is None else bytes(data[at + start_bytes : at + end_bytes])

@@ -1,4 +1,4 @@
-"""Reads stripes without a task: from the stripe cache, or one block straight from a fast node or disk.
+"""Reads stripes without a task: from the stripe cache, or a block or a packed file from a fast node or disk.
 
 No other task runs during such a read. So no recall and no write can change the file's map under it.
 """
@@ -12,8 +12,11 @@ from wormfs.client.content.compressed_stripes import FrameReader
 from wormfs.client.content.entries import Handle
 from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.file_reader import WHOLE_STRIPE_READ_BYTES, FileReader
+from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.local_blocks import LocalBlocks
+from wormfs.client.content.packs_ahead import PacksAhead, place_in_pack
 from wormfs.client.content.stripe_cache import StripeCache
+from wormfs.client.content.stripe_reader import block_range
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.master.peers import PeerTable
 from wormfs.core.backoff import Backoff
@@ -22,6 +25,8 @@ from wormfs.rpc.v1 import types_pb2
 
 PATIENCE_MS = 2
 """The event loop waits so long for a block at most. Slower nodes are then rarely asked in this way."""
+BYTES_PER_MS = 64 << 10
+"""A packed file gets another millisecond for so many bytes: half the speed of Gigabit Ethernet."""
 FRAMES_MAX_BYTES = 2 * CHECKSUM_BLOCK_BYTES
 """Longer compressed frames are left to a task, which fetches all their blocks with one request."""
 
@@ -37,7 +42,9 @@ class QuickReading:
         cache: StripeCache,
         locks: FileLocks,
         local: LocalBlocks | None,
+        packs: PacksAhead,
     ) -> None:
+        self._packs = packs
         self._peers = peers
         self._trusted_s = maps.trusted_s
         self._reader = reader
@@ -58,13 +65,11 @@ class QuickReading:
         index, start = divmod(offset_bytes, state.stripe_size_bytes)
         stripe = state.stripes.get(index)
         end = start + min(length_bytes, state.size_bytes - offset_bytes)
-        if stripe is None or not start < end <= stripe.valid_bytes or not state.has_map(index):
+        if not start < end or not self._is_readable(handle, index):
             return None
-        if index in state.dirty or index in state.storing or state.gate.map_recall_over is not None:
-            return None
-        if not handle.open or handle.flags & os.O_WRONLY or self._locks.has_lost(handle):
-            return None
-        if self._trusted_s(state) <= 0:
+        if stripe is None:
+            return self._from_pack(state, others_wait) if end - start == state.size_bytes else None
+        if end > stripe.valid_bytes:
             return None
         entry = self._cache.get(state.inode, index, state.map_version)
         found = None
@@ -77,6 +82,48 @@ class QuickReading:
         if found is not None and handle.pattern.note(offset_bytes, end - start):
             self._reader.read_ahead(state, index, handle.pattern)
         return found
+
+    def _is_readable(self, handle: Handle, index: int) -> bool:
+        """Whether the handle may read, and the map alone tells the content of a stripe's range."""
+        state = handle.state
+        if index in state.dirty or index in state.storing or state.gate.map_recall_over is not None:
+            return False
+        if not handle.open or handle.flags & os.O_WRONLY or self._locks.has_lost(handle):
+            return False
+        return state.has_map(index) and self._trusted_s(state) > 0
+
+    def _from_pack(self, state: InodeState, others_wait: Callable[[], bool]) -> memoryview | None:
+        """A whole file, if its pack is in memory, or if one chunk has its plain bytes."""
+        size_bytes = state.size_bytes
+        place = place_in_pack(state, size_bytes)
+        if place is None:
+            return None
+        pack, at = place
+        if (whole := self._packs.get(pack.stripe_id)) is not None:
+            return whole[at : at + size_bytes]
+        chunk, within = divmod(at, pack.chunk_length_bytes)
+        if pack.seal or pack.compressed_bytes or within + size_bytes > pack.chunk_length_bytes:
+            return None
+        if size_bytes < CHECKSUM_BLOCK_BYTES:  # a task caches the blocks, which other files share
+            return None
+        link = self._peers.connection_of_disk(pack.disks[chunk])
+        if link is None or self._packs.is_due(pack.stripe_id, at) or not self._backoff.allows():
+            return None
+        low, high = block_range(within, within + size_bytes, pack.chunk_length_bytes)
+        patience_ms = PATIENCE_MS + size_bytes // BYTES_PER_MS
+        data = get_block_now(link, state.inode, pack, chunk, low, high - low, patience_ms)
+        self._judge(data, others_wait)
+        if data is None:
+            return None
+        self._packs.missed(pack.stripe_id, at, at + size_bytes)
+        return memoryview(data)[within - low : within - low + size_bytes]
+
+    def _judge(self, data: bytearray | None, others_wait: Callable[[], bool]) -> None:
+        """Block the event loop more rarely if that was in vain, or has delayed other requests."""
+        if data is None or others_wait():
+            self._backoff.failed()
+        else:
+            self._backoff.worked()
 
     def _from_block(
         self, inode: int, stripe: types_pb2.Stripe, start: int, end: int, others_wait: Callable[[], bool]
@@ -135,10 +182,7 @@ class QuickReading:
             if self._local is not None and link.opens_chunk_files:
                 data = self._local.read(peers.disk_paths[disk], peers.cluster_id, inode, stripe, chunk, block)
             data = data or get_block_now(link, inode, stripe, chunk, within - low, block_bytes, PATIENCE_MS)
-            if data is None or others_wait():
-                self._backoff.failed()
-            else:
-                self._backoff.worked()
+            self._judge(data, others_wait)
             if data is None:
                 return None
             self._cache.put_block(stripe.stripe_id, chunk, block, data)
