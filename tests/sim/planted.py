@@ -303,7 +303,11 @@ PLANTED: dict[str, Bug] = {
     ),
     "entries adopted twice": Bug(Handover, "_missing", _all_missing, ONE_WRITER, faults.FAILOVERS),
     "entries adopted when others were served": Bug(
-        ev, "Independent", (ev.Independent, ev.NumbersSkipped), ONE_WRITER, faults.MOUNT_MISSES_A_MASTER
+        ev,
+        "Independent",
+        (ev.Independent, ev.NumbersSkipped, ev.StripesAllocated, ev.StripesAbandoned),
+        ONE_WRITER,
+        faults.MOUNT_MISSES_A_MASTER,
     ),
     "numbers told are given out again": Bug(
         handover, "skip_told", lambda _: ev.NumbersSkipped(0), NAMES, faults.MOUNT_DIES_WITH_THE_MASTER
