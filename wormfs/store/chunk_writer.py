@@ -1,7 +1,7 @@
 """Writing and deleting chunks durably. Synchronous: one call is one thread hop for many chunks.
 
 A round of puts on one disk (only one runs at a time):
-  1. write each chunk to a temp file (header and data in one write, O_DIRECT where it works),
+  1. write each chunk to a temp file (long ones with O_DIRECT, where it works),
   2. fdatasync each, 3. rename each to its place, making folders,
   4. fsync each folder whose entries changed, once.
 
@@ -34,7 +34,8 @@ from wormfs.core.patches import is_pack
 from wormfs.core.types import ChunkKey
 from wormfs.settings.durable import fsync_folder, sync_file_system
 from wormfs.store import layout
-from wormfs.store.buffer_pool import ChunkBuffer, round_up
+from wormfs.store.buffer_pool import PAGE_BYTES, ChunkBuffer, round_up
+from wormfs.store.chunk_reader import DIRECT_READ_MIN_BYTES
 from wormfs.store.disk import Disk
 
 _MKDIR_TRIES: Final = 100
@@ -115,16 +116,16 @@ class ChunkWriter:
         region[: len(packed)] = packed
         put.temporary = f"{self.disk.temporary_path}/{next(self._names):x}"
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-        # Packs stay in the page cache: other machines often read new small files soon, and one by one.
-        if self.disk.direct and not is_pack(header.stripe_index):
-            flags |= os.O_DIRECT
-        put.descriptor = os.open(put.temporary, flags, 0o600)
-        self._write_all(put.descriptor, region)
-        if padded != length:
-            os.ftruncate(put.descriptor, length)
+        # Packs and short chunks stay in the page cache: other machines often read new small files soon.
+        is_long = header.chunk_length_bytes >= DIRECT_READ_MIN_BYTES and not is_pack(header.stripe_index)
+        direct_bytes = length - length % PAGE_BYTES if self.disk.direct and is_long else 0
+        put.descriptor = os.open(put.temporary, flags | (os.O_DIRECT if direct_bytes else 0), 0o600)
+        self._write_all(put.descriptor, region[:direct_bytes], 0)
+        if 0 < direct_bytes < length:  # to pad and truncate would make the kernel read the last block back
+            fcntl.fcntl(put.descriptor, fcntl.F_SETFL, os.O_WRONLY)
+        self._write_all(put.descriptor, region[:length], direct_bytes)
 
-    def _write_all(self, descriptor: int, region: memoryview) -> None:
-        done = 0
+    def _write_all(self, descriptor: int, region: memoryview, done: int) -> None:
         while done < len(region):
             try:
                 done += os.pwrite(descriptor, region[done:], done)
