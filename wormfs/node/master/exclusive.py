@@ -255,11 +255,16 @@ class Exclusive:
 
     def recall_inodes(self, session: int, inodes: Iterable[int]) -> list[int]:
         """As `recall_for`, for the leases that other sessions have of these inodes."""
+        holders = self._leases.exclusive.holders
         wanted: defaultdict[int, list[int]] = defaultdict(list)
-        for inode in inodes:
-            if holder := self._leases.exclusive.foreign_holder(session, inode):
-                wanted[holder].append(inode)
-        return [self._recall(holder, self._with_entries(holder, held)) for holder, held in wanted.items()]
+        for inode in filter(holders.__contains__, inodes):
+            wanted[holders[inode]].append(inode)
+        wanted.pop(session, None)
+        return [self._recall_with_entries(holder, held) for holder, held in wanted.items()]
+
+    def _recall_with_entries(self, holder: int, inodes: list[int]) -> int:
+        pending = self._leases.exclusive_recall(holder)
+        return pending.recall_id if pending else self._recall(holder, self._with_entries(holder, inodes))
 
     def _with_entries(self, holder: int, inodes: list[int]) -> tuple[int, ...]:
         """Add the files in the first inode: who looks at a directory soon looks at them, too."""
