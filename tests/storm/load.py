@@ -22,6 +22,8 @@ FILES = 80
 _SIZES_BYTES = ((1, 60_000), (70_000, 250_000), (70_000, 250_000), (260_000, 1_300_000))
 """In the metadata, one stripe, several stripes."""
 _PIECES_BYTES = (100, 5000, 100_000, 300_000)
+STAGING = "staging"
+"""Has a directory for each mount, which no other mount uses, and chunks that are long enough for packs."""
 _PAUSE_S = 0.25
 _BLOCK_BYTES = 4096
 
@@ -88,7 +90,7 @@ class Load:
         """One program. Raises BrokenPromiseError."""
         steps = (self._overwrite, self._scatter, self._append, self._truncate, self._rename, self._replace)
         while not ended.wait(_PAUSE_S):
-            step = random.choice((*steps, self._replace, None, None))
+            step = random.choice((*steps, self._replace, self._pack, None, None))
             kind, began_s = step.__name__[1:] if step else "read", time.monotonic()
             with self._taken(random) as held:
                 try:
@@ -196,6 +198,26 @@ class Load:
         if certain > FILES + random.randint(-10, 10):
             with self._changing({name: None}), _synced(mount, os.O_RDONLY):
                 (mount / name).unlink()
+
+    def _pack(self, mount, random, held):
+        """Close several new files, and sync once: they share a pack. Then one of them replaces this file."""
+        folder, number = mount / STAGING / mount.name, next(self._numbers)
+        files = {
+            folder / f"{number}.{each}": random.randbytes(random.randint(70_000, 250_000))
+            for each in range(4)
+        }
+        with _synced(folder, os.O_RDONLY):
+            for path, content in files.items():
+                path.write_bytes(content)
+        for path, content in files.items():
+            with _synced(path):  # another program's sync of a directory may have got the report of a loss
+                pass
+            Version(content).check(read(path), path)
+        kept, new = random.choice(list(files)), self._new_name(held, held[0].partition("/")[0])
+        with self._changing({held[0]: None, new: files.pop(kept)}), _synced(mount, os.O_RDONLY):
+            kept.rename(mount / new)
+            for path in (mount / held[0], *files):
+                path.unlink()
 
     def _rename(self, mount: Path, _: Random, held: list[str]) -> None:
         name, new = held[0], self._new_name(held, held[0].partition("/")[0])

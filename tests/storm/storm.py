@@ -15,7 +15,7 @@ from tests.storm.cluster import StormCluster
 from tests.storm.etcd_alarm import raise_alarm
 from tests.storm.faults import RunningWave
 from tests.storm.healing import Healing, check_cluster, check_logs
-from tests.storm.load import Load, check_tree
+from tests.storm.load import STAGING, Load, check_tree
 from tests.storm.model import BrokenPromiseError
 from tests.storm.plan import Kind, waves
 from tests.storm.snapshots import Snapshots
@@ -27,6 +27,7 @@ FOLDERS: dict[str, Sequence[Sequence[str]]] = {
     "dedup": (("settings", "set", "{}", "compression=zstd", "dedup=on"),),
 }
 """The directories of the load, and the commands that set each one up."""
+_STAGING = {STAGING: (("policy", "set", "{}", "4+2", "--chunk-size", "256KiB"),)}
 PROGRAMS = 2
 """On each mount."""
 HANG_S = 240.0
@@ -77,11 +78,13 @@ class Storm:
 
     def _prepare(self) -> list[Path]:
         mounts = self._cluster.mount_all()
-        for folder, commands in FOLDERS.items():
+        for folder, commands in (FOLDERS | _STAGING).items():
             (mounts[0] / folder).mkdir()
             for command in commands:
                 done = self._cluster.command(*(word.format(f"/{folder}") for word in command))
                 assert done.returncode == 0, done.stderr
+        for mount in mounts:
+            (mount / STAGING / mount.name).mkdir()
         self._load.populate(mounts[0], Random(self._seed))
         self._snapshots.take(mounts[1])
         self._healing.wait()

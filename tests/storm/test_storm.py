@@ -38,4 +38,5 @@ def test_a_storm_loses_nothing(short_folder: Callable[[], Path]) -> None:
     assert sum(figures["faults"].values()) >= faults
     assert all(figures["faults"].values()), figures
     assert sum(figures["steps"].values()) > 10 * sum(figures["failed_steps"].values()), figures
+    assert figures["steps"]["pack"], figures
     assert figures["snapshots"]["checked"], figures
