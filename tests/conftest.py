@@ -162,6 +162,12 @@ def mounted(module_cluster: ClusterFactory) -> Path:
     return module_cluster(nodes=1, disks=6).mount()
 
 
+@pytest.fixture
+def without_packs(monkeypatch):
+    """New mounts put all files of up to 64 KiB into the metadata, however fast they come."""
+    monkeypatch.setenv("WORMFS_OPTIONS_PACKS", "false")
+
+
 @pytest.fixture(scope="session")
 def rounds() -> Callable[[int, int], int]:
     """`rounds(sample, whole)` of tests/sampling.py."""

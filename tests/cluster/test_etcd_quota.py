@@ -13,7 +13,12 @@ from tests.etcd_quota import OtherProgram, etcd_with_quota
 from tests.harness import run, run_well, wait_until
 from wormfs.etcd.types import EtcdOptions
 
-pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(400)]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.fuse,
+    pytest.mark.usefixtures("without_packs"),
+    pytest.mark.timeout(400),
+]
 
 QUOTA_BYTES = 16 << 20
 DATA = os.urandom(60_000)  # so small a file lies in the metadata log

@@ -26,7 +26,12 @@ from wormfs.rpc.v1 import event_pb2, replication_pb2
 from wormfs.security.credentials import Credentials, use
 from wormfs.settings.node import NodeConfig, load_node_config
 
-pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.fuse,
+    pytest.mark.usefixtures("without_packs"),
+    pytest.mark.timeout(300),
+]
 
 INLINE_BYTES = 60_000  # held inside the metadata log
 FILES = 600  # of such: twice the tail that etcd keeps

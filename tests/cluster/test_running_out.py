@@ -17,14 +17,16 @@ from wormfs.cli.dev_layout import DevFolder
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.unsampled, pytest.mark.timeout(1200)]
 PATIENCE_S = 180
+IN_METADATA_BYTES = 60_000
 SITES = {
-    "three-nodes": (60_000, {"nodes": 3, "sizes_mib": lambda _: [200, 200]}),
-    "one-node": (60_000, {"nodes": 1, "sizes_mib": lambda _: [176] * 3}),
+    "three-nodes": (IN_METADATA_BYTES, {"nodes": 3, "sizes_mib": lambda _: [200, 200]}),
+    "one-node": (IN_METADATA_BYTES, {"nodes": 1, "sizes_mib": lambda _: [176] * 3}),
+    "packs": (50_000, {"nodes": 1, "sizes_mib": lambda _: [176] * 3}),
     "few-inodes": (70_000, {"nodes": 1, "sizes_mib": lambda _: [1024] * 3, "mkfs": (*EXT4, "-N512")}),
     "chunks-on-xfs": (4 << 20, {"nodes": 1, "sizes_mib": lambda _: [300] * 3, "mkfs": XFS}),
     # The master has the most room, and must stop for a follower.
     "etcd-on-xfs": (
-        60_000,
+        IN_METADATA_BYTES,
         {"nodes": 3, "sizes_mib": lambda _: [700], "mkfs": XFS, "engine": "etcd", "shares_etcd": True},
     ),
 }
@@ -68,8 +70,10 @@ def restart(cluster, mount, nodes):
 
 
 @pytest.mark.parametrize("name", SITES)
-def test_a_full_cluster_comes_back(short_folder, name):
+def test_a_full_cluster_comes_back(short_folder, request, name):
     size_bytes, site = SITES[name]
+    if size_bytes == IN_METADATA_BYTES:
+        request.getfixturevalue("without_packs")
     with cluster_on_small_disks(short_folder(), **site) as cluster:
         mount = cluster.up().mount()
         if site.get("shares_etcd"):

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from wormfs.core.content import check_extents, complete_stripe, plan_write
 from wormfs.core.errors import InvalidError
 from wormfs.core.events import Event, FilesPacked, FileWritten, LongFileInlined, NewFormatUsed
-from wormfs.core.limits import OWN_PACKED_MAX_BYTES
+from wormfs.core.limits import INLINE_MAX_BYTES, OWN_PACKED_MAX_BYTES
 from wormfs.core.namespace import check_content, existing_inode
 from wormfs.core.packs import PACK_INDEX
 from wormfs.core.patches import PACK_NUMBER, pack
@@ -54,7 +54,7 @@ def decide_whole_file(
             raise InvalidError(f"inode {inode}: data past the end of a file of {size_bytes} bytes")
         check_sealed(view, row, (), extents)
         event = FileWritten(inode, (), tuple(extents), size_bytes, mtime_ns)
-        events = (LongFileInlined(), event)
+        events = (LongFileInlined(), event) if size_bytes > INLINE_MAX_BYTES else (event,)
     change = plan_write(view, row, event, at)
     return Decision(events, change.inode, (Touch(inode, (), True, True),), change=change)
 

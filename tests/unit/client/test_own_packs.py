@@ -30,10 +30,10 @@ def patient_packs(monkeypatch):
 
 
 @asynccontextmanager
-async def mounted(tmp_path, *, encrypted=False, **settings):
+async def mounted(tmp_path, *, encrypted=False, m=1, **settings):
     """A world whose writer is a mount that holds the folder `world.folder`. Stripes have 2 MiB."""
     async with space_world(tmp_path) as world:
-        policy = Policy(2, 1, 1 << 20)
+        policy = Policy(2, m, 1 << 20)
         world.node.machine.change(lambda state: decide_set_policy(state, world.row(ROOT_INODE), policy))
         world.folder = await world.directory(b"photos", **settings)
         if encrypted:
@@ -103,6 +103,33 @@ async def test_which_files_go_into_packs(tmp_path, size_bytes, packed):
         await world.check()
 
 
+@pytest.mark.parametrize(
+    ("how", "size_bytes", "packed"),
+    [({}, 30_000, 11), ({"encrypted": True}, 30_000, 11), ({}, 16_000, 0), ({"m": 0}, 30_000, 0)],
+    ids=str,
+)
+async def test_a_burst_of_small_files_goes_into_packs_until_a_sync(tmp_path, how, size_bytes, packed):
+    async with mounted(tmp_path, **how) as world:
+        made = await photos(world, 20, size_bytes)
+        for _ in range(10):
+            await world.one.sync()
+            await photos(world, 1, size_bytes)
+        assert world.packs == (bool(packed), packed)
+        await world.write(made[-1], 7000, b"changed")
+        await world.check()
+
+
+def test_files_that_come_slowly_are_no_burst():
+    burst = pack_files.Burst()
+    assert not any(burst.takes(INLINE_MAX_BYTES, at * pack_files.LINGER_S) for at in range(100))
+
+
+def test_a_long_stripe_takes_no_more_files_than_a_pack_of_the_master():
+    kind = pack_files.PackKind(1, 0, 16, 64 << 20, False)
+    full, filling = pack_files.into_packs(pack_files.PackFile(kind, at, b"x", 0) for at in range(600))
+    assert list(map(len, full + filling)) == [256, 256, 88]
+
+
 async def test_a_packed_file_that_is_read_in_pieces_costs_one_call_to_a_disk(tmp_path, monkeypatch):
     async with mounted(tmp_path) as world:
         made = await photos(world, 12)
@@ -156,7 +183,8 @@ async def test_a_snapshot_gets_the_files_of_an_open_pack(tmp_path):
 async def test_the_master_keeps_the_files_of_a_mount_that_dies_before_its_pack(tmp_path, encrypted):
     async with mounted(tmp_path, encrypted=encrypted) as world:
         made = await photos(world, 2) + await photos(world, 1, OWN_PACKED_MAX_BYTES)
-        await until(lambda: waiting(world) == 5, "the master has the commands")
+        made += await photos(world, 1, 30_000)
+        await until(lambda: waiting(world) == 7, "the master has the commands")
         session = world.one.session
         async with session._linking:  # the mount cannot come back
             session.give_up_connection()

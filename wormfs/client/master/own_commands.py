@@ -15,7 +15,7 @@ import trio
 
 from wormfs.client.master.operations import Operations
 from wormfs.client.master.owner import SessionOwner
-from wormfs.client.master.pack_files import PackFile, due_packs, pack_messages
+from wormfs.client.master.pack_files import Burst, PackFile, due_packs, pack_messages
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
 from wormfs.core.limits import BOUND_MESSAGE_MAX_BYTES, OWN_PACKED_MAX_BYTES, UNCONFIRMED_MAX
@@ -86,6 +86,7 @@ class OwnCommands:
         self._sent_bytes = 0
         self._files: deque[PackFile] = deque()  # of the commands in `_sent`
         self._file_bytes = 0
+        self.burst = Burst()
         self.packs: PackWriter
         """Set it before a command has a file."""
         self._acknowledged = 0

@@ -2,13 +2,38 @@
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from math import exp
 from typing import NamedTuple
 
-from wormfs.core.packs import content_max_bytes
+from wormfs.core.packs import FILES_MAX, content_max_bytes
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 LINGER_S = 0.15
 """A pack that is not full is written when its first file has waited so long."""
+BURST_FILE_MIN_BYTES = 16 << 10
+"""A shorter file costs less in the metadata log than its place in a pack does."""
+BURST_BYTES = 256 << 10
+"""A pack costs about as much as so many bytes in the log, which every etcd member and replica stores."""
+
+
+class Burst:
+    """Decides whether files that fit the metadata come so fast that packs cost less."""
+
+    def __init__(self) -> None:
+        self._recent_bytes = 0.0  # about those of the last LINGER_S
+        self._last_s = 0.0
+
+    def takes(self, size_bytes: int, now_s: float) -> bool:
+        """Count a closed file. True: it is a part of a burst."""
+        if size_bytes < BURST_FILE_MIN_BYTES:
+            return False
+        before = self._recent_bytes * exp(min(0.0, self._last_s - now_s) / LINGER_S)
+        self._recent_bytes, self._last_s = before + size_bytes, now_s
+        return before >= BURST_BYTES
+
+    def end(self) -> None:
+        """Somebody waits for the files so far, so later ones cannot share their pack."""
+        self._recent_bytes = 0.0
 
 
 class PackKind(NamedTuple):
@@ -19,6 +44,7 @@ class PackKind(NamedTuple):
     k: int
     stripe_size_bytes: int
     compress: bool
+    has_parity: bool = True
 
 
 @dataclass(slots=True, eq=False)
@@ -41,7 +67,7 @@ def into_packs(files: Iterable[PackFile]) -> tuple[list[list[PackFile]], list[li
     room_bytes: dict[PackKind, int] = {}
     for file in files:
         kind = file.kind
-        if len(file.data) > room_bytes.get(kind, 0):
+        if len(file.data) > room_bytes.get(kind, 0) or len(filling[kind]) == FILES_MAX:
             if kind in filling:
                 full.append(filling[kind])
             filling[kind], room_bytes[kind] = [], content_max_bytes(kind.stripe_size_bytes)

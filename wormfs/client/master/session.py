@@ -216,12 +216,14 @@ class Session:
 
     async def sync(self) -> None:
         """Wait until everything that the master answered is durable."""
+        self.own.burst.end()
         if self.own.has_files:  # else the master would have to ask for their packs
             await self.confirm_own()
         await self.query(METADATA_SYNC, metadata_pb2.SyncRequest())
 
     async def confirm_own(self) -> None:
         """Wait until the master has confirmed all own commands so far, or until they are lost."""
+        self.own.burst.end()
         await self._wait_for_own(self.own.wait_confirmed)
 
     async def send_own(self) -> None:

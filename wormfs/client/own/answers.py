@@ -24,7 +24,7 @@ from wormfs.client.content.pieces import DirtyStripe, Piece
 from wormfs.client.leases.credits import Credits
 from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.master.own_commands import Place
-from wormfs.client.master.pack_files import PackFile
+from wormfs.client.master.pack_files import PackFile, PackKind
 from wormfs.client.master.session import Session
 from wormfs.client.own.grants import Grants
 from wormfs.client.own.packs import OwnPacks
@@ -221,6 +221,14 @@ class OwnAnswers:
         most_bytes = file_max_bytes(kind.stripe_size_bytes, kind.k)
         return state.size_bytes <= most_bytes and dirty.covers(0, state.size_bytes)
 
+    def _pack_kind(self, state: InodeState, dirty: DirtyStripe, now_s: float) -> PackKind | None:
+        """The kind of pack for a file that is committed now. None: its bytes go into the metadata."""
+        kind, is_in_burst = state.pack_kind, self._commands.burst.takes(state.size_bytes, now_s)
+        if kind is None or state.size_bytes > INLINE_MAX_BYTES:
+            return kind
+        # A pack without parity is less safe than the metadata.
+        return kind if is_in_burst and kind.has_parity and self._fits_pack(state, dirty) else None
+
     def commit(self, state: InodeState) -> Inode | None:
         """Commit a file's unsaved bytes, if `can_commit`."""
         now_s = trio.current_time()
@@ -229,9 +237,9 @@ class OwnAnswers:
         row, dirty, mtime_ns = self._held.rows[state.inode], state.dirty[0], state.local_mtime_ns
         row = row.written(state.size_bytes, dirty.dirty_bytes, mtime_ns, row.change)
         pieces, file = dirty.pieces, None
-        if state.pack_kind is not None and state.size_bytes > INLINE_MAX_BYTES:
+        if kind := self._pack_kind(state, dirty, now_s):
             data = b"".join([span for _, span in dirty.spans()])
-            file = PackFile(state.pack_kind, row.inode, data, now_s)
+            file = PackFile(kind, row.inode, data, now_s)
             starts = range(0, len(data), INLINE_MAX_BYTES)
             pieces = [Piece(start, data[start : start + INLINE_MAX_BYTES]) for start in starts]
         extents = self._extents(state, pieces)

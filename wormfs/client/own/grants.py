@@ -191,7 +191,9 @@ class Grants:
             if entry.HasField("attributes") and take(entry.attributes):
                 state.names.places[child] = (inode, name)
         if take(reply.directory):
-            kind = PackKind(reply.policy_number, share, policy.k, policy.stripe_size_bytes, reply.compress)
+            kind = PackKind(
+                reply.policy_number, share, policy.k, policy.stripe_size_bytes, reply.compress, policy.m > 0
+            )
             held = Directory(reply.policy_number, {}, reply.quota, kind if reply.takes_packs else None)
             if known := state.directories.get(inode):
                 held = replace(held, names=known.names, bounds=known.bounds)
