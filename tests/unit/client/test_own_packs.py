@@ -256,14 +256,18 @@ async def test_a_file_that_stays_open_after_its_fsync_can_be_written_on(tmp_path
         await world.check()
 
 
-@pytest.mark.parametrize("how", [{}, {"compression": "zstd"}, {"encrypted": True}], ids=str)
-async def test_a_whole_plain_file_is_read_without_a_task(tmp_path, monkeypatch, how):
+def read_now_from_disks(tmp_path, monkeypatch):
     def from_disk(_link, _inode, pack, index, start, length_bytes, _patience_ms):
         """The node shares this event loop, so it could not answer."""
         (path,) = tmp_path.glob(f"chunks-*/chunks/*/*/{pack.stripe_id:016x}.{index:02d}")
         return bytearray(path.read_bytes()[-pack.chunk_length_bytes :][start : start + length_bytes])
 
     monkeypatch.setattr("wormfs.client.requests.quick_reading.get_block_now", from_disk)
+
+
+@pytest.mark.parametrize("how", [{}, {"compression": "zstd"}, {"encrypted": True}], ids=str)
+async def test_a_whole_plain_file_is_read_without_a_task(tmp_path, monkeypatch, how):
+    read_now_from_disks(tmp_path, monkeypatch)
     async with mounted(tmp_path, **how) as world:
         made, mount = await photos(world, 12), world.one
         await mount.sync()

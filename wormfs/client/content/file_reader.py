@@ -23,7 +23,7 @@ SEQUENTIAL_REACH_BYTES = 4 << 20
 SEQUENTIAL_READS = 3
 """After a jump, small reads count as sequential from the third on: random reads may be close by chance."""
 WHOLE_STRIPE_READ_BYTES = 96 * 1024
-"""A read at least this long fetches the whole stripe."""
+"""Stripes of up to this length are always fetched whole. Longer reads count as sequential sooner."""
 OPTIMISTIC_TRIES = 4
 LOCKED_TRIES = 16
 
@@ -151,8 +151,7 @@ class FileReader:
             state.lay_extents(part.index, memoryview(out), part.start_bytes)
             return out
         entry = self._cache.get(state.inode, part.index, state.map_version)
-        small = stripe.length_bytes <= WHOLE_STRIPE_READ_BYTES
-        if entry is None and not (sequential or small or part.length_bytes >= WHOLE_STRIPE_READ_BYTES):
+        if entry is None and not (sequential or _is_read_whole(stripe, part.length_bytes)):
             return await self._read_blocks(state, stripe, part)
         view = await self._whole(state, part.index)
         if sequential:
@@ -162,7 +161,7 @@ class FileReader:
     async def _read_blocks(
         self, state: InodeState, stripe: types_pb2.Stripe | None, part: StripeRange
     ) -> bytearray:
-        """Serve a small random read without fetching the stripe."""
+        """Serve a random read without fetching the stripe."""
         out = bytearray(part.length_bytes)
         view = memoryview(out)
         runs = patch_runs(state, part.index, part.start_bytes, part.end_bytes)
@@ -258,6 +257,13 @@ class FileReader:
             self._window.note(trio.current_time() - began_s, state.stripe_size_bytes)
         finally:
             state.gate.leave_read(entered)
+
+
+def _is_read_whole(stripe: types_pb2.Stripe, length_bytes: int) -> bool:
+    """Whether a random read fetches its whole stripe. A range asks its chunks one after the other."""
+    if stripe.length_bytes <= WHOLE_STRIPE_READ_BYTES:
+        return True
+    return length_bytes >= WHOLE_STRIPE_READ_BYTES and length_bytes * max(2, stripe.k) > stripe.length_bytes
 
 
 def _part_of(stripe: memoryview, part: StripeRange) -> bytes | memoryview:

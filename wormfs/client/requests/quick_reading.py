@@ -1,4 +1,4 @@
-"""Reads stripes without a task: from the stripe cache, or a block or a packed file from a fast node or disk.
+"""Reads stripes without a task: from the stripe cache, or a range of one chunk from a fast node or disk.
 
 No other task runs during such a read. So no recall and no write can change the file's map under it.
 """
@@ -26,7 +26,9 @@ from wormfs.rpc.v1 import types_pb2
 PATIENCE_MS = 2
 """The event loop waits so long for a block at most. Slower nodes are then rarely asked in this way."""
 BYTES_PER_MS = 64 << 10
-"""A packed file gets another millisecond for so many bytes: half the speed of Gigabit Ethernet."""
+"""A longer range gets another millisecond for so many bytes: half the speed of Gigabit Ethernet."""
+RANGE_MAX_BYTES = 256 << 10
+"""A task costs little beside a longer transfer."""
 FRAMES_MAX_BYTES = 2 * CHECKSUM_BLOCK_BYTES
 """Longer compressed frames are left to a task, which fetches all their blocks with one request."""
 
@@ -101,22 +103,34 @@ class QuickReading:
         pack, at = place
         if (whole := self._packs.get(pack.stripe_id)) is not None:
             return whole[at : at + size_bytes]
-        chunk, within = divmod(at, pack.chunk_length_bytes)
-        if pack.seal or pack.compressed_bytes or within + size_bytes > pack.chunk_length_bytes:
+        if pack.seal or pack.compressed_bytes or self._packs.is_due(pack.stripe_id, at):
             return None
-        if size_bytes < CHECKSUM_BLOCK_BYTES:  # a task caches the blocks, which other files share
+        found = self._from_chunk(state.inode, pack, at, size_bytes, others_wait)
+        if found is not None:
+            self._packs.missed(pack.stripe_id, at, at + size_bytes)
+        return found
+
+    def _from_chunk(
+        self,
+        inode: int,
+        stripe: types_pb2.Stripe,
+        start: int,
+        length_bytes: int,
+        others_wait: Callable[[], bool],
+    ) -> memoryview | None:
+        """A range of one data chunk, past the block cache. Less than a block is left to that cache."""
+        chunk_bytes = stripe.chunk_length_bytes
+        chunk, within = divmod(start, chunk_bytes)
+        if not CHECKSUM_BLOCK_BYTES <= length_bytes <= min(RANGE_MAX_BYTES, chunk_bytes - within):
             return None
-        link = self._peers.connection_of_disk(pack.disks[chunk])
-        if link is None or self._packs.is_due(pack.stripe_id, at) or not self._backoff.allows():
+        link = self._peers.connection_of_disk(stripe.disks[chunk])
+        if link is None or not self._backoff.allows():
             return None
-        low, high = block_range(within, within + size_bytes, pack.chunk_length_bytes)
-        patience_ms = PATIENCE_MS + size_bytes // BYTES_PER_MS
-        data = get_block_now(link, state.inode, pack, chunk, low, high - low, patience_ms)
+        low, high = block_range(within, within + length_bytes, chunk_bytes)
+        patience_ms = PATIENCE_MS + length_bytes // BYTES_PER_MS
+        data = get_block_now(link, inode, stripe, chunk, low, high - low, patience_ms)
         self._judge(data, others_wait)
-        if data is None:
-            return None
-        self._packs.missed(pack.stripe_id, at, at + size_bytes)
-        return memoryview(data)[within - low : within - low + size_bytes]
+        return None if data is None else memoryview(data)[within - low : within - low + length_bytes]
 
     def _judge(self, data: bytearray | None, others_wait: Callable[[], bool]) -> None:
         """Block the event loop more rarely if that was in vain, or has delayed other requests."""
@@ -128,13 +142,15 @@ class QuickReading:
     def _from_block(
         self, inode: int, stripe: types_pb2.Stripe, start: int, end: int, others_wait: Callable[[], bool]
     ) -> memoryview | None:
-        """Bytes [start, end) of a stripe, if one checksum block holds them, or a few hold their frame."""
+        """Bytes [start, end) of a stripe, if one chunk holds them, or a few blocks hold their frame."""
         if stripe.seal or stripe.holes or stripe.length_bytes <= WHOLE_STRIPE_READ_BYTES:
             return None
         if stripe.compressed_bytes:
             if end - start > CHECKSUM_BLOCK_BYTES:
                 return None
             return self._frames.read_now(stripe, start, end, partial(self._copy, inode, stripe, others_wait))
+        if end - start > CHECKSUM_BLOCK_BYTES:
+            return self._from_chunk(inode, stripe, start, end - start, others_wait)
         found = self._rest_of_block(inode, stripe, start, end - start, others_wait)
         return None if found is None else found[: end - start]
 

@@ -1,0 +1,34 @@
+"""A random read of up to a chunk's length fetches its blocks, and not its stripe."""
+
+import os
+
+import pytest
+
+from tests.unit.client.test_own_packs import mounted, photos, read_now_from_disks
+from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
+
+MIB = 1 << 20
+pytestmark = pytest.mark.timeout(60)
+
+
+@pytest.mark.parametrize("how", [{}, {"compression": "zstd"}, {"encrypted": True}], ids=str)
+async def test_random_reads_fetch_little_more_than_their_bytes(tmp_path, monkeypatch, how):
+    async with mounted(tmp_path, **how) as world:
+        (inode,) = await photos(world, 1, 15 * MIB)
+        lengths, get = [], world.node.store.get
+        monkeypatch.setattr(world.node.store, "get", lambda *asked: lengths.append(asked[-1]) or get(*asked))
+        for at, length in [(5 * MIB - 50_001, 128 << 10), (6 * MIB + 700_001, MIB), (6 * MIB - 9, 300_000)]:
+            handle = await world.other.open(inode, os.O_RDONLY)
+            lengths.clear()
+            assert await world.other.read(handle, at, length) == world.files[inode][at : at + length]
+            assert sum(lengths) <= length + 6 * CHECKSUM_BLOCK_BYTES
+            await world.other.release(handle)
+
+
+async def test_a_range_of_one_chunk_is_read_without_a_task(tmp_path, monkeypatch):
+    read_now_from_disks(tmp_path, monkeypatch)
+    async with mounted(tmp_path) as world:
+        (inode,) = await photos(world, 1, 12 * MIB)
+        handle, at = await world.one.open(inode, os.O_RDONLY), 5 * MIB + 20_001
+        assert world.one.read_now(handle, 5 * MIB - 1, 100_000, bool) is None
+        assert world.one.read_now(handle, at, 100_000, bool) == world.files[inode][at : at + 100_000]
