@@ -162,14 +162,36 @@ async def test_later_changes_wait_behind_a_file_so_a_crash_leaves_none_empty_und
         assert world.packs == (1, 1)
 
 
-async def test_the_writer_reads_its_file_and_other_reads_cut_no_pack_short(tmp_path):
+async def test_reads_of_the_writer_cut_no_pack_short(tmp_path):
     async with mounted(tmp_path) as world:
         old = next(iter(world.files))
         made = await photos(world, 2)
         assert await world.read(old, world.one) == world.files[old]
         assert not chunk_files(tmp_path)
         assert await world.read(made[1], world.one) == world.files[made[1]]
+        assert not chunk_files(tmp_path)
+        assert await world.one.listxattrs(made[1]) == []
         assert world.packs == (1, 2)
+        assert not world.one.session.own.contents
+
+
+@pytest.mark.parametrize("writer", ["one", "other"])
+@pytest.mark.parametrize("stays_open", [False, True])
+async def test_a_file_that_was_read_before_its_pack_shows_later_writes(tmp_path, writer, stays_open):
+    async with mounted(tmp_path) as world:
+        (inode,) = await photos(world, 1)
+        reader, fs = await world.one.open(inode, os.O_RDONLY), getattr(world, writer)
+        assert await world.one.read(reader, 9, 100) == world.files[inode][9:109]
+        if not stays_open:
+            await world.one.release(reader)
+        await until(lambda: waiting(world) == 1, "the master has the command")
+        world.node.master.own_queues.finish(world.one.session.session_id)  # as if the pack were late
+        handle = await fs.open(inode, os.O_WRONLY)
+        await fs.write(handle, 0, b"new")
+        await fs.release(handle)
+        world.files[inode] = b"new" + world.files[inode][3:]
+        assert await world.read(inode, world.one) == world.files[inode]
+        await world.check()
 
 
 async def test_a_snapshot_gets_the_files_of_an_open_pack(tmp_path):

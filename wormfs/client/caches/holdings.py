@@ -115,6 +115,7 @@ class Holdings:
                     is_known = directory is not None and directory.knows(key)
                     inodes.add(directory.names.get(key, inode) if directory and is_known else BLIND)
         for inode in inodes:
+            self._session.own.contents.pop(inode, None)
             if count := self.changing.get(inode, 0):
                 self._overlapped.add(inode)
             self.changing[inode] = count + 1

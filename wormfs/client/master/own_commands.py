@@ -86,6 +86,8 @@ class OwnCommands:
         self._sent_bytes = 0
         self._files: deque[PackFile] = deque()  # of the commands in `_sent`
         self._file_bytes = 0
+        self.contents: dict[int, bytes] = {}
+        """The bytes of these files, by inode. Whoever may change a file removes its entry first."""
         self.burst = Burst()
         self.packs: PackWriter
         """Set it before a command has a file."""
@@ -172,6 +174,7 @@ class OwnCommands:
             self._sent_bytes += len(payload)
         else:
             self._files.append(file)
+            self.contents[file.inode] = file.data
             self._file_bytes += len(payload)
         self.count += 1
         return True
@@ -281,6 +284,7 @@ class OwnCommands:
             self._sent_bytes -= len(first.payload)
             return first
         self._file_bytes -= len(first.payload)
+        self.contents.pop(first.file.inode, None)
         stripe = self._files.popleft().stripe
         if stripe is not None and not any(file.stripe is stripe for file in self._files):
             self.packs.give_up(stripe)

@@ -26,6 +26,7 @@ from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NAME_MAX_BYTES
 from wormfs.core.namespace import check_name
 from wormfs.core.records import Extent
 from wormfs.core.snapshot_inodes import LIST_NAME
+from wormfs.metadata.state.convert import attributes_message
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 
@@ -137,6 +138,8 @@ class KnownAnswers:
             if state.leases.attributes_stale or self._trusted_s(state) < OPEN_LEFT_S:
                 return None
             keep_cache = True
+        elif (state := self._unconfirmed_state(inode)) is not None:
+            self._states[inode], keep_cache = state, False
         else:
             found = self._ahead.by_inode(inode)
             if found is None or inode in self._inodes.returns:
@@ -156,6 +159,17 @@ class KnownAnswers:
         state.leases.opened()
         self._inodes.reports.opened(state)
         return Handle(state, flags, keep_cache=keep_cache)
+
+    def _unconfirmed_state(self, inode: int) -> InodeState | None:
+        """The state of a held file that waits for its pack. To ask the master would cut the pack short."""
+        data = self._session.own.contents.get(inode)
+        if data is None or inode in self._inodes.returns:
+            return None
+        row, left_s = self._holdings.row(inode), self._session.lease.valid_s()
+        if row is None or left_s < OPEN_LEFT_S:
+            return None
+        shown = metadata_pb2.FileMapReply(attributes=attributes_message(row), count=FILE_MAP_PAGE_DEFAULT)
+        return _unopened_state(shown, [Extent(0, data)], trio.current_time() + left_s)
 
     def known_read(self, handle: Handle, offset_bytes: int, length_bytes: int) -> bytes | None:
         """Read a clean file from its extents, or from a pack in memory. Fewer bytes only at the end."""
@@ -280,7 +294,14 @@ def _state_of(found: Fetched, extents: Iterable[types_pb2.Extent | Extent]) -> I
     )
     if entry.patches:
         shown.patches.add(packed=entry.patches)
+    return _unopened_state(shown, extents, found.page.until_s)
+
+
+def _unopened_state(
+    shown: metadata_pb2.FileMapReply, extents: Iterable[types_pb2.Extent | Extent], until_s: float
+) -> InodeState:
+    """The state of a file whose open the master does not know of. Its read lease lasts until `until_s`."""
     state = InodeState(shown.attributes)
     state.adopt_map(shown, extents)  # not through `shown`: that would copy the content twice
-    state.leases.read_granted_unopened(found.page.until_s)
+    state.leases.read_granted_unopened(until_s)
     return state
