@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from random import Random
 
@@ -46,7 +47,7 @@ class _Team:
     def __init__(self, first: Path, second: Path, scale: float) -> None:
         self.first, self.second, self._scale = first, second, scale
         self._random = Random(11)
-        self._noise = self._random.randbytes(1 << 20)
+        self._noise = self._random.randbytes(4 << 20)
         self.rows: dict[str, Row] = {}
 
     def _count(self, usual: int) -> int:
@@ -68,23 +69,52 @@ class _Team:
         time.sleep(1)
 
     def _content(self, number: int, size_bytes: int) -> bytes:
-        return self._noise[number % 4096 :][:size_bytes]
+        return self._noise[number % 4096 : number % 4096 + size_bytes]
 
-    def photos(self) -> None:
-        (ours, theirs), count = self._folder("photos"), self._count(600)
+    def _write_files(self, folder: Path, count: int, size_bytes: int, *, verify: bool = False) -> None:
+        for number in range(count):
+            _write(folder / str(number), self._content(number, size_bytes))
+            if verify:
+                _read(folder / str(number), self._content(number, size_bytes))
+        fsync_folder(folder)
 
-        def write() -> None:
-            for number in range(count):
-                _write(ours / str(number), self._content(number, PHOTO_BYTES))
-            fsync_folder(ours)
+    def photos(self, size_bytes: int = PHOTO_BYTES, usual: int = 600) -> None:
+        size = f"{size_bytes // 1000}k"
+        (ours, theirs), count = self._folder(f"photos-{size}"), self._count(usual)
 
         def read() -> None:
             for number in self._random.sample(range(count), count):
-                _read(theirs / str(number), self._content(number, PHOTO_BYTES))
+                _read(theirs / str(number), self._content(number, size_bytes))
 
-        self._time("create_150k", count, "file/s", write)
+        self._time(f"create_{size}", count, "file/s", partial(self._write_files, ours, count, size_bytes))
         self._settle()
-        self._time("other_reads_150k_shuffled", count, "file/s", read)
+        self._time(f"other_reads_{size}_shuffled", count, "file/s", read)
+
+    def other_sizes(self) -> None:
+        for size_bytes, usual in ((30_000, 600), (500_000, 150), (1_000_000, 80), (3_000_000, 40)):
+            self.photos(size_bytes, usual)
+
+    def rewritten(self) -> None:
+        count = self._count(120)
+        write = partial(self._write_files, self._folder("rewritten")[0], count, PHOTO_BYTES)
+        self._time("create_and_read_150k", count, "file/s", partial(write, verify=True))
+        self._time("overwrite_150k", count, "file/s", write)
+
+    def ranges(self) -> None:
+        (ours, theirs), count = self._folder("ranges"), self._count(192)
+        with (ours / "large").open("wb") as written:
+            written.writelines([self._noise] * count)
+        self._settle()
+
+        def read(length_bytes: int) -> None:
+            with (theirs / "large").open("rb", buffering=0) as file:
+                for at in self._random.sample(range(0, count * len(self._noise), length_bytes), count):
+                    start = at % len(self._noise)
+                    if os.pread(file.fileno(), length_bytes, at) != self._noise[start : start + length_bytes]:
+                        raise BenchError(f"{file.name} has wrong bytes at {at}")
+
+        for kib in (128, 1024):
+            self._time(f"other_rand_read_{kib}k", count, "op/s", partial(read, kib << 10))
 
     def tree(self) -> None:
         (ours, theirs), count = self._folder("tree"), self._count(100)
@@ -132,20 +162,26 @@ class _Team:
             self._time("sqlite_commits", len(rows), "commit/s", lambda: database.executemany(insert, rows))
 
 
-def team_rows(first: Path, second: Path, scale: float) -> dict[str, Row]:
-    """One run on two mounts of one file system; its rows by name. Raises BenchError."""
-    team = _Team(first / "team", second / "team", scale)
+PARTS: dict[str, tuple[Callable[[_Team], None], ...]] = {
+    "team": (
+        _Team.photos,
+        _Team.tree,
+        _Team.spool,
+        _Team.one_directory,
+        _Team.long_directory,
+        _Team.database,
+    ),
+    "sizes": (_Team.other_sizes, _Team.rewritten, _Team.ranges),
+}
+
+
+def team_rows(first: Path, second: Path, scale: float, part: str = "team") -> dict[str, Row]:
+    """One run of a part on two mounts of one file system; its rows by name. Raises BenchError."""
+    team = _Team(first / part, second / part, scale)
     try:
         team.first.mkdir()
-        for part in (
-            team.photos,
-            team.tree,
-            team.spool,
-            team.one_directory,
-            team.long_directory,
-            team.database,
-        ):
-            part()
+        for work in PARTS[part]:
+            work(team)
     except (OSError, sqlite3.Error) as error:
         raise BenchError(f"work on two machines: {error}") from error
     return team.rows

@@ -13,12 +13,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from benches import fs, results
+from benches import fs, results, teambench
 from benches.peers import deployed
 from benches.peers.comparison import Comparison
 from benches.peers.systems import OURS, PEERS, running
 from benches.programs import BenchError
-from benches.teambench import team_rows
 
 WANTED_RATIO = 1.2
 PARTS = ("seq", "small", "tar")
@@ -59,10 +58,11 @@ def _measure(system: str, options: argparse.Namespace, found: Comparison) -> Non
         with _running(system, folder, one_machine=options.one_machine) as (mounts, version):
             found.versions[system] = version
             parts = options.only.split(",") if options.only else [*PARTS, TEAM]
-            alone = ",".join(part for part in parts if part != TEAM)
+            alone = ",".join(part for part in parts if part not in teambench.PARTS)
             rows = fs.fsbench_rows(mounts[0], scale=options.scale, only=alone, tar=tar) if alone else {}
-            if TEAM in parts and len(mounts) > 1:
-                rows |= team_rows(mounts[0], mounts[1], options.scale)
+            for part in teambench.PARTS:
+                if part in parts and len(mounts) > 1:
+                    rows |= teambench.team_rows(mounts[0], mounts[1], options.scale, part)
             found.rounds.setdefault(system, []).append(rows)
 
 
@@ -84,7 +84,9 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--rounds", type=int, default=3, help="rounds to take the median of (3)")
     parser.add_argument("--slow-rounds", type=int, help=f"fewer rounds for {' and '.join(SLOW)}")
     parser.add_argument("--scale", type=float, default=1.0, help="size of the work (1.0)")
-    parser.add_argument("--only", default="", help="parts of the work: seq,small,tar,team (all)")
+    parser.add_argument(
+        "--only", default="", help="parts of the work: seq,small,tar,team,sizes (all but sizes)"
+    )
     parser.add_argument("--folder", type=Path, help="where the systems store data (a temporary folder)")
     options = parser.parse_args()
     options.systems = options.systems or (systems if options.one_machine else list(deployed.SYSTEMS))
