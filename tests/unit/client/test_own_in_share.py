@@ -182,6 +182,7 @@ async def test_it_writes_packs_and_reads_a_file_that_still_waits(tmp_path, encry
         made = await photos(world, 5)
         await until(lambda: waiting(world) == 9, "all but the first create wait")
         assert await world.read(made[-1], world.one) == world.files[made[-1]]
+        assert await world.one.listxattrs(made[-1]) == []  # the master checks an inode whose create waits
         assert world.packs == (1, 5)
         await world.check()
 

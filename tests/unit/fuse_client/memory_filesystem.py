@@ -34,7 +34,7 @@ class MemoryHandle:
 
     @property
     def state(self) -> SimpleNamespace:
-        return SimpleNamespace(attributes=types_pb2.Attributes(inode=self.inode), stripes={})
+        return SimpleNamespace(attributes=types_pb2.Attributes(inode=self.inode), stripes={}, patch_pages={})
 
 
 class MemoryFileSystem:

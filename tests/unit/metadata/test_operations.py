@@ -88,6 +88,7 @@ OTHER_NUMBERS = frozenset(
         "question",
         "round",
         "recall_id",
+        "recall_ids",
         "attempt",
         "size_bytes",
         "offset_bytes",
