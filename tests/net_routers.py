@@ -9,6 +9,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Literal
+from unittest import mock
+
+from trio._core import _thread_cache
 
 from tests.net_hosts import NetHosts, run_tool
 
@@ -109,6 +112,8 @@ class RoutedHosts(NetHosts):
         with (
             Path("/proc/thread-self/ns/net").open("rb") as own,
             Path("/run/netns", self.name(host)).open("rb") as its,
+            # A thread stays in the network where it was started: trio must not lend it to later tests.
+            mock.patch.object(_thread_cache, "THREAD_CACHE", _thread_cache.ThreadCache()),
         ):
             assert setns(its.fileno(), 0) == 0
             try:
