@@ -188,6 +188,7 @@ async def test_a_follower_that_does_not_acknowledge_is_dropped_and_follows_again
     nodes: list[Node], master: Master, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(followers_module, "UNANSWERED_MAX_BYTES", 500)
+    monkeypatch.setattr(followers_module, "GATHER_S", 0.0)  # else fast commits all share one push
     caplog.set_level("INFO")
     pushed: list[pb.Events] = []
     async with open_connection(
