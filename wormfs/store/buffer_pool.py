@@ -5,17 +5,15 @@ costs more than writing it to disk. Every buffer has head room before its data, 
 puts the chunk's header: header and data then leave in one O_DIRECT write.
 """
 
-import contextlib
-import mmap
 import threading
 from typing import Final
 
+from wormfs.codec.buffers import mapped_memory
 from wormfs.codec.chunk_format import CHUNK_LENGTH_MAX_BYTES, HEADER_MAX_BYTES
 from wormfs.core.errors import TooLargeError
 
 PAGE_BYTES: Final = 4096
 HEAD_ROOM_BYTES: Final = HEADER_MAX_BYTES
-_HUGE_PAGE_BYTES: Final = 2 << 20
 _CLASS_MIN_BYTES: Final = 64 * 1024
 IDLE_MAX_DEFAULT_BYTES: Final = 64 << 20
 IDLE_KEPT_DEFAULT_BYTES: Final = 8 << 20
@@ -24,18 +22,6 @@ IDLE_KEPT_DEFAULT_BYTES: Final = 8 << 20
 def round_up(length_bytes: int) -> int:
     """Round up to whole pages, the unit of O_DIRECT."""
     return (length_bytes + PAGE_BYTES - 1) & -PAGE_BYTES
-
-
-def _new_memory(size_bytes: int) -> memoryview:
-    """Large buffers are cut from huge pages: one fault fills them, and a disk takes them in one request."""
-    if size_bytes < _HUGE_PAGE_BYTES // 2:
-        return memoryview(mmap.mmap(-1, size_bytes, mmap.MAP_PRIVATE))
-    memory = mmap.mmap(-1, size_bytes + -size_bytes % _HUGE_PAGE_BYTES, mmap.MAP_PRIVATE)
-    with contextlib.suppress(OSError):  # a kernel without huge pages
-        memory.madvise(mmap.MADV_HUGEPAGE)
-    memory[0] = 0
-    memory.resize(size_bytes)
-    return memoryview(memory)
 
 
 class ChunkBuffer:
@@ -111,7 +97,7 @@ class BufferPool:
                 self.idle_bytes -= size
                 self._idle_low_bytes = min(self._idle_low_bytes, self.idle_bytes)
                 return ChunkBuffer(self, idle.pop(), length_bytes)
-        return ChunkBuffer(self, _new_memory(size), length_bytes)
+        return ChunkBuffer(self, mapped_memory(size), length_bytes)
 
     def take_back(self, memory: memoryview) -> None:
         """For ChunkBuffer only: the memory is idle again."""
