@@ -42,6 +42,7 @@ options:
   # connect: 2s            # how long a node may take to answer a new connection
   # suspect: 5s            # a node that failed is asked last for so long
   # block_cache: 16MiB     # blocks of 16 KiB kept for small random reads
+  # pack_cache: 128MiB     # whole packs, while programs read many of their files; freed after a minute without reads
   # ahead: 16MiB           # directory entries and small files that are fetched before they are asked for
   # access_times: true     # false: reading a file does not change its access time (like mount's noatime)
   # stores_in_flight: 12   # most stripes encoded and sent at one time; writers wait beyond it

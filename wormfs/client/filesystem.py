@@ -19,6 +19,7 @@ from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.keyring import Keyring
 from wormfs.client.content.local_blocks import LocalBlocks
+from wormfs.client.content.packs_ahead import PacksAhead
 from wormfs.client.content.stripe_cache import StripeCache
 from wormfs.client.content.stripe_content import StripeContent
 from wormfs.client.content.stripe_merger import StripeMerger
@@ -92,7 +93,10 @@ class FileSystem:
         stripe_reader = StripeReader(self.peers, pool, options)
         self.keys = keys = Keyring(session)
         ahead = StripesAhead(stripe_reader, nursery, options.ahead_bytes)
-        self.stripe_content = stripe_content = StripeContent(stripe_reader, ahead, cache, pool, keys)
+        stripe_content = StripeContent(
+            stripe_reader, ahead, PacksAhead(options.pack_cache_bytes), cache, pool, keys
+        )
+        self.stripe_content = stripe_content
         self.reader = reader = FileReader(stripe_content, cache, pool, nursery, options)
         self.maps = maps = FileMaps(session, reader, keys)
         self.stripe_writer = StripeWriter(self.peers, session, pool, options)
@@ -214,6 +218,7 @@ class FileSystem:
         self._nursery.start_soon(self.peers.keep_fresh, lambda: self.session.connection)
         self._nursery.start_soon(self.write_back.run)
         self._nursery.start_soon(self._grants.run)
+        self._nursery.start_soon(self.stripe_content.packs.run)
         task_status.started()
 
 

@@ -12,6 +12,7 @@ from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.file_reader import FileReader, ReadPattern
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.keyring import Keyring
+from wormfs.client.content.packs_ahead import PacksAhead
 from wormfs.client.content.stripe_cache import StripeCache
 from wormfs.client.content.stripe_content import StripeContent
 from wormfs.client.content.stripe_reader import StripeReader
@@ -122,7 +123,8 @@ class Content:
         self._keys = _GivenKeys(state, keys)
         pool, files = BytesPool(_CACHE_BYTES), _ChunkFiles(disks)
         cache = StripeCache(pool, _CACHE_BYTES, _CACHE_BYTES)
-        stripes = StripeContent(files, StripesAhead(files, nursery, _CACHE_BYTES), cache, pool, self._keys)
+        ahead, packs = StripesAhead(files, nursery, _CACHE_BYTES), PacksAhead(_CACHE_BYTES)
+        stripes = StripeContent(files, ahead, packs, cache, pool, self._keys)
         self._reader = FileReader(stripes, cache, pool, nursery, ClientOptions())
 
     async def copy(self, row: Inode, descriptor: int) -> Copied:

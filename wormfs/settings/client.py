@@ -76,6 +76,8 @@ class ClientOptions:
     """Scattered writes go together into overlay stripes. Release 0.3.0 cannot run a cluster that had some."""
     overlay_min_bytes: int = setting(size(1, 1 << 30), default=512 << 10)
     """Fewer scattered bytes than this are saved in the metadata, if they fit there."""
+    pack_cache_bytes: int = setting(size(0, 1 << 40), default=128 << 20)
+    """Whole packs, while programs read many of their files."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,29 +1,40 @@
-"""Holds the packs whose files a program reads one after the other (docs/dedup.md).
+"""Caches the packs of which a program reads many files (docs/dedup.md).
 
-A single packed file costs one request for its blocks. A program such as `tar` gets the whole pack after its
-first files. A stripe never changes, so no lease is needed: a reader finds a pack here only if its own map of
-the file names it.
+A single packed file costs one request for its blocks. A program gets the whole pack after its first files if
+it reads them in order, as `tar` does, or if all packs that it reads fit into the cache. A stripe never
+changes, so no lease is needed: a reader finds a pack here only if its own map of the file names it.
 """
 
 from collections import OrderedDict
 from dataclasses import dataclass
+from typing import NoReturn
+
+import trio
 
 from wormfs.client.content.inode_state import InodeState
 from wormfs.core.patches import PACK_NUMBER, unpack
 from wormfs.rpc.v1 import types_pb2
 
-PACKS_MAX = 8
-"""Reads are counted for so many packs. So random reads of many packs never fetch a whole one."""
+PACKS_MAX = 1024
 FETCH_SCORE = 16
 NEXT_SCORE = 6
 """A read that begins where the last one of its pack ended counts so much; any other read counts 1."""
+FITTING_READS = 32
+FITTING_SCORE = 3
+"""After FITTING_READS reads without an eviction the packs in use fit into the cache, and this score will do.
+
+Random reads of more packs evict all the time. They would lose each pack before it has paid."""
+IDLE_S = 30.0
+"""The memory is freed after a period of this length without reads."""
 
 
 @dataclass(slots=True)
 class _Pack:
+    size_bytes: int
     score: int = 0
     end_bytes: int = -1  # of the last read
-    data: bytearray | None = None
+    is_fetched: bool = False  # or being fetched; also if that failed
+    data: memoryview | None = None
 
     def score_after(self, start_bytes: int) -> int:
         return self.score + (NEXT_SCORE if start_bytes == self.end_bytes else 1)
@@ -41,45 +52,56 @@ def place_in_pack(state: InodeState, end_bytes: int) -> tuple[types_pb2.Stripe, 
 
 
 class PacksAhead:
-    """See the module. Beyond `limit_bytes` the packs that were not read for the longest time are dropped."""
+    """The packs read last, up to `limit_bytes`. A pack counts with its size before it is fetched, too."""
 
     def __init__(self, limit_bytes: int) -> None:
         self._limit_bytes = limit_bytes
-        self._packs: OrderedDict[int, _Pack] = OrderedDict()  # by stripe id
+        self._packs: OrderedDict[int, _Pack] = OrderedDict()  # by stripe id, least recently used first
+        self._size_bytes = 0
+        self._fitting_reads = 0  # since the last eviction
+        self._is_used = False
 
     def get(self, stripe_id: int) -> memoryview | None:
         """The bytes of a pack, if they are here."""
         pack = self._packs.get(stripe_id)
         if pack is None or pack.data is None:
             return None
-        self._packs.move_to_end(stripe_id)
-        return memoryview(pack.data)
+        self._note_read(stripe_id)
+        return pack.data
 
-    def missed(self, stripe_id: int, start_bytes: int, end_bytes: int) -> bool:
-        """Count a read of a pack that is not here. True, once: fetch the whole pack, and `put` it."""
-        pack = self._packs.setdefault(stripe_id, _Pack())
+    def _note_read(self, stripe_id: int) -> None:
         self._packs.move_to_end(stripe_id)
-        if len(self._packs) > PACKS_MAX:
-            self._packs.popitem(last=False)
-        is_due = self.is_due(stripe_id, start_bytes)
+        self._fitting_reads += 1
+        self._is_used = True
+
+    def missed(self, stripe: types_pb2.Stripe, start_bytes: int, end_bytes: int) -> bool:
+        """Count a read of a pack that is not here. True, once: fetch the whole pack, and `put` it."""
+        is_due = self.is_due(stripe.stripe_id, start_bytes)
+        pack = self._packs.get(stripe.stripe_id) or self._add(stripe)
+        self._note_read(stripe.stripe_id)
         pack.score, pack.end_bytes = pack.score_after(start_bytes), end_bytes
+        pack.is_fetched |= is_due
         return is_due
+
+    def _add(self, stripe: types_pb2.Stripe) -> _Pack:
+        self._size_bytes += stripe.length_bytes
+        while self._packs and (self._size_bytes > self._limit_bytes or len(self._packs) >= PACKS_MAX):
+            self._size_bytes -= self._packs.popitem(last=False)[1].size_bytes
+            self._fitting_reads = 0
+        return self._packs.setdefault(stripe.stripe_id, _Pack(stripe.length_bytes))
 
     def is_due(self, stripe_id: int, start_bytes: int) -> bool:
         """What `missed` would return."""
         pack = self._packs.get(stripe_id)
-        return pack is not None and pack.score < FETCH_SCORE <= pack.score_after(start_bytes)
+        if pack is None or pack.is_fetched or pack.size_bytes > self._limit_bytes:
+            return False
+        needed = FITTING_SCORE if self._fitting_reads >= FITTING_READS else FETCH_SCORE
+        return pack.score_after(start_bytes) >= needed
 
-    def put(self, stripe_id: int, data: bytearray) -> None:
+    def put(self, stripe_id: int, data: memoryview) -> None:
         """Keep the bytes of a pack, decrypted. Nobody may change them afterwards."""
         if stripe_id in self._packs:
             self._packs[stripe_id].data = data
-            self._packs.move_to_end(stripe_id)
-        while len(self._packs) > 1 and self._held_bytes() > self._limit_bytes:
-            self._packs.popitem(last=False)
-
-    def _held_bytes(self) -> int:
-        return sum([len(each.data or b"") for each in self._packs.values()])
 
     def read(self, state: InodeState, start_bytes: int, end_bytes: int) -> bytes | None:
         """Bytes [start, end) of a file without stripes, if a pack that is here has all of them."""
@@ -89,3 +111,12 @@ class PacksAhead:
         pack, at = place
         data = self.get(pack.stripe_id)
         return None if data is None else bytes(data[at + start_bytes : at + end_bytes])
+
+    async def run(self) -> NoReturn:
+        """Empty the cache whenever it is idle, until cancelled."""
+        while True:
+            self._is_used = False
+            await trio.sleep(IDLE_S)
+            if not self._is_used:
+                self._packs.clear()
+                self._size_bytes = self._fitting_reads = 0

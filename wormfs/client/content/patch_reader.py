@@ -9,6 +9,7 @@ import trio
 
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.stripe_content import StripeContent, whole_bytes
+from wormfs.codec.buffers import mapped_memory
 from wormfs.core.errors import DataLossError, WormError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.core.patches import Patch, is_pack, page_of, visible
@@ -62,12 +63,12 @@ async def _whole_pack(stripes: StripeContent, inode: int, run: PatchRun) -> memo
     """All bytes of the run's pack, if they are here or worth fetching."""
     packs, pack = stripes.packs, run.overlay
     found = packs.get(pack.stripe_id)
-    if found is None and packs.missed(pack.stripe_id, run.patches[0].overlay_start_bytes, run.end_bytes):
-        data = bytearray(whole_bytes(pack))
+    if found is None and packs.missed(pack, run.patches[0].overlay_start_bytes, run.end_bytes):
+        data = mapped_memory(whole_bytes(pack))
         with suppress(DataLossError):  # the blocks of this file may be sound
-            await stripes.read_whole(inode, pack, memoryview(data))
+            await stripes.read_whole(inode, pack, data)
             packs.put(pack.stripe_id, data)
-            return memoryview(data)
+            return data
     return found
 
 

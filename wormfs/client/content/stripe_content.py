@@ -54,7 +54,13 @@ class StripeContent:
     """See the module."""
 
     def __init__(
-        self, stripes: StripeReader, ahead: StripesAhead, cache: StripeCache, pool: BytesPool, keys: Keyring
+        self,
+        stripes: StripeReader,
+        ahead: StripesAhead,
+        packs: PacksAhead,
+        cache: StripeCache,
+        pool: BytesPool,
+        keys: Keyring,
     ) -> None:
         self._stripes = stripes
         self._ahead = ahead
@@ -62,7 +68,7 @@ class StripeContent:
         self._pool = pool
         self._keys = keys
         self._frames = FrameReader(cache)
-        self.packs = PacksAhead(ahead.limit_bytes)
+        self.packs = packs
 
     async def read_whole(self, inode: int, stripe: types_pb2.Stripe, out: memoryview) -> None:
         """Fill `out`, whole_bytes() long.

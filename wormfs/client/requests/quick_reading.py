@@ -107,7 +107,7 @@ class QuickReading:
             return None
         found = self._from_chunk(state.inode, pack, at, size_bytes, others_wait)
         if found is not None:
-            self._packs.missed(pack.stripe_id, at, at + size_bytes)
+            self._packs.missed(pack, at, at + size_bytes)
         return found
 
     def _from_chunk(

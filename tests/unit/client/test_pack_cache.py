@@ -1,0 +1,64 @@
+"""Whole packs are fetched only where that pays, and the cache keeps its limit."""
+
+import random
+
+import trio
+
+from wormfs.client.content import packs_ahead
+from wormfs.client.content.packs_ahead import PacksAhead
+from wormfs.rpc.v1 import types_pb2
+
+FILE_BYTES, FILES_OF_PACK = 100, 24
+PACK_BYTES = FILE_BYTES * FILES_OF_PACK
+
+
+def read(cache, files):
+    """Read files by number. Returns how many single files, and how many whole packs, were fetched."""
+    singles = wholes = 0
+    for number in files:
+        pack = types_pb2.Stripe(stripe_id=number // FILES_OF_PACK, length_bytes=PACK_BYTES)
+        start = number % FILES_OF_PACK * FILE_BYTES
+        if cache.get(pack.stripe_id) is not None:
+            continue
+        if cache.missed(pack, start, start + FILE_BYTES):
+            cache.put(pack.stripe_id, memoryview(bytes(PACK_BYTES)))
+            wholes += 1
+        else:
+            singles += 1
+    return singles, wholes
+
+
+def shuffled(packs):
+    return random.Random(1).sample(range(packs * FILES_OF_PACK), packs * FILES_OF_PACK)
+
+
+def test_shuffled_reads_fetch_each_pack_once_if_all_fit():
+    singles, wholes = read(PacksAhead(30 * PACK_BYTES), shuffled(30))
+    assert wholes == 30
+    assert singles < 3 * 30
+
+
+def test_shuffled_reads_of_more_packs_fetch_little_more_than_their_files():
+    singles, wholes = read(PacksAhead(30 * PACK_BYTES), shuffled(60))
+    assert singles + wholes * FILES_OF_PACK < 1.1 * 60 * FILES_OF_PACK
+
+
+def test_a_scan_gets_whole_packs_and_keeps_no_more_than_the_limit():
+    cache = PacksAhead(2 * PACK_BYTES)
+    assert read(cache, range(10 * FILES_OF_PACK)) == (30, 10)
+    assert [pack for pack in range(10) if cache.get(pack) is not None] == [8, 9]
+
+
+def test_a_pack_larger_than_the_cache_is_never_fetched():
+    assert read(PacksAhead(PACK_BYTES - 1), range(FILES_OF_PACK)) == (FILES_OF_PACK, 0)
+
+
+async def test_an_idle_cache_is_emptied(nursery, autojump_clock):
+    cache = PacksAhead(PACK_BYTES)
+    nursery.start_soon(cache.run)
+    read(cache, range(FILES_OF_PACK))
+    for _ in range(10):
+        await trio.sleep(packs_ahead.IDLE_S * 0.7)
+        assert cache.get(0) is not None
+    await trio.sleep(packs_ahead.IDLE_S * 2.1)
+    assert cache.get(0) is None
