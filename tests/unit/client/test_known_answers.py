@@ -56,6 +56,7 @@ async def scanned(tmp_path: Path, files: int = FILES) -> AsyncIterator[tuple[Mas
         folder = (await maker.fs.make_node(ROOT_INODE, b"d", FOLDER, 0, 0)).attributes.inode
         for number in range(files):
             await write(maker, folder, name_of(number), content_of(number))
+        await maker.fs.inodes.reports.wait_closes_told()  # pages leave out files that have a write lease
         async with made.mount("scanner") as scanner:
             made.asked.clear()
             yield made, maker, scanner, folder
