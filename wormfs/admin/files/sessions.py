@@ -26,6 +26,7 @@ _OPTIONS = ClientOptions(
     cache_bytes=0,
     block_cache_bytes=1 << 20,
     ahead_bytes=1 << 20,
+    pack_cache_bytes=4 << 20,  # one pack of the default policy
     readahead_stripes=0,
     stores_in_flight=2,
     dirty_bytes=16 << 20,

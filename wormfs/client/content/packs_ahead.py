@@ -16,6 +16,7 @@ from wormfs.core.patches import PACK_NUMBER, unpack
 from wormfs.rpc.v1 import types_pb2
 
 PACKS_MAX = 1024
+"""However short they are: each pack in memory is a mapping of its own."""
 FETCH_SCORE = 16
 NEXT_SCORE = 6
 """A read that begins where the last one of its pack ended counts so much; any other read counts 1."""

@@ -30,7 +30,9 @@ WORTH_SHARE = 64
 """Patches stay if the stripes to write are over so many times as long as the overlays that this frees."""
 REST = 4.0
 """After each stripe, folding rests so many times as long as the stripe took: users come first."""
-_OPTIONS = ClientOptions(cache_bytes=16 << 20, block_cache_bytes=0, early_answers=False)
+_OPTIONS = ClientOptions(
+    cache_bytes=16 << 20, block_cache_bytes=0, pack_cache_bytes=16 << 20, early_answers=False
+)
 
 
 class _Page(NamedTuple):

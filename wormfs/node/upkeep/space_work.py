@@ -28,7 +28,13 @@ REST = 4.0
 PROBE_REST = 0.1
 """A job always rests so many times as long as it worked, to see whether requests of users arrive."""
 FOUND_MAX = 20
-_OPTIONS = ClientOptions(cache_bytes=16 << 20, block_cache_bytes=0, early_answers=False, own_answers=False)
+_OPTIONS = ClientOptions(
+    cache_bytes=16 << 20,
+    block_cache_bytes=0,
+    pack_cache_bytes=16 << 20,
+    early_answers=False,
+    own_answers=False,
+)
 
 Connect: TypeAlias = Callable[[], AbstractAsyncContextManager[FileSystem]]
 
