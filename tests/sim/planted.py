@@ -193,9 +193,9 @@ async def _perform_nothing(_: object, __: object, request: Any, reply: Any) -> N
 
 
 def _send_no_commit(
-    answers: OwnAnswers, touched: list[int], time_ns: int, command: dict[str, Any], file=None
+    answers: OwnAnswers, touched: list[int], time_ns: int, commands: list[dict[str, Any]], file=None
 ) -> bool:
-    return "commit_write" in command or SEND(answers, touched, time_ns, command, file)
+    return "commit_write" in commands[0] or SEND(answers, touched, time_ns, commands, file)
 
 
 def _give_first_place(commands, packs):

@@ -26,8 +26,10 @@ INLINE_MAX_BYTES = 64 * 1024
 
 A file no longer than this lives wholly inside the metadata.
 """
-OWN_PACKED_MAX_BYTES = 768 * 1024
-"""A mount puts new files up to this length into packs. One log entry must be able to take such a file."""
+OWN_PACKED_MAX_BYTES = 2 << 20
+"""A mount puts new files up to this length into packs. Their bytes go to the master, too."""
+OWN_PART_MAX_BYTES = 768 * 1024
+"""One own command carries so much of such a file: a log entry must be able to take it."""
 SCATTERED_MAX_BYTES = 512 * 1024
 """The same limit for a long stripe. It is higher, because random writes would else rewrite many stripes."""
 PAGE_EXTENTS_MAX_BYTES = 28 << 20

@@ -2,6 +2,9 @@
 
 Each file joins the pack in a log entry of its own, in the order of the mount's commands. The first entry also
 notes the pack, by a FilesPacked without files. If a file's pack never comes, its bytes become extents.
+
+A long file comes in several commands, each with a part of its extents. The first one gives it all its bytes
+in the pack, and the others then change nothing.
 """
 
 from collections.abc import Sequence
@@ -32,7 +35,7 @@ def decide_whole_file(
     stripe: WrittenStripe | None,
     offset_bytes: int,
 ) -> Decision:
-    """Give a file its bytes: those at `offset_bytes` of the pack `stripe`, else the same in `extents`.
+    """Give a file its bytes: those at `offset_bytes` of the pack `stripe`, else those in `extents`.
 
     Raises InvalidError, StaleError, NoKeyError.
     """
@@ -49,11 +52,15 @@ def decide_whole_file(
         event = FileWritten(inode, (whole,), (), size_bytes, mtime_ns, patches)
         is_first = view.stripe_notes.pack(whole.stripe_id) is None
         events = (NewFormatUsed(), event, FilesPacked((), (), (whole,), row.share)) if is_first else (event,)
+    elif row.allocated_bytes >= size_bytes:
+        event = FileWritten(inode, (), (), size_bytes, mtime_ns)
+        events = (event,)
     else:
-        if check_extents(row, extents) > size_bytes:
+        end_bytes = check_extents(row, extents)
+        if end_bytes > size_bytes:
             raise InvalidError(f"inode {inode}: data past the end of a file of {size_bytes} bytes")
         check_sealed(view, row, (), extents)
-        event = FileWritten(inode, (), tuple(extents), size_bytes, mtime_ns)
+        event = FileWritten(inode, (), tuple(extents), max(row.size_bytes, end_bytes), mtime_ns)
         events = (LongFileInlined(), event) if size_bytes > INLINE_MAX_BYTES else (event,)
     change = plan_write(view, row, event, at)
     return Decision(events, change.inode, (Touch(inode, (), True, True),), change=change)

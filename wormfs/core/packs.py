@@ -47,23 +47,26 @@ class PackedFile(NamedTuple):
     offset_bytes: int  # in the pack
 
 
-def content_max_bytes(stripe_size_bytes: int) -> int:
-    """How many bytes of files a pack takes. The rest of the stripe is room for padding."""
-    return stripe_size_bytes * PADDING_SHARE // (PADDING_SHARE + 1)
+def has_room(content_bytes: int, size_bytes: int, stripe_size_bytes: int, k: int) -> bool:
+    """Whether a pack takes another file. Room stays for padding, unless the file fills most of a chunk."""
+    is_long = 4 * k * size_bytes > 3 * stripe_size_bytes
+    padding_bytes = 0 if is_long else -(-stripe_size_bytes // (PADDING_SHARE + 1))
+    return content_bytes + size_bytes + padding_bytes <= stripe_size_bytes
 
 
-def file_max_bytes(stripe_size_bytes: int, k: int) -> int:
-    """The longest file that a pack takes: it fits one chunk, and leaves room for another file."""
-    return min(OWN_PACKED_MAX_BYTES, stripe_size_bytes // max(2, k))
+def file_max_bytes(stripe_size_bytes: int) -> int:
+    """The longest file that a pack takes: it leaves room for another one."""
+    return min(OWN_PACKED_MAX_BYTES, stripe_size_bytes // 2)
 
 
 def fits(view: StateView, row: Inode) -> bool:
     """Whether a pack can take a file: it is small, and has no holes."""
     if not row.is_file or not 0 < row.size_bytes <= row.allocated_bytes:
         return False
-    if row.size_bytes > FILE_MAX_BYTES and view.content.stripe(row.inode, 0) is not None:
+    chunk_bytes = row.stripe_size_bytes // view.policies.all[row.policy].k
+    if row.size_bytes > min(FILE_MAX_BYTES, chunk_bytes) and view.content.stripe(row.inode, 0) is not None:
         return False
-    return row.size_bytes <= file_max_bytes(row.stripe_size_bytes, view.policies.all[row.policy].k)
+    return row.size_bytes <= file_max_bytes(row.stripe_size_bytes)
 
 
 def gains(view: StateView, row: Inode) -> bool:

@@ -48,16 +48,17 @@ class OwnerMount(SmallFilesMount):
         send = commands.send
 
         def send_noted(
-            request: metadata_pb2.TellOwnRequest,
+            requests: Sequence[metadata_pb2.TellOwnRequest],
             inodes: list[int],
             now_s: float,
             place: Place | None,
             file: PackFile | None = None,
         ) -> bool:
-            if not send(request, inodes, now_s, place, file):
+            if not send(requests, inodes, now_s, place, file):
                 return False
+            request = requests[-1]
             self._keys[trio.lowlevel.current_task()] = request.session_id, request.commands[0].operation
-            self._moments.append(self._history.begin_sync())
+            self._moments += [self._history.begin_sync()] * len(requests)
             self.own_count += 1
             self.own_commit_count += request.commands[0].HasField("commit_write")
             self.answered_itself.notify()
@@ -100,8 +101,8 @@ class OwnerMount(SmallFilesMount):
 def eager_owners(mounts: Sequence[OwnerMount], *, packs: bool, pages: bool) -> Iterator[None]:
     """In this block, mounts ask for leases at each change, and learn when a session lapses.
 
-    `packs`: the mounts put the longer half of their small files into packs. `pages`: their directories do not
-    fit into one page.
+    `packs`: the mounts put the longer half of their small files into packs, in several commands. `pages`:
+    their directories do not fit into one page.
     """
     lapse = LeaseTable.lapse
 
@@ -115,5 +116,6 @@ def eager_owners(mounts: Sequence[OwnerMount], *, packs: bool, pages: bool) -> I
         replaced(misses, "ASK_EVERY", 1),
         replaced(takeover, "EXCLUSIVE_PAGE_MAX", _SHORT_PAGE if pages else EXCLUSIVE_PAGE_MAX),
         replaced(answers, "INLINE_MAX_BYTES", _PACKED_ABOVE_BYTES if packs else INLINE_MAX_BYTES),
+        replaced(answers, "OWN_PART_MAX_BYTES", _PACKED_ABOVE_BYTES),
     ):
         yield

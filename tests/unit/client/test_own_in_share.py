@@ -16,7 +16,7 @@ from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.core.errors import DataLossError, NotPermittedError, QuotaError
 from wormfs.core.events import EntryLinked
-from wormfs.core.limits import BOUND_MESSAGE_MAX_BYTES, OWN_PACKED_MAX_BYTES, ROOT_INODE
+from wormfs.core.limits import OWN_PACKED_MAX_BYTES, OWN_PART_MAX_BYTES, ROOT_INODE
 from wormfs.core.namespace import existing_inode
 from wormfs.core.policies import decide_set_policy
 from wormfs.core.records import Amount
@@ -187,7 +187,10 @@ async def test_it_writes_packs_and_reads_a_file_that_still_waits(tmp_path, encry
         await world.check()
 
 
-async def test_all_its_unconfirmed_commands_fit_into_one_message(tmp_path):
+@pytest.mark.parametrize(("size_bytes", "packed"), [(OWN_PART_MAX_BYTES, 4), (OWN_PACKED_MAX_BYTES, 1)])
+async def test_all_its_unconfirmed_commands_fit_into_one_message(tmp_path, size_bytes, packed):
     async with packing(tmp_path) as world:
-        await photos(world, BOUND_MESSAGE_MAX_BYTES // OWN_PACKED_MAX_BYTES + 1, OWN_PACKED_MAX_BYTES)
-        assert world.packs == (1, 4)
+        await photos(world, packed + 1, size_bytes)
+        assert world.packs == (1, packed)
+        await world.one.sync()
+        assert world.packs == (2, packed + 1)

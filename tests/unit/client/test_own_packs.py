@@ -12,7 +12,7 @@ from wormfs.client.content.stripe_writer import StripeWriter
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master import pack_files
 from wormfs.core.errors import NoSpaceError
-from wormfs.core.limits import INLINE_MAX_BYTES, OWN_PACKED_MAX_BYTES, ROOT_INODE
+from wormfs.core.limits import INLINE_MAX_BYTES, OWN_PACKED_MAX_BYTES, OWN_PART_MAX_BYTES, ROOT_INODE
 from wormfs.core.policies import decide_set_policy
 from wormfs.core.types import Policy
 from wormfs.node.master import own_queue
@@ -30,10 +30,10 @@ def patient_packs(monkeypatch):
 
 
 @asynccontextmanager
-async def mounted(tmp_path, *, encrypted=False, m=1, **settings):
-    """A world whose writer is a mount that holds the folder `world.folder`. Stripes have 2 MiB."""
+async def mounted(tmp_path, *, encrypted=False, chunk_bytes=1 << 20, m=1, **settings):
+    """A world whose writer is a mount that holds the folder `world.folder`. A stripe has two chunks."""
     async with space_world(tmp_path) as world:
-        policy = Policy(2, m, 1 << 20)
+        policy = Policy(2, m, chunk_bytes)
         world.node.machine.change(lambda state: decide_set_policy(state, world.row(ROOT_INODE), policy))
         world.folder = await world.directory(b"photos", **settings)
         if encrypted:
@@ -91,8 +91,9 @@ async def test_files_share_stripes_and_each_lies_in_one_chunk(tmp_path, how):
     [
         (INLINE_MAX_BYTES, 0),
         (INLINE_MAX_BYTES + 1, 3),
-        (OWN_PACKED_MAX_BYTES, 3),
-        (OWN_PACKED_MAX_BYTES + 1, 0),
+        (OWN_PART_MAX_BYTES + 1, 3),
+        (1 << 20, 3),
+        ((1 << 20) + 1, 0),
     ],
 )
 async def test_which_files_go_into_packs(tmp_path, size_bytes, packed):
@@ -100,6 +101,44 @@ async def test_which_files_go_into_packs(tmp_path, size_bytes, packed):
         await photos(world, 3, size_bytes)
         await world.one.sync()
         assert world.packs[1] == packed
+        await world.check()
+
+
+@pytest.mark.parametrize("how", [{}, {"compression": "zstd"}, {"encrypted": True}], ids=str)
+@pytest.mark.parametrize(
+    ("size_bytes", "packs"),
+    [(920_000, (1, 4)), (OWN_PACKED_MAX_BYTES, (2, 4)), (OWN_PACKED_MAX_BYTES + 1, (0, 0))],
+)
+async def test_long_files_share_stripes_and_leave_no_bytes_in_the_metadata(tmp_path, how, size_bytes, packs):
+    async with mounted(tmp_path, chunk_bytes=2 << 20, **how) as world:
+        inline_bytes = world.node.machine.counts().inline_bytes
+        made = await photos(world, 4, size_bytes)
+        await world.one.sync()
+        assert world.packs == packs
+        assert world.node.machine.counts().inline_bytes == inline_bytes
+        await world.write(made[0], 900_000, b"changed")
+        await world.truncate(made[1], 800_000)
+        await world.check()
+
+
+async def test_a_long_file_that_is_synced_gets_its_own_stripe(tmp_path):
+    async with mounted(tmp_path) as world:
+        _, handle = await world.one.create(world.folder, b"synced", 0o644, 0, 0, os.O_WRONLY)
+        await world.one.write(handle, 0, bytes(range(250)) * 4000)
+        await world.one.fsync(handle)
+        assert (world.packs, world.row(handle.inode).size_bytes) == ((0, 0), 1_000_000)
+        await world.one.release(handle)
+
+
+@pytest.mark.parametrize("performed", [1, 2])
+async def test_a_long_file_is_whole_if_its_pack_comes_after_its_first_parts(tmp_path, performed):
+    async with mounted(tmp_path, chunk_bytes=2 << 20) as world:
+        (inode,) = await photos(world, 1, OWN_PACKED_MAX_BYTES)
+        await until(lambda: waiting(world) == 3, "the master has all parts")
+        queues, session = world.node.master.own_queues, world.one.session.session_id
+        queues.perform(session, queues.operations(session)[performed - 1])
+        assert world.row(inode).size_bytes == performed * OWN_PART_MAX_BYTES  # never a hole for lost bytes
+        await world.one.sync()
         await world.check()
 
 
@@ -203,10 +242,10 @@ async def test_a_snapshot_gets_the_files_of_an_open_pack(tmp_path):
 
 @pytest.mark.parametrize("encrypted", [False, True])
 async def test_the_master_keeps_the_files_of_a_mount_that_dies_before_its_pack(tmp_path, encrypted):
-    async with mounted(tmp_path, encrypted=encrypted) as world:
+    async with mounted(tmp_path, chunk_bytes=2 << 20, encrypted=encrypted) as world:
         made = await photos(world, 2) + await photos(world, 1, OWN_PACKED_MAX_BYTES)
         made += await photos(world, 1, 30_000)
-        await until(lambda: waiting(world) == 7, "the master has the commands")
+        await until(lambda: waiting(world) == 9, "the master has the commands")
         session = world.one.session
         async with session._linking:  # the mount cannot come back
             session.give_up_connection()
@@ -219,6 +258,7 @@ async def test_the_master_keeps_the_files_of_a_mount_that_dies_before_its_pack(t
         await world.check()
         await world.write(made[0], 70_000, b"changed")
         await world.pack()
+        assert world.packs == (1, 4)
         await world.check()
 
 

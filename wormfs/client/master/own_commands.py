@@ -18,7 +18,7 @@ from wormfs.client.master.owner import SessionOwner
 from wormfs.client.master.pack_files import Burst, PackFile, due_packs, pack_messages
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
-from wormfs.core.limits import BOUND_MESSAGE_MAX_BYTES, OWN_PACKED_MAX_BYTES, UNCONFIRMED_MAX
+from wormfs.core.limits import BOUND_MESSAGE_MAX_BYTES, OWN_PART_MAX_BYTES, UNCONFIRMED_MAX
 from wormfs.core.wording import counted
 from wormfs.rpc.methods import METADATA_CONFIRM_OWN, METADATA_TELL_OWN, Method, Reply, Request
 from wormfs.rpc.stream_client import StreamConnection
@@ -30,8 +30,8 @@ UNCONFIRMED_MAX_BYTES = 2 << 20
 UNCONFIRMED_PACKED_MAX_BYTES = 12 << 20
 UNCONFIRMED_MAX_S = 0.5
 """The credit, with UNCONFIRMED_MAX: beyond it programs wait. So a mount that is cut off soon stops."""
-IN_SHARE_MAX_BYTES = BOUND_MESSAGE_MAX_BYTES - OWN_PACKED_MAX_BYTES - (256 << 10)
-"""For all commands of a share's mount: they fit into one message, also with one more file."""
+IN_SHARE_MAX_BYTES = BOUND_MESSAGE_MAX_BYTES - (256 << 10)
+"""For all commands of a share's mount, the next one included: they fit into one message."""
 LINGER_S = 0.05
 """Commands are confirmed together after this time."""
 SENT_S = 0.1
@@ -130,53 +130,61 @@ class OwnCommands:
         """How many of the last commands are not confirmed yet."""
         return len(self._sent)
 
-    def has_credit(self, now_s: float) -> bool:
-        """Whether one more command may be sent now."""
+    def has_credit(self, now_s: float, file_bytes: int = 0) -> bool:
+        """Whether one more change may be sent now. `file_bytes`: of the file that it commits."""
         sent = self._sent
         return not sent or (
             len(sent) < UNCONFIRMED_MAX
             and self._sent_bytes < UNCONFIRMED_MAX_BYTES
             and self._file_bytes < UNCONFIRMED_PACKED_MAX_BYTES
-            and (self._root.mounted is None or self._sent_bytes + self._file_bytes < IN_SHARE_MAX_BYTES)
+            and (
+                self._root.mounted is None
+                or self._sent_bytes + self._file_bytes + max(file_bytes, OWN_PART_MAX_BYTES)
+                < IN_SHARE_MAX_BYTES
+            )
             and now_s - sent[0].sent_s < UNCONFIRMED_MAX_S
         )
 
     def send(
         self,
-        request: metadata_pb2.TellOwnRequest,
+        requests: Sequence[metadata_pb2.TellOwnRequest],
         inodes: list[int],
         now_s: float,
         place: Place | None,
         file: PackFile | None = None,
     ) -> bool:
-        """Number and send one command that changes `inodes`. False: it will never be performed.
+        """Number and send the commands of one change of `inodes`. False: none will ever be performed.
 
-        `place`: the name for the log, if the command is lost and has no name in it. `file`: the bytes in the
-        command, for a pack.
+        Each request has one command; only a long file needs several. `place`: the name for the log, if a
+        command is lost and has no name in it. `file`: the bytes in the commands, for a pack.
         """
         if self._connection is None:
             return False
         if not self._sent:
             self._acknowledged = self._operations.acknowledged
-        request.session_id, request.acknowledged = self._session.session_id, self._acknowledged
-        operation = request.commands[0].operation = self._operations.begin()
-        self._root.outward_own(request.commands[0])
-        payload = request.SerializeToString()
+        payloads = {}
+        for request in requests:
+            request.session_id, request.acknowledged = self._session.session_id, self._acknowledged
+            operation = request.commands[0].operation = self._operations.begin()
+            self._root.outward_own(request.commands[0])
+            payloads[operation] = request.SerializeToString()
         try:
-            self._connection.notify(METADATA_TELL_OWN, payload)
+            self._connection.notify(METADATA_TELL_OWN, b"".join(payloads.values()))
         except UnavailableError:
-            self._operations.end(operation)
+            for operation in payloads:
+                self._operations.end(operation)
             return False
         if not self._sent:
             self._due.set()
-        self._sent.append(_Sent(operation, payload, inodes, now_s, place, file, self.grant))
-        if file is None:
-            self._sent_bytes += len(payload)
-        else:
-            self._files.append(file)
-            self.contents[file.inode] = file.data
-            self._file_bytes += len(payload)
-        self.count += 1
+        for operation, payload in payloads.items():
+            self._sent.append(_Sent(operation, payload, inodes, now_s, place, file, self.grant))
+            if file is None:
+                self._sent_bytes += len(payload)
+            else:
+                self._files.append(file)
+                self.contents[file.inode] = file.data
+                self._file_bytes += len(payload)
+        self.count += len(payloads)
         return True
 
     # --- waiting --------------------------------------------------------------------------------

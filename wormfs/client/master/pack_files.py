@@ -1,11 +1,12 @@
 """Closed files that wait for their pack, and when their packs are due. No I/O."""
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from math import exp
 from typing import NamedTuple
 
-from wormfs.core.packs import FILES_MAX, content_max_bytes
+from wormfs.core.packs import FILES_MAX, has_room
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 LINGER_S = 0.15
@@ -49,7 +50,7 @@ class PackKind(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class PackFile:
-    """The bytes of a file, from its close until the master has confirmed the command."""
+    """The bytes of a file, from its close until the master has confirmed its commands."""
 
     kind: PackKind
     inode: int
@@ -64,21 +65,21 @@ def into_packs(files: Iterable[PackFile]) -> tuple[list[list[PackFile]], list[li
     """Put files into packs in their order. Returns the full packs, and those that have room for more."""
     full: list[list[PackFile]] = []
     filling: dict[PackKind, list[PackFile]] = {}
-    room_bytes: dict[PackKind, int] = {}
+    content_bytes: Counter[PackKind] = Counter()
     for file in files:
-        kind = file.kind
-        if len(file.data) > room_bytes.get(kind, 0) or len(filling[kind]) == FILES_MAX:
-            if kind in filling:
-                full.append(filling[kind])
-            filling[kind], room_bytes[kind] = [], content_max_bytes(kind.stripe_size_bytes)
-        filling[kind].append(file)
-        room_bytes[kind] -= len(file.data)
+        kind, size_bytes = file.kind, len(file.data)
+        fits = has_room(content_bytes[kind], size_bytes, kind.stripe_size_bytes, kind.k)
+        if kind in filling and (not fits or len(filling[kind]) == FILES_MAX):
+            full.append(filling.pop(kind))
+            content_bytes[kind] = 0
+        filling.setdefault(kind, []).append(file)
+        content_bytes[kind] += size_bytes
     return full, list(filling.values())
 
 
 def due_packs(files: Iterable[PackFile], now_s: float, *, hurried: bool) -> list[list[PackFile]]:
-    """The packs to write now. `hurried`: somebody waits for all files."""
-    full, filling = into_packs(file for file in files if not file.is_tried)
+    """The packs to write now. `files`: of each command. `hurried`: somebody waits for all of them."""
+    full, filling = into_packs(file for file in dict.fromkeys(files) if not file.is_tried)
     return full + [each for each in filling if hurried or now_s - each[0].since_s >= LINGER_S]
 
 

@@ -31,7 +31,7 @@ from wormfs.client.own.packs import OwnPacks
 from wormfs.core import namespace
 from wormfs.core.apply import apply
 from wormfs.core.errors import WormError
-from wormfs.core.limits import INLINE_MAX_BYTES
+from wormfs.core.limits import INLINE_MAX_BYTES, OWN_PART_MAX_BYTES
 from wormfs.core.packs import file_max_bytes
 from wormfs.core.records import Inode
 from wormfs.core.renaming import RENAME_WHITEOUT, decide_rename
@@ -80,11 +80,13 @@ class OwnAnswers:
         *places: Place,
         inode: int = 0,
         makes: bool = False,
+        file_bytes: int = 0,
         undo: Callable[[T], object] = bool,
     ) -> T | None:
         """Call one of the methods below; get leases or wait for credit if that helps.
 
-        `places`: the names that it changes. `inode`: the one whose attributes it changes.
+        `places`: the names that it changes. `inode`: the one whose attributes it changes. `file_bytes`: of
+        the file that it commits.
         Raises CallerGoneError, and DeadlineError if it is not known whether the master gets the change.
         Then `undo` gets the result instead of the caller.
         """
@@ -97,7 +99,7 @@ class OwnAnswers:
             if place is None:
                 return None
             places = (place,)
-        if result is None and await self._grants.prepare(places, makes=makes):
+        if result is None and await self._grants.prepare(places, makes=makes, file_bytes=file_bytes):
             self._session.owner.check_heard()
             result = change()
         if result is not None and not self._commands.is_sent:
@@ -218,7 +220,7 @@ class OwnAnswers:
         kind = state.pack_kind
         if kind is None or not self._packs.are_written:
             return False
-        most_bytes = file_max_bytes(kind.stripe_size_bytes, kind.k)
+        most_bytes = file_max_bytes(kind.stripe_size_bytes)
         return state.size_bytes <= most_bytes and dirty.covers(0, state.size_bytes)
 
     def _pack_kind(self, state: InodeState, dirty: DirtyStripe, now_s: float) -> PackKind | None:
@@ -232,19 +234,21 @@ class OwnAnswers:
     def commit(self, state: InodeState) -> Inode | None:
         """Commit a file's unsaved bytes, if `can_commit`."""
         now_s = trio.current_time()
-        if not self.can_commit(state) or not self._commands.has_credit(now_s):
+        if not self.can_commit(state) or not self._commands.has_credit(now_s, state.size_bytes):
             return None
         row, dirty, mtime_ns = self._held.rows[state.inode], state.dirty[0], state.local_mtime_ns
         row = row.written(state.size_bytes, dirty.dirty_bytes, mtime_ns, row.change)
-        pieces, file = dirty.pieces, None
+        pieces, parts, file = dirty.pieces, [dirty.pieces], None
         if kind := self._pack_kind(state, dirty, now_s):
             data = b"".join([span for _, span in dirty.spans()])
             file = PackFile(kind, row.inode, data, now_s)
             starts = range(0, len(data), INLINE_MAX_BYTES)
             pieces = [Piece(start, data[start : start + INLINE_MAX_BYTES]) for start in starts]
-        extents = self._extents(state, pieces)
-        fields = {"inode": row.inode, "extents": extents, "size_bytes": row.size_bytes, "mtime_ns": mtime_ns}
-        if not self._send([row.inode], self._now_ns(), {"commit_write": fields}, file):
+            count = OWN_PART_MAX_BYTES // INLINE_MAX_BYTES
+            parts = [pieces[first : first + count] for first in range(0, len(pieces), count)]
+        fields = {"inode": row.inode, "size_bytes": row.size_bytes, "mtime_ns": mtime_ns}
+        commands = [{"commit_write": fields | {"extents": self._extents(state, part)}} for part in parts]
+        if not self._send([row.inode], self._now_ns(), commands, file):
             return None
         self._held.rows[row.inode] = row
         self._writer.committed_inline(state, 0, pieces)
@@ -275,7 +279,7 @@ class OwnAnswers:
 
     def _perform(self, decision: Decision, at: At, **command: Any) -> Inode | None:
         touched = [touch.inode for touch in decision.touched]
-        if len(decision.events) != 1 or not self._send(touched, at.time_ns, command):
+        if len(decision.events) != 1 or not self._send(touched, at.time_ns, [command]):
             return None
         apply(self._view, decision.events[0], at)
         for touch in decision.touched:
@@ -291,7 +295,7 @@ class OwnAnswers:
         return decision.inode
 
     def _send(
-        self, touched: list[int], time_ns: int, command: dict[str, Any], file: PackFile | None = None
+        self, touched: list[int], time_ns: int, commands: list[dict[str, Any]], file: PackFile | None = None
     ) -> bool:
         now_s = trio.current_time()
         if now_s >= self._session.lease.valid_until_s or not self._commands.has_credit(now_s):
@@ -301,11 +305,13 @@ class OwnAnswers:
         for inode in touched:
             if inode in self._states and self._states[inode].leases.in_doubt:
                 return False
-        request = metadata_pb2.TellOwnRequest()
-        request.commands.add(time_ns=time_ns, touched=touched, for_pack=file is not None, **command)
-        if "made" in command:
-            touched.append(command["made"])
-        return self._commands.send(request, touched, now_s, self._held.place(touched[-1]), file)
+        requests = []
+        for command in commands:
+            requests.append(metadata_pb2.TellOwnRequest())
+            requests[-1].commands.add(time_ns=time_ns, touched=touched, for_pack=file is not None, **command)
+            if "made" in command:
+                touched.append(command["made"])
+        return self._commands.send(requests, touched, now_s, self._held.place(touched[-1]), file)
 
     def _changed(self, touch: Touch) -> None:
         """Update the other caches, and the state of an open file."""

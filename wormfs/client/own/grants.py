@@ -68,8 +68,8 @@ class Grants:
             self._state.drop(passed)
         return due if due in numbers else 0
 
-    async def prepare(self, places: Sequence[Place], *, makes: bool) -> bool:
-        """Get what an own change of these names lacks. False: the master must decide."""
+    async def prepare(self, places: Sequence[Place], *, makes: bool, file_bytes: int = 0) -> bool:
+        """Get what an own change of these names, or the commit of a file, lacks. False: ask the master."""
         state, own, now_s = self._state, self._session.own, trio.current_time()
         if not own.is_offered or not self._session.is_connected:
             return False
@@ -89,7 +89,7 @@ class Grants:
                 await self._ask_apart(None, makes=True)
             with trio.move_on_after(BLIND_WAIT_S):
                 await self._holdings.wait_sighted()
-            while not own.has_credit(trio.current_time()):
+            while not own.has_credit(trio.current_time(), file_bytes):
                 await own.wait_round()
             return True
         return False

@@ -15,6 +15,7 @@ from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
 from wormfs.client.own.answers import OwnAnswers
 from wormfs.core.errors import DataLossError, WormError
+from wormfs.core.limits import OWN_PART_MAX_BYTES
 
 
 def _report_loss(state: InodeState) -> None:
@@ -63,8 +64,9 @@ class Saving:
 
     async def _commit_dirty(self, state: InodeState, *, sync: bool = False) -> bool:
         """Commit unsaved bytes. True if the commit has also done the work of a Sync, as `sync` allows."""
-        if self._own.can_commit(state):
-            await self._own.attempt(partial(self._own.commit, state))
+        # A synced file gets a pack to itself, so sending a long one to the master would gain nothing.
+        if self._own.can_commit(state) and not (sync and state.size_bytes > OWN_PART_MAX_BYTES):
+            await self._own.attempt(partial(self._own.commit, state), file_bytes=state.size_bytes)
         if not state.has_dirty:
             return False
         async with locked_for_writing(state):

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import trio
 
-from wormfs.core.limits import NUMBER_MAX, OWN_PACK_WAIT_S
+from wormfs.core.limits import NUMBER_MAX, OWN_PACK_WAIT_S, OWN_PART_MAX_BYTES
 from wormfs.core.wording import counted
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.master.admission import SessionAdmission
@@ -80,7 +80,7 @@ class OwnQueues:
         session = command.caller.session_id
         queue = self._queues.setdefault(session, _Queue())
         inodes = [*command.touched, command.made] if command.made else command.touched[:]
-        size_bytes, notes = command.commit_write.size_bytes, self._notes[session]
+        size_bytes, notes = min(command.commit_write.size_bytes, OWN_PART_MAX_BYTES), self._notes[session]
         if notes.grants is not None:
             # It may lie about the size. A copy does not keep the rest of the request in memory.
             command = copy(command)

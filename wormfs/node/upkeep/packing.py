@@ -119,8 +119,15 @@ class _Group:
     has_worn: bool = False
 
     def has_room(self, row: Inode) -> bool:
-        room_bytes = packs.content_max_bytes(row.stripe_size_bytes) - self.content_bytes
-        return len(self.rows) < packs.FILES_MAX and row.size_bytes <= room_bytes
+        return len(self.rows) < packs.FILES_MAX and packs.has_room(
+            self.content_bytes, row.size_bytes, row.stripe_size_bytes, self.policy.k
+        )
+
+    def gains(self, least_bytes: int) -> bool:
+        """Whether a pack is worth writing before it is full. Long files here lie in the metadata."""
+        if self.has_worn or any(row.size_bytes > packs.FILE_MAX_BYTES for row in self.rows.values()):
+            return True
+        return len(self.rows) >= packs.FILES_MIN and self.content_bytes >= least_bytes
 
 
 class _Pass:
@@ -154,7 +161,7 @@ class _Pass:
         """Write the packs that are not full, unless they would gain little."""
         while self._groups:
             _, group = self._groups.popitem()
-            if group.has_worn or (len(group.rows) >= packs.FILES_MIN and group.content_bytes >= least_bytes):
+            if group.gains(least_bytes):
                 await self._write(group)
 
     async def _fold(self, row: Inode, indexes: tuple[int, ...]) -> None:
