@@ -53,6 +53,12 @@ def test_a_pack_larger_than_the_cache_is_never_fetched():
     assert read(PacksAhead(PACK_BYTES - 1), range(FILES_OF_PACK)) == (FILES_OF_PACK, 0)
 
 
+def test_long_files_never_fetch_their_pack():
+    cache, size = PacksAhead(1 << 30), packs_ahead.LONG_READ_BYTES
+    pack = types_pb2.Stripe(stripe_id=1, length_bytes=10 * size)
+    assert not any(cache.missed(pack, number * size, (number + 1) * size) for number in range(10))
+
+
 async def test_an_idle_cache_is_emptied(nursery, autojump_clock):
     cache = PacksAhead(PACK_BYTES)
     nursery.start_soon(cache.run)

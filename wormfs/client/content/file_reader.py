@@ -260,7 +260,7 @@ class FileReader:
 
 
 def _is_read_whole(stripe: types_pb2.Stripe, length_bytes: int) -> bool:
-    """Whether a random read fetches its whole stripe. A range asks its chunks one after the other."""
+    """Whether a random read fetches its whole stripe."""
     if stripe.length_bytes <= WHOLE_STRIPE_READ_BYTES:
         return True
     return length_bytes >= WHOLE_STRIPE_READ_BYTES and length_bytes * max(2, stripe.k) > stripe.length_bytes

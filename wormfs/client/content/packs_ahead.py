@@ -25,6 +25,8 @@ FITTING_SCORE = 3
 """After FITTING_READS reads without an eviction the packs in use fit into the cache, and this score will do.
 
 Random reads of more packs evict all the time. They would lose each pack before it has paid."""
+LONG_READ_BYTES = 384 << 10
+"""Such reads do not count: fetching their bytes again would cost more than the saved requests."""
 IDLE_S = 30.0
 """The memory is freed after a period of this length without reads."""
 
@@ -77,6 +79,8 @@ class PacksAhead:
 
     def missed(self, stripe: types_pb2.Stripe, start_bytes: int, end_bytes: int) -> bool:
         """Count a read of a pack that is not here. True, once: fetch the whole pack, and `put` it."""
+        if end_bytes - start_bytes >= LONG_READ_BYTES:
+            return False
         is_due = self.is_due(stripe.stripe_id, start_bytes)
         pack = self._packs.get(stripe.stripe_id) or self._add(stripe)
         self._note_read(stripe.stripe_id)

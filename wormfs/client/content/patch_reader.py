@@ -1,21 +1,18 @@
 """Reads the bytes of patches from their overlays."""
 
-from collections.abc import Iterator
 from contextlib import suppress
 from operator import attrgetter
 from typing import NamedTuple
 
-import trio
-
 from wormfs.client.content.inode_state import InodeState
+from wormfs.client.content.parallel_reads import read_each
 from wormfs.client.content.stripe_content import StripeContent, whole_bytes
 from wormfs.codec.buffers import mapped_memory
-from wormfs.core.errors import DataLossError, WormError
+from wormfs.core.errors import DataLossError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.core.patches import Patch, is_pack, page_of, visible
 from wormfs.rpc.v1 import types_pb2
 
-READS_AT_ONCE = 8
 GAP_MAX_BYTES = 4 * CHECKSUM_BLOCK_BYTES
 """Reading so many needless bytes between two patches is cheaper than a second request."""
 
@@ -76,11 +73,16 @@ async def lay_patches(
     stripes: StripeContent, inode: int, runs: list[PatchRun], out: memoryview, out_start_bytes: int
 ) -> None:
     """Read patches into `out`, a window of their stripe's range. Raises as StripeContent.read_range."""
-    failures: list[WormError] = []  # raised behind the nursery, which would wrap them in a group
 
     async def read(run: PatchRun) -> None:
         first = run.patches[0].overlay_start_bytes
         whole = await _whole_pack(stripes, inode, run) if is_pack(run.overlay.index) else None
+        if whole is None and len(run.patches) == 1:
+            to = run.patches[0].start_bytes - out_start_bytes
+            await stripes.read_range(
+                inode, run.overlay, first, run.end_bytes, out[to : to + run.end_bytes - first]
+            )
+            return
         data = memoryview(bytearray(run.end_bytes - first)) if whole is None else whole[first:]
         if whole is None:
             await stripes.read_range(inode, run.overlay, first, run.end_bytes, data)
@@ -88,20 +90,4 @@ async def lay_patches(
             to = start - out_start_bytes
             out[to : to + length] = data[at - first : at - first + length]
 
-    async def read_all(queue: Iterator[PatchRun]) -> None:
-        try:
-            for run in queue:
-                await read(run)
-        except WormError as error:
-            failures.append(error)
-            nursery.cancel_scope.cancel()
-
-    if len(runs) == 1:
-        await read(runs[0])
-    elif runs:
-        queue = iter(runs)
-        async with trio.open_nursery() as nursery:
-            for _ in runs[:READS_AT_ONCE]:
-                nursery.start_soon(read_all, queue)
-    if failures:
-        raise failures[0]
+    await read_each(read, runs)

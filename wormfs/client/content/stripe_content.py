@@ -11,6 +11,7 @@ from wormfs.client.content.chunk_calls import payload_bytes
 from wormfs.client.content.compressed_stripes import FrameReader, decompress_stripe
 from wormfs.client.content.keyring import Keyring
 from wormfs.client.content.packs_ahead import PacksAhead
+from wormfs.client.content.parallel_reads import read_each
 from wormfs.client.content.stripe_cache import StripeCache
 from wormfs.client.content.stripe_reader import StripeReader, block_range
 from wormfs.client.content.stripes_ahead import StripesAhead
@@ -152,7 +153,8 @@ class StripeContent:
             return
         seal = Seal.unpack(stripe.seal)
         key = await self._keys.key(seal.key)
-        for run in runs(payload_bytes(stripe), seal.parts, start, end):
+
+        async def read(run: Run) -> None:
             sealed, opened = bytearray(run.coded_length_bytes), bytearray(run.length_bytes)
             coded_end = run.coded_start_bytes + run.coded_length_bytes
             await self._read_coded(inode, stripe, run.coded_start_bytes, coded_end, memoryview(sealed))
@@ -169,24 +171,28 @@ class StripeContent:
                 low - run.start_bytes : high - run.start_bytes
             ]
 
+        await read_each(read, list(runs(payload_bytes(stripe), seal.parts, start, end)))
+
     async def _read_coded(
         self, inode: int, stripe: types_pb2.Stripe, start: int, end: int, out: memoryview
     ) -> None:
         """Copy bytes [start, end) of the data chunks, as if they were one after the other, into `out`."""
         length = stripe.chunk_length_bytes
-        position = start
-        while position < end:
-            chunk, within = divmod(position, length)
-            until = min(length, within + end - position)
+
+        async def read(chunk: int) -> None:
+            base = chunk * length
+            within, until = max(0, start - base), min(length, end - base)
             low, high = block_range(within, until, length)
             data = self._cached_blocks(stripe.stripe_id, chunk, low, high)
             if data is None:
                 data = await self._stripes.read_range(inode, stripe, chunk, low, high)
                 if len(data) <= KEPT_RANGE_MAX_BYTES:
                     self._keep_blocks(stripe.stripe_id, chunk, low, data)
-            at = position - start
+            at = base + within - start
             out[at : at + until - within] = memoryview(data)[within - low : until - low]
-            position += until - within
+
+        if start < end:
+            await read_each(read, range(start // length, -(-end // length)))
 
     def _cached_blocks(self, stripe_id: int, chunk: int, low: int, high: int) -> bytes | bytearray | None:
         """All checksum blocks of a chunk's range, or None when one is not in the cache."""

@@ -92,7 +92,8 @@ class OwnCommands:
         self.packs: PackWriter
         """Set it before a command has a file."""
         self._acknowledged = 0
-        self._due, self._hurry, self._round_ended = trio.Event(), trio.Event(), trio.Event()
+        self._due, self._wake, self._round_ended = trio.Event(), trio.Event(), trio.Event()
+        self._is_hurried = self._lacks_credit = False  # then packs that are not full are written, too
         self.count = 0
         """Of all commands so far."""
         self.seen_sequence = 0
@@ -184,6 +185,8 @@ class OwnCommands:
                 self._files.append(file)
                 self.contents[file.inode] = file.data
                 self._file_bytes += len(payload)
+        if file is not None and self._file_bytes >= file.kind.stripe_size_bytes:
+            self._wake.set()  # a pack is full: write it while the program fills the next one
         self.count += len(payloads)
         return True
 
@@ -191,8 +194,16 @@ class OwnCommands:
 
     async def wait_round(self) -> None:
         """Wait until the next attempt to confirm commands has ended. There must be unconfirmed ones."""
-        self._hurry.set()
+        self._is_hurried = True
+        self._wake.set()
         await self._round_ended.wait()
+
+    async def wait_credit(self, file_bytes: int) -> None:
+        """Wait until `has_credit`. Packs are cut short only if no round is under way that may give credit."""
+        while not self.has_credit(trio.current_time(), file_bytes):
+            self._lacks_credit = True
+            self._wake.set()
+            await self._round_ended.wait()
 
     async def wait_sent(self) -> None:
         """Wait until all commands so far have left this process, are confirmed, or are lost."""
@@ -233,7 +244,7 @@ class OwnCommands:
             self._lose("earlier changes are lost")
         self.must_resend = bool(self._sent)
         if self.must_resend:
-            self._hurry.set()
+            self._wake.set()
         else:
             self.seen_sequence = 0
 
@@ -244,8 +255,9 @@ class OwnCommands:
                 self._due = trio.Event()
                 await self._due.wait()
             with trio.move_on_after(LINGER_S):
-                await self._hurry.wait()
-            hurried, self._hurry = self._hurry.is_set() or self.must_resend, trio.Event()
+                await self._wake.wait()
+            hurried = self._is_hurried or self._lacks_credit or self.must_resend
+            self._is_hurried, self._wake = False, trio.Event()
             if packs := due_packs(self._files, trio.current_time(), hurried=hurried):
                 await self.packs.write(packs)
             try:
@@ -255,6 +267,7 @@ class OwnCommands:
                 await trio.sleep(RETRY_S)
             except WormError as error:
                 self._lose(error.message)
+            self._lacks_credit = False
             self._round_ended.set()
             self._round_ended = trio.Event()
 

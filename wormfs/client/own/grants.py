@@ -89,8 +89,7 @@ class Grants:
                 await self._ask_apart(None, makes=True)
             with trio.move_on_after(BLIND_WAIT_S):
                 await self._holdings.wait_sighted()
-            while not own.has_credit(trio.current_time(), file_bytes):
-                await own.wait_round()
+            await own.wait_credit(file_bytes)
             return True
         return False
 
