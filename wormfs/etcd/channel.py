@@ -159,7 +159,7 @@ class EtcdEndpoint:
         )
         self._stubs: dict[str, Any] = {}
         self._channel = self._open()
-        self._direct: DirectLink | None = None
+        self._direct: dict[DirectLink, bool] = {}  # and whether a call uses it
         self._direct_from_s = float("-inf")
 
     def _open(self) -> grpc.Channel:
@@ -245,16 +245,18 @@ class EtcdEndpoint:
     async def call_directly(
         self, method: EtcdMethod[Reply], request: Any, *, timeout_s: float, token: str
     ) -> Reply | None:
-        """As `call`, for less processor time (direct.py). One task at a time.
+        """As `call`, for less processor time (direct.py). Each call under way has its own connection.
 
         None: use `call`, although etcd may have done the request. Raises CallFailedError after `timeout_s`.
         """
         if trio.current_time() < self._direct_from_s:
             return None
         raw, reply = _serialize(request), None
+        link = next((each for each, is_used in self._direct.items() if not is_used), None)
         with trio.move_on_after(timeout_s):
             try:
-                link = self._direct = self._direct or await DirectLink.connect(self.address, self.tls)
+                link = link or await DirectLink.connect(self.address, self.tls)
+                self._direct[link] = True
                 if not link.takes(len(raw)):
                     reply = b""
                     return None
@@ -265,14 +267,17 @@ class EtcdEndpoint:
             except (DirectCallError, DecodeError):
                 return None
             finally:
+                if link is not None:
+                    self._direct[link] = False
                 if reply is None:
-                    self._close_direct()
                     self._direct_from_s = max(self._direct_from_s, trio.current_time() + _DIRECT_PAUSE_S)
+                if trio.current_time() < self._direct_from_s:
+                    self._close_direct([each for each, is_used in self._direct.items() if not is_used])
         raise CallFailedError(self.address, "DEADLINE_EXCEEDED", "Deadline Exceeded")
 
-    def _close_direct(self) -> None:
-        link, self._direct = self._direct, None
-        if link is not None:
+    def _close_direct(self, links: list[DirectLink]) -> None:
+        for link in links:
+            del self._direct[link]
             link.close()
 
     def watch(self, request: etcd_pb2.EtcdWatchRequest, token: str) -> "WatchStream":
@@ -287,7 +292,7 @@ class EtcdEndpoint:
 
     def close(self) -> None:
         """End running calls and the connections."""
-        self._close_direct()
+        self._close_direct([*self._direct])
         self._direct_from_s = float("inf")
         for channel in self._channels.values():
             channel.close()

@@ -153,7 +153,7 @@ class EtcdClient:
     async def quick_txn(
         self, compares: list[Compare], success: list[Operation], failure: list[Operation], *, timeout_s: float
     ) -> EtcdTxn:
-        """As `txn`, for one task at a time. It may be sent twice, and be done after any error."""
+        """As `txn`, for few tasks at a time. It may be sent twice, and be done after any error."""
         request = etcd_pb2.EtcdTxnRequest(compares=compares, success=success, failure=failure)
         reply = await self._endpoints.call_directly(_TXN, request, timeout_s)
         return (

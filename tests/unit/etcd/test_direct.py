@@ -1,6 +1,7 @@
 """The short way to etcd, against real members."""
 
 import pytest
+import trio
 
 from tests.unit.rpc.test_etcd_client import options, shared_three, single, three, value_of  # noqa: F401
 from wormfs.etcd.channel import EtcdEndpoint
@@ -63,3 +64,15 @@ async def test_transactions_go_to_the_leader(three, monkeypatch):  # noqa: F811
 @pytest.mark.parametrize(("length", "prefix"), [(126, b"\x7e"), (127, b"\x7f\0"), (255, b"\x7f\x80\x01")])
 def test_lengths_of_long_tokens_follow_hpack(length, prefix):
     assert header_block("a:1", "/p", "t" * length, secure=True).endswith(b"token" + prefix + b"t" * length)
+
+
+async def test_transactions_at_the_same_time_get_their_own_replies(single, through_grpcio):  # noqa: F811
+    async def write(key):
+        for number in range(20):
+            done = await client.quick_txn([], [put(key, b"%d" % number), get(key)], [], timeout_s=20)
+            assert [(kv.key, kv.value) for kv in done.ranges[0].kvs] == [(key, b"%d" % number)]
+
+    async with EtcdClient(options(single)) as client, trio.open_nursery() as nursery:
+        for key in (b"one", b"two"):
+            nursery.start_soon(write, key)
+    assert through_grpcio == []

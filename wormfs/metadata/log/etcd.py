@@ -1,8 +1,11 @@
 """The etcd log engine, as the master appends to it.
 
-An entry is committed when etcd has it. `append` only queues the entry; one transaction at a time sends all
-queued entries. Committed entries go to the node's own copy of the log (an EmbeddedLog); restarts, checkpoints
-and reads of old entries use that copy.
+An entry is committed when etcd has it. `append` only queues the entry; a transaction sends all queued entries.
+Committed entries go to the node's own copy of the log (an EmbeddedLog); restarts, checkpoints and reads of old
+entries use that copy.
+
+Transactions are pipelined. Each one requires the head that the one before it puts, so etcd takes them in order
+or not at all, and the success of one proves that of all earlier ones.
 
 Early answers (docs/many-servers.md): while all pending entries are operations of sessions, the master may
 answer a session before etcd has them. The client keeps all pending entries, and replays them to the next
@@ -13,7 +16,7 @@ import logging
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import trio
 
@@ -33,6 +36,8 @@ BATCH_MAX_BYTES = 1 << 20
 """For one transaction: by default etcd takes requests of up to 1.5 MiB."""
 PAGE_BATCHES = 8
 """Batches read at once: the reply, with the framing of their entries, must fit 16 MiB."""
+TRANSACTIONS_AT_ONCE = 2
+"""A second one lets a request begin its commit while another commit runs. More would shorten the batches."""
 RETRY_S = 0.1
 APPEND_TIMEOUT_S = 1.0
 """For one try. etcd never answers a request that a member passed on to a leader that died: send it again."""
@@ -66,6 +71,14 @@ class Quota(Protocol):
         """etcd has refused a batch for lack of space."""
 
 
+class _Batch(NamedTuple):
+    """The entries of one transaction, and the values of the head key before and after it."""
+
+    records: list[LogRecord]
+    old_head: bytes
+    head: bytes
+
+
 class EtcdLog:
     """Implements wormfs.metadata.log.port.EventLog for one mastership. `run` must be running."""
 
@@ -77,14 +90,15 @@ class EtcdLog:
         self._client = client
         self._keys = keys
         self._mastership = mastership
-        self._head = head
+        self._head = head  # after the last batch that was sent
+        self._sent: list[_Batch] = []  # not known to be in etcd
         self._pending: list[LogRecord] = []  # not known to be in etcd; the first ones are being sent
         self._sessions: list[int] = []  # of each pending entry
         self._pending_of: Counter[int] = Counter()  # how many of each session, see EventLog.append
         self._pending_bytes = 0
         self._unsent = 0  # pending entries that are in no transaction yet, and their bytes
         self._unsent_bytes = 0
-        self._waiting = 0  # tasks that wait until etcd has their entries
+        self._wanted_sequence = 0  # entries up to this one do not linger
         self._wanted = trio.Event()
         self._committed = local.last_sequence
         self._appended = trio.Event()
@@ -121,7 +135,7 @@ class EtcdLog:
             raise TooLargeError(
                 f"a metadata change of {len(payload)} bytes; the log in etcd takes {ENTRY_MAX_BYTES}"
             )
-        if not self._pending:
+        if not self._unsent:
             self._appended.set()
         self._pending.append(LogRecord(sequence, payload))
         self._sessions.append(session)
@@ -130,7 +144,7 @@ class EtcdLog:
         self._unsent += 1
         self._unsent_bytes += len(payload)
         if self._unsent * 2 > EARLY_MAX_ENTRIES or self._unsent_bytes * 2 > EARLY_MAX_BYTES:
-            self._wanted.set()
+            self._want(sequence)
 
     def give_up(self, reason: str) -> None:
         """End the mastership: this node cannot lead any more."""
@@ -155,12 +169,13 @@ class EtcdLog:
 
     async def wait_durable(self, sequence: int) -> None:
         """Return when etcd has entries up to `sequence`. After NotMasterError, etcd may have them or not."""
-        self._waiting += 1
-        self._wanted.set()
-        try:
-            await self._reach(sequence)
-        finally:
-            self._waiting -= 1
+        self._want(sequence)
+        await self._reach(sequence)
+
+    def _want(self, sequence: int) -> None:
+        if sequence > max(self._wanted_sequence, self.last_sequence - self._unsent):
+            self._wanted_sequence = sequence
+            self._wanted.set()
 
     async def _reach(self, sequence: int) -> None:
         while self._committed < sequence:
@@ -177,7 +192,7 @@ class EtcdLog:
 
     def hurry(self) -> None:
         """Send the pending entries without lingering."""
-        self._wanted.set()
+        self._want(self.last_sequence)
 
     async def confirm(self, *, hurry: bool = True) -> None:
         """Return when a reply may show the current state: etcd has all entries, this node is still master.
@@ -230,62 +245,71 @@ class EtcdLog:
 
     async def run(self) -> None:
         """Send entries to etcd until the mastership ends."""
+        turn = trio.Lock()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._wake_at_end)
-            while not self._mastership.ended:
-                if self._pending:
-                    await self._linger()
-                    self._wanted = trio.Event()
-                    await self._commit(self._next_batch())
-                else:
-                    self._appended = trio.Event()
-                    await self._appended.wait()
-            nursery.cancel_scope.cancel()
+            for _ in range(TRANSACTIONS_AT_ONCE):
+                nursery.start_soon(self._send_batches, turn)
 
     async def _wake_at_end(self) -> None:
         while not self._mastership.ended:
             await self._mastership.moved()
         self._appended.set()
+        self._wanted.set()
         self._notify()
 
-    async def _linger(self) -> None:
-        """Wait for more entries, while no request waits for the pending ones."""
-        if not self._waiting and not self._wanted.is_set():
+    async def _send_batches(self, turn: trio.Lock) -> None:
+        while True:
+            async with turn:
+                await self._wait_until_due()
+                if self._mastership.ended:
+                    return
+                batch = self._next_batch()
+                value = replication_pb2.LogBatch(
+                    first_sequence=batch.records[0].sequence,
+                    entries=[record.payload for record in batch.records],
+                ).SerializeToString()
+                if self.quota is not None:
+                    await self.quota.admit(len(value))
+            await self._commit(batch, value)
+
+    async def _wait_until_due(self) -> None:
+        """Wait for unsent entries, and then for more of them while no request needs them."""
+        if not self._unsent and not self._mastership.ended:
+            self._appended = trio.Event()
+            await self._appended.wait()
+        if self._wanted_sequence <= self.last_sequence - self._unsent and not self._mastership.ended:
+            self._wanted = trio.Event()
             with trio.move_on_after(LINGER_S):
                 await self._wanted.wait()
 
-    def _next_batch(self) -> list[LogRecord]:
+    def _next_batch(self) -> _Batch:
         size_bytes = 0
-        batch: list[LogRecord] = []
+        records: list[LogRecord] = []
         most_bytes = BATCH_MAX_BYTES if self.quota is None else self.quota.batch_max_bytes
-        for record in self._pending:
-            if size_bytes + len(record.payload) > most_bytes and batch:
+        for record in self._pending[-self._unsent :]:
+            if size_bytes + len(record.payload) > most_bytes and records:
                 break
             size_bytes += len(record.payload)
-            batch.append(record)
-        self._unsent = len(self._pending) - len(batch)
-        self._unsent_bytes = self._pending_bytes - size_bytes
+            records.append(record)
+        self._unsent -= len(records)
+        self._unsent_bytes -= size_bytes
+        batch = _Batch(records, self._head, head_value(records[-1].sequence, self._mastership.epoch))
+        self._head = batch.head
+        self._sent.append(batch)
         return batch
 
-    async def _commit(self, batch: list[LogRecord]) -> None:
-        last = batch[-1].sequence
-        head = head_value(last, self._mastership.epoch)
-        value = replication_pb2.LogBatch(
-            first_sequence=batch[0].sequence, entries=[record.payload for record in batch]
-        )
-        epoch = str(self._mastership.epoch).encode()
-        same_head = (
-            compare_value(self._keys.head, self._head) if self._head else compare_absent(self._keys.head)
-        )
-        compares = [compare_value(self._keys.epoch, epoch), same_head]
-        changes = [put(self._keys.batch(last), value.SerializeToString()), put(self._keys.head, head)]
-        if self.quota is not None:
-            await self.quota.admit(value.ByteSize())
+    async def _commit(self, batch: _Batch, value: bytes) -> None:
+        keys, last = self._keys, batch.records[-1].sequence
+        same_head = compare_value(keys.head, batch.old_head) if batch.old_head else compare_absent(keys.head)
+        compares = [compare_value(keys.epoch, str(self._mastership.epoch).encode()), same_head]
+        changes = [put(keys.batch(last), value), put(keys.head, batch.head)]
         refused = Lasting()
-        while not self._mastership.ended:
+        while self._committed < last and not self._mastership.ended:
+            is_first = batch is self._sent[0]
             try:
                 answer = await self._client.quick_txn(
-                    compares, changes, [get(self._keys.head)], timeout_s=APPEND_TIMEOUT_S
+                    compares, changes, [get(keys.head)], timeout_s=APPEND_TIMEOUT_S
                 )
             except (UnavailableError, EtcdFullError) as error:
                 # etcd may have done the transaction. The next try shows it: the head is ours by then.
@@ -294,19 +318,23 @@ class EtcdLog:
                 if self.quota is not None and isinstance(error, EtcdFullError):
                     self.quota.hurry()
                 await trio.sleep(RETRY_S)
-                continue
             except WormError as error:
                 self._mastership.end(f"etcd refuses the log's entries: {error.message}")
-                return
-            found = [kv.value for each in answer.ranges for kv in each.kvs]
-            if answer.succeeded or found == [head]:
-                self._done(batch, head)
             else:
-                self._mastership.end("another node has become master")
-            return
+                found = [kv.value for each in answer.ranges for kv in each.kvs]
+                self._reached([batch.head] if answer.succeeded else found)
+                if is_first and self._committed < last:
+                    self._mastership.end("another node has become master")
+            # It may have overtaken the batch before it: try again when etcd has that one.
+            while self._committed < batch.records[0].sequence - 1 and not self._mastership.ended:
+                await self._moved.wait()
 
-    def _done(self, batch: list[LogRecord], head: bytes) -> None:
-        self._head = head
+    def _reached(self, heads: list[bytes]) -> None:
+        """etcd has had this head, if any: all batches up to it are committed."""
+        while any(batch.head in heads for batch in self._sent):
+            self._done(self._sent.pop(0).records)
+
+    def _done(self, batch: list[LogRecord]) -> None:
         self.batch_count += 1
         try:
             self._local.append_all(batch)
@@ -314,6 +342,7 @@ class EtcdLog:
             # etcd has the entries, and this node will read them from there; it cannot lead without its own
             # copy.
             self._mastership.end(f"its own copy of the log fails: {error.message}")
+            self._sent.clear()
         self._committed = self._local.last_sequence
         count = len(batch)
         self._pending_of.subtract(self._sessions[:count])

@@ -1,0 +1,114 @@
+"""Two transactions of the log under way at once, in each order in which etcd may take and answer them."""
+
+from itertools import permutations
+from types import SimpleNamespace
+
+import pytest
+import trio
+import trio.testing
+
+from wormfs.core.errors import NotMasterError, UncertainError
+from wormfs.etcd.types import prefix_end, put
+from wormfs.metadata.log.election import Mastership
+from wormfs.metadata.log.etcd import LINGER_S, EtcdLog
+from wormfs.metadata.log.etcd_keys import EtcdKeys
+from wormfs.rpc.v1 import replication_pb2
+from wormfs.sim.etcd_store import EtcdStore
+
+KEYS = EtcdKeys("cluster")
+
+
+class World:
+    """A log whose etcd takes and answers each request when the test says so, or at once when `is_prompt`."""
+
+    def __init__(self):
+        self.store = EtcdStore(trio.current_time, lambda _: None)
+        self.store.txn((), (put(KEYS.epoch, b"1"),), ())
+        self.requests, self.copied, self.last_sequence, self.is_prompt = [], [], 0, False
+        self.mastership = Mastership(self, 1, 1, float("inf"), trio.current_time)
+        self.log = EtcdLog(self, self, KEYS, self.mastership, b"")
+
+    def append_all(self, records):
+        self.copied += [record.sequence for record in records]
+        self.last_sequence = self.copied[-1]
+
+    async def quick_txn(self, *steps, timeout_s):
+        request = SimpleNamespace(steps=steps, answer=None, answered=trio.Event())
+        self.requests.append(request)
+        if self.is_prompt:
+            return self.store.txn(*steps)
+        await request.answered.wait()
+        if request.answer is None:
+            raise UncertainError("no reply")
+        return request.answer
+
+    async def send(self, count):
+        for _ in range(count):
+            self.log.append(self.log.last_sequence + 1, b"%d" % (self.log.last_sequence + 1))
+            self.log.hurry()
+            await trio.testing.wait_all_tasks_blocked()
+
+    async def step(self, what, number):
+        request = self.requests[number]
+        if what == "take":
+            request.answer = self.store.txn(*request.steps)
+        else:
+            request.answered.set()
+        await trio.testing.wait_all_tasks_blocked()
+
+    def stored(self):
+        batches = self.store.range(KEYS.log, prefix_end(KEYS.log)).kvs
+        return [int(each) for kv in batches for each in replication_pb2.LogBatch.FromString(kv.value).entries]
+
+
+@pytest.fixture
+async def world(nursery, autojump_clock):
+    made = World()
+    nursery.start_soon(made.log.run)
+    return made
+
+
+STEPS = [(what, number) for what in ("take", "answer") for number in (0, 1)]
+
+
+@pytest.mark.parametrize("steps", list(permutations(STEPS)), ids=lambda steps: "".join(map(str, sum(steps, ()))))
+async def test_entries_are_committed_once_and_in_order(world, steps):
+    """An answer before the request is taken is a timeout, and the request arrives late."""
+    await world.send(4)
+    assert len(world.requests) == 2
+    world.is_prompt = True
+    for step in steps:
+        await world.step(*step)
+        assert world.log.durable_sequence <= len(world.stored())
+    await world.log.wait_durable(4)
+    assert world.stored() == world.copied == [1, 2, 3, 4]
+    assert not world.mastership.ended
+
+
+async def test_the_second_reply_commits_both(world):
+    await world.send(2)
+    for step in (("take", 0), ("take", 1), ("answer", 1)):
+        await world.step(*step)
+    assert world.log.durable_sequence == 2
+
+
+async def test_a_master_that_is_deposed_between_two_transactions_commits_the_first_only(world):
+    await world.send(2)
+    await world.step("take", 0)
+    world.store.txn((), (put(KEYS.epoch, b"2"),), ())
+    world.is_prompt = True
+    for step in (("take", 1), ("answer", 1), ("answer", 0)):
+        await world.step(*step)
+    with pytest.raises(NotMasterError, match="another node"):
+        await world.log.wait_durable(2)
+    assert world.stored() == world.copied == [1]
+
+
+async def test_entries_that_nobody_waits_for_linger_beside_a_running_transaction(world, nursery):
+    await world.send(1)
+    world.log.append(2, b"2")
+    nursery.start_soon(world.log.wait_durable, 1)
+    await trio.sleep(LINGER_S / 2)
+    assert len(world.requests) == 1
+    await trio.sleep(LINGER_S)
+    assert len(world.requests) == 2
