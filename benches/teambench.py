@@ -6,7 +6,7 @@ import sqlite3
 import sys
 import time
 from collections.abc import Callable
-from concurrent.futures import ProcessPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
@@ -154,6 +154,20 @@ class _Team:
         self._time("other_ls_l_6000", count, "name/s", lambda: [each.stat() for each in os.scandir(theirs)])
         self._time("rm_rf_6000_in_one_dir", count, "name/s", lambda: shutil.rmtree(ours))
 
+    def synced_threads(self) -> None:
+        folder, count, threads = self._folder("synced")[0], self._count(150), 4
+
+        def write(thread: int) -> None:
+            with (folder / str(thread)).open("wb", buffering=0) as file:
+                for number in range(count):
+                    os.pwrite(file.fileno(), self._content(number, 4096), 0)
+                    os.fsync(file.fileno())
+
+        with ThreadPoolExecutor(threads) as pool:
+            self._time(
+                "write_4k_sync_4thr", threads * count, "op/s", lambda: list(pool.map(write, range(threads)))
+            )
+
     def database(self) -> None:
         rows = [(number, "x" * 200) for number in range(self._count(100))]
         with closing(sqlite3.connect(self.first / "db", isolation_level=None)) as database:
@@ -171,7 +185,7 @@ PARTS: dict[str, tuple[Callable[[_Team], None], ...]] = {
         _Team.long_directory,
         _Team.database,
     ),
-    "sizes": (_Team.other_sizes, _Team.rewritten, _Team.ranges),
+    "sizes": (_Team.other_sizes, _Team.rewritten, _Team.ranges, _Team.synced_threads),
 }
 
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from benches import fs, results, teambench
 from benches.peers import deployed
 from benches.peers.comparison import Comparison
-from benches.peers.systems import OURS, PEERS, running
+from benches.peers.systems import IN_SHARE, OURS, PEERS, running
 from benches.programs import BenchError
 
 WANTED_RATIO = 1.2
@@ -79,7 +79,7 @@ def _running(system: str, folder: Path, *, one_machine: bool) -> Iterator[tuple[
 def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m benches.peers", description=__doc__)
     systems = [*OURS, *PEERS]
-    parser.add_argument("--systems", nargs="+", choices=systems, help="in this order (all)")
+    parser.add_argument("--systems", nargs="+", choices=[*systems, IN_SHARE], help="in this order (all)")
     parser.add_argument("--one-machine", action="store_true", help="servers and one mount on one machine")
     parser.add_argument("--rounds", type=int, default=3, help="rounds to take the median of (3)")
     parser.add_argument("--slow-rounds", type=int, help=f"fewer rounds for {' and '.join(SLOW)}")
@@ -93,6 +93,8 @@ def _options() -> argparse.Namespace:
     options.one_machine |= (
         not set(options.systems) <= deployed.SYSTEMS.keys()
     )  # such systems have no other form
+    if options.one_machine and IN_SHARE in options.systems:
+        parser.error(f"{IN_SHARE} runs on three servers only")
     return options
 
 

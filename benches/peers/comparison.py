@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from typing import Any
 
-from benches.peers.systems import OURS, PEERS
+from benches.peers.systems import IN_SHARE, OURS, PEERS
 from benches.results import markdown_table
 from benches.rows import Row, medians
 
@@ -27,7 +27,7 @@ class Comparison:
             system: {
                 name: rate / max(peer[name] for peer in peers) for name, rate in self.rates(system).items()
             }
-            for system in OURS
+            for system in (*OURS, IN_SHARE)
             if peers and system in self.rounds
         }
 
@@ -46,7 +46,7 @@ class Comparison:
 
     def as_markdown(self) -> str:
         """The table, and below it versions, numbers of rounds and failures."""
-        rates = {system: self.rates(system) for system in (*OURS, *PEERS) if system in self.rounds}
+        rates = {system: self.rates(system) for system in (*OURS, IN_SHARE, *PEERS) if system in self.rounds}
         ratios = self.ratios()
         units = {name: row.unit for rounds in self.rounds.values() for name, row in rounds[0].items()}
         lines = [

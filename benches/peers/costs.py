@@ -1,11 +1,13 @@
 """`make bench-costs`: what work costs three servers and two clients, beside MooseFS. Needs root.
 
-Processor seconds for each GiB, also of plain TLS; disk syncs and inodes for each small file; and how long
-eight mounts wait when the master's server dies. Syncs are counted on the whole machine, so keep it idle.
+Processor seconds for each GiB, also of plain TLS; disk syncs and inodes for each small file; a commit beside
+a bare put to etcd; and how long eight mounts wait when the master's server dies. Syncs are counted on the
+whole machine, so keep it idle.
 """
 
 import json
 import os
+import shlex
 import signal
 import socket
 import ssl
@@ -15,10 +17,11 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from operator import itemgetter
 from pathlib import Path
 
 from benches import fs, results
-from benches.peers import deployed
+from benches.peers import commits, deployed
 from benches.peers.host import Host
 from benches.programs import run
 from benches.scale.figures import MIB, Figures, processor_s
@@ -42,6 +45,7 @@ def main() -> None:
             with deployed.started(system, folder / system) as (site, _):
                 found[system] = _large_file(site) | _small_files(site, folder)
                 if system == "wormfs":
+                    found[system] |= _commits(site, folder)
                     found[system]["failover with 8 mounts, s"] = _failover_s(site)
         found["plain TLS"] = _plain_tls(folder)
     lines = [
@@ -120,6 +124,26 @@ def _traced_syncs(point: Path) -> Iterator[Path]:
         yield instance / "trace"
 
 
+def _master(site: deployed.Site) -> Host:
+    first = site.servers[0]
+    status = json.loads(first.run(fs.WORMFS, "status", "--json", "--config", first.folder / "admin.yaml"))
+    return site.servers[int(status["master"].removeprefix("server-")) - 1]
+
+
+def _commits(site: deployed.Site, folder: Path) -> Figures:
+    """The master's time for a synced write of 4 KiB, and that of a bare put from its server."""
+    master, mount, out = _master(site), site.clients[0].mount, folder / "put"
+    files = (master.folder / "node.yaml", master.folder / "home/security", mount / "synced", out)
+    command = shlex.join(map(str, ("env", "-C", Path.cwd(), sys.executable, "-m", commits.__name__, *files)))
+    profile = json.loads(master.run(fs.WORMFS, "profile", mount, "--json", "--run", command))
+    calls = [call for each in profile["operations"] for call in each["calls"]]
+    commit = max([call for call in calls if "CommitWrite" in call["method"]], key=itemgetter("count"))
+    return {
+        "commit of 4 KiB in the master, ms": commit["server_us"] / 1e3,
+        "bare put of 4 KiB to etcd, ms": float(out.read_text()) * 1e3,
+    }
+
+
 def _failover_s(site: deployed.Site) -> float:
     """From a power cut of the master's server until each mount has made a directory durable."""
     with ExitStack() as stack:
@@ -130,9 +154,7 @@ def _failover_s(site: deployed.Site) -> float:
             client.run(fs.WORMFS, "mount", mounts[-1], "--config", client.folder / "client.yaml")
             stack.callback(run, "umount", "--lazy", "--no-canonicalize", mounts[-1])
         time.sleep(_CALM_S)
-        first = site.servers[0]
-        status = json.loads(first.run(fs.WORMFS, "status", "--json", "--config", first.folder / "admin.yaml"))
-        master = site.servers[int(status["master"].removeprefix("server-")) - 1]
+        master = _master(site)
 
         def change(mount: Path) -> None:
             fsync_folder(tempfile.mkdtemp(dir=mount))

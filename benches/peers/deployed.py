@@ -45,8 +45,8 @@ def _site(folder: Path) -> Iterator[Site]:
         yield Site(hosts[:3], hosts[3:])
 
 
-def _wormfs(site: Site) -> str:
-    """4+2 on three servers with two disks each."""
+def _wormfs(site: Site, *, in_share: bool = False) -> str:
+    """4+2 on three servers with two disks each. `in_share`: the clients may use one share only."""
 
     def config(host: Host, name: str, /, **settings: object) -> Path:
         (host.folder / name).write_text(yaml.safe_dump(settings))
@@ -77,13 +77,17 @@ def _wormfs(site: Site) -> str:
         return False
 
     programs.wait_until(is_healthy, "a healthy cluster")
+    share = ["--share=bench"] if in_share else []
+    if in_share:
+        first.run(_PROGRAMS / "wormfs", "mkdir", "/bench", "--config", admin)
+        first.run(_PROGRAMS / "wormfs", "share", "create", "/bench", "--config", admin)
     for number, client in enumerate(site.clients):
         told = first.run(
-            _PROGRAMS / "wormfs", "token", "create", f"--name=client-{number}", "--config", admin
+            _PROGRAMS / "wormfs", "token", "create", f"--name=client-{number}", *share, "--config", admin
         )
         own = config(client, "client.yaml", cluster=nodes, identity=str(client.folder / "identity"))
         token = re.findall(r"worm1\S+", told)[0]
-        client.run(_PROGRAMS / "wormfs", "mount", client.mount, "--config", own, "--join", token)
+        client.run(_PROGRAMS / "wormfs", "mount", client.mount, "--config", own, "--join", token, *share)
     return fs.wormfs("--version")
 
 
@@ -101,6 +105,7 @@ def _gluster(site: Site) -> str:
 
 SYSTEMS: dict[str, Callable[[Site], str]] = {
     "wormfs": _wormfs,
+    systems.IN_SHARE: lambda site: _wormfs(site, in_share=True),
     "gluster": _gluster,
     "moosefs": lambda site: systems.moosefs_on(site.servers, site.clients),
     "seaweedfs": lambda site: systems.seaweedfs_on(site.servers, site.clients),

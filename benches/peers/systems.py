@@ -135,6 +135,8 @@ def seaweedfs_on(servers: Sequence[Host], clients: Sequence[Host]) -> str:
 
 OURS = ("wormfs", "wormfs-tls", "wormfs-etcd")
 """4+2 on six nodes: over unix sockets; over TCP with TLS; with the metadata in three etcd members."""
+IN_SHARE = "wormfs-share"
+"""On three servers only: the clients are bound to a share."""
 PEERS: dict[str, Callable[[Host], str]] = {
     "gluster": gluster,
     "moosefs": moosefs,

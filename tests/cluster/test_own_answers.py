@@ -22,8 +22,8 @@ STEPS = 6
 
 
 def content_of(number: int) -> bytes:
-    """Every third file goes into a pack."""
-    return b"%08d" % number * (64 if number % 3 else 12_000)
+    """Every third file goes into a pack, and every second of these needs two commands."""
+    return b"%08d" % number * (12_000, 64, 64, 110_000, 64, 64)[number % 6]
 
 
 def tree_after(steps: int) -> Tree:

@@ -1,4 +1,4 @@
-"""Short gRPC calls to one etcd member from the event loop, one at a time on each link: the way of the log's appends.
+"""Short gRPC calls to one etcd member from the event loop, one at a time on a link: for the log's appends.
 
 grpcio starts a thread for each call, and wakes the loop from there. That takes several times the processor
 time of this module (docs/performance.md). It speaks only the HTTP/2 (RFC 9113) that a successful call needs,

@@ -8,6 +8,7 @@ import pytest
 from tests.unit.client.masters import Kernel
 from tests.unit.node.space_world import OPTIONS, space_world
 from tests.waiting import until
+from wormfs.client.content.stripe_reader import StripeReader
 from wormfs.client.content.stripe_writer import StripeWriter
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master import pack_files
@@ -119,6 +120,34 @@ async def test_long_files_share_stripes_and_leave_no_bytes_in_the_metadata(tmp_p
         await world.write(made[0], 900_000, b"changed")
         await world.truncate(made[1], 800_000)
         await world.check()
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+async def test_the_chunks_of_a_long_file_are_read_at_the_same_time(tmp_path, monkeypatch, encrypted):
+    read_range, running, counts = StripeReader.read_range, set(), []
+
+    async def counted(reader, inode, stripe, chunk, *where):
+        running.add(chunk)
+        counts.append(len(running))
+        try:
+            return await read_range(reader, inode, stripe, chunk, *where)
+        finally:
+            running.remove(chunk)
+
+    monkeypatch.setattr(StripeReader, "read_range", counted)
+    async with mounted(tmp_path, encrypted=encrypted) as world:
+        await photos(world, 1, 900_000)  # the pack has two chunks of half this length
+        await world.one.sync()
+        await world.check()
+    assert max(counts) == 2
+
+
+async def test_a_full_pack_is_written_without_a_pause(tmp_path, monkeypatch):
+    monkeypatch.setattr("wormfs.client.master.own_commands.LINGER_S", 3600)
+    async with mounted(tmp_path) as world:
+        await photos(world, 3, 900_000)
+        await until(lambda: world.packs == (1, 2), "the first pack is committed")
+        await world.one.sync()
 
 
 async def test_a_long_file_that_is_synced_gets_its_own_stripe(tmp_path):

@@ -71,7 +71,7 @@ async def world(nursery, autojump_clock):
 STEPS = [(what, number) for what in ("take", "answer") for number in (0, 1)]
 
 
-@pytest.mark.parametrize("steps", list(permutations(STEPS)), ids=lambda steps: "".join(map(str, sum(steps, ()))))
+@pytest.mark.parametrize("steps", list(permutations(STEPS)), ids=str)
 async def test_entries_are_committed_once_and_in_order(world, steps):
     """An answer before the request is taken is a timeout, and the request arrives late."""
     await world.send(4)

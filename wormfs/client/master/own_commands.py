@@ -137,7 +137,7 @@ class OwnCommands:
         return not sent or (
             len(sent) < UNCONFIRMED_MAX
             and self._sent_bytes < UNCONFIRMED_MAX_BYTES
-            and self._file_bytes < UNCONFIRMED_PACKED_MAX_BYTES
+            and self._file_bytes + file_bytes < UNCONFIRMED_PACKED_MAX_BYTES
             and (
                 self._root.mounted is None
                 or self._sent_bytes + self._file_bytes + max(file_bytes, OWN_PART_MAX_BYTES)

@@ -1,11 +1,11 @@
 """The etcd log engine, as the master appends to it.
 
-An entry is committed when etcd has it. `append` only queues the entry; a transaction sends all queued entries.
-Committed entries go to the node's own copy of the log (an EmbeddedLog); restarts, checkpoints and reads of old
-entries use that copy.
+An entry is committed when etcd has it. `append` only queues the entry; a transaction sends all queued
+entries. Committed entries go to the node's own copy of the log (an EmbeddedLog); restarts, checkpoints and
+reads of old entries use that copy.
 
-Transactions are pipelined. Each one requires the head that the one before it puts, so etcd takes them in order
-or not at all, and the success of one proves that of all earlier ones.
+Transactions are pipelined. Each one requires the head that the one before it puts. So etcd takes them in
+order or not at all, and the success of one proves that of all earlier ones.
 
 Early answers (docs/many-servers.md): while all pending entries are operations of sessions, the master may
 answer a session before etcd has them. The client keeps all pending entries, and replays them to the next
