@@ -26,7 +26,7 @@ options:
   cache: 64MiB           # file data kept for reading
   dirty: 64MiB           # limit for written data that is not saved yet; writers wait at it, saving starts at 3/4
   write_back: 2s         # written data is saved after this time, even while the file is open
-  packs: true            # new files of 16 to 768 KiB may share stripes; needs own_answers and overlays
+  packs: true            # new files of 16 KiB to 2 MiB may share stripes; needs own_answers and overlays
   overlays: true         # random writes go together into overlay stripes; false keeps the way back to 0.3.0 open
   overlay_min: 512KiB    # fewer scattered bytes than this are saved in the metadata
   readahead_stripes: 8   # how far a sequential read looks ahead at most

@@ -45,7 +45,7 @@ class ClientOptions:
     """In directories that only this mount uses, answer changes when they are sent, without waiting for the
     master (docs/own-answers.md). Needs `early_answers`."""
     packs: bool = setting(BOOLEAN, default=True)
-    """With own answers and `overlays`, new files of 64 to 768 KiB share stripes (docs/own-answers.md)."""
+    """With own answers and `overlays`, new files of 64 KiB to 2 MiB share stripes (docs/own-answers.md)."""
     request_reader: bool = setting(BOOLEAN, default=True)
     """Answer the kernel's requests from memory as soon as they are read. False: pyfuse3 gets them all."""
     local_reads: bool = setting(BOOLEAN, default=True)

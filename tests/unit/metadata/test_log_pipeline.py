@@ -10,7 +10,7 @@ import trio.testing
 from wormfs.core.errors import NotMasterError, UncertainError
 from wormfs.etcd.types import prefix_end, put
 from wormfs.metadata.log.election import Mastership
-from wormfs.metadata.log.etcd import LINGER_S, EtcdLog
+from wormfs.metadata.log.etcd import CROWD, LINGER_S, EtcdLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.rpc.v1 import replication_pb2
 from wormfs.sim.etcd_store import EtcdStore
@@ -112,3 +112,17 @@ async def test_entries_that_nobody_waits_for_linger_beside_a_running_transaction
     assert len(world.requests) == 1
     await trio.sleep(LINGER_S)
     assert len(world.requests) == 2
+
+
+async def test_many_waiting_requests_share_one_transaction_at_a_time(world, nursery):
+    await world.send(1)
+    for _ in range(CROWD):
+        nursery.start_soon(world.log.wait_durable, 1)
+    await world.step("take", 0)
+    await world.step("answer", 0)
+    await world.send(3)
+    assert len(world.requests) == 2
+    world.is_prompt = True
+    await world.step("take", 1)
+    await world.step("answer", 1)
+    assert (len(world.requests), world.stored()) == (3, [1, 2, 3, 4])

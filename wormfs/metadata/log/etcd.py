@@ -38,6 +38,8 @@ PAGE_BATCHES = 8
 """Batches read at once: the reply, with the framing of their entries, must fit 16 MiB."""
 TRANSACTIONS_AT_ONCE = 2
 """A second one lets a request begin its commit while another commit runs. More would shorten the batches."""
+CROWD = 3
+"""If so many requests waited at the last commit, one long batch serves them sooner than two short ones."""
 RETRY_S = 0.1
 APPEND_TIMEOUT_S = 1.0
 """For one try. etcd never answers a request that a member passed on to a leader that died: send it again."""
@@ -98,6 +100,8 @@ class EtcdLog:
         self._pending_bytes = 0
         self._unsent = 0  # pending entries that are in no transaction yet, and their bytes
         self._unsent_bytes = 0
+        self._waiting = 0  # tasks that wait until etcd has their entries
+        self._is_crowded = False
         self._wanted_sequence = 0  # entries up to this one do not linger
         self._wanted = trio.Event()
         self._committed = local.last_sequence
@@ -170,7 +174,11 @@ class EtcdLog:
     async def wait_durable(self, sequence: int) -> None:
         """Return when etcd has entries up to `sequence`. After NotMasterError, etcd may have them or not."""
         self._want(sequence)
-        await self._reach(sequence)
+        self._waiting += 1
+        try:
+            await self._reach(sequence)
+        finally:
+            self._waiting -= 1
 
     def _want(self, sequence: int) -> None:
         if sequence > max(self._wanted_sequence, self.last_sequence - self._unsent):
@@ -282,6 +290,8 @@ class EtcdLog:
             self._wanted = trio.Event()
             with trio.move_on_after(LINGER_S):
                 await self._wanted.wait()
+        while self._sent and self._is_crowded and not self._mastership.ended:
+            await self._moved.wait()
 
     def _next_batch(self) -> _Batch:
         size_bytes = 0
@@ -336,6 +346,7 @@ class EtcdLog:
 
     def _done(self, batch: list[LogRecord]) -> None:
         self.batch_count += 1
+        self._is_crowded = self._waiting >= CROWD
         try:
             self._local.append_all(batch)
         except WormError as error:
