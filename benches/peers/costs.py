@@ -17,7 +17,6 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
-from operator import itemgetter
 from pathlib import Path
 
 from benches import fs, results
@@ -136,10 +135,10 @@ def _commits(site: deployed.Site, folder: Path) -> Figures:
     files = (master.folder / "node.yaml", master.folder / "home/security", mount / "synced", out)
     command = shlex.join(map(str, ("env", "-C", Path.cwd(), sys.executable, "-m", commits.__name__, *files)))
     profile = json.loads(master.run(fs.WORMFS, "profile", mount, "--json", "--run", command))
-    calls = [call for each in profile["operations"] for call in each["calls"]]
-    commit = max([call for call in calls if "CommitWrite" in call["method"]], key=itemgetter("count"))
+    (write,) = [each for each in profile["operations"] if each["operation"] == "write"]
+    master_us = sum([call["server_us"] * call["count"] for call in write["calls"]]) / write["count"]
     return {
-        "commit of 4 KiB in the master, ms": commit["server_us"] / 1e3,
+        "commit of 4 KiB in the master, ms": master_us / 1e3,
         "bare put of 4 KiB to etcd, ms": float(out.read_text()) * 1e3,
     }
 
