@@ -281,6 +281,16 @@ async def test_fsync_of_a_small_change_is_one_request_and_durable(tmp_path: Path
             assert site.made.asked["Sync"] + site.made.asked["CommitWrite"] == 1
 
 
+async def test_a_small_write_with_o_dsync_is_one_request_and_durable(tmp_path: Path) -> None:
+    async with holding(tmp_path) as site:
+        _, handle = await site.fs.create(site.folder, b"file", 0o644, 0, 0, os.O_WRONLY | os.O_DSYNC)
+        for data in (b"first", b"second"):
+            site.made.asked.clear()
+            await site.fs.write(handle, 0, data)
+            assert site.made.machine.log.durable_sequence == site.made.machine.sequence
+            assert (site.made.asked["Sync"], site.made.asked["CommitWrite"]) == (0, 1)
+
+
 async def test_a_listing_under_way_does_not_undo_a_close(tmp_path: Path) -> None:
     async with holding(tmp_path) as site, trio.open_nursery() as nursery:
         fs = site.fs

@@ -138,6 +138,15 @@ class WriteLeases:
             else:
                 return
 
+    async def flush_durably(self, state: InodeState) -> bool:
+        """As `flush`. True if one commit has also done the work of a Sync; else the caller must sync."""
+        state.wants_sync, state.synced_change = len(state.dirty) == 1 and not state.storing, 0
+        try:
+            await self.flush(state)
+        finally:
+            was_wanted, state.wants_sync = state.wants_sync, False
+        return was_wanted and 0 < state.synced_change == state.attributes.change
+
     async def ready_to_save(self, state: InodeState) -> None:
         """Acquire the write lease, if needed, to write back in the background. The lock is held."""
         if any(isinstance(storing.error, StaleError) for storing in state.storing.values()):

@@ -70,9 +70,12 @@ class Saving:
         if not state.has_dirty:
             return False
         async with locked_for_writing(state):
-            state.wants_sync, state.synced_change = sync and len(state.dirty) == 1 and not state.storing, 0
+            is_synced = False
             try:
-                await self._leases.flush(state)
+                if sync:
+                    is_synced = await self._leases.flush_durably(state)
+                else:
+                    await self._leases.flush(state)
             except WormError as error:
                 if error is state.lost:  # the bytes are dropped, and this error reports it
                     state.lost = state.failure = None
@@ -81,10 +84,8 @@ class Saving:
                 else:
                     state.failure, state.failed_s = error, trio.current_time()
                 raise
-            finally:
-                was_wanted, state.wants_sync = state.wants_sync, False
             state.failure = None
-            return was_wanted and 0 < state.synced_change == state.attributes.change
+            return is_synced
 
     async def fsync(self, handle: Handle, data_only: bool = False) -> None:
         """Make written bytes durable. After an error they are kept, and the next attempt may succeed."""

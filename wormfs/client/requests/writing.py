@@ -186,6 +186,5 @@ class Writing:
             await self._writer.write(state, offset_bytes, data)
         finally:
             state.taking_bytes = 0
-        if synced:
-            await self._leases.flush(state)
+        if synced and not await self._leases.flush_durably(state):
             await self._session.sync()
