@@ -198,6 +198,10 @@ def _send_no_commit(
     return "commit_write" in commands[0] or SEND(answers, touched, time_ns, commands, file)
 
 
+def _send_no_truncation(self, touched, time_ns, commands, file=None):
+    return "opens" in commands[0] or SEND(self, touched, time_ns, commands, file)
+
+
 def _give_first_place(commands, packs):
     GIVE_PLACES(commands, packs)
     for command in commands:
@@ -401,6 +405,7 @@ PLANTED: dict[str, Bug] = {
     "a file gets another's place in its pack": Bug(
         own_queue, "give_places", _give_first_place, OWN, faults.NO_FAULT
     ),
+    "a truncation is not sent": Bug(OwnAnswers, "_send", _send_no_truncation, OWN, faults.NO_FAULT),
     "requests pass commands that wait for a pack": Bug(
         OwnOrder, "_must_wait", lambda *_: False, OWN, faults.NO_FAULT
     ),

@@ -2,6 +2,7 @@
 
 Each file has a new name, and is written once. So it is one block of content_model.py: its number is 0 while
 the file is missing or empty, and 1 when it has its bytes. The `write` lasts from the create to the close.
+Some files first get a draft, which counts as empty, and are then overwritten with O_TRUNC.
 """
 
 import os
@@ -21,6 +22,7 @@ FSYNC_SHARE = 0.2
 READ_SHARE = 0.3
 """The share of operations that read the newest file, if another mount has made it."""
 NEWEST = 3
+OVERWRITTEN_EVERY = 3
 SIZE_MAX_BYTES = 900
 PACKED_SIZES_BYTES = (FILE_MIN_BYTES, SIZE_MAX_BYTES)
 
@@ -30,6 +32,11 @@ class SmallFile(NamedTuple):
 
     mount: str
     data: bytes
+
+    @property
+    def draft(self) -> bytes:
+        """Other bytes, of another length."""
+        return bytes(255 - byte for byte in self.data)[: len(self.data) * 7 // 8] + b"draft"
 
 
 @dataclass
@@ -68,6 +75,12 @@ class SmallFilesMount(NamesMount):
         handle: Handle | None = None
         try:
             _, handle = await fs.create(self.small.directory, b"%d" % index, 0o644, 0, 0, os.O_WRONLY)
+            if index % OVERWRITTEN_EVERY == 1:
+                await fs.write(handle, 0, self.small.files[index].draft)
+                await (fs.fsync if index % 2 else fs.flush)(handle)
+                closed, handle = handle, None
+                await fs.release(closed)
+                handle = await fs.open(closed.inode, os.O_WRONLY | os.O_TRUNC)
             await fs.write(handle, 0, data)
             await (fs.fsync if syncs else fs.flush)(handle)
         except WormError as error:
@@ -85,9 +98,10 @@ class SmallFilesMount(NamesMount):
         except WormError as error:
             self._trace.note(self.name, f"{call}: {type(error).__name__}")
             return False
-        if data not in (b"", self.small.files[index].data):
+        file = self.small.files[index]
+        if data not in (b"", file.draft, file.data):
             self._problems.append(f"{self.alias} reads {len(data)} wrong bytes from small file {index}")
-        self._end(call, (1 if data else 0,))
+        self._end(call, (int(data == file.data),))
         return True
 
     async def _content(self, name: bytes) -> bytes:

@@ -347,6 +347,76 @@ async def test_a_file_that_stays_open_after_its_fsync_can_be_written_on(tmp_path
         await world.check()
 
 
+async def overwrite(world, inode, size_bytes=PHOTO_BYTES):
+    handle = await world.one.open(inode, os.O_WRONLY | os.O_TRUNC)
+    assert (await world.one.getattr(inode)).attributes.size_bytes == 0
+    world.files[inode] = world.random.randbytes(size_bytes)
+    await world.one.write(handle, 0, world.files[inode])
+    await world.one.flush(handle)
+    await world.one.release(handle)
+
+
+@pytest.mark.parametrize("how", [{}, {"compression": "zstd"}, {"encrypted": True}], ids=str)
+@pytest.mark.parametrize(
+    ("size_bytes", "packs"), [(100_000, (1, 6)), (200_000, (1, 6)), (9, (0, 0)), (0, (0, 0))]
+)
+async def test_overwritten_files_go_into_a_new_pack_and_free_the_old_one(tmp_path, how, size_bytes, packs):
+    async with mounted(tmp_path, **how) as world:
+        made = await photos(world, 6)
+        await world.one.sync()
+        old, count = world.stripe(made[0]).stripe_id, world.one.session.own.count
+        for inode in made:
+            await overwrite(world, inode, size_bytes)
+            assert await world.read(inode, world.one) == world.files[inode]
+        assert world.one.session.own.count - count == (12 if size_bytes else 6)
+        await world.one.sync()
+        assert world.packs == packs
+        assert old not in world.stripe_ids()
+        await world.check()
+
+
+async def test_a_file_that_is_overwritten_before_its_pack_leaves_that_pack_to_the_others(tmp_path):
+    async with mounted(tmp_path) as world:
+        inline_bytes = world.node.machine.counts().inline_bytes
+        first, *_ = await photos(world, 1)
+        await overwrite(world, first)
+        await photos(world, 3)
+        await world.one.sync()
+        assert world.node.machine.counts().inline_bytes == inline_bytes
+        await world.check()
+
+
+async def test_an_overwritten_file_with_another_policy_gets_its_own_stripe(tmp_path):
+    async with mounted(tmp_path) as world:
+        (inode,) = await photos(world, 1)
+        await world.node.master.admit_to_names()
+        policy = Policy(1, 1, 1 << 20)
+        world.node.machine.change(lambda state: decide_set_policy(state, world.row(world.folder), policy))
+        await world.make_many(40, world.folder, 100)
+        assert inode in world.one.caches.holdings.state.rows
+        await world.one.sync()
+        inline_bytes = world.node.machine.counts().inline_bytes
+        await overwrite(world, inode)
+        await world.one.sync()
+        assert (world.packs, world.node.machine.counts().inline_bytes) == ((0, 0), inline_bytes)
+        await world.check()
+
+
+async def test_another_mount_sees_an_overwrite_while_the_file_is_still_open(tmp_path):
+    async with mounted(tmp_path) as world:
+        (inode,) = await photos(world, 1)
+        await world.one.sync()
+        count = world.one.session.own.count
+        handle = await world.one.open(inode, os.O_RDWR | os.O_TRUNC)
+        assert world.one.session.own.count == count + 1
+        await world.one.write(handle, 2, b"new")
+        assert await world.read(inode, world.other) == b"\0\0new"
+        await world.other.unlink(*world.names[inode])
+        await world.closed()
+        assert await world.one.read(handle, 0, 99) == b"\0\0new"
+        await world.one.release(handle)
+
+
 def read_now_from_disks(tmp_path, monkeypatch):
     def from_disk(_link, _inode, pack, index, start, length_bytes, _patience_ms):
         """The node shares this event loop, so it could not answer."""

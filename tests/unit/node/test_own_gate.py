@@ -10,7 +10,7 @@ import trio
 from tests.unit.node.serving import FILE, Mount, join
 from tests.unit.node.test_share_gate import FOLDER, World, open_for, shared
 from tests.waiting import until
-from wormfs.core.errors import InvalidError, RefusedError, UnavailableError
+from wormfs.core.errors import InvalidError, RefusedError, StaleError, UnavailableError
 from wormfs.core.limits import ROOT_INODE, UNCONFIRMED_MAX
 from wormfs.core.policies import decide_set_policy
 from wormfs.core.quotas import user_subject
@@ -120,6 +120,7 @@ async def test_no_command_does_what_an_ordinary_request_may_not_or_what_needs_th
                 lambda: liar.command(top, unlink={"parent": ROOT_INODE, "name": b"missing"}),  # not ENOENT
                 lambda: liar.command(top, outside, link={"inode": outside, "parent": top, "name": b"x"}),
                 lambda: liar.command(outside, set_attr={"inode": outside, "mode": 0o777}),
+                lambda: liar.command(outside, set_attr={"inode": outside, "size_bytes": 0}, opens=True),
                 lambda: liar.commit(outside, 1),
                 lambda: liar.commit(outside, 1, for_pack=True),
             ],
@@ -143,6 +144,16 @@ async def test_no_command_does_what_an_ordinary_request_may_not_or_what_needs_th
         with pytest.raises(InvalidError):
             await liar.again(*[liar.commit(inside, 1)] * (UNCONFIRMED_MAX + 1))
         assert machine.sequence == before
+
+
+async def test_a_truncation_opens_only_a_held_file(tmp_path):
+    async with lying(tmp_path) as liar:
+        inside, other = liar.world.inside, liar.world.music
+        leases = liar.world.served.master.leases
+        with pytest.raises(StaleError):
+            await liar.tell(liar.command(inside, set_attr={"inode": other, "size_bytes": 0}, opens=True))
+        await liar.tell(liar.command(inside, set_attr={"inode": inside, "size_bytes": 0}, opens=True))
+        assert (leases.writers, liar.row(inside).size_bytes) == ({inside: liar.mount.session}, 0)
 
 
 async def test_a_new_inode_gets_the_owner_of_the_grant_and_a_sane_time_also_if_it_waits(tmp_path):

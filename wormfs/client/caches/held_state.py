@@ -23,7 +23,7 @@ class NotHeldError(LookupError):
 
 
 def row_of(has: types_pb2.Attributes) -> Inode:
-    """An inode's row, without parent, target and policy: no own answer depends on these."""
+    """An inode's row, without parent and target: no own answer depends on these."""
     return Inode(
         has.inode,
         0,
@@ -42,7 +42,7 @@ def row_of(has: types_pb2.Attributes) -> Inode:
         b"",
         has.birth_ns,
         has.flags,
-        0,
+        has.policy,
         has.share,
     )
 
@@ -170,6 +170,12 @@ class HeldState:
     def place(self, inode: int) -> tuple[int, bytes] | None:
         """A directory and a name that a held inode had. Only a hint, for fetching ahead and for the log."""
         return self.names.places.get(inode)
+
+    def directory_of(self, inode: int) -> Directory | None:
+        """The held directory in which `place` names the inode, if that is still true."""
+        parent, name = self.names.places.get(inode, (0, b""))
+        directory = self.directories.get(parent)
+        return directory if directory is not None and directory.names.get(name) == inode else None
 
     def covers(self, parent: int, name: bytes) -> bool:
         """Whether a name is known, and its inode, if it has one, is held."""

@@ -14,7 +14,7 @@ from typing import Any, TypeVar, cast
 import trio
 
 from wormfs.client.caches.caches import Caches
-from wormfs.client.caches.held_state import ALL_NAMES, NotHeldError
+from wormfs.client.caches.held_state import ALL_NAMES, Directory, NotHeldError
 from wormfs.client.content.commits import sealed_extents
 from wormfs.client.content.entries import Entry, Handle, held_entry
 from wormfs.client.content.file_writer import FileWriter
@@ -156,15 +156,37 @@ class OwnAnswers:
         """Make a regular file, and open it with its write lease."""
         mode = stat.S_IFREG | stat.S_IMODE(mode)
         row = self.make_node(parent=parent, name=name, mode=mode, uid=uid, gid=gid, opens=True)
-        if row is None:
+        return None if row is None else self._open_empty(row, self._held.directories[parent], flags)
+
+    def open_truncated(self, inode: int, flags: int) -> Handle | None:
+        """Truncate a closed file, and open it with its write lease. Its next bytes can go into a pack."""
+        row, directory = self._held.rows.get(inode), self._held.directory_of(inode)
+        if row is None or directory is None or directory.packs is None:
             return None
+        # The credit and the pack come from the directory, so no other quota or policy may apply to the file.
+        if row.nlink != 1 or directory.quota or row.uid in self._held.limited_uids:
+            return None
+        if not row.is_file or row.flags or row.policy != directory.policy:
+            return None
+        # Truncating a file that still waits for its pack could free that pack before its other files join it.
+        if inode in self._states or inode in self._commands.contents:
+            return None
+        now_ns = self._now_ns()
+        if not self._send([inode], now_ns, [{"set_attr": {"inode": inode, "size_bytes": 0}, "opens": True}]):
+            return None
+        row = self._held.rows[inode] = row.written(0, 0, now_ns, 0)._replace(ctime_ns=now_ns)
+        self._changed(Touch(inode))
+        self._count_hit(inode)
+        return self._open_empty(row, directory, flags)
+
+    def _open_empty(self, row: Inode, directory: Directory, flags: int) -> Handle:
         state = self._states[row.inode] = InodeState(attributes_message(row))
         state.pages.add(0)
-        state.pack_kind = self._held.directories[parent].packs
+        state.pack_kind = directory.packs
         state.leases.opened()
         state.leases.write_granted()
         if self._credits.are_needed:
-            self._credits.made_here(state, has_quota=bool(self._quota_of(parent)))
+            self._credits.made_here(state, has_quota=bool(directory.quota))
         return Handle(state, flags, keep_cache=False)
 
     def link(self, inode: int, parent: int, name: bytes) -> Inode | None:
@@ -287,12 +309,16 @@ class OwnAnswers:
         first = decision.touched[0]
         if first.names:
             self._caches.misses.hit(first.inode)
-        elif place := self._held.place(first.inode):
-            self._caches.misses.hit(place[0])
+        else:
+            self._count_hit(first.inode)
         if orphans := self._held.inodes.orphans:
             self._holdings.drop(orphans)
             orphans.clear()
         return decision.inode
+
+    def _count_hit(self, inode: int) -> None:
+        if place := self._held.place(inode):
+            self._caches.misses.hit(place[0])
 
     def _send(
         self, touched: list[int], time_ns: int, commands: list[dict[str, Any]], file: PackFile | None = None

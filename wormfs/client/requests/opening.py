@@ -114,6 +114,10 @@ class Opening:
         if truncates and inode in self._inodes.states:  # after the unsaved bytes are committed
             await self._setattr(inode, size_bytes=0)
             truncates = False
+        if truncates and flags & os.O_ACCMODE != os.O_RDONLY:
+            truncate = partial(self._open_truncated, inode, flags)
+            if handle := await self._own.attempt(truncate, inode=inode, undo=self._known.known_release):
+                return handle
         known = self._known.known_open(inode, flags)
         if (
             known is None
@@ -137,6 +141,9 @@ class Opening:
         if stat.S_ISDIR(reply.message.attributes.mode):
             raise IsADirectoryWormError(f"inode {inode} is a directory")
         return await self._resized(self._inodes.opened(reply, flags, returned))
+
+    def _open_truncated(self, inode: int, flags: int) -> Handle | None:
+        return None if inode in self._inodes.returns else self._own.open_truncated(inode, flags)
 
     async def _resized(self, handle: Handle) -> Handle:
         """Return a new handle after the size changes that were under way at its open have ended."""

@@ -40,6 +40,7 @@ def fill_attributes(message: types_pb2.Attributes, row: Inode) -> None:
     message.change = row.change
     message.stripe_size_bytes = row.stripe_size_bytes
     message.birth_ns = row.birth_ns
+    message.policy = row.policy
     if row.uid or row.gid:
         message.uid, message.gid = row.uid, row.gid
     if row.size_bytes or row.allocated_bytes:

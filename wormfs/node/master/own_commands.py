@@ -61,7 +61,8 @@ class OwnCommandService:
         with self._machine.together():
             for command in request.commands[:]:  # without a slice, iteration ends by a slow IndexError
                 made = command.made
-                for inode in (*command.touched[:], made):
+                opened = made if command.make_node.open else command.set_attr.inode if command.opens else 0
+                for inode in (*command.touched[:], made, opened):
                     if inode and holder_of(inode) != session:
                         raise StaleError(f"session {session} has no exclusive lease of inode {inode}")
                 _sign(request, command, now_ns)
@@ -70,9 +71,9 @@ class OwnCommandService:
                     self._queues.add(command)
                 else:
                     self._gate.perform(command)
-                if made and command.make_node.open:
-                    leases.opened(session, made)
-                    leases.grant_write(session, made)
+                if opened:
+                    leases.opened(session, opened)
+                    leases.grant_write(session, opened)
         return types_pb2.Empty()
 
     async def confirm(

@@ -111,7 +111,7 @@ def _needs_more_than_leases(command: metadata_pb2.OwnCommand) -> bool:
     """Whether the ordinary request would meet further checks or recalls."""
     attributes, commit = command.set_attr, command.commit_write
     return (
-        attributes.HasField("size_bytes")
+        attributes.size_bytes != 0
         or attributes.HasField("flags")
         or bool(commit.stripes or commit.patches or command.rename.flags & RENAME_WHITEOUT)
     )

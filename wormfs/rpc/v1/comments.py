@@ -87,6 +87,7 @@ COMMENTS = {
     'Attributes.birth_ns': 'time of creation; 0: unknown, because an older program made the inode',
     'Attributes.share': 'number of the share that it is in; 0: none',
     'Attributes.flags': 'as FS_IOC_GETFLAGS: 0x10 immutable, 0x20 append-only, 0x40 no dump, 0x80 no atime',
+    'Attributes.policy': "number of a file's redundancy policy; 0: none, or an older master",
     'Stripe': "One stripe of a file: bytes [index * stripe_size, index * stripe_size + valid_bytes). Data chunk j holds the stripe's bytes [j * chunk_length, (j+1) * chunk_length), zero padded.",
     'Stripe.index': 'place in the file, from 0; from 2^62 on: an overlay, see RangePatches',
     'Stripe.stripe_id': 'unique for ever; a rewritten stripe has a new id',

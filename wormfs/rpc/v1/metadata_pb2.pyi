@@ -795,7 +795,7 @@ class NumberGrant(_message.Message):
     def __init__(self, first_number: _Optional[int] = ..., end_number: _Optional[int] = ..., first_operation: _Optional[int] = ..., mac: _Optional[bytes] = ...) -> None: ...
 
 class OwnCommand(_message.Message):
-    __slots__ = ("caller", "operation", "time_ns", "touched", "made", "policy", "make_node", "link", "unlink", "remove_dir", "rename", "set_attr", "commit_write", "for_pack", "place")
+    __slots__ = ("caller", "operation", "time_ns", "touched", "made", "policy", "make_node", "link", "unlink", "remove_dir", "rename", "set_attr", "commit_write", "for_pack", "place", "opens")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     OPERATION_FIELD_NUMBER: _ClassVar[int]
     TIME_NS_FIELD_NUMBER: _ClassVar[int]
@@ -811,6 +811,7 @@ class OwnCommand(_message.Message):
     COMMIT_WRITE_FIELD_NUMBER: _ClassVar[int]
     FOR_PACK_FIELD_NUMBER: _ClassVar[int]
     PLACE_FIELD_NUMBER: _ClassVar[int]
+    OPENS_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     operation: int
     time_ns: int
@@ -826,7 +827,8 @@ class OwnCommand(_message.Message):
     commit_write: CommitWriteRequest
     for_pack: bool
     place: PlaceInPack
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., operation: _Optional[int] = ..., time_ns: _Optional[int] = ..., touched: _Optional[_Iterable[int]] = ..., made: _Optional[int] = ..., policy: _Optional[int] = ..., make_node: _Optional[_Union[_filesystem_pb2.MakeNodeRequest, _Mapping]] = ..., link: _Optional[_Union[_filesystem_pb2.LinkRequest, _Mapping]] = ..., unlink: _Optional[_Union[_filesystem_pb2.UnlinkRequest, _Mapping]] = ..., remove_dir: _Optional[_Union[_filesystem_pb2.RemoveDirRequest, _Mapping]] = ..., rename: _Optional[_Union[_filesystem_pb2.RenameRequest, _Mapping]] = ..., set_attr: _Optional[_Union[_filesystem_pb2.SetAttrRequest, _Mapping]] = ..., commit_write: _Optional[_Union[CommitWriteRequest, _Mapping]] = ..., for_pack: _Optional[bool] = ..., place: _Optional[_Union[PlaceInPack, _Mapping]] = ...) -> None: ...
+    opens: bool
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., operation: _Optional[int] = ..., time_ns: _Optional[int] = ..., touched: _Optional[_Iterable[int]] = ..., made: _Optional[int] = ..., policy: _Optional[int] = ..., make_node: _Optional[_Union[_filesystem_pb2.MakeNodeRequest, _Mapping]] = ..., link: _Optional[_Union[_filesystem_pb2.LinkRequest, _Mapping]] = ..., unlink: _Optional[_Union[_filesystem_pb2.UnlinkRequest, _Mapping]] = ..., remove_dir: _Optional[_Union[_filesystem_pb2.RemoveDirRequest, _Mapping]] = ..., rename: _Optional[_Union[_filesystem_pb2.RenameRequest, _Mapping]] = ..., set_attr: _Optional[_Union[_filesystem_pb2.SetAttrRequest, _Mapping]] = ..., commit_write: _Optional[_Union[CommitWriteRequest, _Mapping]] = ..., for_pack: _Optional[bool] = ..., place: _Optional[_Union[PlaceInPack, _Mapping]] = ..., opens: _Optional[bool] = ...) -> None: ...
 
 class PlaceInPack(_message.Message):
     __slots__ = ("stripe", "offset_bytes")
