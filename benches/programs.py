@@ -109,3 +109,11 @@ def from_registry(program: str, *, conda: str, pypi: str) -> Path:
         run(sys.executable, "-m", "venv", root)
         run(root / "bin" / "pip", "install", pypi)
     return path
+
+
+def drop_caches() -> None:
+    os.sync()
+    try:
+        Path("/proc/sys/vm/drop_caches").write_text("1")
+    except OSError:
+        print("not root: cold reads are warm", file=sys.stderr)

@@ -7,7 +7,6 @@ import argparse
 import json
 import os
 import shutil
-import sys
 import tempfile
 import time
 import uuid
@@ -17,6 +16,7 @@ from pathlib import Path
 
 import trio
 
+from benches.programs import drop_caches
 from wormfs.codec.checksums import block_checksums
 from wormfs.codec.chunk_format import ChunkHeader
 from wormfs.core.types import ChunkKey, Codec
@@ -93,14 +93,6 @@ class Workload:
                 for first in range(self.lanes):
                     nursery.start_soon(lane, disk, first)
         return time.perf_counter() - start
-
-
-def drop_caches() -> None:
-    os.sync()
-    try:
-        Path("/proc/sys/vm/drop_caches").write_text("1")
-    except OSError:
-        print("not root: cold reads are warm", file=sys.stderr)
 
 
 async def measure(directory: Path, disk_count: int, chunks: int) -> Rows:

@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
-from benches.programs import BenchError, run
+from benches.programs import BenchError, drop_caches, run
 from benches.rows import Row
 from wormfs.settings.durable import fsync_folder
 
@@ -115,6 +115,9 @@ class _Team:
 
         for kib in (128, 1024):
             self._time(f"other_rand_read_{kib}k", count, "op/s", partial(read, kib << 10))
+        for kib in (128, 1024):
+            drop_caches()  # servers that write through the page cache had the file in memory
+            self._time(f"other_rand_read_{kib}k_cold", count, "op/s", partial(read, kib << 10))
 
     def tree(self) -> None:
         (ours, theirs), count = self._folder("tree"), self._count(100)
