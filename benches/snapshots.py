@@ -20,7 +20,7 @@ from benches.scale import stopped
 from benches.scale.axes import fill
 from benches.scale.cluster import Cluster
 from benches.scale.figures import time_each
-from wormfs.cli.connection import Target, call_master
+from wormfs.client.calls import Target, call_master
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.rpc.v1 import snapshots_pb2 as pb

@@ -12,7 +12,8 @@ from wormfs.codec.chunk_format import parse_header
 from wormfs.core.errors import UnavailableError
 from wormfs.hosting.proofs import ANSWER_S, Challenge, answer
 from wormfs.node.chunks import proving
-from wormfs.node.chunks.service import ChunkService, key_from
+from wormfs.node.chunks.service import ChunkService
+from wormfs.rpc.chunk_ids import key_from
 from wormfs.rpc.v1 import hosts_pb2 as pb
 from wormfs.store.chunk_store import ChunkStore
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.harness import run
 from tests.security.closed_node import ClosedNode, closed_node
-from wormfs.cli.connection import Target, call_master
+from wormfs.client.calls import Target, call_master
 from wormfs.core.errors import AccessDeniedError, InvalidError, RefusedError, WormError
 from wormfs.core.identities import Kind
 from wormfs.rpc import methods as m

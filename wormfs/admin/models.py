@@ -30,8 +30,8 @@ from wormfs.admin.typed_values import (
     PolicyText,
     policy_fields,
 )
-from wormfs.cli.output import enum_name
 from wormfs.core.limits import NUMBER_MAX
+from wormfs.rpc.plain import enum_name
 from wormfs.rpc.v1.comments import COMMENTS
 
 M = TypeVar("M", bound=Message)

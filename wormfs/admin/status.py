@@ -6,8 +6,7 @@ from pydantic import Field, create_model
 
 from wormfs.admin.models import Int64, reply_model, to_json
 from wormfs.admin.visitors import OwnNode
-from wormfs.cli.status import ask_status, raw_space
-from wormfs.cli.status_text import survival_text
+from wormfs.client.status import ask_status, raw_space, survival_text
 from wormfs.core.errors import WormError
 from wormfs.rpc import methods as m
 from wormfs.rpc.hidden_paths import hide_in_jobs

@@ -4,15 +4,17 @@ import argparse
 import sys
 from collections.abc import Iterable
 
-from wormfs.cli.connection import add_cluster_options, call_any_node, target_of
-from wormfs.cli.output import print_json, table, time_text, to_plain
+from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.output import print_json, table, time_text
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.status import EXIT_CODES
 from wormfs.cli.terminal import PLAIN, Paint, paint_for, width_of, wrapped
+from wormfs.client.calls import call_any_node
 from wormfs.core.errors import ConfigError
 from wormfs.core.escaping import escaped
 from wormfs.core.wording import counted, human_time
 from wormfs.rpc import methods
+from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import monitoring_pb2 as pb
 
 _NOBODY = (

@@ -5,11 +5,13 @@ import sys
 import time
 
 from wormfs.cli.acting_as import ROLES
-from wormfs.cli.connection import add_cluster_options, call_master, target_of
-from wormfs.cli.output import print_json, table, time_text, to_plain
+from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.output import print_json, table, time_text
 from wormfs.cli.parsing import Subparsers, command, command_with_actions, validity
+from wormfs.client.calls import call_master
 from wormfs.core.rights import Role
 from wormfs.rpc import methods
+from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import access_pb2
 from wormfs.rpc.v1 import accounts_pb2 as pb
 

@@ -9,12 +9,14 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
-from wormfs.cli.connection import add_cluster_options, call_master, target_of
+from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.gateway import open_gateway
-from wormfs.cli.output import print_json, printable, table, to_plain
+from wormfs.cli.output import print_json, printable, table
 from wormfs.cli.parsing import Subparsers, argument, command
+from wormfs.client.calls import call_master
 from wormfs.core.values.dates import parse_time_ns
 from wormfs.rpc import methods
+from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import audit_pb2
 from wormfs.settings.kinds import Kind
 

@@ -1,44 +1,16 @@
-"""How a command reaches a cluster: its options, and one-shot calls over streams.
-
-A command opens a connection, asks, and ends; nothing is kept. The cluster map has the master and
-each node's gRPC address.
-"""
+"""The options that name a cluster."""
 
 import argparse
-import time
-from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 import trio
-from google.protobuf.message import Message
 
 from wormfs.cli.nearby import find_again
-from wormfs.client.master.peers import PeerTable
-from wormfs.client.options import ClientOptions
+from wormfs.client.calls import (
+    Target,
+)
 from wormfs.client.renewal import show_identity
-from wormfs.core.errors import NotMasterError, UnavailableError, WrongClusterError
-from wormfs.rpc import methods
-from wormfs.rpc.methods import Method
-from wormfs.rpc.stream_client import StreamConnection, open_connection
-from wormfs.rpc.v1 import cluster_pb2
 from wormfs.settings.client import load_client_config
-
-Request = TypeVar("Request", bound=Message)
-Reply = TypeVar("Reply", bound=Message)
-
-SEARCH_S = 5.0
-"""The time to look for a master while any node answers. An election takes less."""
-_RETRY_PAUSE_S = 0.2
-
-
-@dataclass(frozen=True, slots=True)
-class Target:
-    """A cluster as the user named it; `deadline_s` bounds each call."""
-
-    addresses: tuple[str, ...]
-    deadline_s: float
 
 
 def add_cluster_options(parser: argparse.ArgumentParser) -> None:
@@ -61,124 +33,3 @@ def target_of(arguments: argparse.Namespace, wait_s: float = 0.0) -> Target:
     )
     trio.run(show_identity, config)
     return Target(tuple(config.cluster), config.options.deadline_s)
-
-
-def master_map(target: Target) -> cluster_pb2.ClusterMap:
-    """The cluster map of the master itself. Raises UnavailableError."""
-    return call_master(target, methods.CLUSTER_GET_CLUSTER_MAP, cluster_pb2.GetClusterMapRequest())
-
-
-def node_map(address: str, limit_s: float) -> cluster_pb2.ClusterMap:
-    """The cluster map as one node has it; it may be old. Raises UnavailableError."""
-    return trio.run(_node_map, address, limit_s)
-
-
-def call_master(target: Target, method: Method[Request, Reply], request: Request) -> Reply:
-    """One unary call to the master, wherever it is now. Raises what the master does, UnavailableError.
-
-    The request may be done twice: if a master fails before it answers, the next one is asked.
-    """
-    return trio.run(_call_master, target, method, request)
-
-
-def call_any_node(target: Target, method: Method[Request, Reply], request: Request) -> Reply:
-    """One unary call to the first node that can answer: it asks the master, if there is one.
-
-    Raises what the node does, UnavailableError when none can answer within SEARCH_S.
-    """
-    return trio.run(_call_any_node, target, method, request)
-
-
-def wait_for_master(target: Target, limit_s: float) -> None:
-    """Return when the cluster's master answers. Raises UnavailableError when it does not within `limit_s`."""
-    until_s = time.monotonic() + limit_s
-    while True:
-        try:
-            master_map(target)
-        except UnavailableError:
-            if time.monotonic() > until_s:
-                raise
-            time.sleep(_RETRY_PAUSE_S)
-        else:
-            return
-
-
-def master_of(found: cluster_pb2.ClusterMap) -> cluster_pb2.NodeInfo:
-    """The master's record. Raises UnavailableError when the map names none that is online."""
-    for node in found.nodes:
-        if node.master:
-            return node
-    raise UnavailableError(
-        f"No master: {found.name or found.cluster_id} has none now; `wormfs status` says what to start"
-    )
-
-
-async def refuse_other_cluster(connection: StreamConnection, cluster_id: str) -> None:
-    """Raise WrongClusterError when the node belongs to another cluster than the command's.
-
-    A node's own address may lead to another node, for example through a tunnel.
-    """
-    request = cluster_pb2.GetClusterMapRequest()
-    with suppress(UnavailableError):  # no map now: the command's own request will report this
-        found = (await connection.call(methods.CLUSTER_GET_CLUSTER_MAP, request, timeout_s=SEARCH_S)).message
-        check_cluster(found, connection.address, cluster_id)
-
-
-def check_cluster(found: cluster_pb2.ClusterMap, address: str, cluster_id: str) -> None:
-    """Raise WrongClusterError unless `found`, the map of the node at `address`, is of this cluster."""
-    if found.cluster_id != cluster_id:
-        raise WrongClusterError(
-            f"{address} is a node of cluster {found.name} ({found.cluster_id}), not of {cluster_id}: run the "
-            "command where that cluster's own addresses lead to its nodes"
-        )
-
-
-async def _node_map(address: str, limit_s: float) -> cluster_pb2.ClusterMap:
-    request = cluster_pb2.GetClusterMapRequest()
-    async with open_connection([address], timeout_s=limit_s) as connection:
-        return (await connection.call(methods.CLUSTER_GET_CLUSTER_MAP, request, timeout_s=limit_s)).message
-
-
-async def _call_any_node(target: Target, method: Method[Request, Reply], request: Request) -> Reply:
-    until = trio.current_time() + SEARCH_S
-    while True:
-        for address in target.addresses:
-            try:
-                async with open_connection([address], timeout_s=SEARCH_S) as connection:
-                    return (await connection.call(method, request, timeout_s=target.deadline_s)).message
-            except UnavailableError as error:
-                failure = error
-        if trio.current_time() > until:
-            raise failure
-        await trio.sleep(_RETRY_PAUSE_S)
-
-
-async def _call_master(target: Target, method: Method[Request, Reply], request: Request) -> Reply:
-    """Find the master and ask it; again when the mastership moved, or the master failed, meanwhile."""
-    search_s = min(SEARCH_S, target.deadline_s)
-    failure: Exception | None = None
-    async with trio.open_nursery() as nursery:
-        try:
-            peers = PeerTable(target.addresses, nursery, ClientOptions(connect_s=search_s))
-            return await _ask_masters(peers, method, request, trio.current_time() + target.deadline_s)
-        except Exception as error:  # raised as it is, not within a nursery's group
-            failure = error
-    raise failure
-
-
-async def _ask_masters(
-    peers: PeerTable, method: Method[Request, Reply], request: Request, deadline: float
-) -> Reply:
-    while True:
-        connection = await peers.reach_master()
-        try:
-            # With less time, a timeout would hide the cause of the last failure.
-            left_s = max(_RETRY_PAUSE_S, deadline - trio.current_time())
-            return (await connection.call(method, request, timeout_s=left_s)).message
-        except UnavailableError as error:
-            moved = isinstance(error, NotMasterError) or connection.closed.is_set()
-            if not moved or trio.current_time() + _RETRY_PAUSE_S > deadline:
-                raise
-        finally:
-            connection.close()
-        await trio.sleep(_RETRY_PAUSE_S)

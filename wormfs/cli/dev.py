@@ -12,11 +12,11 @@ from pathlib import Path
 
 import trio
 
-from wormfs.cli.connection import node_map
 from wormfs.cli.dev_admin import open_admin
 from wormfs.cli.dev_layout import DevFolder, DevNode, DevSize
 from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions, positive_int, seconds
 from wormfs.cli.processes import Process, spawn_detached
+from wormfs.client.calls import node_map
 from wormfs.core.errors import DeadlineError, InvalidError, UnavailableError, WormError
 from wormfs.core.limits import CHUNK_SIZE_DEFAULT_BYTES
 from wormfs.core.types import Policy

@@ -2,10 +2,11 @@
 
 import argparse
 
-from wormfs.cli.connection import add_cluster_options, call_master, target_of
+from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.disk_health import add_health_parser
 from wormfs.cli.jobs import add_job_options, run_job
 from wormfs.cli.parsing import Subparsers, command, command_with_actions, positive_int
+from wormfs.client.calls import call_master
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import cluster_pb2, job_pb2
 

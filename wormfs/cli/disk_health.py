@@ -3,11 +3,13 @@
 import argparse
 from datetime import date, timedelta
 
-from wormfs.cli.connection import add_cluster_options, call_master, target_of
-from wormfs.cli.output import print_json, table, to_plain
+from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.output import print_json, table
 from wormfs.cli.parsing import Subparsers, command
+from wormfs.client.calls import call_master
 from wormfs.core.wording import human_latency
 from wormfs.rpc import methods
+from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import cluster_pb2, disk_care_pb2
 
 _HEADER = ["disk", "node", "drive", "grade", "bad chunks", "I/O errors", "test write", "SMART"]

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
-from wormfs.cli.connection import Target, check_cluster, master_map, master_of
+from wormfs.client.calls import Target, check_cluster, master_map, master_of
 from wormfs.client.master.peers import usable_addresses
 from wormfs.core.errors import UnavailableError
 from wormfs.rpc.grpc_client import GrpcClient

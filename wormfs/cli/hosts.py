@@ -2,13 +2,15 @@
 
 import argparse
 
-from wormfs.cli.connection import add_cluster_options, call_master, target_of
+from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.disk import disk_number
-from wormfs.cli.output import print_json, table, to_plain
+from wormfs.cli.output import print_json, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
+from wormfs.client.calls import call_master
 from wormfs.core.errors import NotFoundError
 from wormfs.core.wording import human_bytes
 from wormfs.rpc import methods
+from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import hosts_pb2 as pb
 
 _COUNTS = ("passed", "late", "missed", "lost", "wrong")

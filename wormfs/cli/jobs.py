@@ -5,16 +5,18 @@ import os
 import sys
 import time
 
-from wormfs.cli.connection import Target, add_cluster_options, call_master, target_of
+from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.job_text import job_name, job_text
 from wormfs.cli.node_ready import add_ready_parser
-from wormfs.cli.output import print_json, to_plain
+from wormfs.cli.output import print_json
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import Progress
+from wormfs.client.calls import Target, call_master
 from wormfs.core.errors import UnavailableError
 from wormfs.core.escaping import escaped
 from wormfs.rpc import methods
+from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import cluster_pb2, job_pb2
 
 LOOK_S = 1.0

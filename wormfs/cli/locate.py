@@ -4,14 +4,16 @@ import argparse
 import os
 from typing import Any
 
-from wormfs.cli.connection import Target, add_cluster_options, call_master
-from wormfs.cli.output import print_json, to_plain
+from wormfs.cli.connection import add_cluster_options
+from wormfs.cli.output import print_json
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
+from wormfs.client.calls import Target, call_master
 from wormfs.core.escaping import escaped
 from wormfs.core.patches import OVERLAY_FIRST_INDEX, is_pack
 from wormfs.core.wording import counted, human_bytes
 from wormfs.rpc import methods
+from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import cluster_pb2
 
 PAGE = 1024

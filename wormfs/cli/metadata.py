@@ -6,11 +6,12 @@ from dataclasses import replace
 
 import trio
 
-from wormfs.cli.connection import add_cluster_options, call_master, target_of
+from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.metadata_backup import add_backup_parsers
 from wormfs.cli.node_config import add_node_config, load_own_config
 from wormfs.cli.output import print_json, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
+from wormfs.client.calls import call_master
 from wormfs.core.errors import ConfigError, UnavailableError
 from wormfs.node.offline.migration import migrate_metadata
 from wormfs.rpc import methods

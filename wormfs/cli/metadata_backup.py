@@ -10,18 +10,12 @@ from typing import IO, NamedTuple
 
 import trio
 
-from wormfs.cli.connection import (
-    Target,
-    add_cluster_options,
-    call_master,
-    master_of,
-    refuse_other_cluster,
-    target_of,
-)
+from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.node_config import add_node_config, load_own_config
 from wormfs.cli.output import print_json
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.progress import Progress
+from wormfs.client.calls import Target, call_master, master_of, refuse_other_cluster
 from wormfs.client.checkpoint_download import download_checkpoint, find_checkpoint
 from wormfs.client.master.search import usable_addresses
 from wormfs.core.errors import (

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from wormfs.cli.connection import add_cluster_options, target_of, wait_for_master
+from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.joining import join_cluster
 from wormfs.cli.mounts import (
     KernelMount,
@@ -30,6 +30,7 @@ from wormfs.cli.mounts import (
 )
 from wormfs.cli.parsing import Subparsers, command, log_level, seconds
 from wormfs.cli.secrets import take_secret
+from wormfs.client.calls import wait_for_master
 from wormfs.core.errors import (
     ERRORS_BY_NAME,
     ConfigError,

@@ -7,7 +7,7 @@ from typing import Any
 
 from wormfs.cli.connection import add_cluster_options
 from wormfs.cli.gateway import open_gateway
-from wormfs.cli.output import print_json, time_text, to_plain
+from wormfs.cli.output import print_json, time_text
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.cli.tree import Place, Tree, clean_path, is_directory
@@ -25,6 +25,7 @@ from wormfs.core.errors import (
 )
 from wormfs.core.escaping import escaped
 from wormfs.core.limits import ROOT_INODE
+from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import types_pb2
 
 

@@ -6,10 +6,12 @@ from collections.abc import Sequence
 
 import trio
 
-from wormfs.cli.connection import Target, add_cluster_options, target_of
+from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.output import print_json
 from wormfs.cli.parsing import Subparsers, command, seconds
-from wormfs.cli.status import STATUS_LIMIT_S, ask_status
+from wormfs.cli.status import STATUS_LIMIT_S
+from wormfs.client.calls import Target
+from wormfs.client.status import ask_status
 from wormfs.core.errors import UnavailableError
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.settings.node import host_of

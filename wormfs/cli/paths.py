@@ -6,8 +6,9 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from wormfs.cli.connection import Target, master_map, target_of
+from wormfs.cli.connection import target_of
 from wormfs.cli.mounts import kernel_mounts, read_record
+from wormfs.client.calls import Target, master_map
 from wormfs.core.errors import InvalidError
 
 

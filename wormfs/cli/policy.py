@@ -3,16 +3,18 @@
 import argparse
 import os
 
-from wormfs.cli.connection import Target, add_cluster_options, call_master, target_of
+from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.job_text import job_text
 from wormfs.cli.jobs import run_job
-from wormfs.cli.output import print_json, printable, table, to_plain
+from wormfs.cli.output import print_json, printable, table
 from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions
 from wormfs.cli.paths import places_of
+from wormfs.client.calls import Target, call_master
 from wormfs.core.escaping import escaped
 from wormfs.core.limits import CHUNK_SIZE_MAX_BYTES
 from wormfs.core.wording import counted, human_bytes
 from wormfs.rpc import methods
+from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import job_pb2, types_pb2
 from wormfs.settings.kinds import POLICY, size

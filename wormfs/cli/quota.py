@@ -6,15 +6,17 @@ import pwd
 import sys
 from collections.abc import Iterable
 
-from wormfs.cli.connection import add_cluster_options, call_master, target_of
-from wormfs.cli.output import print_json, printable, table, to_plain
+from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.output import print_json, printable, table
 from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions
 from wormfs.cli.paths import places_of
+from wormfs.client.calls import call_master
 from wormfs.core.errors import InvalidError
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.values.amounts import parse_size_bytes
 from wormfs.core.wording import human_bytes
 from wormfs.rpc import methods
+from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import quotas_pb2 as pb
 from wormfs.settings.kinds import Kind
 

@@ -2,8 +2,9 @@
 
 import argparse
 
-from wormfs.cli.connection import add_cluster_options, call_master, target_of
+from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
+from wormfs.client.calls import call_master
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import cluster_pb2
 

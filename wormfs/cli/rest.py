@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from wormfs.cli.output import from_plain, to_plain
 from wormfs.cli.passwords import read_password
 from wormfs.core.errors import ERRORS_BY_NAME, ConfigError, ProtocolError, UnavailableError, WormError
 from wormfs.core.values.addresses import ADMIN_PORT, complete_address
 from wormfs.rpc.methods import Method, Reply, Request
+from wormfs.rpc.plain import from_plain, to_plain
 from wormfs.settings.loader import read_secret
 
 TIMEOUT_S = 60.0

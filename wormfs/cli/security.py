@@ -6,9 +6,10 @@ import time
 
 from wormfs.cli.acting_as import ROLES, files_text, rights_plain, user_message, user_text
 from wormfs.cli.authorities import add_actions
-from wormfs.cli.connection import Target, add_cluster_options, call_master, target_of
-from wormfs.cli.output import print_json, table, to_plain
+from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.output import print_json, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
+from wormfs.client.calls import Target, call_master
 from wormfs.core.access import NEEDS_IDENTITY
 from wormfs.core.errors import NotPermittedError
 from wormfs.core.identities import Kind
@@ -16,6 +17,7 @@ from wormfs.core.rights import Role
 from wormfs.core.wording import counted
 from wormfs.rpc import methods
 from wormfs.rpc.access_messages import rights_record
+from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import access_pb2 as pb
 from wormfs.security.credentials import own
 

@@ -6,14 +6,16 @@ import re
 import sys
 import time
 
-from wormfs.cli.connection import Target, add_cluster_options, call_master, target_of
-from wormfs.cli.output import print_json, printable, table, to_plain
+from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.output import print_json, printable, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.paths import places_of
+from wormfs.client.calls import Target, call_master
 from wormfs.core.errors import InvalidError, NotFoundError
 from wormfs.core.escaping import escaped
 from wormfs.core.wording import counted
 from wormfs.rpc import methods
+from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import shares_pb2 as pb
 
 _LOOK_S = 0.3

@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass
 
 import trio
 
-from wormfs.cli.connection import Target, add_cluster_options, target_of
+from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.gateway import Gateway, open_gateway
 from wormfs.cli.output import printable
 from wormfs.cli.parsing import Subparsers, command
@@ -25,6 +25,7 @@ from wormfs.cli.snapshot_changes import REPLY_TIMEOUT_S, changes_between, has_ol
 from wormfs.cli.snapshot_stream import OWN_XATTR, StreamReader, order_of, token_of
 from wormfs.cli.snapshot_writer import TreeWriter
 from wormfs.cli.tree import Tree, clean_path, is_directory
+from wormfs.client.calls import Target
 from wormfs.client.filesystem import open_filesystem
 from wormfs.core.errors import (
     ExistsError,

@@ -11,7 +11,7 @@ from typing import IO
 
 import trio
 
-from wormfs.cli.connection import Target, add_cluster_options, master_map
+from wormfs.cli.connection import add_cluster_options
 from wormfs.cli.gateway import Gateway, open_gateway
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
@@ -19,6 +19,7 @@ from wormfs.cli.progress import Progress
 from wormfs.cli.snapshot_changes import changes_between
 from wormfs.cli.snapshot_stream import DATA_BYTES, OWN_XATTR, StreamWriter, order_of, place_in
 from wormfs.cli.tree import clean_path
+from wormfs.client.calls import Target, master_map
 from wormfs.client.filesystem import FileSystem, Handle, open_filesystem
 from wormfs.core.errors import DataLossError, InvalidError, NotDirectoryError, NotFoundError
 from wormfs.core.snapshot_inodes import real_inode

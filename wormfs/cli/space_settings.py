@@ -3,12 +3,14 @@
 import argparse
 import os
 
-from wormfs.cli.connection import add_cluster_options, call_master, target_of
-from wormfs.cli.output import print_json, printable, table, to_plain
+from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.output import print_json, printable, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.paths import places_of
+from wormfs.client.calls import call_master
 from wormfs.core.space_settings import CHOICES
 from wormfs.rpc import methods
+from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import space_pb2 as pb
 
 _PAIRS = [f"{name}={value}" for name, values in CHOICES.items() for value in values]

@@ -7,6 +7,7 @@ from wormfs.cli.job_text import job_text
 from wormfs.cli.output import table, time_text
 from wormfs.cli.savings_text import savings_text, snapshots_text
 from wormfs.cli.terminal import PLAIN, Paint, wrapped
+from wormfs.client.status import survival_text
 from wormfs.core.escaping import escaped
 from wormfs.core.room import space_of
 from wormfs.core.wording import counted, human_bytes, human_time
@@ -51,25 +52,6 @@ def _begun(known: cluster_pb2.ClusterMap) -> str:
         return ""
     began = datetime.fromtimestamp(known.version / 1000, UTC)
     return f", under the master that began {began:%Y-%m-%d %H:%M:%S} UTC"
-
-
-def survival_text(reply: cluster_pb2.StatusReply) -> str:
-    """Such as `the loss of any 1 server, or of any 2 disks`."""
-    left = reply.survival
-    disks = f"any {counted(left.disks, 'disk')}"
-    if not left.disks:
-        return f"{'no' if reply.health == 'healthy' else 'no further'} loss: {left.disks_reason}"
-    if len(reply.map.nodes) == 1:
-        text = f"the loss of {disks}"
-        early = left.writable_disks < left.disks
-    elif left.servers:
-        text = f"the loss of any {counted(left.servers, 'server')}, or of {disks}"
-        early = left.writable_disks < left.disks or left.writable_servers < left.servers
-    else:
-        text = f"the loss of {disks}, but of no server: {left.servers_reason}"
-        early = left.writable_disks < left.disks
-    least = counted(reply.write_disks_needed or reply.map.policy.m + 1, "disk")
-    return f"{text}; but writing needs {least}" if early else text
 
 
 def _figures(reply: cluster_pb2.StatusReply, say: Callable[[str, str], None]) -> None:

@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from fractions import Fraction
 from typing import Protocol
 
-from wormfs.cli.connection import add_cluster_options, call_master, target_of
-from wormfs.cli.output import print_json, to_plain
+from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.output import print_json
 from wormfs.cli.parsing import Subparsers, command, positive_int
 from wormfs.cli.rest import add_user_options, as_user, is_for_user
 from wormfs.cli.storage_credits_text import (
@@ -19,11 +19,13 @@ from wormfs.cli.storage_credits_text import (
     payment_text,
     statements_text,
 )
+from wormfs.client.calls import call_master
 from wormfs.core.bookings import HISTORY_DAYS
 from wormfs.core.errors import ConfigError, UnavailableError
 from wormfs.hosting.ledger import CREDIT_UNITS, PAYMENT_MAX_UNITS
 from wormfs.rpc import methods as m
 from wormfs.rpc.methods import Method, Reply, Request
+from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import storage_credits_pb2 as pb
 
 _ACCOUNT = "a user such as anna, or host/NAME; for administrators"

@@ -2,11 +2,12 @@
 
 from collections.abc import Sequence
 
-from wormfs.cli.output import enum_name, table
+from wormfs.cli.output import table
 from wormfs.core.bookings import DAY_HOURS
 from wormfs.core.wording import human_bytes
 from wormfs.hosting.ledger import credits_text
 from wormfs.hosting.standing import utc_minute_text
+from wormfs.rpc.plain import enum_name
 from wormfs.rpc.v1 import storage_credits_pb2 as pb
 
 _MONTH_HOURS = 30 * DAY_HOURS

@@ -13,10 +13,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 
-from wormfs.cli.connection import Target, add_cluster_options, call_any_node, target_of
+from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.parsing import Subparsers, command, positive_int, whole_seconds
 from wormfs.cli.terminal import paint_for
 from wormfs.cli.top_rates import Rates, next_rates, tables
+from wormfs.client.calls import Target, call_any_node
 from wormfs.core.errors import UnavailableError
 from wormfs.core.wording import counted
 from wormfs.rpc import methods

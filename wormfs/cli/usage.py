@@ -4,14 +4,16 @@ import argparse
 import os
 from dataclasses import replace
 
-from wormfs.cli.connection import add_cluster_options, call_master, master_map
-from wormfs.cli.output import print_json, printable, table, to_plain
+from wormfs.cli.connection import add_cluster_options
+from wormfs.cli.output import print_json, printable, table
 from wormfs.cli.parsing import Subparsers, command, positive_int
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import Progress
 from wormfs.cli.savings_text import WAYS, saved_bytes, savings_text, snapshots_text
+from wormfs.client.calls import call_master, master_map
 from wormfs.core.wording import human_bytes
 from wormfs.rpc import methods
+from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import space_pb2 as pb
 
 COUNT_S = 3600.0

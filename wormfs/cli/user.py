@@ -3,15 +3,17 @@
 import argparse
 
 from wormfs.cli.acting_as import ROLES, files_text, rights_plain, user_message, user_text
-from wormfs.cli.connection import add_cluster_options, call_master, target_of
-from wormfs.cli.output import print_json, table, time_text, to_plain
+from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.output import print_json, table, time_text
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.passwords import read_password
+from wormfs.client.calls import call_master
 from wormfs.core.errors import InvalidError
 from wormfs.core.rights import Rights, Role
 from wormfs.core.wording import counted
 from wormfs.rpc import methods
 from wormfs.rpc.access_messages import rights_record
+from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import accounts_pb2 as pb
 from wormfs.security.passwords import hash_password
 

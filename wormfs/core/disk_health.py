@@ -14,6 +14,8 @@ from wormfs.core.survival import new_stripes
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted, human_latency
 
+DAY_NS = 86400 * 10**9
+
 HISTORY_DAYS = 90
 """Three routine scrubs."""
 RECENT_DAYS = 30

@@ -29,13 +29,13 @@ from wormfs.core.types import ChunkKey
 from wormfs.node.access import AccessCopy
 from wormfs.node.admin.forwarding import forwarded
 from wormfs.node.admin.operations import is_operation, permission_of
-from wormfs.node.chunks.service import id_from
 from wormfs.node.master.node_service import GOODBYE_WAIT_S, STOPPED
 from wormfs.node.master_contact import MasterContact
 from wormfs.node.space import shortages
 from wormfs.node.trust.file_records import hand_over
 from wormfs.rpc import methods as m
 from wormfs.rpc.access_messages import table_record
+from wormfs.rpc.chunk_ids import id_from
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext, UnaryHandler
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1.access_pb2 import FetchTableRequest

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 import pytest
 import trio
 
-from wormfs.cli.connection import Target, call_master, master_map
+from wormfs.client.calls import Target, call_master, master_map
 from wormfs.client.master import search
 from wormfs.core.errors import DeadlineError, NotFoundError, NotMasterError, UnavailableError
 from wormfs.rpc.methods import CLUSTER_FORGET_DISK, CLUSTER_GET_CLUSTER_MAP, CLUSTER_GET_STATUS

@@ -2,8 +2,8 @@
 
 import trio
 
-from wormfs.cli.connection import Target
 from wormfs.cli.locate import all_stripes
+from wormfs.client.calls import Target
 from wormfs.rpc.methods import CLUSTER_GET_CLUSTER_MAP, CLUSTER_LOCATE
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.stream_server import serve_streams

@@ -5,8 +5,9 @@ import json
 import pytest
 
 from wormfs.cli.locate import locate_json, locate_text
-from wormfs.cli.output import print_json, printable, table, to_plain
+from wormfs.cli.output import print_json, printable, table
 from wormfs.cli.status import status_json
+from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import cluster_pb2, filesystem_pb2, types_pb2
 
 

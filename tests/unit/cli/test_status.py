@@ -11,8 +11,9 @@ import trio
 
 from wormfs.cli import status as status_module
 from wormfs.cli.main import main
-from wormfs.cli.status import ask_status, status_json, without_master
+from wormfs.cli.status import status_json
 from wormfs.cli.status_text import status_text
+from wormfs.client.status import ask_status, without_master
 from wormfs.core.errors import NotMasterError, UnavailableError
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext

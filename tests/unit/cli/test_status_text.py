@@ -2,8 +2,9 @@
 
 import pytest
 
-from wormfs.cli.status_text import status_text, survival_text
+from wormfs.cli.status_text import status_text
 from wormfs.cli.terminal import Paint
+from wormfs.client.status import survival_text
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import job_pb2, types_pb2
 

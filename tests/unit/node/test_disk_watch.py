@@ -13,10 +13,10 @@ from tests.unit.node.chunk_damage import chunk_file
 from tests.unit.node.one_node import ROOMY, OneNode, one_node
 from tests.unit.node.test_jobs import CONTENT, until_ended, working
 from tests.waiting import until
-from wormfs.core.disk_health import Day
+from wormfs.core.disk_health import DAY_NS, Day
 from wormfs.core.jobs import JobKind
 from wormfs.node.chunks import disk_records
-from wormfs.node.chunks.disk_records import DAY_NS, DiskRecords
+from wormfs.node.chunks.disk_records import DiskRecords
 from wormfs.node.upkeep.disk_watch import DiskWatch
 from wormfs.node.upkeep.jobs import Jobs
 from wormfs.settings.clocks import wall_time_ns

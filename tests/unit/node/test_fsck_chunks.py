@@ -10,8 +10,8 @@ from wormfs.codec.chunk_format import HEADER_BYTES
 from wormfs.core.errors import NotFoundError
 from wormfs.core.records import Restored
 from wormfs.core.types import ChunkKey
-from wormfs.node.chunks.service import id_from
 from wormfs.rpc import methods as m
+from wormfs.rpc.chunk_ids import id_from
 from wormfs.rpc.v1 import chunk_pb2
 
 pytestmark = pytest.mark.timeout(30)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import trio
 
-from wormfs.core.disk_health import HISTORY_DAYS, Day
+from wormfs.core.disk_health import DAY_NS, HISTORY_DAYS, Day
 from wormfs.node.chunks.smart import Drive, Smart, ask_smartctl, drive_of
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
@@ -19,7 +19,6 @@ from wormfs.store import disk_history
 from wormfs.store.disk import Disk
 from wormfs.store.layout import HEALTH_NAME
 
-DAY_NS = 86400 * 10**9
 LOOK_S = 2.0
 PROBES_KEPT = 60
 """The store makes a test write every 30 s: half an hour."""

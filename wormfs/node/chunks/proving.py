@@ -7,8 +7,8 @@ import trio
 
 from wormfs.core.errors import ChunkError, InvalidError, NotFoundError, UnavailableError
 from wormfs.hosting.proofs import SAMPLE_BYTES, Challenge, answer, answer_with_sample
-from wormfs.node.chunks.service import key_from
 from wormfs.rpc import methods as m
+from wormfs.rpc.chunk_ids import key_from
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import hosts_pb2 as pb
 from wormfs.store.chunk_store import ChunkStore

@@ -27,6 +27,7 @@ from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.meter import Meter
 from wormfs.node.chunks.rebuilding import CHUNKS_MAX, READ_MAX_BYTES, Rebuilding, answer_with
 from wormfs.rpc import methods as m
+from wormfs.rpc.chunk_ids import id_from, key_from
 from wormfs.rpc.registry import Answer, DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import chunk_pb2, rebuild_pb2
 from wormfs.store.buffer_pool import BufferPool, ChunkBuffer
@@ -37,16 +38,6 @@ _REMEMBERED_DELETES = 200_000
 _REBUILT_BESIDE_USERS = 4
 _LIST_MAX = 10_000
 _DELETE_MAX = 10_000
-
-
-def key_from(chunk: chunk_pb2.ChunkId) -> ChunkKey:
-    """The core's type of a chunk's name."""
-    return ChunkKey(chunk.file, chunk.stripe_id, chunk.index)
-
-
-def id_from(key: ChunkKey) -> chunk_pb2.ChunkId:
-    """The message of a chunk's name."""
-    return chunk_pb2.ChunkId(file=key.file, stripe_id=key.stripe_id, index=key.index)
 
 
 def header_from(request: chunk_pb2.PutChunkRequest, length_bytes: int) -> ChunkHeader:

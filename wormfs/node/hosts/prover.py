@@ -15,11 +15,11 @@ from wormfs.core.records import FileStripe
 from wormfs.hosting import proofs
 from wormfs.hosting.proofs import Answer, Challenge, Reply, Verdict
 from wormfs.metadata.master.machine import Machine
-from wormfs.node.chunks.service import id_from
 from wormfs.node.hosts.history import History
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.upkeep.repair import Repair
+from wormfs.rpc.chunk_ids import id_from
 from wormfs.rpc.methods import PROOFS_PROVE
 from wormfs.rpc.v1 import hosts_pb2 as pb
 

@@ -9,13 +9,13 @@ from wormfs.core.types import ChunkKey
 from wormfs.hosting.reports import is_hosted, table_for
 from wormfs.metadata.master.machine import Machine
 from wormfs.node.access import AccessCopy
-from wormfs.node.chunks.service import key_from
 from wormfs.node.master.early_answers import confirming
 from wormfs.node.master.host_gate import HostGate
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.master.share_keys import ShareKeyService
 from wormfs.rpc import methods as m
 from wormfs.rpc.access_messages import table_message
+from wormfs.rpc.chunk_ids import key_from
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import access_pb2
 from wormfs.rpc.v1 import cluster_pb2 as pb

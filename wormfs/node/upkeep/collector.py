@@ -14,11 +14,11 @@ from wormfs.core.errors import WormError
 from wormfs.core.leases import LeaseTable
 from wormfs.core.types import ChunkKey
 from wormfs.metadata.master.machine import Machine
-from wormfs.node.chunks.service import id_from
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.master.service import MasterService
 from wormfs.node.upkeep.backup_retention import BackupRetention
+from wormfs.rpc.chunk_ids import id_from
 from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2
 

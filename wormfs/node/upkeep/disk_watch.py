@@ -9,11 +9,10 @@ from collections import Counter
 
 import trio
 
-from wormfs.core.disk_health import Day, DiskGrade, Evidence, Verdict, judge_disks, why_left_in
+from wormfs.core.disk_health import DAY_NS, Day, DiskGrade, Evidence, Verdict, judge_disks, why_left_in
 from wormfs.core.errors import DeadlineError, InvalidError, NoSpaceError, NotMasterError, WormError
 from wormfs.core.jobs import Job, JobKind, JobState
 from wormfs.metadata.master.machine import Machine
-from wormfs.node.chunks.disk_records import DAY_NS
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.upkeep.jobs import Jobs

@@ -26,12 +26,12 @@ from wormfs.core.records import FileStripe, Stripe
 from wormfs.core.types import ChunkKey
 from wormfs.core.wording import counted
 from wormfs.metadata.master.machine import Machine
-from wormfs.node.chunks.service import id_from, key_from
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.upkeep.fsck_names import paths_of, shown, unnamed
 from wormfs.node.upkeep.moved_chunks import MovedChunks
 from wormfs.node.upkeep.walk import Page, StripeWalk, Task, work_through
+from wormfs.rpc.chunk_ids import id_from, key_from
 from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS, CHUNKS_GET_CHUNK, CHUNKS_LIST_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2, cluster_pb2
 

@@ -12,10 +12,10 @@ from wormfs.core.errors import InvalidError, NotMasterError, WormError
 from wormfs.core.owners import chunk_key
 from wormfs.core.records import FileStripe
 from wormfs.metadata.master.machine import Machine
-from wormfs.node.chunks.service import id_from
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.service import MasterService
 from wormfs.node.upkeep.stripe_copier import StripeCopier
+from wormfs.rpc.chunk_ids import id_from
 from wormfs.rpc.methods import CHUNKS_CHECK_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2, metadata_pb2
 

@@ -15,10 +15,10 @@ from wormfs.core.owners import chunk_key
 from wormfs.core.records import FileStripe
 from wormfs.metadata.master.machine import Machine
 from wormfs.metadata.state.convert import stripe_message
-from wormfs.node.chunks.service import id_from
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.upkeep.stripe_copier import StripeCopier
+from wormfs.rpc.chunk_ids import id_from
 from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2
 from wormfs.store.buffer_pool import BufferPool

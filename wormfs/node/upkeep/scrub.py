@@ -21,7 +21,6 @@ from wormfs.core.pacing import rest_s
 from wormfs.core.records import FileStripe
 from wormfs.core.types import ChunkKey
 from wormfs.metadata.master.machine import Machine
-from wormfs.node.chunks.service import id_from, key_from
 from wormfs.node.master.links import NodeLinks
 from wormfs.node.master.nodes import Nodes
 from wormfs.node.upkeep.fsck import Fsck
@@ -31,6 +30,7 @@ from wormfs.node.upkeep.parity_check import ParityCheck
 from wormfs.node.upkeep.repair import Repair
 from wormfs.node.upkeep.tally import Tally
 from wormfs.node.upkeep.walk import PAGE, Page, StripeWalk
+from wormfs.rpc.chunk_ids import id_from, key_from
 from wormfs.rpc.methods import CHUNKS_CHECK_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2
 
