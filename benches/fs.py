@@ -13,7 +13,7 @@ from pathlib import Path
 
 from benches.programs import BenchError, run
 from benches.rows import Row
-from wormfs.cli.processes import resident_bytes
+from wormfs.system.processes import resident_bytes
 
 WORMFS = Path(sys.executable).parent / "wormfs"
 _FSBENCH = Path(__file__).with_name("fsbench.py")

@@ -14,7 +14,7 @@ import trio
 
 from wormfs.core.limits import CHUNK_SIZE_DEFAULT_BYTES, ROOT_INODE
 from wormfs.core.types import Policy
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import filesystem_pb2, types_pb2
 
 _COUNT = 3000

@@ -14,7 +14,7 @@ from random import Random
 
 from benches.programs import BenchError, drop_caches, run
 from benches.rows import Row
-from wormfs.settings.durable import fsync_folder
+from wormfs.system.durable import fsync_folder
 
 PHOTO_BYTES = 150_000
 _VISIBLE_S = 10.0

@@ -156,7 +156,7 @@ admin:
   # key_file: /etc/letsencrypt/live/wormfs.example.org/privkey.pem
   # true: /metrics answers without an API key.
   public_metrics: false
-  # false: the node does not start the process; you run `python -m wormfs.admin --config node.yaml` yourself.
+  # false: the node does not start the process; you run `python -m wormfs.web --config node.yaml` yourself.
   start: true
 
 # Who logged in, who was refused, who changed the cluster: `wormfs audit` shows it.

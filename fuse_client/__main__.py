@@ -13,20 +13,20 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from wormfs.cli.importing import importing
+from wormfs.system.importing import importing
 
 with importing():
     import trio
 
     from fuse_client.raw_requests import find_missing
     from fuse_client.serving import MountSettings, serve_mount
-    from wormfs.cli.mounts import own_record, remove_record
     from wormfs.client.renewal import show_identity
     from wormfs.core.errors import WormError
     from wormfs.metrics.report import LogTail
     from wormfs.rpc.memory import collect_rarely, raise_mmap_threshold
     from wormfs.settings.client import identity_folders, load_client_config
-    from wormfs.settings.service_manager import tell_ready
+    from wormfs.system.mounts import own_record, remove_record
+    from wormfs.system.service_manager import tell_ready
 
 _log = logging.getLogger("fuse_client")
 

@@ -4,7 +4,7 @@ import os
 
 import trio
 
-from wormfs.cli.mounts import all_mount_points, kernel_mounts
+from wormfs.system.mounts import all_mount_points, kernel_mounts
 
 
 async def leads_to_submount(name: bytes) -> bool:

@@ -12,7 +12,7 @@ from pyfuse3 import EntryAttributes, StatvfsData
 from fuse_client import native
 from wormfs.client.caches.access_times import AccessTimes
 from wormfs.core.limits import NAME_MAX_BYTES
-from wormfs.core.records import Inode
+from wormfs.core.model.records import Inode
 from wormfs.core.times import unpack_time
 from wormfs.rpc.v1.filesystem_pb2 import StatFsReply
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pyfuse3
 
 from fuse_client.handlers import MountOperations
-from wormfs.cli.mounts import find_kernel_mount
 from wormfs.core.errors import InvalidError
+from wormfs.system.mounts import find_kernel_mount
 
 _log = logging.getLogger(__name__)
 _READ_AHEAD_KB = 4096

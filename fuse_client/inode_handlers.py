@@ -15,7 +15,7 @@ from fuse_client.attributes import ST_BLOCK_BYTES, Packer, io_size_bytes, split_
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import Opcode, RawRequest, answers
 from fuse_client.tables import OpenFile
-from wormfs.core.inode_flags import APPEND_ONLY, IMMUTABLE, KEPT, NO_ATIME, NO_DUMP
+from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE, KEPT, NO_ATIME, NO_DUMP
 from wormfs.core.times import unpack_time
 
 if TYPE_CHECKING:

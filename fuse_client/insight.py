@@ -9,7 +9,6 @@ from typing import NoReturn
 import trio
 
 from fuse_client import counters
-from wormfs.cli.mounts import socket_path
 from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import ConfigError
 from wormfs.core.lasting import Lasting
@@ -18,8 +17,9 @@ from wormfs.metrics.page import new_page
 from wormfs.metrics.process import ProcessFigures
 from wormfs.metrics.report import process_report
 from wormfs.rpc import hops
-from wormfs.settings.machine import package_version
 from wormfs.settings.metrics import MetricsConfig
+from wormfs.system.machine import package_version
+from wormfs.system.mounts import socket_path
 
 _log = logging.getLogger(__name__)
 PROFILE_S = 5.0

@@ -17,7 +17,7 @@ from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import Opcode, RawRequest, answers, answers_at_once, watches
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.page_leases import PageLeases
-from wormfs.core.locks import Lock, LockOwner
+from wormfs.core.leases.locks import Lock, LockOwner
 
 _LOCK_IN = struct.Struct("=QQQQIIII")  # struct fuse_lk_in: fh, owner, start, end, type, pid, flags, padding
 _LOCK_OUT = struct.Struct("=QQII")  # struct fuse_file_lock: start, end, type, pid

@@ -17,7 +17,7 @@ from fuse_client.quick_answers import OPEN_OUT, Answer
 from fuse_client.raw_requests import Opcode, answers_at_once
 from fuse_client.tables import OpenFile
 from wormfs.core.errors import WormError
-from wormfs.core.records import Inode
+from wormfs.core.model.records import Inode
 from wormfs.core.times import pack_time
 
 if TYPE_CHECKING:

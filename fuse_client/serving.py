@@ -32,7 +32,6 @@ from fuse_client.notify import KernelNotifier, find_fuse_descriptor
 from fuse_client.quick_answers import QuickAnswers
 from fuse_client.quick_changes import QuickChanges
 from fuse_client.quick_listings import QuickListings
-from wormfs.cli.mounts import find_kernel_mount, unmount
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.going_over import follow_closing
 from wormfs.client.master.share_root import ShareRoot
@@ -41,7 +40,8 @@ from wormfs.client.renewal import keep_renewed
 from wormfs.core.errors import DeadlineError, UnavailableError, WormError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.settings.metrics import MetricsConfig
-from wormfs.settings.service_manager import tell_stopping
+from wormfs.system.mounts import find_kernel_mount, unmount
+from wormfs.system.service_manager import tell_stopping
 
 _log = logging.getLogger(__name__)
 _WORKERS_IDLE = 8

@@ -1,4 +1,4 @@
-"""Removes set-id bits when a file's content or owner changes. core/permissions.py has the rules.
+"""Removes set-id bits when a file's content or owner changes. core/auth/permissions.py has the rules.
 
 The kernel's FUSE code removes some of these bits by itself, but not at an open with O_TRUNC, and never the
 set-gid bit of a file that its group may not execute. For that bit it sends a SETATTR that sets nothing.
@@ -12,9 +12,9 @@ from pyfuse3 import RequestContext
 
 from fuse_client import threads
 from fuse_client.raw_requests import RawRequest
-from wormfs.core import permissions
+from wormfs.core.auth import permissions
+from wormfs.core.auth.permissions import Owned, User
 from wormfs.core.errors import AccessDeniedError
-from wormfs.core.permissions import Owned, User
 
 if TYPE_CHECKING:
     from wormfs.client.filesystem import FileSystem

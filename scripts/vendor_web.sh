@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Copy the libraries of the web page from npm into wormfs/admin/web/vendor, with versions and licences.
+# Copy the libraries of the web page from npm into wormfs/web/static/vendor, with versions and licences.
 # The copies are committed: neither users nor CI need npm. To upgrade, change a version here and run this.
 set -euo pipefail
 packages=(preact@10.29.8 htm@3.1.1 uplot@1.6.32)
-target=$(cd "$(dirname "$0")/.." && pwd)/wormfs/admin/web/vendor
+target=$(cd "$(dirname "$0")/.." && pwd)/wormfs/admin/static/vendor
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cd "$work"

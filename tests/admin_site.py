@@ -18,7 +18,7 @@ from websockets.sync.client import ClientConnection, connect
 
 from tests.harness import Cluster, wait_until
 from wormfs.cli.dev_layout import DevFolder
-from wormfs.cli.processes import command_line
+from wormfs.system.processes import command_line
 
 PASSWORD = "correct horse battery"
 PART_BYTES = 64 << 10
@@ -96,7 +96,7 @@ class Site(ExitStack):
     def pid(self) -> int:
         tasks = Path(f"/proc/{self.cluster.pid(self.node)}/task").glob("*/children")
         children = [int(pid) for task in tasks for pid in task.read_text().split()]
-        return next(pid for pid in children if "wormfs.admin" in command_line(pid))
+        return next(pid for pid in children if "wormfs.web" in command_line(pid))
 
     def peak_mib(self) -> int:
         return int(re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{self.pid}/status").read_text())[0]) >> 10

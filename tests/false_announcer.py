@@ -13,8 +13,8 @@ import trio
 import zeroconf
 
 from tests.unit.security.machines import CLUSTER, make_machine
-from wormfs.core.access import Permission
-from wormfs.core.identities import Kind
+from wormfs.core.auth.access import Permission
+from wormfs.core.auth.identities import Kind
 from wormfs.hosting.mdns import GROUP, SERVICE
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from tests import sampling
 from tests.forked_commands import ForkedCommands
-from wormfs.cli.processes import find_process
+from wormfs.system.processes import find_process
 
 WORMFS = str(Path(sys.executable).parent / "wormfs")
 COMMAND_TIMEOUT_S = 90

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from wormfs.settings import linux
+from wormfs.system import linux
 
 TOKEN_VARIABLE = "WORMFS_TEST_RUN"
 _NAMESPACES = Path("/run/netns")

@@ -25,7 +25,7 @@ from tests.harness import STATUS_CODES, WORMFS, run_command, spawn, wait_until
 from tests.leftovers import TOKEN_VARIABLE, run_folder
 from tests.net_hosts import BRIDGE, NetHosts
 from tests.packet_filter import Drop, Way
-from wormfs.core.identities import Identity, Kind
+from wormfs.core.auth.identities import Identity, Kind
 from wormfs.etcd.member.command import data_argument
 from wormfs.etcd.member.process import EtcdProcess, find_running
 from wormfs.security.authority import Authority

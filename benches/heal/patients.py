@@ -19,10 +19,10 @@ from benches.peers import systems
 from benches.peers.host import ADDRESS, Host, open_host
 from wormfs.cli.dev import spawn_node
 from wormfs.cli.dev_layout import DevNode
-from wormfs.cli.processes import find_process
 from wormfs.rpc import methods
 from wormfs.rpc.grpc_client import call
 from wormfs.rpc.v1 import cluster_pb2
+from wormfs.system.processes import find_process
 
 _DISKS = 6
 

@@ -25,7 +25,7 @@ from benches.peers.host import Host
 from benches.programs import run
 from benches.scale.figures import MIB, Figures, processor_s
 from benches.teambench import PHOTO_BYTES
-from wormfs.settings.durable import fsync_folder
+from wormfs.system.durable import fsync_folder
 
 _GIB_IN_MIB = 1024
 _FILES = 1000

@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from benches.programs import BenchError, run, wait_until
-from wormfs.settings import linux
+from wormfs.system import linux
 
 ADDRESS = "10.77.0.1"
 _END_S = 20.0

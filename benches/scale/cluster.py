@@ -13,7 +13,7 @@ from wormfs.client.calls import Target, call_master, node_map
 from wormfs.rpc.methods import CLUSTER_REPAIR_NOW
 from wormfs.rpc.v1.cluster_pb2 import RepairNowRequest
 from wormfs.security.credentials import find_identity, use
-from wormfs.settings.durable import fsync_folder
+from wormfs.system.durable import fsync_folder
 
 _DISKS_LEAST = 6
 _PATIENCE_S = 1800

@@ -18,16 +18,16 @@ import trio.testing
 from benches.programs import BenchError
 from benches.scale.figures import MIB, Figures, moved, timed
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.repair import Situation
+from wormfs.core.placement.repair import Situation
 from wormfs.metadata.keeper import INDEXED_PAGE
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.replica import Replica
 from wormfs.metadata.state.columns import pack_disks
 from wormfs.metadata.state.files import state_path
 from wormfs.metadata.state.sqlite_state import SqliteState
-from wormfs.node.upkeep.health import count_danger
-from wormfs.node.upkeep.survey import Damage, Survey
-from wormfs.node.upkeep.walk import count_stripes
+from wormfs.workers.health import count_danger
+from wormfs.workers.survey import Damage, Survey
+from wormfs.workers.walk import count_stripes
 
 MODEL = "model"
 """`fill` copies the file MODEL/MODEL and its directory."""

@@ -11,7 +11,7 @@ from benches.programs import BenchError, run
 from benches.scale.cluster import Cluster
 from benches.scale.figures import MIB, processor_s, time_each
 from benches.scale.stopped import DIRECTORY_NAME, FILE_NAME
-from wormfs.settings.durable import fsync_folder
+from wormfs.system.durable import fsync_folder
 
 OPERATIONS = 3_200
 _BLOCK = Random(1).randbytes(4096)

@@ -263,7 +263,7 @@ def test_the_example_of_the_documentation_works(site: Site, mount: Path, tmp_pat
     film = random.randbytes(9 << 20)
     (tmp_path / "film.mp4").write_bytes(film)
     (tmp_path / "copy.mp4").write_bytes(film[:1000])
-    key = site.new_key("admin/scripts")
+    key = site.new_key("web/scripts")
     environment = {"URL": site.url, "KEY": key, "CA": str(site.authority), "PATH": os.defpath}
     subprocess.run(["bash", "-ec", script], cwd=tmp_path, env=environment, check=True, timeout=100)
     assert (tmp_path / "copy.mp4").read_bytes() == (mount / "films/b.mp4").read_bytes() == film

@@ -40,14 +40,14 @@ def routes_not_refused(site, client):
 
 @pytest.mark.usefixtures("shares")
 def test_a_key_for_a_share_has_nothing_but_the_share(site):
-    program = site.client(site.new_key("admin/share", share="mine"))
+    program = site.client(site.new_key("web/share", share="mine"))
     assert ok(program.get("/session"))["permissions"] == ["read", "write"]
     assert routes_not_refused(site, program) == set()
     ok(put(program, "/mine/new"))
 
 
 def test_a_read_only_key_changes_nothing_and_gets_no_backup(site):
-    program = site.client(site.new_key("admin/reader", read_only=True))
+    program = site.client(site.new_key("web/reader", read_only=True))
     assert ok(program.get("/session"))["permissions"] == ["read", "view"]
     allowed = routes_not_refused(site, program)
     assert {each for each in allowed if not each.startswith("GET ")} == {
@@ -56,12 +56,12 @@ def test_a_read_only_key_changes_nothing_and_gets_no_backup(site):
     }
     assert not allowed & {"GET /metadata/backup", "GET /audit"}
     keys = {each["name"]: each["role"] for each in ok(site.admin.get("/api-keys"))["api_keys"]}
-    assert keys["admin/reader"] == "viewer"
+    assert keys["web/reader"] == "viewer"
 
 
 @pytest.mark.usefixtures("shares")
 def test_no_directory_takes_the_place_of_the_snapshots(site):
-    program = site.client(site.new_key("admin/forger", share="mine"))
+    program = site.client(site.new_key("web/forger", share="mine"))
     assert program.post("/files/mkdir", json={"path": "/mine/.snapshots"}).status_code in (400, 409)
     assert ".snapshots" not in names(site.admin, "/mine-dir")
 

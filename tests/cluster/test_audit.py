@@ -12,7 +12,7 @@ import pytest
 from tests.conftest import ClusterFactory
 from tests.harness import WORMFS, Cluster, run, run_well
 from tests.security.closed_node import closed_node
-from wormfs.core.identities import Kind
+from wormfs.core.auth.identities import Kind
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
 

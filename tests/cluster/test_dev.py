@@ -11,7 +11,7 @@ import pytest
 
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, run, wait_until
-from wormfs.cli.processes import command_line, find_process
+from wormfs.system.processes import command_line, find_process
 
 pytestmark = pytest.mark.cluster
 

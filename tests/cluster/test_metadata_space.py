@@ -12,7 +12,7 @@ from tests.unit.store.samples import CLUSTER, open_disk, put
 from wormfs.core.errors import DiskError, NoSpaceError, UnavailableError
 from wormfs.core.types import ChunkKey, Policy
 from wormfs.metadata.log.checkpoints import take
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.space import Places
 from wormfs.metadata.state.files import state_path
 from wormfs.rpc.v1 import filesystem_pb2 as fs

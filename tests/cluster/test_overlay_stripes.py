@@ -14,7 +14,7 @@ import pytest
 from tests.cluster.files import scatter
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, mount_pid, run, run_well, wait_until
-from wormfs.core.patches import OVERLAY_FIRST_INDEX
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
 

@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from tests.harness import Cluster, run, run_well, wait_until
-from wormfs.core.identities import Identity, Kind
+from wormfs.core.auth.identities import Identity, Kind
 from wormfs.security.credentials import Credentials
 from wormfs.security.offline import give_identity
 

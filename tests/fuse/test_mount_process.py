@@ -11,7 +11,7 @@ import pytest
 
 from tests.conftest import ClusterFactory
 from tests.harness import WORMFS, Cluster, run, wait_until
-from wormfs.cli.mounts import MountRecord, find_kernel_mount, kernel_mounts, read_record
+from wormfs.system.mounts import MountRecord, find_kernel_mount, kernel_mounts, read_record
 
 
 @pytest.fixture(scope="module")

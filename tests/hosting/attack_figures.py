@@ -19,7 +19,7 @@ from wormfs.client.content import chunk_calls, stripe_writer
 from wormfs.client.filesystem import open_filesystem
 from wormfs.codec.checksums import block_checksums
 from wormfs.codec.chunk_format import parse_header
-from wormfs.core.identities import Kind
+from wormfs.core.auth.identities import Kind
 from wormfs.hosting.proofs import answer, draw_challenge
 from wormfs.security.credentials import use
 from wormfs.sim.seams import replaced

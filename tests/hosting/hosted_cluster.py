@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from tests.harness import run_well, spawn, wait_until
 from tests.security.closed_node import ClosedNode, closed_node, free_ports
-from wormfs.core.identities import Kind
+from wormfs.core.auth.identities import Kind
 from wormfs.security.credentials import Credentials
 
 _NODE = str(Path(sys.executable).parent / "wormfs-node")

@@ -10,7 +10,7 @@ import pytest
 
 from tests.harness import run, wait_until
 from tests.hosting.hosted_cluster import HostedCluster, hosted_cluster
-from wormfs.core.identities import Kind, owner_of
+from wormfs.core.auth.identities import Kind, owner_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 CHUNK_BYTES = 64 << 10

@@ -14,9 +14,9 @@ from tests.security.by_hand import connected
 from tests.security.closed_node import closed_node
 from tests.unit.node.chunk_damage import flip
 from wormfs.codec.chunk_format import HEADER_BYTES
-from wormfs.core.capabilities import issue
+from wormfs.core.auth.capabilities import issue
+from wormfs.core.auth.identities import Kind, owner_of
 from wormfs.core.errors import CapabilityError, InvalidError, RefusedError, UnavailableError, WormError
-from wormfs.core.identities import Kind, owner_of
 from wormfs.rpc import methods as m
 from wormfs.rpc.access_messages import table_record
 from wormfs.rpc.v1 import cluster_pb2, metadata_pb2

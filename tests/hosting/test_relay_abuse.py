@@ -15,6 +15,8 @@ from tests.waiting import until
 from wormfs.client.joining import Joiner, join
 from wormfs.client.master.peers import Peer
 from wormfs.client.options import ClientOptions
+from wormfs.core.auth.identities import Kind
+from wormfs.core.auth.tokens import parse_token
 from wormfs.core.errors import (
     BusyError,
     InvalidError,
@@ -22,8 +24,6 @@ from wormfs.core.errors import (
     RefusedError,
     UnavailableError,
 )
-from wormfs.core.identities import Kind
-from wormfs.core.tokens import parse_token
 from wormfs.hosting.network import limits
 from wormfs.rpc import methods as m
 from wormfs.rpc.meeting import MEET_S, meet, pack_greeting, receive_exactly

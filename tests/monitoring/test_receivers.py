@@ -20,11 +20,11 @@ from aiosmtpd.smtp import AuthResult
 
 from tests.harness import wait_until
 from tests.monitoring.watched import free_address
-from wormfs.cli.processes import find_process
 from wormfs.core.errors import ConfigError, WormError
 from wormfs.node.monitoring.receivers import Receivers
 from wormfs.rpc.v1.monitoring_pb2 import Alert, DeliverRequest
 from wormfs.settings.alerts import AlertsConfig, EmailConfig
+from wormfs.system.processes import find_process
 
 ALERT = Alert(
     name="NodeOffline", subject="bär\nBcc: x", severity="warning", text="$(it) is off", remedy="start it"

@@ -8,14 +8,14 @@ from random import Random
 
 from tests.unit.core.memory_state import World
 from wormfs.core import events as ev
-from wormfs.core import namespace
+from wormfs.core.content.writing import decide_commit_write, decide_punch
 from wormfs.core.errors import WormError
-from wormfs.core.records import Extent, Inode
-from wormfs.core.renaming import RENAME_EXCHANGE, RENAME_WHITEOUT, decide_rename
+from wormfs.core.model.records import Extent, Inode
+from wormfs.core.model.totals import Totals
+from wormfs.core.namespace import changes
+from wormfs.core.namespace.renaming import RENAME_EXCHANGE, RENAME_WHITEOUT, decide_rename
+from wormfs.core.namespace.unnamed import decide_make_unnamed
 from wormfs.core.state import Decision
-from wormfs.core.totals import Totals
-from wormfs.core.unnamed import decide_make_unnamed
-from wormfs.core.writing import decide_commit_write, decide_punch
 
 UIDS = (0, 1, 2)
 _NAMES = (b"a", b"b", b"c", b"d", b"\xff")
@@ -56,18 +56,18 @@ class RandomTree(World):
             )
 
         def make() -> Decision:
-            return namespace.decide_make_node(
+            return changes.decide_make_node(
                 state, at, parent=parent, name=name, mode=kind, uid=uid, gid=0, target=target
             )
 
         return [
             *[make, rename] * 3,
             lambda: decide_make_unnamed(state, at, parent=parent, mode=0, uid=uid, gid=0),
-            lambda: namespace.decide_link(state, at, inode=inode, parent=parent, name=name),
-            lambda: namespace.decide_unlink(state, at, parent=parent, name=name),
-            lambda: namespace.decide_remove_dir(state, at, parent=parent, name=name),
-            lambda: namespace.decide_set_attr(state, at, inode=inode, uid=uid),
-            lambda: namespace.decide_set_attr(state, at, inode=inode, size_bytes=size, uid=uid or None),
+            lambda: changes.decide_link(state, at, inode=inode, parent=parent, name=name),
+            lambda: changes.decide_unlink(state, at, parent=parent, name=name),
+            lambda: changes.decide_remove_dir(state, at, parent=parent, name=name),
+            lambda: changes.decide_set_attr(state, at, inode=inode, uid=uid),
+            lambda: changes.decide_set_attr(state, at, inode=inode, size_bytes=size, uid=uid or None),
             lambda: decide_commit_write(state, at, session_id=0, inode=inode, extents=data, size_bytes=9300),
             lambda: decide_punch(state, at, inode=inode, offset_bytes=0, length_bytes=8192, size_bytes=size),
             lambda: Decision(() if row.nlink else (ev.OrphanFreed(inode),)),

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from wormfs.core.disk_health import Day, DiskGrade, Evidence, judge_disks, slow_disks, why_left_in
-from wormfs.core.placement import DiskView
+from wormfs.core.placement.disk_health import Day, DiskGrade, Evidence, judge_disks, slow_disks, why_left_in
+from wormfs.core.placement.new_stripes import DiskView
 from wormfs.core.types import Policy
 
 TODAY = 20_000

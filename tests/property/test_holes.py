@@ -11,7 +11,7 @@ from tests.unit.client.chunk_stand_in import STRIPE_BYTES, Stripes, add_disks
 from tests.unit.client.masters import masters
 from wormfs.client.filesystem import FileSystem, Handle
 from wormfs.core.errors import NoDataError
-from wormfs.core.holes import KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE
+from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE
 from wormfs.core.limits import HOLE_BLOCK_BYTES as BLOCK
 from wormfs.core.limits import ROOT_INODE
 

@@ -11,15 +11,15 @@ import trio
 from tests.unit.node.one_node import CHUNK_BYTES, ROOMY, OneNode, one_node
 from tests.unit.node.test_jobs import beat, collected, until_ended
 from wormfs.core.errors import WormError
-from wormfs.core.jobs import JobKind
-from wormfs.node.upkeep import collector as collector_module
-from wormfs.node.upkeep import jobs as jobs_module
-from wormfs.node.upkeep import repair as repair_module
-from wormfs.node.upkeep.collector import Collector
-from wormfs.node.upkeep.jobs import Jobs
-from wormfs.node.upkeep.mover import SESSION_LABEL
-from wormfs.node.upkeep.repair import Repair
+from wormfs.core.model.jobs import JobKind
 from wormfs.rpc.v1 import cluster_pb2
+from wormfs.workers import collector as collector_module
+from wormfs.workers import jobs as jobs_module
+from wormfs.workers import repair as repair_module
+from wormfs.workers.collector import Collector
+from wormfs.workers.jobs import Jobs
+from wormfs.workers.mover import SESSION_LABEL
+from wormfs.workers.repair import Repair
 
 pytestmark = pytest.mark.timeout(600)
 DISKS = range(1, 8)

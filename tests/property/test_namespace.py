@@ -21,7 +21,7 @@ from wormfs.core.errors import WormError
 from wormfs.core.types import Policy
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log.embedded import EmbeddedLog
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state import checks
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md

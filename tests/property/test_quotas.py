@@ -7,10 +7,10 @@ import pytest
 from tests.property.random_tree import UIDS, RandomTree
 from tests.sampling import rounds
 from wormfs.core import events as ev
-from wormfs.core.credits import Ledger
-from wormfs.core.leases import LeaseTable
-from wormfs.core.quotas import uid_of, user_subject
-from wormfs.core.records import Amount
+from wormfs.core.leases.table import LeaseTable
+from wormfs.core.model.records import Amount
+from wormfs.core.quotas.reservations import Ledger
+from wormfs.core.quotas.subjects import uid_of, user_subject
 
 SEEDS = range(rounds(10, 400))
 SESSION = 1

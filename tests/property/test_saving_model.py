@@ -10,12 +10,12 @@ import trio
 
 from tests.sampling import rounds
 from tests.unit.node.space_world import STRIPE_BYTES, World, space_world
+from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.errors import NotFoundError, StaleError
-from wormfs.core.packs import PACK_INDEX
-from wormfs.core.snapshot_inodes import Shown, slot_of
-from wormfs.core.snapshots import decide_purge
-from wormfs.node.snapshots.keeper import SnapshotKeeper
-from wormfs.node.upkeep import space_work
+from wormfs.core.model.snapshot_inodes import Shown, slot_of
+from wormfs.core.namespace.snapshots import decide_purge
+from wormfs.master.snapshots.keeper import SnapshotKeeper
+from wormfs.workers import space_work
 
 pytestmark = pytest.mark.timeout(300)
 STEPS = 120

@@ -13,20 +13,21 @@ import pytest
 from tests.sampling import rounds
 from tests.unit.core.memory_state import STRIPE_BYTES
 from tests.unit.core.test_writing import FileWorld
-from wormfs.core import namespace, snapshots, writing
-from wormfs.core.cloning import decide_clone
-from wormfs.core.copying import decide_copy
+from wormfs.core.content import writing
+from wormfs.core.content.cloning import decide_clone
+from wormfs.core.content.copying import decide_copy
+from wormfs.core.content.writing import WrittenStripe
 from wormfs.core.errors import DataLossError, WormError
 from wormfs.core.events import NewFormatUsed, NumbersSkipped
+from wormfs.core.layout.owners import chunk_key
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES, NUMBER_MAX, ROOT_INODE
-from wormfs.core.moving import Move, decide_adopt_chunks
-from wormfs.core.owners import chunk_key
-from wormfs.core.patches import overlay_index, pack
-from wormfs.core.records import Extent, FileStripe, Inode, RangePatches
-from wormfs.core.renaming import decide_rename
-from wormfs.core.snapshot_inodes import MADE_UP, Shown, real_inode, slot_of
+from wormfs.core.model.patches import overlay_index, pack
+from wormfs.core.model.records import Extent, FileStripe, Inode, RangePatches
+from wormfs.core.model.snapshot_inodes import MADE_UP, Shown, real_inode, slot_of
+from wormfs.core.namespace import changes, snapshots
+from wormfs.core.namespace.renaming import decide_rename
+from wormfs.core.placement.moving import Move, decide_adopt_chunks
 from wormfs.core.state import Decision
-from wormfs.core.writing import WrittenStripe
 from wormfs.metadata.state.checks import check_namespace
 from wormfs.metadata.state.kept_tables import IN_SNAPSHOT, TABLES
 
@@ -102,11 +103,11 @@ class Model(FileWorld):
     def change_names(self) -> None:
         pick = self.random.randrange(9)
         if pick < 4:
-            granted = namespace.Granted(self.granted.pop(), 0) if self.granted else None
+            granted = changes.Granted(self.granted.pop(), 0) if self.granted else None
             mode = stat.S_IFDIR if pick == 0 else stat.S_IFREG
-            self.do(namespace.decide_make_node, mode=mode, uid=0, gid=0, granted=granted, **self.place())
+            self.do(changes.decide_make_node, mode=mode, uid=0, gid=0, granted=granted, **self.place())
         elif pick == 4:
-            self.do(namespace.decide_link, inode=self.any_inode(stat.S_IFREG), **self.place())
+            self.do(changes.decide_link, inode=self.any_inode(stat.S_IFREG), **self.place())
         elif pick == 5:
             self.do(decide_rename, flags=self.random.choice([0, 0, 2]), **self.place(), **self.place("new_"))
         elif pick == 6:
@@ -114,7 +115,7 @@ class Model(FileWorld):
             self.granted = [first, first + 1, first + 2]
             self.apply(NumbersSkipped(first + 2))
         else:
-            self.do(namespace.decide_unlink if pick == 7 else namespace.decide_remove_dir, **self.place())
+            self.do(changes.decide_unlink if pick == 7 else changes.decide_remove_dir, **self.place())
 
     def change_file(self) -> None:
         random, inode = self.random, self.any_inode(stat.S_IFREG)
@@ -134,17 +135,17 @@ class Model(FileWorld):
                 patches = [RangePatches(index, pack([(10, 100, number, 0)]))]
                 self.do(writing.decide_commit_write, stripes=[overlay], patches=patches, **commit)
             case 4:
-                self.do(namespace.decide_set_attr, inode=inode, size_bytes=offset)
+                self.do(changes.decide_set_attr, inode=inode, size_bytes=offset)
             case 5:
                 self.do(
                     writing.decide_punch, inode=inode, offset_bytes=offset, length_bytes=4096, size_bytes=0
                 )
             case 6:
                 self.do(
-                    namespace.decide_set_xattr, inode=inode, name=NAMES[index], value=random.randbytes(index)
+                    changes.decide_set_xattr, inode=inode, name=NAMES[index], value=random.randbytes(index)
                 )
             case 7:
-                self.do(namespace.decide_remove_xattr, inode=inode, name=NAMES[index])
+                self.do(changes.decide_remove_xattr, inode=inode, name=NAMES[index])
             case 8:
                 source = {"source": self.any_source(), "source_offset_bytes": 0, "length_bytes": STRIPE_BYTES}
                 self.do(decide_copy, inode=inode, offset_bytes=index * STRIPE_BYTES, **source)

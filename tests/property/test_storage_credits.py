@@ -10,8 +10,8 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from tests.sampling import rounds
 from tests.unit.hosting.books import USERS, Books
 from wormfs.core import events as ev
-from wormfs.core.bookings import CLUSTER, PROVIDER
 from wormfs.core.errors import ExistsError, InvalidError, NotFoundError, PaymentError
+from wormfs.core.model.bookings import CLUSTER, PROVIDER
 from wormfs.core.state import Decision
 from wormfs.hosting.ledger import PAYMENT_MAX_UNITS, Kept, decide_set_payer
 from wormfs.metadata.state.checks import digest

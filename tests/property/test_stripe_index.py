@@ -10,9 +10,9 @@ from tests.property.test_snapshots import REFUSALS, Model
 from tests.sampling import rounds
 from tests.unit.node.serving import open_machine
 from wormfs.core.events import DiskRegistered, FileWritten, PolicySet
-from wormfs.core.records import FileStripe, Stripe
+from wormfs.core.model.records import FileStripe, Stripe
+from wormfs.core.placement.stripe_counts import ALL, narrow_list
 from wormfs.core.state import Decision
-from wormfs.core.stripe_counts import ALL, narrow_list
 from wormfs.core.types import Policy
 from wormfs.metadata.state import stripe_index
 from wormfs.metadata.state.checks import digest

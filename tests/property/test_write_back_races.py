@@ -14,7 +14,7 @@ from tests.unit.client.masters import masters
 from wormfs.client.filesystem import FileSystem, Handle, open_filesystem
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NoSpaceError
-from wormfs.core.holes import KEEP_SIZE, PUNCH_HOLE
+from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.limits import ROOT_INODE
 
 pytestmark = pytest.mark.timeout(180)

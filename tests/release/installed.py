@@ -12,7 +12,7 @@ from typing import Any
 import httpx
 
 from tests.harness import COMMAND_TIMEOUT_S, STATUS_CODES, Cluster
-from wormfs.settings.machine import package_version
+from wormfs.system.machine import package_version
 
 ROOT = Path(__file__).parents[2]
 

@@ -47,9 +47,9 @@ def test_a_cluster_of_the_wheel_serves_mounts_and_the_page(short_folder: Callabl
         assert "libisal" in libraries
         with logged_in(cluster) as client:
             assert "<script" in client.get("/").text
-            for script in (ROOT / "wormfs/admin/web").rglob("*.js"):
+            for script in (ROOT / "wormfs/web/static").rglob("*.js"):
                 assert (
-                    client.get(f"/{script.relative_to(ROOT / 'wormfs/admin')}").content == script.read_bytes()
+                    client.get(f"/{script.relative_to(ROOT / 'wormfs/web')}").content == script.read_bytes()
                 )
             client.put("/api/v1/files/content?path=/upload", content=b"by HTTP").raise_for_status()
         assert (one / "upload").read_bytes() == b"by HTTP"

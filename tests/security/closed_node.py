@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.harness import run_well, spawn, wait_until
-from wormfs.core.identities import Identity, Kind
+from wormfs.core.auth.identities import Identity, Kind
 from wormfs.security.authority import Authority, key_pem, new_key, signing_request
 from wormfs.security.credentials import Credentials, save_identity
 

@@ -19,7 +19,7 @@ import trio
 from tests.harness import wait_until
 from tests.security.closed_node import ClosedNode, closed_node
 from tests.security.hostile_input import KINDS, Attack
-from wormfs.core.identities import Kind
+from wormfs.core.auth.identities import Kind
 
 _STRANGERS = 8
 """So many connect at the same time."""

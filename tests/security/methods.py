@@ -17,13 +17,13 @@ FOR_BOUND_MACHINES = {
     "Open Read ReadDir ReadLink ReadStream Release RemoveDir RemoveXattr Rename Resolve Seek "
     "SetAttr SetXattr StatFs Unlink Write WriteStream",
     # Four are about the caller's own session only: CloseSession, RecallDone, Sync, and GetShareKeys, which
-    # leaves out other shares. For the rest node/master/share_gate.py checks all inodes that are named.
+    # leaves out other shares. For the rest master/share_gate.py checks all inodes that are named.
     "Metadata": "AcquireLock AcquireWriteLease AllocateStripes ChangeLocks CloseFiles CloseSession "
     "CommitWrite FindLock GetAttr GetFileMap GetShareKeys GetXattr Link ListXattrs Lookup "
     "MakeNode OpenFile OpenSession PunchHole ReadDir ReadLink ReadTree RecallDone RemoveDir "
     "RemoveXattr Rename RenewSession SetAttr SetXattr ShareRange StatFs Sync TellReads "
     "TakeCredit TellUnsaved TellUsed Unlink RemoveDirIf RenameIf UnlinkIf "
-    # node/master/own_gate.py checks each own command in the same way.
+    # master/own_gate.py checks each own command in the same way.
     "ConfirmOwn TakeExclusive TellOwn",
 }
 """A machine that is bound to shares, and has no role, may call these."""

@@ -13,8 +13,8 @@ import pytest
 from tests.harness import run
 from tests.security.closed_node import ClosedNode, closed_node
 from wormfs.client.calls import Target, call_master
+from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import AccessDeniedError, InvalidError, RefusedError, WormError
-from wormfs.core.identities import Kind
 from wormfs.rpc import methods as m
 from wormfs.rpc.grpc_client import GrpcClient
 from wormfs.rpc.v1 import access_pb2

@@ -11,8 +11,8 @@ import trio
 from tests.security.by_hand import CALL_S, Client, connected, nobody
 from tests.security.closed_node import ClosedNode, closed_node
 from tests.security.methods import FOR_ALL, FOR_BOUND_MACHINES, FOR_OTHERS, names
+from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import CapabilityError, ProtocolError, RefusedError, UnavailableError, WormError
-from wormfs.core.identities import Kind
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 

@@ -17,7 +17,7 @@ from tests.harness import WORMFS
 from tests.unit.security.machines import CLUSTER, make_machine
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
-from wormfs.core.identities import Kind
+from wormfs.core.auth.identities import Kind
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.security.authority import Authority
 from wormfs.security.credentials import Credentials, use

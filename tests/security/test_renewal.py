@@ -13,9 +13,9 @@ from tests.security.closed_node import DAY, ClosedNode, closed_node
 from tests.waiting import until
 from wormfs.client import renewal
 from wormfs.client.joining import Joiner, join
+from wormfs.core.auth.identities import Kind
+from wormfs.core.auth.tokens import JoinToken, parse_token
 from wormfs.core.errors import NotPermittedError
-from wormfs.core.identities import Kind
-from wormfs.core.tokens import JoinToken, parse_token
 from wormfs.security.authority import Authority, is_issued_by
 from wormfs.security.credentials import Credentials, use
 

@@ -14,7 +14,7 @@ from tests.cluster.files import scatter
 from tests.cluster.test_quotas import fill
 from tests.harness import run, run_well, wait_until
 from tests.security.closed_node import ClosedNode, closed_node
-from wormfs.core.identities import Kind
+from wormfs.core.auth.identities import Kind
 
 BYTES = os.urandom(3 << 20)
 

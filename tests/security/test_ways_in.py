@@ -17,6 +17,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from tests.harness import run, wait_until
 from tests.security.by_hand import CALL_S, connected, nobody
 from tests.security.closed_node import ClosedNode, closed_node
+from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import (
     CapabilityError,
     NotPermittedError,
@@ -24,7 +25,6 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
-from wormfs.core.identities import Kind
 from wormfs.rpc import methods as m
 from wormfs.rpc.grpc_client import GrpcClient
 from wormfs.rpc.v1 import access_pb2, cluster_pb2, filesystem_pb2, metadata_pb2

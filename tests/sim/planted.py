@@ -32,32 +32,32 @@ from wormfs.client.master.session import Session
 from wormfs.client.own.answers import OwnAnswers
 from wormfs.client.requests.saving import Saving
 from wormfs.core import events as ev
-from wormfs.core import holes, overlays, owners
 from wormfs.core.errors import NotMasterError
-from wormfs.core.leases import LeaseTable
-from wormfs.core.lock_table import LockTable
-from wormfs.core.read_leases import ReadLeases
+from wormfs.core.layout import holes, overlays, owners
+from wormfs.core.leases.lock_table import LockTable
+from wormfs.core.leases.read_leases import ReadLeases
+from wormfs.core.leases.table import LeaseTable
 from wormfs.etcd.types import Compare, compare_absent, compare_value
+from wormfs.master import admission, exclusive, own_queue
+from wormfs.master.admission import SessionAdmission
+from wormfs.master.early_answers import EarlyAnswers
+from wormfs.master.exclusive import Exclusive
+from wormfs.master.own_commands import OwnCommandService
+from wormfs.master.own_order import OwnOrder
+from wormfs.master.requests import Requests
+from wormfs.master.takeover import Takeover
 from wormfs.metadata import replica
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log import etcd as etcd_log
 from wormfs.metadata.log.election import Mastership
 from wormfs.metadata.log.etcd import EtcdLog
-from wormfs.metadata.master import handover
-from wormfs.metadata.master.handover import Handover
+from wormfs.metadata.machine import handover
+from wormfs.metadata.machine.handover import Handover
 from wormfs.metadata.replica import Replica
 from wormfs.metadata.state.entries import read_entry
 from wormfs.metadata.state.files import apply_record
 from wormfs.metadata.state.kept_entry import read_kept
 from wormfs.metadata.state.sessions import Sessions
-from wormfs.node.master import admission, exclusive, own_queue
-from wormfs.node.master.admission import SessionAdmission
-from wormfs.node.master.early_answers import EarlyAnswers
-from wormfs.node.master.exclusive import Exclusive
-from wormfs.node.master.own_commands import OwnCommandService
-from wormfs.node.master.own_order import OwnOrder
-from wormfs.node.master.requests import Requests
-from wormfs.node.master.takeover import Takeover
 from wormfs.sim.__main__ import guarded
 from wormfs.sim.faults import LEASE_S, Fault
 from wormfs.sim.runs import LOCKING_FROM, OWNING_FROM, Report, Size

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.leftovers import TOKEN_VARIABLE, mounts_under, records_under
-from wormfs.cli.processes import find_process
+from wormfs.system.processes import find_process
 
 pytestmark = pytest.mark.process
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
-from wormfs.core.access import Principal
+from wormfs.core.auth.access import Principal
 
 REPEAT_S = 60
 """Equal refusals and logins within this time become one record with a count."""

@@ -25,7 +25,7 @@ from wormfs.audit import files
 from wormfs.audit.chain import read_line
 from wormfs.core.lasting import Lasting
 from wormfs.core.wording import counted
-from wormfs.settings.durable import write_file
+from wormfs.system.durable import write_file
 
 _FACILITY = 13 << 3  # "log audit" of RFC 5424
 _SEVERITIES = {"refusal": 4, "trail": 5}  # warning, notice; else informational

@@ -17,10 +17,10 @@ from wormfs.audit import files
 from wormfs.audit.chain import REMOVED_THROUGH, START, ChainEnd, next_line
 from wormfs.audit.records import Record, RecordKind, Repeats, who_is
 from wormfs.audit.sending import Sender
-from wormfs.core.access import Principal
+from wormfs.core.auth.access import Principal
 from wormfs.core.lasting import Lasting
 from wormfs.core.wording import counted
-from wormfs.settings.clocks import wall_time_ns
+from wormfs.system.clocks import wall_time_ns
 
 FILE_BYTES = 16 << 20
 """A new file begins after this. Whole files are removed when the trail has its full size."""

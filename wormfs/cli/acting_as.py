@@ -4,9 +4,9 @@ import os
 import pwd
 from typing import Any
 
+from wormfs.core.auth.permissions import User
+from wormfs.core.auth.rights import Rights, Role
 from wormfs.core.errors import InvalidError
-from wormfs.core.permissions import User
-from wormfs.core.rights import Rights, Role
 from wormfs.core.wording import counted
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import access_pb2

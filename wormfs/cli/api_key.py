@@ -9,7 +9,7 @@ from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.output import print_json, table, time_text
 from wormfs.cli.parsing import Subparsers, command, command_with_actions, validity
 from wormfs.client.calls import call_master
-from wormfs.core.rights import Role
+from wormfs.core.auth.rights import Role
 from wormfs.rpc import methods
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import access_pb2

@@ -7,7 +7,7 @@ from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.output import print_json, table, time_text
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.client.calls import call_master
-from wormfs.core.tokens import certificates_before
+from wormfs.core.auth.tokens import certificates_before
 from wormfs.rpc import methods
 from wormfs.rpc.enrollment_messages import certificate_record
 from wormfs.rpc.v1 import enrollment_pb2 as pb

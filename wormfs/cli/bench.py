@@ -8,11 +8,11 @@ from dataclasses import asdict
 from pathlib import Path
 
 from wormfs.cli.bench_work import BLOCK_BYTES, SMALL_BYTES, WORKLOADS, Result, Worker, Workload, measure
-from wormfs.cli.mounts import kernel_mounts
 from wormfs.cli.output import print_json
 from wormfs.cli.parsing import Subparsers, command, positive_int, size_bytes
 from wormfs.core.errors import NoSpaceError, NotDirectoryError
 from wormfs.core.wording import counted, human_bytes, human_latency
+from wormfs.system.mounts import kernel_mounts
 
 _ROW = "{:<34}{:>14}{:>10}{:>10}"
 _NOTE = (

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import trio
 
-from wormfs.cli.nearby import find_again
 from wormfs.client.calls import (
     Target,
 )
 from wormfs.client.renewal import show_identity
+from wormfs.fs.nearby import find_again
 from wormfs.settings.client import load_client_config
 
 

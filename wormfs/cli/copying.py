@@ -5,15 +5,15 @@ import posixpath
 import stat
 
 from wormfs.cli.connection import add_cluster_options
-from wormfs.cli.gateway import open_gateway
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import CopyObserver, Progress
-from wormfs.cli.tree import Place, Tree, check_target, clean_path, is_directory
-from wormfs.cli.trees.cluster import ClusterDirectory, entry_of
-from wormfs.cli.trees.copying import TreeCopier
-from wormfs.cli.trees.targets import place_of_copy
 from wormfs.core.errors import InvalidError, NotFoundError
+from wormfs.fs.gateway import open_gateway
+from wormfs.fs.tree import Place, Tree, check_target, clean_path, is_directory
+from wormfs.fs.trees.cluster import ClusterDirectory, entry_of
+from wormfs.fs.trees.copying import TreeCopier
+from wormfs.fs.trees.targets import place_of_copy
 
 
 def add_parsers(subparsers: Subparsers) -> None:

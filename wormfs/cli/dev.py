@@ -15,7 +15,6 @@ import trio
 from wormfs.cli.dev_admin import open_admin
 from wormfs.cli.dev_layout import DevFolder, DevNode, DevSize
 from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions, positive_int, seconds
-from wormfs.cli.processes import Process, spawn_detached
 from wormfs.client.calls import node_map
 from wormfs.core.errors import DeadlineError, InvalidError, UnavailableError, WormError
 from wormfs.core.limits import CHUNK_SIZE_DEFAULT_BYTES
@@ -26,6 +25,7 @@ from wormfs.rpc.v1 import cluster_pb2
 from wormfs.security.credentials import find_identity, use
 from wormfs.settings.kinds import POLICY
 from wormfs.settings.node import policy_problem
+from wormfs.system.processes import Process, spawn_detached
 
 START_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 30.0

@@ -14,7 +14,7 @@ from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import access_pb2, accounts_pb2
 from wormfs.security.credentials import stranger_context
 from wormfs.security.passwords import hash_password
-from wormfs.settings.durable import write_file
+from wormfs.system.durable import write_file
 
 USER = "admin"
 _WAIT_S = 60.0

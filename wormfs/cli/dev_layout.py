@@ -24,11 +24,11 @@ from typing import NamedTuple
 
 import yaml
 
-from wormfs.cli.processes import Process, command_line, find_process
+from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.errors import ConfigError, DeadlineError, NotDirectoryError, NotFoundError
-from wormfs.core.identities import Identity, Kind
 from wormfs.security.authority import Authority
 from wormfs.security.offline import give_identity
+from wormfs.system.processes import Process, command_line, find_process
 
 _SOCKET_PATH_MAX_BYTES = 107  # sun_path of unix(7), without its NUL
 # Below the range of ports that outgoing connections get (ip_local_port_range), so that no

@@ -7,18 +7,18 @@ from contextlib import suppress
 from typing import Any
 
 from wormfs.cli.connection import add_cluster_options
-from wormfs.cli.gateway import open_gateway
 from wormfs.cli.output import print_json, printable, table, time_text
 from wormfs.cli.parsing import Subparsers, command, positive_int
 from wormfs.cli.paths import places_of
-from wormfs.cli.tree import Tree, is_directory
-from wormfs.cli.trees.cluster import ClusterDirectory
-from wormfs.cli.trees.walk import Visit, walk
 from wormfs.core.errors import AccessDeniedError, NotSupportedError, NoXattrError, StaleError
-from wormfs.core.records import Amount
+from wormfs.core.model.records import Amount
+from wormfs.core.model.totals import XATTR_ALL, Totals, parse_figures, xattr_value
 from wormfs.core.times import pack_time
-from wormfs.core.totals import XATTR_ALL, Totals, parse_figures, xattr_value
 from wormfs.core.wording import human_bytes
+from wormfs.fs.gateway import open_gateway
+from wormfs.fs.tree import Tree, is_directory
+from wormfs.fs.trees.cluster import ClusterDirectory
+from wormfs.fs.trees.walk import Visit, walk
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2
 

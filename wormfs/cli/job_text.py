@@ -3,7 +3,7 @@
 import os
 
 from wormfs.core.escaping import escaped
-from wormfs.core.jobs import SCRUBS
+from wormfs.core.model.jobs import SCRUBS
 from wormfs.core.wording import counted, human_bytes, human_time
 from wormfs.rpc.v1 import job_pb2
 

@@ -5,11 +5,11 @@ import sys
 
 from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.node_config import add_node_config
-from wormfs.cli.node_user import write_as_node_user
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.client.calls import call_master
 from wormfs.core.errors import NotFoundError
 from wormfs.core.wording import counted
+from wormfs.node.user import write_as_node_user
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import shares_pb2 as pb
 from wormfs.security.cluster_keys import ClusterKeys

@@ -10,14 +10,14 @@ from collections.abc import Iterable
 from typing import Any
 
 from wormfs.cli.connection import add_cluster_options
-from wormfs.cli.gateway import open_gateway
 from wormfs.cli.output import print_json, printable, time_text
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
-from wormfs.cli.tree import Tree, is_directory
-from wormfs.cli.trees.cluster import ClusterDirectory, entry_of
-from wormfs.cli.trees.walk import Visit, walk
 from wormfs.core.wording import human_bytes
+from wormfs.fs.gateway import open_gateway
+from wormfs.fs.tree import Tree, is_directory
+from wormfs.fs.trees.cluster import ClusterDirectory, entry_of
+from wormfs.fs.trees.walk import Visit, walk
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import filesystem_pb2, types_pb2
 

@@ -10,7 +10,7 @@ from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.client.calls import Target, call_master
 from wormfs.core.escaping import escaped
-from wormfs.core.patches import OVERLAY_FIRST_INDEX, is_pack
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, is_pack
 from wormfs.core.wording import counted, human_bytes
 from wormfs.rpc import methods
 from wormfs.rpc.plain import to_plain

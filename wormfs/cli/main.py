@@ -13,10 +13,10 @@ try:  # Ctrl-C may come before main() is there to answer it
     from typing import NoReturn
 
     from wormfs.cli.commands import COMMANDS, GROUPS, module_of
-    from wormfs.cli.importing import importing
     from wormfs.cli.parsing import Parser, Subparsers, Version
     from wormfs.core.errors import WormError
     from wormfs.core.escaping import escaped
+    from wormfs.system.importing import importing
 except KeyboardInterrupt:
     sys.exit(130)
 

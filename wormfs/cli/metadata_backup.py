@@ -36,8 +36,8 @@ from wormfs.rescue.target import RESCUED_BACKUP
 from wormfs.rpc import methods
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import cluster_pb2, monitoring_pb2, replication_pb2
-from wormfs.settings.durable import fsync_folder
 from wormfs.store.layout import CATALOG_NAME
+from wormfs.system.durable import fsync_folder
 
 CONNECT_S = 5.0
 _TRIES = 5

@@ -16,18 +16,6 @@ from pathlib import Path
 
 from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.joining import join_cluster
-from wormfs.cli.mounts import (
-    KernelMount,
-    MountRecord,
-    absolute_point,
-    clear_dead_mount,
-    find_kernel_mount,
-    holder_elsewhere,
-    read_record,
-    record_of_process,
-    remove_record,
-    unmount,
-)
 from wormfs.cli.parsing import Subparsers, command, log_level, seconds
 from wormfs.cli.secrets import take_secret
 from wormfs.client.calls import wait_for_master
@@ -43,6 +31,18 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.settings.kinds import LOG_LEVELS
+from wormfs.system.mounts import (
+    KernelMount,
+    MountRecord,
+    absolute_point,
+    clear_dead_mount,
+    find_kernel_mount,
+    holder_elsewhere,
+    read_record,
+    record_of_process,
+    remove_record,
+    unmount,
+)
 
 KERNEL_FLAGS = ("nosuid", "nodev", "noexec", "noatime", "nodiratime", "sync", "dirsync")
 _READY_S = 60.0

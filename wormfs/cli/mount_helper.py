@@ -14,8 +14,8 @@ from collections.abc import Sequence
 
 from wormfs.cli.main import main as run_command
 from wormfs.cli.mount import KERNEL_FLAGS
-from wormfs.cli.mounts import FILE_SYSTEM_TYPE
 from wormfs.cli.parsing import Parser
+from wormfs.system.mounts import FILE_SYSTEM_TYPE
 
 WAIT_S = 60
 """How long to wait for the cluster: at boot its nodes may still be starting."""

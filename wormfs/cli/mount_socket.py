@@ -5,8 +5,8 @@ import socket
 from contextlib import closing
 from pathlib import Path
 
-from wormfs.cli.mounts import socket_path
 from wormfs.core.errors import UnavailableError
+from wormfs.system.mounts import socket_path
 
 _ANSWER_S = 5.0
 

@@ -6,13 +6,9 @@ import stat
 from typing import Any
 
 from wormfs.cli.connection import add_cluster_options
-from wormfs.cli.gateway import open_gateway
 from wormfs.cli.output import print_json, time_text
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
-from wormfs.cli.tree import Place, Tree, clean_path, is_directory
-from wormfs.cli.trees.cluster import ClusterDirectory, entry_of
-from wormfs.cli.trees.removing import remove_tree
 from wormfs.core.errors import (
     AccessDeniedError,
     ExistsError,
@@ -25,6 +21,10 @@ from wormfs.core.errors import (
 )
 from wormfs.core.escaping import escaped
 from wormfs.core.limits import ROOT_INODE
+from wormfs.fs.gateway import open_gateway
+from wormfs.fs.tree import Place, Tree, clean_path, is_directory
+from wormfs.fs.trees.cluster import ClusterDirectory, entry_of
+from wormfs.fs.trees.removing import remove_tree
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import types_pb2
 

@@ -7,8 +7,8 @@ try:  # Ctrl-C may come before main() is there to answer it
     from collections.abc import Sequence
     from pathlib import Path
 
-    from wormfs.cli.importing import importing
     from wormfs.cli.parsing import Parser, Version
+    from wormfs.system.importing import importing
 except KeyboardInterrupt:
     sys.exit(130)
 

@@ -4,10 +4,10 @@ import argparse
 import os
 from pathlib import Path
 
-from wormfs.cli.node_user import write_as_node_user
-from wormfs.cli.processes import command_line
+from wormfs.node.user import write_as_node_user
 from wormfs.security.credentials import Credentials, has_identity, use
 from wormfs.settings.node import NodeConfig, load_node_config
+from wormfs.system.processes import command_line
 
 SYSTEM_FILE = Path("/etc/wormfs/node.yaml")
 

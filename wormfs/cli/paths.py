@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from wormfs.cli.connection import target_of
-from wormfs.cli.mounts import kernel_mounts, read_record
 from wormfs.client.calls import Target, master_map
 from wormfs.core.errors import InvalidError
+from wormfs.system.mounts import kernel_mounts, read_record
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

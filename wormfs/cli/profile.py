@@ -11,11 +11,11 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from wormfs.cli.mount_socket import ask_mount
-from wormfs.cli.mounts import absolute_point, find_kernel_mount
 from wormfs.cli.output import print_json, table
 from wormfs.cli.parsing import Subparsers, command, whole_seconds
 from wormfs.core.errors import InvalidError
 from wormfs.metrics.profile import BACKGROUND
+from wormfs.system.mounts import absolute_point, find_kernel_mount
 
 Sums = Mapping[tuple[str, str], Sequence[float]]
 """As Profile.sums."""

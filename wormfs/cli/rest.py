@@ -60,7 +60,7 @@ class RestClient:
         self.headers = {"Content-Type": "application/json"}
 
     def call(self, route: str, method: Method[Request, Reply], request: Request) -> Reply:
-        """An admin operation. `route`: verb and path, as in admin/api/operations.py. Raises as `send`."""
+        """An admin operation. `route`: verb and path, as in web/api/operations.py. Raises as `send`."""
         verb, path = route.split()
         fields = to_plain(request)
         path = re.sub(r"{(\w+)}", lambda name: quote(fields.pop(name[1]), safe=""), path)

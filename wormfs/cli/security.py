@@ -10,10 +10,10 @@ from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.output import print_json, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.client.calls import Target, call_master
-from wormfs.core.access import NEEDS_IDENTITY
+from wormfs.core.auth.access import NEEDS_IDENTITY
+from wormfs.core.auth.identities import Kind
+from wormfs.core.auth.rights import Role
 from wormfs.core.errors import NotPermittedError
-from wormfs.core.identities import Kind
-from wormfs.core.rights import Role
 from wormfs.core.wording import counted
 from wormfs.rpc import methods
 from wormfs.rpc.access_messages import rights_record

@@ -16,7 +16,6 @@ from dataclasses import asdict, dataclass
 import trio
 
 from wormfs.cli.connection import add_cluster_options, target_of
-from wormfs.cli.gateway import Gateway, open_gateway
 from wormfs.cli.output import printable
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
@@ -24,7 +23,6 @@ from wormfs.cli.progress import Progress
 from wormfs.cli.snapshot_changes import REPLY_TIMEOUT_S, changes_between, has_old_content, visible_attributes
 from wormfs.cli.snapshot_stream import OWN_XATTR, StreamReader, order_of, token_of
 from wormfs.cli.snapshot_writer import TreeWriter
-from wormfs.cli.tree import Tree, clean_path, is_directory
 from wormfs.client.calls import Target
 from wormfs.client.filesystem import open_filesystem
 from wormfs.core.errors import (
@@ -35,8 +33,10 @@ from wormfs.core.errors import (
     NoXattrError,
     WormError,
 )
-from wormfs.core.snapshot_inodes import LIST_NAME, is_snapshot_list
-from wormfs.core.snapshots import check_snapshot_name
+from wormfs.core.model.snapshot_inodes import LIST_NAME, is_snapshot_list
+from wormfs.core.namespace.snapshots import check_snapshot_name
+from wormfs.fs.gateway import Gateway, open_gateway
+from wormfs.fs.tree import Tree, clean_path, is_directory
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2, snapshots_pb2
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamPlace, StreamRecord

@@ -12,17 +12,17 @@ from typing import IO
 import trio
 
 from wormfs.cli.connection import add_cluster_options
-from wormfs.cli.gateway import Gateway, open_gateway
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import Progress
 from wormfs.cli.snapshot_changes import changes_between
 from wormfs.cli.snapshot_stream import DATA_BYTES, OWN_XATTR, StreamWriter, order_of, place_in
-from wormfs.cli.tree import clean_path
 from wormfs.client.calls import Target, master_map
 from wormfs.client.filesystem import FileSystem, Handle, open_filesystem
 from wormfs.core.errors import DataLossError, InvalidError, NotDirectoryError, NotFoundError
-from wormfs.core.snapshot_inodes import real_inode
+from wormfs.core.model.snapshot_inodes import real_inode
+from wormfs.fs.gateway import Gateway, open_gateway
+from wormfs.fs.tree import clean_path
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import snapshots_pb2 as pb
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamChange, StreamHead, StreamPlace, StreamRecord, StreamXattr

@@ -18,8 +18,8 @@ from wormfs.core.errors import (
     NotFoundError,
     WormError,
 )
-from wormfs.core.holes import KEEP_SIZE, PUNCH_HOLE
-from wormfs.core.namespace import check_name
+from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
+from wormfs.core.namespace.changes import check_name
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamChange, StreamRecord
 from wormfs.rpc.v1.snapshots_pb2 import PathChange, Xattr
 

@@ -8,7 +8,7 @@ from wormfs.cli.output import print_json, printable, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.paths import places_of
 from wormfs.client.calls import call_master
-from wormfs.core.space_settings import CHOICES
+from wormfs.core.namespace.space_settings import CHOICES
 from wormfs.rpc import methods
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import space_pb2 as pb

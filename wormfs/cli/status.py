@@ -7,7 +7,6 @@ from typing import Any
 import trio
 
 from wormfs.cli.connection import add_cluster_options, target_of
-from wormfs.cli.mounts import lacking_mounts
 from wormfs.cli.output import print_json
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.status_text import status_text
@@ -16,6 +15,7 @@ from wormfs.client.status import ask_status, raw_space
 from wormfs.core.errors import UnavailableError
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import cluster_pb2
+from wormfs.system.mounts import lacking_mounts
 
 STATUS_LIMIT_S = 10.0
 """The time limit of the whole command."""

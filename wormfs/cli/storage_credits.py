@@ -20,8 +20,8 @@ from wormfs.cli.storage_credits_text import (
     statements_text,
 )
 from wormfs.client.calls import call_master
-from wormfs.core.bookings import HISTORY_DAYS
 from wormfs.core.errors import ConfigError, UnavailableError
+from wormfs.core.model.bookings import HISTORY_DAYS
 from wormfs.hosting.ledger import CREDIT_UNITS, PAYMENT_MAX_UNITS
 from wormfs.rpc import methods as m
 from wormfs.rpc.methods import Method, Reply, Request

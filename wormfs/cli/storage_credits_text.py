@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from wormfs.cli.output import table
-from wormfs.core.bookings import DAY_HOURS
+from wormfs.core.model.bookings import DAY_HOURS
 from wormfs.core.wording import human_bytes
 from wormfs.hosting.ledger import credits_text
 from wormfs.hosting.standing import utc_minute_text

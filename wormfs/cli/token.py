@@ -8,7 +8,7 @@ from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.output import print_json, table, time_text
 from wormfs.cli.parsing import Subparsers, command, command_with_actions, validity
 from wormfs.client.calls import call_any_node
-from wormfs.core.identities import Kind
+from wormfs.core.auth.identities import Kind
 from wormfs.rpc import methods
 from wormfs.rpc.enrollment_messages import kind_number, kind_of
 from wormfs.rpc.plain import to_plain

@@ -10,14 +10,14 @@ from typing import NamedTuple
 from wormfs.cli.clone import follow_copy
 from wormfs.cli.connection import add_cluster_options
 from wormfs.cli.copying import Copier
-from wormfs.cli.gateway import open_gateway
 from wormfs.cli.output import printable, table, time_text
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import Progress
-from wormfs.cli.tree import Tree, clean_path, is_directory
 from wormfs.core.errors import ExistsError, NotDirectoryError, NotFoundError, RefusedError
-from wormfs.core.snapshot_inodes import LIST_NAME, is_snapshot_list
+from wormfs.core.model.snapshot_inodes import LIST_NAME, is_snapshot_list
+from wormfs.fs.gateway import open_gateway
+from wormfs.fs.tree import Tree, clean_path, is_directory
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import snapshots_pb2, types_pb2
 

@@ -8,8 +8,8 @@ from wormfs.cli.output import print_json, table, time_text
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.passwords import read_password
 from wormfs.client.calls import call_master
+from wormfs.core.auth.rights import Rights, Role
 from wormfs.core.errors import InvalidError
-from wormfs.core.rights import Rights, Role
 from wormfs.core.wording import counted
 from wormfs.rpc import methods
 from wormfs.rpc.access_messages import rights_record

@@ -15,10 +15,10 @@ import trio
 
 from wormfs.client.joining import Joiner, join
 from wormfs.client.master.peers import PeerTable
+from wormfs.core.auth.identities import Kind, proper_name
+from wormfs.core.auth.tokens import parse_token
 from wormfs.core.errors import WormError
-from wormfs.core.identities import Kind, proper_name
 from wormfs.core.lasting import Lasting
-from wormfs.core.tokens import parse_token
 from wormfs.rpc import methods as m
 from wormfs.rpc.enrollment_messages import kind_number
 from wormfs.rpc.stream_client import renew_plain_connections

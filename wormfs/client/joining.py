@@ -8,9 +8,9 @@ from pathlib import Path
 
 from cryptography import x509
 
+from wormfs.core.auth.identities import Kind, proper_name
+from wormfs.core.auth.tokens import NO_TOKEN, JoinToken
 from wormfs.core.errors import NotPermittedError, UnavailableError, WormError, WrongClusterError
-from wormfs.core.identities import Kind, proper_name
-from wormfs.core.tokens import NO_TOKEN, JoinToken
 from wormfs.rpc import methods as m
 from wormfs.rpc.enrollment_messages import kind_number
 from wormfs.rpc.stream_client import StreamConnection, open_connection

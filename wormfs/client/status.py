@@ -6,7 +6,7 @@ import trio
 
 from wormfs.client.master.search import MasterSearch
 from wormfs.core.errors import NotMasterError, UnavailableError
-from wormfs.core.room import space_of
+from wormfs.core.placement.free_space import space_of
 from wormfs.core.wording import counted
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import cluster_pb2

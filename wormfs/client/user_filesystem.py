@@ -1,4 +1,4 @@
-"""A file system as an ordinary user sees it: core/permissions.py decides, as the kernel does for a mount.
+"""A file system that checks the permissions of one user (core/auth/permissions.py), as a kernel would.
 
 Inode numbers can be guessed. So a user may name only inodes that the user has reached by name before, through
 directories that may be searched. Requests for other inodes raise AccessDeniedError.
@@ -10,8 +10,8 @@ from collections import OrderedDict
 
 from wormfs.client.content.entries import DirPage, Entry, Handle
 from wormfs.client.filesystem import FileSystem
-from wormfs.core import permissions as rules
-from wormfs.core.conditions import Condition
+from wormfs.core.auth import permissions as rules
+from wormfs.core.auth.permissions import READ, SEARCH, WRITE, User
 from wormfs.core.errors import (
     AccessDeniedError,
     ExistsError,
@@ -21,8 +21,8 @@ from wormfs.core.errors import (
     NotPermittedError,
 )
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.permissions import READ, SEARCH, WRITE, User
-from wormfs.core.renaming import RENAME_EXCHANGE
+from wormfs.core.namespace.conditions import Condition
+from wormfs.core.namespace.renaming import RENAME_EXCHANGE
 from wormfs.rpc.v1 import types_pb2
 
 REACHED_MAX = 100_000

@@ -17,7 +17,7 @@ from wormfs.codec.buffers import Buffer, length_of
 from wormfs.codec.checksums import CHECKSUM_BYTES, checksum_count
 from wormfs.core.errors import ChunkCorruptError, ChunkSizeError, InvalidError, WrongChunkError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
-from wormfs.core.sealing import SEALED_CHUNK_MAX_BYTES
+from wormfs.core.model.sealing import SEALED_CHUNK_MAX_BYTES
 from wormfs.core.types import ChunkKey, Codec
 
 HEADER_BYTES: Final = 4096

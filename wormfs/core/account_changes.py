@@ -1,6 +1,8 @@
 """What administrators and people change about accounts, API keys and logins. Pure rules."""
 
-from wormfs.core.accounts import Account, Login, ended_logins
+from wormfs.core.auth.accounts import Account, Login, ended_logins
+from wormfs.core.auth.identities import Kind
+from wormfs.core.auth.rights import ApiKey, Rights
 from wormfs.core.errors import ExistsError, NotFoundError
 from wormfs.core.events import (
     AccountRemoved,
@@ -12,8 +14,6 @@ from wormfs.core.events import (
     LoginsEnded,
     RightsSet,
 )
-from wormfs.core.identities import Kind
-from wormfs.core.rights import ApiKey, Rights
 from wormfs.core.state import Decision, StateView
 
 KEY_SHOWN_NS = 30 * 86400 * 10**9

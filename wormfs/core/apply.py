@@ -8,26 +8,17 @@ from collections.abc import Callable
 from typing import Any, Concatenate, TypeVar
 
 from wormfs.core import events as ev
-from wormfs.core import owners
-from wormfs.core.bookings import Payment
-from wormfs.core.content import plan_fold, plan_truncate, plan_write
-from wormfs.core.copying import plan_copy
+from wormfs.core.auth.identities import Kind
+from wormfs.core.content.copying import plan_copy
+from wormfs.core.content.packs import new_pack, plan_packed
 from wormfs.core.errors import DataLossError
-from wormfs.core.holes import plan_punch
-from wormfs.core.identities import Kind
+from wormfs.core.layout import owners
+from wormfs.core.layout.file_map import plan_fold, plan_truncate, plan_write
+from wormfs.core.layout.holes import plan_punch
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.namespace import (
-    attributes_set,
-    entries_changed,
-    flags_set,
-    made_inode,
-    moved_to,
-    relinked,
-    root_inode,
-)
-from wormfs.core.packs import new_pack, plan_packed
-from wormfs.core.patches import overlay_indexes
-from wormfs.core.records import (
+from wormfs.core.model.bookings import Payment
+from wormfs.core.model.patches import overlay_indexes
+from wormfs.core.model.records import (
     Allocation,
     Amount,
     DiskRecord,
@@ -42,11 +33,20 @@ from wormfs.core.records import (
     Unmarked,
     WrappedKey,
 )
-from wormfs.core.snapshot_inodes import real_inode
-from wormfs.core.space_settings import hand_to_file
+from wormfs.core.model.snapshot_inodes import real_inode
+from wormfs.core.model.stripe_notes import Fingerprint
+from wormfs.core.namespace.changes import (
+    attributes_set,
+    entries_changed,
+    flags_set,
+    made_inode,
+    moved_to,
+    relinked,
+    root_inode,
+)
+from wormfs.core.namespace.space_settings import hand_to_file
+from wormfs.core.namespace.unnamed import unnamed_inode
 from wormfs.core.state import At, ContentChange, State
-from wormfs.core.stripe_notes import Fingerprint
-from wormfs.core.unnamed import unnamed_inode
 
 E = TypeVar("E", bound=ev.Event)
 Apply = Callable[Concatenate[State, E, At, ...], None]
@@ -172,7 +172,7 @@ def _unnamed_made(state: State, event: ev.UnnamedMade, at: At) -> None:
 @_applies(ev.EntryLinked)
 def _entry_linked(state: State, event: ev.EntryLinked, at: At) -> None:
     row = _inode(state, event.inode)
-    if not row.nlink and row.parent:  # core.unnamed
+    if not row.nlink and row.parent:  # core.namespace.unnamed
         state.inodes.delete_orphan(event.inode)
     state.inodes.put(relinked(row, 1, at))
     state.names.put(event.parent, event.name, event.inode)

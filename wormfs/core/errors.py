@@ -58,7 +58,7 @@ class NameTooLongError(WormError):
 
 
 class ConditionError(WormError):
-    """The entry that a change would replace or remove is not the expected one (core/conditions.py)."""
+    """The entry that a change would replace or remove is not the expected version."""
 
     errno = errno.ECANCELED
 
@@ -101,7 +101,7 @@ class TooManyAttemptsError(RefusedError):
 
 
 class CapabilityError(RefusedError):
-    """The request for a chunk has no capability that is good for it (core/capabilities.py)."""
+    """The request for a chunk has no capability that is good for it (core/auth/capabilities.py)."""
 
 
 class ReadOnlyShareError(RefusedError):

@@ -6,12 +6,12 @@ decides anything, so equal sequences of events give equal states.
 
 from dataclasses import dataclass
 
-from wormfs.core.accounts import Account, Login
-from wormfs.core.bookings import HourItem
-from wormfs.core.jobs import Job
-from wormfs.core.records import Extent, HostedDay, RangePatches, Stripe
-from wormfs.core.rights import ApiKey, Rights
-from wormfs.core.tokens import Certificate, Token
+from wormfs.core.auth.accounts import Account, Login
+from wormfs.core.auth.rights import ApiKey, Rights
+from wormfs.core.auth.tokens import Certificate, Token
+from wormfs.core.model.bookings import HourItem
+from wormfs.core.model.jobs import Job
+from wormfs.core.model.records import Extent, HostedDay, RangePatches, Stripe
 from wormfs.core.types import Policy
 
 
@@ -73,7 +73,7 @@ class PolicyGiven(Independent):
 
 @dataclass(frozen=True, slots=True)
 class SettingsGiven(Event):
-    """A directory or a file has other settings of its own: see core/space_settings.py."""
+    """A directory or a file has other settings of its own: see core/namespace/space_settings.py."""
 
     inode: int
     compression: str
@@ -195,7 +195,7 @@ class AttributesSet(Event):
 
 @dataclass(frozen=True, slots=True)
 class FlagsSet(Event):
-    """An inode got new flags (core.inode_flags)."""
+    """An inode got new flags (core.model.inode_flags)."""
 
     inode: int
     flags: int
@@ -269,7 +269,10 @@ class PatchesFolded(ContentEvent):
 
 @dataclass(frozen=True, slots=True)
 class FilesPacked(Event):
-    """Each of these files is one patch in a new pack now (core/packs.py). Bytes and times stay the same."""
+    """Each of these files is one patch in a new pack now (core/content/packs.py).
+
+    Bytes and times stay the same.
+    """
 
     inodes: tuple[int, ...]
     offsets_bytes: tuple[int, ...]  # of each file in the pack
@@ -345,7 +348,7 @@ class NewerProgramNeeded(Event):
 class LongFileInlined(Event):
     """Changes nothing. Makes release 0.4.0 stop at this log entry, which it would take for damaged.
 
-    It precedes a FileWritten with the bytes of a file whose pack never came (core/own_packs.py).
+    It precedes a FileWritten with the bytes of a file whose pack never came (core/content/own_packs.py).
     """
 
 
@@ -420,7 +423,7 @@ class DiskForgotten(Event):
 
 @dataclass(frozen=True, slots=True)
 class SnapshotTaken(Event):
-    """From here on the state keeps the rows that changes replace: see core/snapshots.py."""
+    """From here on the state keeps the rows that changes replace: see core/namespace/snapshots.py."""
 
     number: int
     name: str
@@ -444,7 +447,7 @@ class SnapshotPurged(Event):
 
 @dataclass(frozen=True, slots=True)
 class ScheduleSet(Event):
-    """Snapshots have another schedule: see core/snapshot_schedule.py."""
+    """Snapshots have another schedule: see core/namespace/snapshot_schedule.py."""
 
     schedule: str
 
@@ -472,7 +475,7 @@ class InodesMarked(Event):
 
 @dataclass(frozen=True, slots=True)
 class QuotaSet(Event):
-    """A directory or a user has these limits from now on (core.quotas). 0: no limit."""
+    """A directory or a user has these limits from now on (core.quotas.subjects). 0: no limit."""
 
     subject: int
     bytes_max: int
@@ -488,7 +491,7 @@ class ShareRemoved(Event):
 
 @dataclass(frozen=True, slots=True)
 class PayerSet(Independent):
-    """This account pays storage credits for a share from now on (core.bookings). Empty: nobody."""
+    """This account pays storage credits for a share from now on (core.model.bookings). Empty: nobody."""
 
     share: int
     payer: str
@@ -510,7 +513,10 @@ class HourSettled(Independent):
 
 @dataclass(frozen=True, slots=True)
 class PaymentBooked(Independent):
-    """Storage credits went from one account to another. The fields are those of core.bookings.Payment."""
+    """Storage credits went from one account to another.
+
+    The fields are those of core.model.bookings.Payment.
+    """
 
     kind: int
     giver: str
@@ -566,7 +572,7 @@ class CertificateIssued(Independent):
 
 @dataclass(frozen=True, slots=True)
 class ShareKeySet(Event):
-    """A share has a new key, or another cluster key encrypts a known one (core.share_keys)."""
+    """A share has a new key, or another cluster key encrypts a known one (core.shares.share_keys)."""
 
     number: int
     share: int
@@ -575,7 +581,7 @@ class ShareKeySet(Event):
 
 @dataclass(frozen=True, slots=True)
 class CapabilityKeyMade(Independent):
-    """Capabilities have a new key (core/capabilities.py)."""
+    """Capabilities have a new key (core/auth/capabilities.py)."""
 
     number: int
 

@@ -3,11 +3,13 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
-from wormfs.core.accounts import Account, Login
-from wormfs.core.bookings import Ledger, LedgerView
+from wormfs.core.auth.accounts import Account, Login
+from wormfs.core.auth.rights import AccessTable, ApiKey, Rights
+from wormfs.core.auth.tokens import Certificate, EnrollmentView, Token
 from wormfs.core.events import Event
-from wormfs.core.jobs import Job
-from wormfs.core.records import (
+from wormfs.core.model.bookings import Ledger, LedgerView
+from wormfs.core.model.jobs import Job
+from wormfs.core.model.records import (
     Allocation,
     Amount,
     DiskRecord,
@@ -27,11 +29,9 @@ from wormfs.core.records import (
     Unmarked,
     WrappedKey,
 )
-from wormfs.core.rights import AccessTable, ApiKey, Rights
-from wormfs.core.sealing import ExtentBytes
-from wormfs.core.stripe_notes import StripeNotes, StripeNotesView
-from wormfs.core.tokens import Certificate, EnrollmentView, Token
-from wormfs.core.totals import Totals
+from wormfs.core.model.sealing import ExtentBytes
+from wormfs.core.model.stripe_notes import StripeNotes, StripeNotesView
+from wormfs.core.model.totals import Totals
 from wormfs.core.types import Policy
 
 
@@ -356,7 +356,7 @@ class SnapshotsView(Protocol):
 
     @property
     def by_slot(self) -> Mapping[int, Snapshot]:
-        """The same by their slots (core/snapshot_inodes.py)."""
+        """The same by their slots (core/model/snapshot_inodes.py)."""
 
     @property
     def deleted(self) -> Sequence[Snapshot]:

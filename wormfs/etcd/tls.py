@@ -7,8 +7,8 @@ from pathlib import Path
 from wormfs.core.errors import ConfigError
 from wormfs.security.authority import NODE_DNS_NAME
 from wormfs.security.credentials import own
-from wormfs.settings.durable import write_file
 from wormfs.settings.node import MetadataConfig
+from wormfs.system.durable import write_file
 
 Pem = tuple[bytes, ...]
 """What is in TLS files: the authorities, then the key and its certificate if they are given."""

@@ -13,14 +13,14 @@ from typing import Protocol
 
 import trio
 
-from wormfs.core.bookings import PROVIDER, Balance, BookingKind, Payment
 from wormfs.core.errors import NotSupportedError, UnavailableError, WormError
+from wormfs.core.model.bookings import PROVIDER, Balance, BookingKind, Payment
 from wormfs.core.state import Decision
 from wormfs.hosting import ledger
 from wormfs.hosting.meter import count_shares
 from wormfs.hosting.provider import PROVIDERS
 from wormfs.hosting.standing import REMEDY, Outlook, is_read_only, outlooks, utc_minute_text
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.settings.hosting import HostingConfig
 

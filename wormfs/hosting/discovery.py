@@ -19,7 +19,7 @@ from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 from wormfs.security.authority import pinned
 from wormfs.security.credentials import has_identity, stranger_context
-from wormfs.settings.durable import write_file
+from wormfs.system.durable import write_file
 
 SEARCH_S = 5.0
 FOUND_FILE = "found-nearby"

@@ -1,6 +1,7 @@
 """The rules of the ledger of storage credits: who pays for stored chunks, and who earns for keeping them.
 
-Pure: a rule checks the state, and returns events. core/bookings.py has the rows, docs/credits.md the prices.
+Pure: a rule checks the state, and returns events. core/model/bookings.py has the rows, docs/credits.md the
+prices.
 
 One *credit* pays for one GiB of chunks for 30 days. Chunks include parity, so a policy's overhead is paid.
 Amounts are whole *units* of one KiB for one hour.
@@ -14,10 +15,10 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from wormfs.core.bookings import CLUSTER, DAY_HOURS, PROVIDER, Balance, BookingKind, HourItem, Payment
+from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import ExistsError, InvalidError, NotFoundError, PaymentError
 from wormfs.core.events import Event, HourBegun, HourSettled, NewFormatUsed, PayerSet, PaymentBooked
-from wormfs.core.identities import Kind
+from wormfs.core.model.bookings import CLUSTER, DAY_HOURS, PROVIDER, Balance, BookingKind, HourItem, Payment
 from wormfs.core.state import Decision, StateView
 
 CREDIT_UNITS = (1 << 20) * 30 * DAY_HOURS

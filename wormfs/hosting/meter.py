@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, NamedTuple
 
-from wormfs.core.snapshot_inodes import MADE_UP
+from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.metadata.state.sqlite_state import SqliteState
 
 PAGE_ROWS = 1000

@@ -8,11 +8,11 @@ import re
 from collections.abc import Collection, Iterable
 from dataclasses import replace
 
-from wormfs.core.access import Permission, Principal
-from wormfs.core.capabilities import key_of_host
+from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.auth.capabilities import key_of_host
+from wormfs.core.auth.identities import Kind
+from wormfs.core.auth.rights import AccessTable
 from wormfs.core.errors import ConfigError, InvalidError
-from wormfs.core.identities import Kind
-from wormfs.core.rights import AccessTable
 from wormfs.core.wording import printable
 from wormfs.rpc.relayed import VIA, RelayedAddress
 from wormfs.rpc.sockets import TcpAddress, parse_address

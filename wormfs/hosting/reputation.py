@@ -7,8 +7,8 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from wormfs.core.doubts import DISKS_OF_OWNER
-from wormfs.core.records import HostedDay
+from wormfs.core.model.records import HostedDay
+from wormfs.core.placement.doubts import DISKS_OF_OWNER
 from wormfs.core.wording import counted
 from wormfs.hosting.ledger import UPTIME_WANTED, WHOLE
 

@@ -8,14 +8,14 @@ import stat
 from collections import deque
 
 from wormfs.core.account_changes import decide_add_account
-from wormfs.core.accounts import Account
-from wormfs.core.attempts import network_of
+from wormfs.core.auth.accounts import Account
+from wormfs.core.auth.attempts import network_of
+from wormfs.core.auth.identities import Kind
+from wormfs.core.auth.rights import Rights, Role, ShareGrant
 from wormfs.core.errors import ExistsError, InvalidError, RefusedError, TooManyAttemptsError
 from wormfs.core.events import Event, NewFormatUsed, PayerSet, QuotaSet
-from wormfs.core.identities import Kind
-from wormfs.core.namespace import decide_make_node
-from wormfs.core.rights import Rights, Role, ShareGrant
-from wormfs.core.shares import decide_make_share
+from wormfs.core.namespace.changes import decide_make_node
+from wormfs.core.shares.membership import decide_make_share
 from wormfs.core.state import At, Decision
 from wormfs.core.wording import human_time
 from wormfs.metadata.state.sqlite_state import SqliteState

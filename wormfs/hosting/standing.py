@@ -8,7 +8,15 @@ from datetime import UTC, datetime
 from enum import IntEnum
 from typing import NamedTuple
 
-from wormfs.core.bookings import CLUSTER, DAY_HOURS, PROVIDER, Balance, BookingKind, HourItem, LedgerView
+from wormfs.core.model.bookings import (
+    CLUSTER,
+    DAY_HOURS,
+    PROVIDER,
+    Balance,
+    BookingKind,
+    HourItem,
+    LedgerView,
+)
 from wormfs.hosting.ledger import KEPT_HOURS
 
 WARNING_HOURS = 7 * DAY_HOURS

@@ -37,7 +37,7 @@ from wormfs.metadata.space import NO_PLACES, Places
 from wormfs.metadata.space_keeper import REMEDY, SpaceKeeper
 from wormfs.metadata.state import files as state_files
 from wormfs.metadata.state.sqlite_state import SqliteState, move_wal, wal_path, wal_reaches
-from wormfs.settings import descriptors
+from wormfs.system import descriptors
 
 COMMIT_INTERVAL_S = 1.0
 """With etcd, a master holds commands back during each commit, until etcd has all pending entries."""

@@ -18,7 +18,7 @@ from wormfs.metadata.log import checkpoints, increments
 from wormfs.metadata.log.disks import checkpoint_path
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.state.files import state_path
-from wormfs.settings.machine import kernel_id
+from wormfs.system.machine import kernel_id
 
 AGAIN_S = 7 * 86400.0
 

@@ -29,12 +29,12 @@ from wormfs.metadata.log.embedded import SEGMENT_BYTES, EmbeddedLog
 from wormfs.metadata.log.etcd import PAGE_BATCHES, EtcdLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.log.port import LogRecord
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.space import NO_PLACES, Places
 from wormfs.metadata.state.files import apply_record, state_path
 from wormfs.rpc.v1 import replication_pb2
-from wormfs.settings.clocks import wall_time_ns
-from wormfs.settings.durable import fsync_folder
+from wormfs.system.clocks import wall_time_ns
+from wormfs.system.durable import fsync_folder
 
 REPLICA_COPIES = 2
 """How many disks of a node hold its replica; other nodes hold replicas, too."""

@@ -17,7 +17,7 @@ from wormfs.metadata.log import spare_disks
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.state.files import staged_path, state_path
 from wormfs.metadata.state.sqlite_state import StateSize
-from wormfs.settings.descriptors import is_shortage
+from wormfs.system.descriptors import is_shortage
 
 RESERVE_PART = 8
 """The reserve grows with the state, by one part in so many: deleting a file writes to log and state."""

@@ -13,7 +13,7 @@ import trio
 from wormfs.core.timings import BOUNDS_S, Timing
 from wormfs.metrics.process import ProcessFigures
 from wormfs.security.credentials import own
-from wormfs.settings.machine import package_version
+from wormfs.system.machine import package_version
 
 if TYPE_CHECKING:
     from prometheus_client import Metric

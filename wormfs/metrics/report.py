@@ -16,7 +16,7 @@ from typing import Any
 import trio
 
 from wormfs.settings.loader import key_of
-from wormfs.settings.machine import package_version
+from wormfs.system.machine import package_version
 
 RECORDS_MAX = 1000
 _TEXT_MAX = 1000

@@ -1,4 +1,4 @@
-"""Keeps the admin process (wormfs/admin) running beside the node.
+"""Keeps the admin process (wormfs/web) running beside the node.
 
 The child reads its settings from its standard input, and ends when that pipe closes. So the child never
 outlives the node, however the node ends.
@@ -37,7 +37,7 @@ async def keep_admin_running(config: NodeConfig) -> None:
 
 
 async def _run_once(config: NodeConfig) -> int:
-    command = [sys.executable, "-P", "-m", "wormfs.admin", "--from-node"]
+    command = [sys.executable, "-P", "-m", "wormfs.web", "--from-node"]
     process = await trio.lowlevel.open_process(command, stdin=subprocess.PIPE)
     assert process.stdin is not None
     try:

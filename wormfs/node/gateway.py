@@ -21,10 +21,10 @@ from wormfs.client.filesystem import Entry, FileSystem, Handle, open_filesystem
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.options import ClientOptions
 from wormfs.client.user_filesystem import Reached, UserFileSystem
-from wormfs.core.access import Permission
+from wormfs.core.auth.access import Permission
+from wormfs.core.auth.permissions import User
 from wormfs.core.errors import BadHandleError, InvalidError, UnavailableError, WormError
 from wormfs.core.limits import LISTING_PAGE_DEFAULT, ROOT_INODE
-from wormfs.core.permissions import User
 from wormfs.node.chunks.drain import Drain
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext

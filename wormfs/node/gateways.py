@@ -11,7 +11,7 @@ from typing import Any
 import trio
 
 from wormfs.audit.records import who_is
-from wormfs.core.access import Principal
+from wormfs.core.auth.access import Principal
 from wormfs.core.errors import UnavailableError
 from wormfs.node.gateway import Gateway
 from wormfs.rpc.registry import Registry, RequestContext

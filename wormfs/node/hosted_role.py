@@ -13,7 +13,6 @@ from wormfs.core.errors import ConfigError
 from wormfs.core.wording import counted
 from wormfs.hosting.network import uplinks
 from wormfs.hosting.network.choice import relays_in
-from wormfs.node.access import AccessCopy
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.proving import register_proofs
@@ -21,15 +20,16 @@ from wormfs.node.chunks.service import ChunkService
 from wormfs.node.parts import node_info
 from wormfs.node.registration import Registration
 from wormfs.node.trust.upkeep import IdentityUpkeep
+from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.relayed import VIA
 from wormfs.rpc.sockets import TcpAddress
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.settings.node import NodeConfig
-from wormfs.settings.service_manager import tell_ready, tell_stopping
 from wormfs.store.buffer_pool import BufferPool
 from wormfs.store.chunk_store import ChunkStore
+from wormfs.system.service_manager import tell_ready, tell_stopping
 
 log = logging.getLogger(__name__)
 

@@ -10,46 +10,46 @@ from pathlib import Path
 import trio
 
 from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
-from wormfs.core.jobs import JobKind
+from wormfs.core.model.jobs import JobKind
 from wormfs.core.state import Decision
 from wormfs.hosting.bookkeeper import Bookkeeper
-from wormfs.metadata.master.machine import Machine
-from wormfs.node.access import changes_after_restore
+from wormfs.master.links import NodeLinks
+from wormfs.master.node_service import NodeService
+from wormfs.master.nodes import Nodes
+from wormfs.master.service import MasterService
+from wormfs.master.snapshots.keeper import SnapshotKeeper
+from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin import witness
 from wormfs.node.admin.authorities import mind_authorities
 from wormfs.node.admin.enrollment import take_over
 from wormfs.node.admin.logins import LoginService
 from wormfs.node.admin.operations import Cluster, register_operations
 from wormfs.node.admin.sign_up import SignUpService
-from wormfs.node.hosts.watch import HostWatch
-from wormfs.node.master.links import NodeLinks
-from wormfs.node.master.node_service import NodeService
-from wormfs.node.master.nodes import Nodes
-from wormfs.node.master.service import MasterService
 from wormfs.node.parts import NodeParts
 from wormfs.node.registration import HEARTBEAT_S, disk_info, heartbeat_message, take_number
 from wormfs.node.replica.status import ReplicationStatus
-from wormfs.node.snapshots.keeper import SnapshotKeeper
 from wormfs.node.trust.file_records import hand_over
 from wormfs.node.trust.going_over import form_authority
-from wormfs.node.upkeep import mover, space_work
-from wormfs.node.upkeep.backup_retention import BackupRetention
-from wormfs.node.upkeep.catalog import Catalog
-from wormfs.node.upkeep.collector import Collector
-from wormfs.node.upkeep.dedup import Dedup
-from wormfs.node.upkeep.disk_watch import DiskWatch
-from wormfs.node.upkeep.folding import Folding
-from wormfs.node.upkeep.health import Health
-from wormfs.node.upkeep.jobs import Jobs
-from wormfs.node.upkeep.packing import Packing
-from wormfs.node.upkeep.repair import Repair
-from wormfs.node.upkeep.routine import Routine
-from wormfs.node.upkeep.savings import ClusterSavings
-from wormfs.node.upkeep.share_marker import ShareMarker
-from wormfs.node.upkeep.stripe_copier import StripeCopier
+from wormfs.rpc.access_copy import changes_after_restore
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.security.cluster_keys import ClusterKeys
+from wormfs.workers import mover, space_work
+from wormfs.workers.backup_retention import BackupRetention
+from wormfs.workers.catalog import Catalog
+from wormfs.workers.collector import Collector
+from wormfs.workers.dedup import Dedup
+from wormfs.workers.disk_watch import DiskWatch
+from wormfs.workers.folding import Folding
+from wormfs.workers.health import Health
+from wormfs.workers.hosts.watch import HostWatch
+from wormfs.workers.jobs import Jobs
+from wormfs.workers.packing import Packing
+from wormfs.workers.repair import Repair
+from wormfs.workers.routine import Routine
+from wormfs.workers.savings import ClusterSavings
+from wormfs.workers.share_marker import ShareMarker
+from wormfs.workers.stripe_copier import StripeCopier
 
 SWEEP_S = 0.5
 log = logging.getLogger(__name__)

@@ -12,10 +12,10 @@ import trio
 
 from wormfs.audit.sending import Sender
 from wormfs.audit.trail import NO_TRAIL, FileTrail, Trail
+from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import DataLossError, WrongClusterError
-from wormfs.core.identities import Kind
 from wormfs.hosting.discovery import note_found
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin_process import keep_admin_running
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.hosted_role import HostedRole
@@ -35,9 +35,9 @@ from wormfs.node.trust.upkeep import IdentityUpkeep
 from wormfs.node.trust.waiting import READY_S, tell_waiting
 from wormfs.rpc.registry import Registry
 from wormfs.security.credentials import Credentials, use
-from wormfs.settings import descriptors
 from wormfs.settings.node import NodeConfig
-from wormfs.settings.service_manager import tell_ready, tell_stopping
+from wormfs.system import descriptors
+from wormfs.system.service_manager import tell_ready, tell_stopping
 
 _START_DESCRIPTORS = 32
 _DESCRIPTORS_S = 1.0

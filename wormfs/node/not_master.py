@@ -5,7 +5,7 @@ from typing import NoReturn
 
 import trio
 
-from wormfs.core.access import Permission
+from wormfs.core.auth.access import Permission
 from wormfs.core.errors import NotMasterError, WormError
 from wormfs.node.admin.operations import is_operation
 from wormfs.node.parts import NodeParts

@@ -13,7 +13,6 @@ from wormfs.core.types import ChunkKey
 from wormfs.core.wording import counted
 from wormfs.hosting.network.relay import Relay
 from wormfs.metadata.keeper import StateKeeper
-from wormfs.node.access import AccessCopy
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.audit.past_keeper import PastKeeper
 from wormfs.node.audit.service import AuditService
@@ -29,17 +28,18 @@ from wormfs.node.people import People
 from wormfs.node.people_service import PeopleService
 from wormfs.node.trust.first_start import note_formed
 from wormfs.node.trust.service import register_trust
+from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.grpc_server import serve_grpc
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.security.credentials import Credentials
-from wormfs.settings.machine import machine_id, package_version
 from wormfs.settings.node import NodeConfig
 from wormfs.store.buffer_pool import BufferPool
 from wormfs.store.chunk_store import ChunkStore
 from wormfs.store.disk import Disk
+from wormfs.system.machine import machine_id, package_version
 
 log = logging.getLogger(__name__)
 

@@ -1,25 +1,25 @@
 """People and programs that talk to a node without a certificate: a login or an API key says who they are.
 
 For servers that take requests from everywhere over TLS, such as one for HTTP. Over gRPC and streams machines
-show certificates, and an API key there only takes rights away (core/access.py).
+show certificates, and an API key there only takes rights away (core/auth/access.py).
 """
 
 from typing import TypeVar
 
 from google.protobuf.message import Message
 
-from wormfs.core.access import Link, Principal, resolve
-from wormfs.core.accounts import Login, find_key
+from wormfs.core.auth.access import Link, Principal, resolve
+from wormfs.core.auth.accounts import Login, find_key
+from wormfs.core.auth.identities import user_uri
+from wormfs.core.auth.tokens import hash_secret
 from wormfs.core.errors import RefusedError, UnavailableError
-from wormfs.core.identities import user_uri
-from wormfs.core.tokens import hash_secret
-from wormfs.node.access import AccessCopy
 from wormfs.rpc import methods as m
+from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.account_messages import login_record
 from wormfs.rpc.methods import Method
 from wormfs.rpc.registry import Registry, RequestContext
 from wormfs.rpc.v1 import accounts_pb2 as pb
-from wormfs.settings.clocks import wall_time_ns
+from wormfs.system.clocks import wall_time_ns
 
 _REMEMBERED_MAX = 10_000
 Request = TypeVar("Request", bound=Message)

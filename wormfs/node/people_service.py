@@ -1,4 +1,4 @@
-"""The People service: the admin process (wormfs/admin) asks it for each HTTP request.
+"""The People service: the admin process (wormfs/web) asks it for each HTTP request.
 
 The admin process decides nothing about rights. The node checks the visitor's proof and permissions, runs the
 handler that gRPC callers get, and notes refusals in its audit trail.
@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from contextlib import aclosing, contextmanager
 
 from wormfs.audit.records import RecordKind
-from wormfs.core.access import Link, Permission, Principal, authorize
+from wormfs.core.auth.access import Link, Permission, Principal, authorize
+from wormfs.core.auth.rights import Rights, Role
 from wormfs.core.errors import NotPermittedError, RefusedError, UnavailableError, UnknownCallerError
-from wormfs.core.rights import Rights, Role
 from wormfs.node.people import People
 from wormfs.rpc import methods as m
 from wormfs.rpc.access_messages import rights_message

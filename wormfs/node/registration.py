@@ -13,7 +13,8 @@ import trio
 
 from wormfs.client.master.peers import Peer
 from wormfs.client.options import ClientOptions
-from wormfs.core.access import Permission
+from wormfs.core.auth.access import Permission
+from wormfs.core.auth.rights import AccessTable
 from wormfs.core.errors import (
     ConfigError,
     InvalidError,
@@ -24,16 +25,15 @@ from wormfs.core.errors import (
     WrongClusterError,
 )
 from wormfs.core.lasting import Lasting
-from wormfs.core.rights import AccessTable
 from wormfs.core.types import ChunkKey
-from wormfs.node.access import AccessCopy
+from wormfs.master.node_service import GOODBYE_WAIT_S, STOPPED
 from wormfs.node.admin.forwarding import forwarded
 from wormfs.node.admin.operations import is_operation, permission_of
-from wormfs.node.master.node_service import GOODBYE_WAIT_S, STOPPED
 from wormfs.node.master_contact import MasterContact
 from wormfs.node.space import shortages
 from wormfs.node.trust.file_records import hand_over
 from wormfs.rpc import methods as m
+from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.access_messages import table_record
 from wormfs.rpc.chunk_ids import id_from
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext, UnaryHandler
@@ -41,8 +41,8 @@ from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1.access_pb2 import FetchTableRequest
 from wormfs.rpc.v1.enrollment_pb2 import AddEnrolledRequest
 from wormfs.security.cluster_keys import ClusterKeys
-from wormfs.settings.machine import kernel_id
 from wormfs.store.disk import Disk
+from wormfs.system.machine import kernel_id
 
 log = logging.getLogger(__name__)
 

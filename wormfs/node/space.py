@@ -9,9 +9,9 @@ import trio
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.space import Places
 from wormfs.rpc.v1.cluster_pb2 import Shortage
-from wormfs.settings import descriptors
 from wormfs.settings.node import NodeConfig
 from wormfs.store.disk import Disk
+from wormfs.system import descriptors
 
 LOOK_S = 0.5
 

@@ -9,8 +9,8 @@ from google.protobuf.message import DecodeError
 
 from wormfs.codec import catalog_format
 from wormfs.codec.catalog_format import Head, Kind
-from wormfs.core.catalog import STRIPE_BYTES
 from wormfs.core.errors import DataLossError, NewerProgramError, WormError
+from wormfs.core.placement.catalog import STRIPE_BYTES
 from wormfs.core.types import ChunkKey
 from wormfs.metadata.log.segment import SEGMENT_HEADER_BYTES, scan
 from wormfs.metadata.state.entries import apply_entry, read_entry

@@ -20,9 +20,9 @@ from wormfs.client.content.stripes_ahead import StripesAhead
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NoKeyError, WormError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES, FILE_MAP_PAGE_DEFAULT
-from wormfs.core.patches import visible
-from wormfs.core.records import Inode
-from wormfs.core.stripes import StripeRange
+from wormfs.core.model.patches import visible
+from wormfs.core.model.records import Inode
+from wormfs.core.model.stripes import StripeRange
 from wormfs.metadata.operations.replies import map_reply
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rescue.disks import Disks

@@ -21,7 +21,7 @@ from wormfs.rescue.report import Report
 from wormfs.rescue.strays import Strays
 from wormfs.rescue.tree import Tree
 from wormfs.security.cluster_keys import ClusterKeys
-from wormfs.settings.durable import sync_file_system
+from wormfs.system.durable import sync_file_system
 
 
 def rescue(disks: Disks, folder: Path, keys: ClusterKeys, report: Report, *, files: bool = True) -> None:

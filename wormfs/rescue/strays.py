@@ -13,8 +13,8 @@ from wormfs.codec.chunk_format import ChunkHeader
 from wormfs.codec.compression import decompress_alone
 from wormfs.core.errors import WormError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES, FILE_SIZE_MAX_BYTES
-from wormfs.core.patches import OVERLAY_FIRST_INDEX
-from wormfs.core.stripes import chunk_length_bytes
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
+from wormfs.core.model.stripes import chunk_length_bytes
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rescue import target
 from wormfs.rescue.content import Copied

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 
 from wormfs.core.errors import InvalidError
-from wormfs.core.records import Inode
+from wormfs.core.model.records import Inode
 from wormfs.core.times import unpack_time
 
 FILES = b"files"

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.records import Inode
+from wormfs.core.model.records import Inode
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rescue import target
 from wormfs.rescue.content import Content, Copied

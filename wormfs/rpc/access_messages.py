@@ -1,8 +1,8 @@
-"""Converts the access table (core/rights.py) and principals to and from their messages (access.proto)."""
+"""Converts the access table and principals to and from their messages (access.proto)."""
 
-from wormfs.core.access import Link, Principal
-from wormfs.core.permissions import User
-from wormfs.core.rights import AccessTable, ApiKey, CapabilityKey, Rights, Role, ShareGrant
+from wormfs.core.auth.access import Link, Principal
+from wormfs.core.auth.permissions import User
+from wormfs.core.auth.rights import AccessTable, ApiKey, CapabilityKey, Rights, Role, ShareGrant
 from wormfs.rpc.v1 import access_pb2
 
 

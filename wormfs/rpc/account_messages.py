@@ -1,6 +1,6 @@
 """Accounts and logins as messages, and back."""
 
-from wormfs.core.accounts import Account, Login
+from wormfs.core.auth.accounts import Account, Login
 from wormfs.rpc.v1 import accounts_pb2 as pb
 
 

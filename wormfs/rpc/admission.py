@@ -14,9 +14,9 @@ from typing import Protocol
 
 import trio
 
-from wormfs.core.access import NEEDS_IDENTITY, Principal, is_unknown, resolve
+from wormfs.core.auth.access import NEEDS_IDENTITY, Principal, is_unknown, resolve
+from wormfs.core.auth.rights import AccessTable
 from wormfs.core.errors import InvalidError, NotPermittedError, ProtocolError
-from wormfs.core.rights import AccessTable
 from wormfs.rpc import local_identity, meeting
 from wormfs.rpc.errors_wire import to_reply
 from wormfs.rpc.frames import HEADER_BYTES, KIND_ERROR, pack_frame, parse_header

@@ -1,6 +1,6 @@
-"""Conditions (core/conditions.py) to and from their messages."""
+"""Conditions (core/namespace/conditions.py) to and from their messages."""
 
-from wormfs.core.conditions import Condition, Versions, version_of
+from wormfs.core.namespace.conditions import Condition, Versions, version_of
 from wormfs.rpc.v1 import filesystem_pb2 as pb
 
 

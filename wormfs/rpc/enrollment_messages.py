@@ -1,8 +1,8 @@
 """Join tokens and certificates as messages, and back."""
 
+from wormfs.core.auth.identities import Kind
+from wormfs.core.auth.tokens import Certificate, Token
 from wormfs.core.errors import InvalidError
-from wormfs.core.identities import Kind
-from wormfs.core.tokens import Certificate, Token
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 
 _NUMBERS = {

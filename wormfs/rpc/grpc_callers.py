@@ -5,12 +5,12 @@ from dataclasses import replace
 
 import grpc
 
-from wormfs.core.access import Link, Principal, resolve, with_key
+from wormfs.core.auth.access import Link, Principal, resolve, with_key
 from wormfs.core.errors import RefusedError
 from wormfs.rpc import local_users
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.grpc_tls import certified_s, identity_of
-from wormfs.settings.clocks import wall_time_ns
+from wormfs.system.clocks import wall_time_ns
 
 
 class GrpcCallers:

@@ -19,7 +19,7 @@ import grpc
 import trio
 from google.protobuf.message import DecodeError, Message
 
-from wormfs.core.access import Principal, authorize, resolve
+from wormfs.core.auth.access import Principal, authorize, resolve
 from wormfs.core.errors import (
     ConfigError,
     DeadlineError,

@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 from cryptography import x509
 
-from wormfs.core.access import NEEDS_IDENTITY
+from wormfs.core.auth.access import NEEDS_IDENTITY
 from wormfs.core.errors import RefusedError
 from wormfs.security.authority import NODE_DNS_NAME, issued_s
 from wormfs.security.credentials import Credentials

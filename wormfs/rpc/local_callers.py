@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 
 import trio
 
-from wormfs.core.access import Principal
+from wormfs.core.auth.access import Principal
 
 GRPC_FIRST_BYTE = b"P"[0]
 """Every gRPC connection without TLS begins with the word PRI."""

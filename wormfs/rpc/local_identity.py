@@ -25,9 +25,9 @@ from dataclasses import replace
 import trio
 from cryptography import x509
 
-from wormfs.core.access import Permission, Principal, resolve
-from wormfs.core.identities import Kind
-from wormfs.core.rights import AccessTable
+from wormfs.core.auth.access import Permission, Principal, resolve
+from wormfs.core.auth.identities import Kind
+from wormfs.core.auth.rights import AccessTable
 from wormfs.rpc.tls import receive_some, shake_hands
 from wormfs.rpc.tls_errors import plain_error
 from wormfs.security.authority import identity_in, issued_s

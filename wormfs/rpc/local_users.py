@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TypeAlias
 
-from wormfs.core.permissions import User
+from wormfs.core.auth.permissions import User
 
 Address: TypeAlias = ipaddress.IPv4Address | ipaddress.IPv6Address
 _TABLES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))

@@ -1,10 +1,10 @@
-"""Converts locks (core/locks.py) to and from the messages of proto/wormfs/v1/metadata.proto."""
+"""Converts locks (core/leases/locks.py) to and from the messages of proto/wormfs/v1/metadata.proto."""
 
 from collections.abc import Iterable
 
 from wormfs.core.errors import InvalidError
-from wormfs.core.lock_table import HeldLocks
-from wormfs.core.locks import LAST_BYTE, Lock, LockOwner
+from wormfs.core.leases.lock_table import HeldLocks
+from wormfs.core.leases.locks import LAST_BYTE, Lock, LockOwner
 from wormfs.rpc.v1 import metadata_pb2
 
 

@@ -10,7 +10,7 @@ import trio
 from google.protobuf.message import Message
 
 from wormfs.audit.trail import NO_TRAIL, Trail
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import WormError
 from wormfs.core.timings import Timing
 from wormfs.rpc.frames import Buffer

@@ -21,7 +21,7 @@ from pathlib import Path
 
 import trio
 
-from wormfs.core.access import Link, Principal
+from wormfs.core.auth.access import Link, Principal
 from wormfs.core.errors import ConfigError
 from wormfs.core.values.addresses import split_address
 from wormfs.rpc import local_users

@@ -21,7 +21,7 @@ import outcome
 import trio
 from google.protobuf.message import DecodeError, Message
 
-from wormfs.core.access import Permission, Principal, authorize
+from wormfs.core.auth.access import Permission, Principal, authorize
 from wormfs.core.errors import (
     InvalidError,
     NotPermittedError,
@@ -62,7 +62,7 @@ from wormfs.rpc.registry import (
 )
 from wormfs.rpc.sockets import Listener, address_of, listen
 from wormfs.rpc.threaded_link import ThreadedLink
-from wormfs.settings import descriptors
+from wormfs.system import descriptors
 
 __all__ = [
     "Answer",

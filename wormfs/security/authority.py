@@ -1,7 +1,7 @@
 """The cluster's own authority: it signs the certificates of nodes and clients.
 
 Keys are on the curve P-256. All nodes share one DNS name, which clients check, so a node's address never
-matters. A certificate's URI says who its owner is (core/identities.py).
+matters. A certificate's URI says who its owner is (core/auth/identities.py).
 """
 
 import datetime
@@ -23,8 +23,8 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from wormfs.core.auth.identities import Identity, Kind, parse_identity
 from wormfs.core.errors import InvalidError
-from wormfs.core.identities import Identity, Kind, parse_identity
 
 _COMMON_NAME_MAX = 64  # RFC 5280; the URI in a certificate counts, and this name is only for people
 _OWN_DOMAIN = ".wormfs"

@@ -14,7 +14,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from wormfs.core.errors import ConfigError, InvalidError, NoKeyError
-from wormfs.settings.durable import write_file
+from wormfs.system.durable import write_file
 
 _FILE = "sealing.json"
 _NUMBER_BYTES = 4

@@ -22,10 +22,10 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
+from wormfs.core.auth.identities import Identity
 from wormfs.core.errors import ConfigError, NotFoundError
-from wormfs.core.identities import Identity
 from wormfs.security.authority import Authority, PrivateKey, identity_in, key_pem, new_key, pinned
-from wormfs.settings.durable import write_file
+from wormfs.system.durable import write_file
 
 _TRUSTED = "trusted.pem"
 _IDENTITY = "identity.pem"

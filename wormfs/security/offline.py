@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 
-from wormfs.core.identities import Identity
+from wormfs.core.auth.identities import Identity
 from wormfs.security.authority import Authority, key_pem, new_key, signing_request
 from wormfs.security.credentials import Credentials, save_authority, save_identity
 

@@ -8,8 +8,8 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
+from wormfs.core.auth.identities import Identity
 from wormfs.core.errors import ConfigError, InvalidError, RefusedError
-from wormfs.core.identities import Identity
 from wormfs.security.authority import PrivateKey, identity_in, is_issued_by
 
 _ALGORITHM = ec.ECDSA(hashes.SHA256())

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from wormfs.core.errors import SealBrokenError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
-from wormfs.core.sealing import (
+from wormfs.core.model.sealing import (
     EXTENT_OVERHEAD_BYTES,
     OPEN_BLOCK_BYTES,
     SALT_BYTES,

@@ -8,6 +8,7 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 from urllib.parse import quote
 
+from wormfs.core.auth.tokens import parse_token
 from wormfs.core.errors import ConfigError, InvalidError
 from wormfs.core.limits import (
     CHUNK_ALIGNMENT_BYTES,
@@ -16,7 +17,6 @@ from wormfs.core.limits import (
     STRIPE_SIZE_MAX_BYTES,
     STRIPE_WIDTH_MAX,
 )
-from wormfs.core.tokens import parse_token
 from wormfs.core.types import Codec, Policy
 from wormfs.core.values.addresses import (
     ADMIN_PORT,

@@ -28,11 +28,11 @@ from trio._core import _run as trio_run
 from wormfs.metadata import keeper, space_keeper
 from wormfs.metadata.log.sync_threads import SyncThreads
 from wormfs.rpc import stream_server
-from wormfs.settings import clocks
 from wormfs.sim.processes import current_process
 from wormfs.sim.seams import replaced
 from wormfs.store import chunk_reader, chunk_store
 from wormfs.store.disk_threads import DiskThreads
+from wormfs.system import clocks
 
 THREAD_MAX_S = 0.02
 UPKEEP_INTERVALS_S = {"COMMIT_INTERVAL_S": 0.7, "SYNC_INTERVAL_S": 1.1, "CARE_INTERVAL_S": 3.0}

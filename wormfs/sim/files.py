@@ -12,7 +12,7 @@ import trio
 
 from wormfs.client.content.entries import Handle
 from wormfs.core.errors import DataLossError, NoSpaceError, UnavailableError, WormError
-from wormfs.core.holes import KEEP_SIZE, PUNCH_HOLE
+from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.limits import HOLE_BLOCK_BYTES
 from wormfs.sim.history import Call, Operation
 from wormfs.sim.mount import SimMount

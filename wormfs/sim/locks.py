@@ -15,7 +15,7 @@ from typing import Any
 import trio
 
 from wormfs.core.errors import WormError
-from wormfs.core.locks import LAST_BYTE, Lock, LockOwner
+from wormfs.core.leases.locks import LAST_BYTE, Lock, LockOwner
 from wormfs.sim.mount import SimMount
 from wormfs.sim.processes import owned_by
 

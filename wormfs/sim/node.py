@@ -11,14 +11,14 @@ import trio
 from wormfs.core.errors import UnavailableError, WormError
 from wormfs.etcd.member.changes import MemberState
 from wormfs.etcd.types import EtcdMember
+from wormfs.master import early_answers
+from wormfs.master import service as master_service
 from wormfs.metadata.log.etcd import EtcdLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.replica import Replica
 from wormfs.node import replica_role, standing_role
 from wormfs.node.admin import log_members
-from wormfs.node.master import early_answers
-from wormfs.node.master import service as master_service
 from wormfs.node.monitoring.service import Monitoring
 from wormfs.node.monitoring.shared_ledger import SharedLedger
 from wormfs.node.node import run_node

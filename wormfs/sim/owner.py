@@ -11,9 +11,9 @@ from wormfs.client.content.entries import KernelCache, NoKernelCache
 from wormfs.client.master.own_commands import Place
 from wormfs.client.master.pack_files import PackFile
 from wormfs.client.own import answers
-from wormfs.core.leases import LeaseTable, Recall
+from wormfs.core.leases.table import LeaseTable, Recall
 from wormfs.core.limits import EXCLUSIVE_PAGE_MAX, INLINE_MAX_BYTES
-from wormfs.node.master import takeover
+from wormfs.master import takeover
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.sim.seams import replaced
 from wormfs.sim.small_files import SmallFilesMount

@@ -4,10 +4,10 @@ from contextlib import AbstractContextManager, closing, suppress
 from typing import Any
 
 from wormfs.client.filesystem import FileSystem
+from wormfs.core.auth.rights import CapabilityKey
 from wormfs.core.errors import ExistsError
-from wormfs.core.rights import CapabilityKey
+from wormfs.master.service import MasterService
 from wormfs.node import master_role
-from wormfs.node.master.service import MasterService
 from wormfs.rpc.methods import CLUSTER_CREATE_SHARE, CLUSTER_GRANT_SHARE
 from wormfs.rpc.v1 import shares_pb2
 from wormfs.sim.seams import replaced

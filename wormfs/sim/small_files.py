@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from wormfs.client.content.entries import Handle
+from wormfs.core.content.packs import FILE_MIN_BYTES
 from wormfs.core.errors import NotFoundError, WormError
-from wormfs.core.packs import FILE_MIN_BYTES
 from wormfs.sim.history import Call, Operation
 from wormfs.sim.names import NamesMount
 

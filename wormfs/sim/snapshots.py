@@ -11,7 +11,7 @@ import trio
 
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.core.errors import DataLossError, NoSpaceError, NotFoundError, UnavailableError
-from wormfs.core.snapshot_inodes import LIST_NAME
+from wormfs.core.model.snapshot_inodes import LIST_NAME
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import snapshots_pb2 as pb
 from wormfs.sim.mount import OPTIONS

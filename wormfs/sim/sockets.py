@@ -18,17 +18,17 @@ from typing import Any
 
 import trio
 
-from wormfs.core.access import EVERYTHING, Principal, resolve
-from wormfs.core.identities import Identity, Kind
+from wormfs.core.auth.access import EVERYTHING, Principal, resolve
+from wormfs.core.auth.identities import Identity, Kind
 from wormfs.hosting.network import uplinks
 from wormfs.rpc import stream_client, stream_server
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.sockets import TcpAddress, UnixAddress, parse_address
-from wormfs.settings import descriptors
 from wormfs.settings.node import NodeConfig
 from wormfs.sim.network import Network
 from wormfs.sim.processes import Process, current_process
 from wormfs.sim.seams import replaced
+from wormfs.system import descriptors
 
 PARTIAL_SHARE = 0.01
 """The share of sends that take only some of the bytes."""

@@ -35,10 +35,10 @@ from wormfs.core.errors import (
 )
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.core.types import ChunkKey
-from wormfs.settings import linux
 from wormfs.store import layout
 from wormfs.store.buffer_pool import BufferPool, ChunkBuffer, round_up
 from wormfs.store.disk import Disk
+from wormfs.system import linux
 
 DIRECT_READ_MIN_BYTES: Final = 256 * 1024
 """Reads from this length on bypass the page cache: long reads are rarely cached, and faster this way."""

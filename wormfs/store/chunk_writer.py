@@ -30,13 +30,13 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
-from wormfs.core.patches import is_pack
+from wormfs.core.model.patches import is_pack
 from wormfs.core.types import ChunkKey
-from wormfs.settings.durable import fsync_folder, sync_file_system
 from wormfs.store import layout
 from wormfs.store.buffer_pool import PAGE_BYTES, ChunkBuffer, round_up
 from wormfs.store.chunk_reader import DIRECT_READ_MIN_BYTES
 from wormfs.store.disk import Disk
+from wormfs.system.durable import fsync_folder, sync_file_system
 
 _MKDIR_TRIES: Final = 100
 _FEW_INODES: Final = 100_000

@@ -15,9 +15,9 @@ from typing import Any, Final, TypedDict
 
 from wormfs.core.errors import DiskError, NoSpaceError, UnavailableError, WormError, WrongClusterError
 from wormfs.core.limits import CHUNK_SIZE_DEFAULT_BYTES
-from wormfs.core.placement import FREE_RESERVE_BYTES
-from wormfs.settings.durable import new_name, sync_file_system, write_file
+from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES
 from wormfs.store import layout
+from wormfs.system.durable import new_name, sync_file_system, write_file
 
 logger = logging.getLogger(__name__)
 

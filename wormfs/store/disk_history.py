@@ -9,8 +9,8 @@ import logging
 from collections.abc import Sequence
 from pathlib import Path
 
-from wormfs.core.disk_health import HISTORY_DAYS, Day
-from wormfs.settings.durable import write_file
+from wormfs.core.placement.disk_health import HISTORY_DAYS, Day
+from wormfs.system.durable import write_file
 
 log = logging.getLogger(__name__)
 

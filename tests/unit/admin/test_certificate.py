@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from wormfs.admin.http.certificate import WebCertificate
 from wormfs.core.errors import ConfigError
 from wormfs.security.authority import NODE_DNS_NAME, Authority, key_pem, new_key
 from wormfs.security.credentials import stranger_context
 from wormfs.settings.node import AdminConfig, NodeConfig
+from wormfs.web.http.certificate import WebCertificate
 
 NOW = datetime.datetime.now(datetime.UTC)
 

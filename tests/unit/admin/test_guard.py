@@ -2,7 +2,7 @@
 
 import trio
 
-from wormfs.admin.http.guard import _Exchange
+from wormfs.web.http.guard import _Exchange
 
 
 async def test_no_body_follows_a_start_that_was_cut_short(autojump_clock):

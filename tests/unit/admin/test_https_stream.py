@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
-from wormfs.admin.http.server import _Stream
+from wormfs.web.http.server import _Stream
 
 
 async def test_a_send_to_a_client_that_has_left_raises_what_anycorn_expects():

@@ -3,9 +3,9 @@
 import sys
 from types import SimpleNamespace
 
-from wormfs.admin import __main__ as admin
-from wormfs.core.identities import Identity, Kind
+from wormfs.core.auth.identities import Identity, Kind
 from wormfs.rpc.local_identity import must_show
+from wormfs.web import __main__ as admin
 
 
 def test_the_admin_process_shows_its_identity_to_other_nodes_only(tmp_path, monkeypatch):

@@ -14,8 +14,8 @@ from wormfs.audit import files
 from wormfs.audit.chain import check
 from wormfs.audit.records import REPEAT_S, Record, RecordKind, Repeats, who_is
 from wormfs.audit.trail import FileTrail
-from wormfs.core.access import Principal
-from wormfs.core.permissions import User
+from wormfs.core.auth.access import Principal
+from wormfs.core.auth.permissions import User
 
 NOW_NS = 1_770_000_000_000_000_000
 LAPTOP = Principal("10.0.0.4:50123", "wormfs://b9f6/client/laptop")

@@ -10,7 +10,7 @@ import trio
 from wormfs.cli.metadata_backup import Source, write_backup
 from wormfs.core import errors as er
 from wormfs.core.types import Policy
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.restored import check_backup
 from wormfs.node.replica.checkpoint_service import CheckpointService
 from wormfs.rpc.methods import CLUSTER_GET_CLUSTER_MAP, REPLICATION_GET_SNAPSHOT

@@ -6,10 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from wormfs.cli import mounts, node_config, paths
-from wormfs.cli.mounts import KernelMount
+from wormfs.cli import node_config, paths
 from wormfs.core.errors import InvalidError
 from wormfs.rpc.v1.cluster_pb2 import ClusterMap
+from wormfs.system import mounts
+from wormfs.system.mounts import KernelMount
 
 TABLE = rb"""36 35 98:0 /mnt1 /mnt2 rw,noatime master:1 - ext3 /dev/root rw,errors=continue
 41 35 0:57 / /mnt/my\040worm rw,nosuid - fuse.wormfs wormfs:10.0.0.1:7400 rw,user_id=0

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from wormfs.cli.dev_layout import DevNode
-from wormfs.cli.processes import (
+from wormfs.system.processes import (
     Process,
     command_line,
     find_process,

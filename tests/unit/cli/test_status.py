@@ -19,7 +19,7 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2 as pb
-from wormfs.settings.machine import machine_id
+from wormfs.system.machine import machine_id
 
 BEGAN_MS = 1_795_280_412_345  # 2026-11-21 17:00:12 UTC
 

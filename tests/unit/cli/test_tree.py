@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from wormfs.cli.gateway import Gateway
-from wormfs.cli.tree import Tree, clean_path
 from wormfs.core.errors import BadHandleError, InvalidError
+from wormfs.fs.gateway import Gateway
+from wormfs.fs.tree import Tree, clean_path
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2
 

@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from wormfs.cli import mount, mounts
-from wormfs.cli.mounts import KernelMount, clear_dead_mount, record_of_process
+from wormfs.cli import mount
+from wormfs.system import mounts
+from wormfs.system.mounts import KernelMount, clear_dead_mount, record_of_process
 
 pytestmark = [pytest.mark.timeout(30), pytest.mark.process]
 

@@ -8,16 +8,16 @@ import pytest
 import trio
 
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem
-from wormfs.cli.tree import Tree
-from wormfs.cli.trees.cluster import ClusterDirectory, entry_of
-from wormfs.cli.trees.copying import TreeCopier
-from wormfs.cli.trees.local import OPEN_LEVELS, LocalDirectory
-from wormfs.cli.trees.removing import remove_tree
-from wormfs.cli.trees.walk import walk
 from wormfs.client import user_filesystem
 from wormfs.client.user_filesystem import Reached, UserFileSystem
+from wormfs.core.auth.permissions import User
 from wormfs.core.errors import WormError
-from wormfs.core.permissions import User
+from wormfs.fs.tree import Tree
+from wormfs.fs.trees.cluster import ClusterDirectory, entry_of
+from wormfs.fs.trees.copying import TreeCopier
+from wormfs.fs.trees.local import OPEN_LEVELS, LocalDirectory
+from wormfs.fs.trees.removing import remove_tree
+from wormfs.fs.trees.walk import walk
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2
 

@@ -16,9 +16,9 @@ from wormfs.client.filesystem import FileSystem, NoKernelCache, open_filesystem
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NotMasterError
-from wormfs.metadata.master.machine import Machine
-from wormfs.node.master.nodes import Nodes
-from wormfs.node.master.service import MasterService
+from wormfs.master.nodes import Nodes
+from wormfs.master.service import MasterService
+from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.methods import (
     CLUSTER_GET_CLUSTER_MAP,
     CLUSTER_GET_LOG_MEMBERS,
@@ -30,7 +30,7 @@ from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.security.cluster_keys import ClusterKeys
-from wormfs.settings.machine import machine_id
+from wormfs.system.machine import machine_id
 
 LEASE_S = 3.0
 """A client trusts its leases for one second less."""

@@ -7,7 +7,7 @@ import pytest
 
 from tests.unit.client.masters import Mount, masters
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.reading import counts_as_read
+from wormfs.core.namespace.access_times import counts_as_read
 from wormfs.rpc.v1 import types_pb2
 
 pytestmark = pytest.mark.timeout(30)

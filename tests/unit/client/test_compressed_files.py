@@ -14,10 +14,10 @@ from tests.unit.codec.test_compression import text
 from wormfs.client.filesystem import Handle
 from wormfs.core.errors import FramesBrokenError
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.namespace import existing_inode
-from wormfs.core.records import Stripe
-from wormfs.core.snapshots import decide_delete, decide_purge, decide_take
-from wormfs.core.space_settings import decide_set_settings
+from wormfs.core.model.records import Stripe
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.namespace.snapshots import decide_delete, decide_purge, decide_take
+from wormfs.core.namespace.space_settings import decide_set_settings
 from wormfs.core.types import Policy
 
 pytestmark = pytest.mark.timeout(60)

@@ -4,9 +4,9 @@ import pytest
 import trio
 
 from tests.unit.client.masters import masters
-from wormfs.core.conditions import VERSIONS_MAX, Condition, Versions, version_of
 from wormfs.core.errors import ConditionError, InvalidError, ProtocolError
 from wormfs.core.limits import ROOT_INODE as ROOT
+from wormfs.core.namespace.conditions import VERSIONS_MAX, Condition, Versions, version_of
 from wormfs.rpc import methods
 
 FILE, DIRECTORY = 0o100644, 0o040755

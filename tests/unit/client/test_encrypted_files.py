@@ -16,10 +16,10 @@ from tests.unit.client.masters import Masters, masters
 from wormfs.client.content import keyring
 from wormfs.client.filesystem import FileSystem, Handle, open_filesystem
 from wormfs.core.errors import CrossShareError, NoKeyError, SealBrokenError
-from wormfs.core.holes import KEEP_SIZE, PUNCH_HOLE
+from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.namespace import existing_inode
-from wormfs.core.shares import decide_make_share
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.shares.membership import decide_make_share
 from wormfs.metadata.state.sqlite_state import SqliteState
 
 pytestmark = pytest.mark.timeout(60)

@@ -6,11 +6,11 @@ from tests.unit.core.test_writing import FileWorld
 from wormfs.client.content.extent_room import ExtentRoom
 from wormfs.client.content.inode_state import InodeState, Storing
 from wormfs.client.content.pieces import DirtyStripe, Piece
+from wormfs.core.content.writing import WrittenStripe
 from wormfs.core.errors import InvalidError
 from wormfs.core.limits import INLINE_MAX_BYTES, PAGE_EXTENTS_MAX_BYTES, SCATTERED_MAX_BYTES
-from wormfs.core.records import Extent
+from wormfs.core.model.records import Extent
 from wormfs.core.types import Policy
-from wormfs.core.writing import WrittenStripe
 from wormfs.rpc.v1 import types_pb2
 
 STRIPE_BYTES = 4 << 20

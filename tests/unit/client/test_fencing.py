@@ -12,7 +12,7 @@ from tests.unit.client.masters import LEASE_S, masters
 from tests.waiting import until
 from wormfs.client.master import lease as session_lease
 from wormfs.core.limits import ROOT_INODE
-from wormfs.node.master import service as master_service
+from wormfs.master import service as master_service
 
 pytestmark = pytest.mark.timeout(60)
 LIMIT_S = 5.0

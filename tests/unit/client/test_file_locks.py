@@ -18,8 +18,8 @@ from wormfs.core.errors import (
     LockLostError,
     OtherClusterError,
 )
+from wormfs.core.leases.locks import LAST_BYTE, Lock, LockOwner
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.locks import LAST_BYTE, Lock, LockOwner
 
 pytestmark = pytest.mark.timeout(60)
 

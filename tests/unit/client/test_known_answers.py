@@ -16,8 +16,8 @@ from wormfs.client.caches.fetched_ahead import ENTRIES_MAX
 from wormfs.client.content.entries import Handle
 from wormfs.core.errors import NotFoundError
 from wormfs.core.limits import ROOT_INODE
-from wormfs.node.upkeep.collector import free_orphans
 from wormfs.rpc.v1 import filesystem_pb2
+from wormfs.workers.collector import free_orphans
 
 pytestmark = pytest.mark.timeout(120)
 FILE = stat.S_IFREG | 0o644

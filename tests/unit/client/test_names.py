@@ -12,7 +12,7 @@ from tests.unit.node.serving import open_machine
 from wormfs.client.filesystem import Entry, FileSystem
 from wormfs.core.errors import NameTooLongError, NotFoundError
 from wormfs.core.limits import NAME_MAX_BYTES, ROOT_INODE
-from wormfs.core.renaming import RENAME_EXCHANGE
+from wormfs.core.namespace.renaming import RENAME_EXCHANGE
 from wormfs.rpc.methods import METADATA_MAKE_NODE
 from wormfs.rpc.v1 import filesystem_pb2, types_pb2
 

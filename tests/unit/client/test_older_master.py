@@ -12,8 +12,8 @@ from tests.unit.client.masters import masters
 from tests.unit.client.test_file_locks import program
 from tests.unit.client.test_sparse_files import PUNCH, new_file, one_client
 from wormfs.core.errors import NotPermittedError, NotSupportedError
-from wormfs.core.inode_flags import APPEND_ONLY, IMMUTABLE
 from wormfs.core.limits import INLINE_MAX_BYTES, ROOT_INODE
+from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE
 from wormfs.core.types import Policy
 
 pytestmark = pytest.mark.timeout(60)

@@ -18,12 +18,12 @@ from wormfs.client.content.overlay_plan import WASTE_STRIPES
 from wormfs.client.filesystem import FileSystem, Handle, open_filesystem
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import DataLossError, NotSupportedError, UnavailableError
-from wormfs.core.holes import KEEP_SIZE, PUNCH_HOLE
+from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, ROOT_INODE
-from wormfs.core.namespace import existing_inode
-from wormfs.core.patches import OVERLAY_FIRST_INDEX
-from wormfs.core.records import Stripe
-from wormfs.core.shares import decide_make_share
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
+from wormfs.core.model.records import Stripe
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.shares.membership import decide_make_share
 from wormfs.rpc import methods
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import metadata_pb2

@@ -19,9 +19,9 @@ from wormfs.client.master import own_commands
 from wormfs.client.own import grants
 from wormfs.core.errors import DataLossError, NoSpaceError, NotEmptyError, NotFoundError, UnavailableError
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.renaming import RENAME_EXCHANGE
+from wormfs.core.namespace.renaming import RENAME_EXCHANGE
 from wormfs.core.types import Policy
-from wormfs.metadata.master.handover import Handover
+from wormfs.metadata.machine.handover import Handover
 from wormfs.rpc.methods import METADATA_LOOKUP
 
 pytestmark = pytest.mark.timeout(60)

@@ -14,15 +14,15 @@ from tests.unit.node.space_world import OPTIONS, space_world
 from tests.waiting import until
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master.share_root import ShareRoot
+from wormfs.core.auth.rights import ShareGrant
 from wormfs.core.errors import DataLossError, NotPermittedError, QuotaError
 from wormfs.core.events import EntryLinked
 from wormfs.core.limits import OWN_PACKED_MAX_BYTES, OWN_PART_MAX_BYTES, ROOT_INODE
-from wormfs.core.namespace import existing_inode
-from wormfs.core.policies import decide_set_policy
-from wormfs.core.records import Amount
-from wormfs.core.rights import ShareGrant
-from wormfs.core.share_access import decide_grant
-from wormfs.core.shares import decide_make_share, decide_mark_page, share_with
+from wormfs.core.model.records import Amount
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.placement.policies import decide_set_policy
+from wormfs.core.shares.membership import decide_make_share, decide_mark_page, share_with
+from wormfs.core.shares.share_access import decide_grant
 from wormfs.core.state import Decision
 from wormfs.core.types import Policy
 
@@ -129,9 +129,9 @@ async def test_what_comes_after_the_right_to_write_has_ended_is_reported_as_lost
 
 
 async def test_a_quota_is_filled_exactly_and_refuses_nothing_that_was_answered(tmp_path, monkeypatch):
-    for module in ("wormfs.node.master.exclusive", "wormfs.client.own.grants"):
+    for module in ("wormfs.master.exclusive", "wormfs.client.own.grants"):
         monkeypatch.setattr(f"{module}.GRANTED_NUMBERS_MAX", 8)
-    for module in ("wormfs.node.master.quotas", "wormfs.core.credits"):
+    for module in ("wormfs.master.quotas", "wormfs.core.quotas.reservations"):
         monkeypatch.setattr(f"{module}.OWN_AMOUNT", Amount(0, 8))
     async with bound(tmp_path, files_max=40) as site:
         for number in range(40):

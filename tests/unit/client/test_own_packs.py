@@ -14,9 +14,9 @@ from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master import pack_files
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.limits import INLINE_MAX_BYTES, OWN_PACKED_MAX_BYTES, OWN_PART_MAX_BYTES, ROOT_INODE
-from wormfs.core.policies import decide_set_policy
+from wormfs.core.placement.policies import decide_set_policy
 from wormfs.core.types import Policy
-from wormfs.node.master import own_queue
+from wormfs.master import own_queue
 
 pytestmark = pytest.mark.timeout(60)
 PHOTO_BYTES = 150_000

@@ -15,8 +15,8 @@ from wormfs.client.caches.held_state import Directory
 from wormfs.client.own import grants
 from wormfs.core.errors import ExistsError, NotEmptyError, NotFoundError
 from wormfs.core.limits import NAMES_END, ROOT_INODE
-from wormfs.core.renaming import RENAME_NOREPLACE
-from wormfs.node.master import takeover
+from wormfs.core.namespace.renaming import RENAME_NOREPLACE
+from wormfs.master import takeover
 from wormfs.rpc.methods import METADATA_TAKE_EXCLUSIVE
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 

@@ -14,9 +14,9 @@ from wormfs.client.content.entries import Handle
 from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import QuotaError
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.quotas import user_subject
-from wormfs.node.master.figures import used_now
-from wormfs.node.master.unsaved import UnsavedFile
+from wormfs.core.quotas.subjects import user_subject
+from wormfs.master.figures import used_now
+from wormfs.master.unsaved import UnsavedFile
 
 pytestmark = pytest.mark.timeout(180)
 

@@ -17,14 +17,14 @@ from tests.unit.client.test_own_answers import mkdir, write
 from tests.waiting import until
 from wormfs.client.content.entries import Handle
 from wormfs.client.filesystem import FileSystem
-from wormfs.core.credits import OWN_AMOUNT
 from wormfs.core.errors import NotPermittedError, NoXattrError, QuotaError
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.quotas import used, user_subject
-from wormfs.core.records import Amount
-from wormfs.core.totals import XATTR_ALL, parse_figures
+from wormfs.core.model.records import Amount
+from wormfs.core.model.totals import XATTR_ALL, parse_figures
+from wormfs.core.quotas.reservations import OWN_AMOUNT
+from wormfs.core.quotas.subjects import used, user_subject
+from wormfs.master import unsaved
 from wormfs.metadata.operations.attributes import SET_ATTR
-from wormfs.node.master import unsaved
 from wormfs.rpc.methods import METADATA_CONFIRM_OWN, METADATA_TAKE_CREDIT, Method
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.rpc.v1.filesystem_pb2 import SetAttrRequest

@@ -13,7 +13,7 @@ from tests.unit.client.chunk_stand_in import STRIPE_BYTES, Stripes, add_disks
 from tests.unit.client.masters import Masters, masters
 from wormfs.client.filesystem import FileSystem, Handle
 from wormfs.core.errors import BadHandleError, InvalidError, NoDataError, NoSpaceError
-from wormfs.core.holes import KEEP_SIZE, PUNCH_HOLE
+from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES, ROOT_INODE
 from wormfs.core.limits import HOLE_BLOCK_BYTES as BLOCK
 from wormfs.rpc.methods import METADATA_PUNCH_HOLE

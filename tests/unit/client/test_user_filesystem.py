@@ -20,9 +20,9 @@ import trio
 from tests.unit.client.masters import masters
 from wormfs.client.filesystem import FileSystem
 from wormfs.client.user_filesystem import Reached, UserFileSystem
+from wormfs.core.auth.permissions import User
 from wormfs.core.errors import AccessDeniedError, NotFoundError, WormError
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.permissions import User
 
 pytestmark = [
     pytest.mark.timeout(120),

@@ -7,8 +7,8 @@ import pytest
 
 from tests.unit.client.masters import masters
 from wormfs.client.user_filesystem import Reached, UserFileSystem
+from wormfs.core.auth.permissions import User
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.permissions import User
 
 OWNER, OWN_GROUP, GROUP = 21001, 21001, 21500
 # The mode, and what is left of it for a user outside and inside the file's group.

@@ -8,7 +8,7 @@ from tests.unit.client.masters import masters
 from tests.unit.node.test_share_gate import shared
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.xattrs import check_xattr_room
+from wormfs.core.namespace.xattrs import check_xattr_room
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 

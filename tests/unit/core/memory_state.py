@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from wormfs.core.apply import apply
 from wormfs.core.events import ClusterFormed, Event
-from wormfs.core.namespace import decide_make_node
-from wormfs.core.records import Inode
-from wormfs.core.renaming import decide_rename
+from wormfs.core.model.records import Inode
+from wormfs.core.namespace.changes import decide_make_node
+from wormfs.core.namespace.renaming import decide_rename
 from wormfs.core.state import At, Decision
 from wormfs.core.types import Policy
 from wormfs.metadata.state.checks import check_namespace

@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from wormfs.core.access import EVERYTHING, Link, Permission, Principal, authorize, resolve
+from wormfs.core.auth.access import EVERYTHING, Link, Permission, Principal, authorize, resolve
+from wormfs.core.auth.identities import Identity, Kind, parse_identity
+from wormfs.core.auth.permissions import User
+from wormfs.core.auth.rights import AccessTable, Rights, Role, ShareGrant
 from wormfs.core.errors import NotPermittedError
-from wormfs.core.identities import Identity, Kind, parse_identity
-from wormfs.core.permissions import User
-from wormfs.core.rights import AccessTable, Rights, Role, ShareGrant
 
 NOW_S = 1_000_000
 USER = User(12345, 12345, frozenset((12345,)))

@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from wormfs.core.access import EVERYTHING, Link, Permission, Principal, authorize, resolve, with_key
-from wormfs.core.accounts import key_text
+from wormfs.core.auth.access import EVERYTHING, Link, Permission, Principal, authorize, resolve, with_key
+from wormfs.core.auth.accounts import key_text
+from wormfs.core.auth.identities import Identity, Kind, client_name, parse_identity, parse_short, user_uri
+from wormfs.core.auth.permissions import User
+from wormfs.core.auth.rights import AccessTable, ApiKey, Rights, Role, ShareGrant
+from wormfs.core.auth.tokens import hash_secret
 from wormfs.core.errors import InvalidError, RefusedError
-from wormfs.core.identities import Identity, Kind, client_name, parse_identity, parse_short, user_uri
-from wormfs.core.permissions import User
-from wormfs.core.rights import AccessTable, ApiKey, Rights, Role, ShareGrant
-from wormfs.core.tokens import hash_secret
 
 SECRET = "s3cret"
 KEY = ApiKey("anna/backup", hash_secret(SECRET), made_ns=10**9, until_ns=10**10)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from wormfs.core.attempts import LIMIT_OF_ADDRESS, LIMIT_OF_BOTH, LIMIT_OF_NAME, PAUSE_S, Attempts
+from wormfs.core.auth.attempts import LIMIT_OF_ADDRESS, LIMIT_OF_BOTH, LIMIT_OF_NAME, PAUSE_S, Attempts
 from wormfs.core.errors import RefusedError
 
 

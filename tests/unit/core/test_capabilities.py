@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wormfs.core.capabilities import KEYS_KEPT, check, issue, key_in_use, needs_key
+from wormfs.core.auth.capabilities import KEYS_KEPT, check, issue, key_in_use, needs_key
+from wormfs.core.auth.rights import AccessTable, CapabilityKey, Rights, ShareGrant
 from wormfs.core.errors import CapabilityError
-from wormfs.core.rights import AccessTable, CapabilityKey, Rights, ShareGrant
 
 KEYS = [CapabilityKey(number, bytes([number]) * 32) for number in (6, 7, 8)]
 LAPTOP = "client/laptop"

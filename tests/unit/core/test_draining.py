@@ -2,9 +2,9 @@
 
 import pytest
 
-from wormfs.core.draining import check_drain
 from wormfs.core.errors import InvalidError, NoSpaceError
-from wormfs.core.placement import FREE_RESERVE_BYTES, DiskView
+from wormfs.core.placement.draining import check_drain
+from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView
 from wormfs.core.types import Policy
 
 POLICY = Policy(2, 1, 1 << 20)

@@ -7,12 +7,12 @@ import pytest
 from tests.unit.core.memory_state import STRIPE_BYTES
 from tests.unit.core.test_writing import FileWorld
 from wormfs.core import errors as er
+from wormfs.core.content.writing import WrittenStripe, decide_punch, decide_replace_stripe
 from wormfs.core.events import HolePunched
-from wormfs.core.holes import check_holes, cut_stripe, holes_between, punch_stripe, whole_blocks
+from wormfs.core.layout.holes import check_holes, cut_stripe, holes_between, punch_stripe, whole_blocks
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES, HOLE_BLOCK_BYTES
-from wormfs.core.records import Extent, Span, Stripe
+from wormfs.core.model.records import Extent, Span, Stripe
 from wormfs.core.types import Policy
-from wormfs.core.writing import WrittenStripe, decide_punch, decide_replace_stripe
 
 BLOCK = HOLE_BLOCK_BYTES
 

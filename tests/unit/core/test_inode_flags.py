@@ -7,8 +7,9 @@ import pytest
 
 from tests.unit.core.memory_state import World
 from wormfs.core import errors as er
-from wormfs.core.inode_flags import APPEND_ONLY, IMMUTABLE, NO_DUMP, check_writable
-from wormfs.core.namespace import (
+from wormfs.core.content.writing import decide_free_orphan, decide_punch
+from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE, NO_DUMP, check_writable
+from wormfs.core.namespace.changes import (
     decide_link,
     decide_make_node,
     decide_remove_dir,
@@ -17,10 +18,9 @@ from wormfs.core.namespace import (
     decide_set_xattr,
     decide_unlink,
 )
-from wormfs.core.renaming import RENAME_WHITEOUT, decide_rename
+from wormfs.core.namespace.renaming import RENAME_WHITEOUT, decide_rename
+from wormfs.core.namespace.unnamed import decide_make_unnamed
 from wormfs.core.state import Decision
-from wormfs.core.unnamed import decide_make_unnamed
-from wormfs.core.writing import decide_free_orphan, decide_punch
 
 
 @pytest.fixture

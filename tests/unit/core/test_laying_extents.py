@@ -6,8 +6,8 @@ from typing import Any, TypeVar
 
 import pytest
 
-from wormfs.core.content import MERGE_MAX_BYTES, _RangeEdit
-from wormfs.core.records import Span
+from wormfs.core.layout.file_map import MERGE_MAX_BYTES, _RangeEdit
+from wormfs.core.model.records import Span
 
 pytestmark = pytest.mark.timeout(60)
 Value = TypeVar("Value")

@@ -5,7 +5,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from wormfs.core.leases import LeaseTable, first_recall_of
+from wormfs.core.leases.table import LeaseTable, first_recall_of
 from wormfs.rpc.v1 import metadata_pb2
 
 LEASE_S = 6.0

@@ -2,8 +2,8 @@
 
 import pytest
 
-from wormfs.core.lock_table import HeldLocks, LockTable, Verdict, Waiter
-from wormfs.core.locks import LAST_BYTE, Lock, LockOwner
+from wormfs.core.leases.lock_table import HeldLocks, LockTable, Verdict, Waiter
+from wormfs.core.leases.locks import LAST_BYTE, Lock, LockOwner
 
 FILE, OTHER = 10, 11
 

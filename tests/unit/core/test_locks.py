@@ -3,7 +3,7 @@
 from itertools import pairwise
 from random import Random
 
-from wormfs.core.locks import LAST_BYTE, InodeLocks, Lock, LockOwner
+from wormfs.core.leases.locks import LAST_BYTE, InodeLocks, Lock, LockOwner
 
 BYTES = 12
 ONE, TWO = LockOwner(1, 1, flock=False), LockOwner(1, 2, flock=False)

@@ -3,17 +3,17 @@
 import pytest
 
 from tests.unit.core.memory_state import STRIPE_BYTES, World
-from wormfs.core.errors import InvalidError, UnavailableError
-from wormfs.core.moving import Move, decide_adopt_chunks, decide_begin_copies, decide_move_chunks
-from wormfs.core.records import DiskRecord, GarbageChunk, NodeRecord, Stripe
-from wormfs.core.state import Decision
-from wormfs.core.writing import (
+from wormfs.core.content.writing import (
     Placement,
     WrittenStripe,
     decide_allocate,
     decide_commit_write,
     decide_open_session,
 )
+from wormfs.core.errors import InvalidError, UnavailableError
+from wormfs.core.model.records import DiskRecord, GarbageChunk, NodeRecord, Stripe
+from wormfs.core.placement.moving import Move, decide_adopt_chunks, decide_begin_copies, decide_move_chunks
+from wormfs.core.state import Decision
 
 DISKS = (1, 2, 3, 4, 5, 6)
 

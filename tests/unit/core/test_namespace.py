@@ -4,8 +4,9 @@ import pytest
 
 from tests.unit.core.memory_state import STRIPE_BYTES, World
 from wormfs.core import errors as er
+from wormfs.core.content.writing import decide_free_orphan, decide_truncate
 from wormfs.core.limits import LINK_MAX
-from wormfs.core.namespace import (
+from wormfs.core.namespace.changes import (
     check_name,
     decide_link,
     decide_make_node,
@@ -15,9 +16,8 @@ from wormfs.core.namespace import (
     decide_set_xattr,
     decide_unlink,
 )
-from wormfs.core.renaming import decide_rename
+from wormfs.core.namespace.renaming import decide_rename
 from wormfs.core.state import Touch
-from wormfs.core.writing import decide_free_orphan, decide_truncate
 
 
 @pytest.fixture

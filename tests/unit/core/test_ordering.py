@@ -3,7 +3,7 @@
 import pytest
 
 from wormfs.core import events as ev
-from wormfs.core.ordering import (
+from wormfs.core.leases.ordering import (
     EARLY_MAX_ENTRIES,
     Place,
     is_included,

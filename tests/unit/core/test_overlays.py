@@ -6,11 +6,11 @@ import pytest
 
 from tests.unit.core.memory_state import STRIPE_BYTES
 from tests.unit.core.test_writing import FileWorld
+from wormfs.core.content.writing import WrittenStripe, decide_commit_write, decide_fold
 from wormfs.core.errors import InvalidError, NotSupportedError, StaleError
 from wormfs.core.limits import RANGE_PATCHES_MAX
-from wormfs.core.patches import overlay_index, pack, unpack, visible, without
-from wormfs.core.records import RangePatches
-from wormfs.core.writing import WrittenStripe, decide_commit_write, decide_fold
+from wormfs.core.model.patches import overlay_index, pack, unpack, visible, without
+from wormfs.core.model.records import RangePatches
 from wormfs.metadata.state.checks import check_namespace
 from wormfs.metadata.state.schema import NEW_FORMAT_VERSION
 

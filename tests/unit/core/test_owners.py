@@ -6,16 +6,16 @@ import pytest
 
 from tests.unit.core.memory_state import STRIPE_BYTES
 from tests.unit.core.test_writing import FileWorld
-from wormfs.core import copying
 from wormfs.core import errors as er
+from wormfs.core.content import copying
+from wormfs.core.content.writing import WrittenStripe, decide_free_orphan, decide_punch, decide_replace_stripe
 from wormfs.core.events import PolicyGiven, PolicyMade
 from wormfs.core.limits import HOLE_BLOCK_BYTES
-from wormfs.core.moving import Move, decide_begin_copies, decide_move_chunks
-from wormfs.core.namespace import decide_set_attr, decide_unlink
-from wormfs.core.policies import wanted_policy
-from wormfs.core.records import Extent, Stripe
+from wormfs.core.model.records import Extent, Stripe
+from wormfs.core.namespace.changes import decide_set_attr, decide_unlink
+from wormfs.core.placement.moving import Move, decide_begin_copies, decide_move_chunks
+from wormfs.core.placement.policies import wanted_policy
 from wormfs.core.types import Policy
-from wormfs.core.writing import WrittenStripe, decide_free_orphan, decide_punch, decide_replace_stripe
 
 BLOCK = HOLE_BLOCK_BYTES
 

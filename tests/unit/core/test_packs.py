@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wormfs.core.dedup import is_as_safe
-from wormfs.core.packs import FILES_MAX, has_room, lay_out
-from wormfs.core.records import Span, Stripe
-from wormfs.core.stripes import chunk_length_bytes
+from wormfs.core.content.dedup import is_as_safe
+from wormfs.core.content.packs import FILES_MAX, has_room, lay_out
+from wormfs.core.model.records import Span, Stripe
+from wormfs.core.model.stripes import chunk_length_bytes
 
 
 @given(st.lists(st.integers(1, 70_000), min_size=1, max_size=40), st.integers(1, 8))

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from wormfs.core.errors import NoSpaceError, TooFewDisksError
-from wormfs.core.placement import FREE_RESERVE_BYTES, DiskView, place_stripes
+from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView, place_stripes
 from wormfs.core.types import Policy
 
 GIB = 1 << 30

@@ -6,7 +6,10 @@ import pytest
 
 from tests.unit.core.memory_state import POLICY, World
 from wormfs.core.events import PolicyGiven, PolicyMade, PolicySet
-from wormfs.core.policies import (
+from wormfs.core.model.records import Stripe
+from wormfs.core.namespace.renaming import decide_rename
+from wormfs.core.namespace.unnamed import decide_make_unnamed
+from wormfs.core.placement.policies import (
     decide_set_policy,
     file_policy,
     must_convert,
@@ -14,10 +17,7 @@ from wormfs.core.policies import (
     policy_for,
     policy_source,
 )
-from wormfs.core.records import Stripe
-from wormfs.core.renaming import decide_rename
 from wormfs.core.types import Codec, Policy
-from wormfs.core.unnamed import decide_make_unnamed
 
 WIDE = Policy(8, 3, 65536)
 COPIES = Policy(1, 2, 65536)

@@ -4,8 +4,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wormfs.core.records import Stripe
-from wormfs.core.repair import URGENCY, Need, Situation, need_of, readable_chunks, spare_chunks, target_policy
+from wormfs.core.model.records import Stripe
+from wormfs.core.placement.repair import (
+    URGENCY,
+    Need,
+    Situation,
+    need_of,
+    readable_chunks,
+    spare_chunks,
+    target_policy,
+)
 from wormfs.core.types import Policy
 
 POLICY = Policy(4, 2, 1 << 20)

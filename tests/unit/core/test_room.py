@@ -6,8 +6,8 @@ from random import Random
 import pytest
 
 from wormfs.core.errors import WormError
-from wormfs.core.placement import FREE_RESERVE_BYTES, DiskView, place_stripes
-from wormfs.core.room import room_bytes, space_of
+from wormfs.core.placement.free_space import room_bytes, space_of
+from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView, place_stripes
 from wormfs.core.types import Policy
 from wormfs.rpc.v1 import cluster_pb2
 

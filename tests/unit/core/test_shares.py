@@ -8,11 +8,12 @@ from random import Random
 import pytest
 
 from tests.unit.core.memory_state import World
-from wormfs.core.copying import decide_copy
+from wormfs.core.content.copying import decide_copy
 from wormfs.core.errors import InvalidError, NotFoundError, WormError
-from wormfs.core.namespace import decide_link, decide_remove_dir, decide_unlink
-from wormfs.core.renaming import RENAME_EXCHANGE, RENAME_WHITEOUT
-from wormfs.core.shares import (
+from wormfs.core.namespace.changes import decide_link, decide_remove_dir, decide_unlink
+from wormfs.core.namespace.renaming import RENAME_EXCHANGE, RENAME_WHITEOUT
+from wormfs.core.namespace.unnamed import decide_make_unnamed
+from wormfs.core.shares.membership import (
     decide_make_share,
     decide_mark_page,
     decide_remove_share,
@@ -21,7 +22,6 @@ from wormfs.core.shares import (
     share_of,
 )
 from wormfs.core.state import Decision
-from wormfs.core.unnamed import decide_make_unnamed
 from wormfs.metadata.state.checks import check_namespace
 
 

@@ -8,10 +8,10 @@ import pytest
 from tests.unit.core.memory_state import World
 from wormfs.core.errors import DataLossError, ExistsError, InvalidError
 from wormfs.core.events import FlagsSet, SnapshotTaken
-from wormfs.core.records import Snapshot
-from wormfs.core.snapshot_inodes import SLOTS, Shown, slot_of
-from wormfs.core.snapshot_schedule import due, parse_schedule
-from wormfs.core.snapshots import decide_take
+from wormfs.core.model.records import Snapshot
+from wormfs.core.model.snapshot_inodes import SLOTS, Shown, slot_of
+from wormfs.core.namespace.snapshot_schedule import due, parse_schedule
+from wormfs.core.namespace.snapshots import decide_take
 
 HOUR_NS = 3600 * 10**9
 START_NS = int(datetime.fromisoformat("2027-01-29T00:10Z").timestamp()) * 10**9  # a Friday

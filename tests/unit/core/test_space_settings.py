@@ -5,12 +5,12 @@ import stat
 import pytest
 
 from tests.unit.core.memory_state import World
+from wormfs.core.content.writing import decide_free_orphan
 from wormfs.core.errors import InvalidError
-from wormfs.core.namespace import decide_unlink
-from wormfs.core.records import SpaceSettings
-from wormfs.core.space_settings import ALL_OFF, decide_set_settings, settings_for
-from wormfs.core.unnamed import decide_make_unnamed
-from wormfs.core.writing import decide_free_orphan
+from wormfs.core.model.records import SpaceSettings
+from wormfs.core.namespace.changes import decide_unlink
+from wormfs.core.namespace.space_settings import ALL_OFF, decide_set_settings, settings_for
+from wormfs.core.namespace.unnamed import decide_make_unnamed
 
 
 def give(world: World, inode: int, **changes: str) -> None:

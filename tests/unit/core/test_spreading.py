@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wormfs.core.placement import FREE_RESERVE_BYTES, DiskView
-from wormfs.core.records import Stripe
-from wormfs.core.spreading import Levels, plan_moves
-from wormfs.core.survival import servers_outlived
+from wormfs.core.model.records import Stripe
+from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView
+from wormfs.core.placement.spreading import Levels, plan_moves
+from wormfs.core.placement.survival import servers_outlived
 
 CHUNK_BYTES = 1 << 20
 SIZE_BYTES = 1 << 32

@@ -2,8 +2,8 @@
 
 import pytest
 
-from wormfs.core.placement import FREE_RESERVE_BYTES, DiskView
-from wormfs.core.survival import ANY, Part, new_stripes, servers_outlived, survival
+from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView
+from wormfs.core.placement.survival import ANY, Part, new_stripes, servers_outlived, survival
 from wormfs.core.types import Policy
 
 GIB = 1 << 30

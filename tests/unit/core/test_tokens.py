@@ -2,9 +2,8 @@
 
 import pytest
 
-from wormfs.core.errors import InvalidError, NotPermittedError
-from wormfs.core.identities import Kind
-from wormfs.core.tokens import (
+from wormfs.core.auth.identities import Kind
+from wormfs.core.auth.tokens import (
     SHOWN_NS,
     Certificate,
     Joining,
@@ -15,6 +14,7 @@ from wormfs.core.tokens import (
     outdated_tokens,
     parse_token,
 )
+from wormfs.core.errors import InvalidError, NotPermittedError
 
 TOKEN = Token("17", hash_secret("secret"), Kind.CLIENT, made_ns=0, until_ns=100)
 JOINING = Joining("17", "secret", Kind.CLIENT, "laptop", "key")

@@ -7,18 +7,7 @@ import pytest
 from tests.unit.core.memory_state import STRIPE_BYTES, World
 from wormfs.core import errors as er
 from wormfs.core.apply import apply
-from wormfs.core.events import (
-    ChunksCollected,
-    EntryLinked,
-    FileWritten,
-    NewerProgramNeeded,
-    StripesAbandoned,
-)
-from wormfs.core.limits import FILE_SIZE_MAX_BYTES, INLINE_MAX_BYTES
-from wormfs.core.namespace import decide_remove_dir, decide_set_attr, decide_unlink
-from wormfs.core.records import Extent, Span, Stripe
-from wormfs.core.types import Policy
-from wormfs.core.writing import (
+from wormfs.core.content.writing import (
     FREE_BATCH_ROWS,
     Placement,
     WrittenStripe,
@@ -30,6 +19,17 @@ from wormfs.core.writing import (
     decide_free_orphan,
     decide_open_session,
 )
+from wormfs.core.events import (
+    ChunksCollected,
+    EntryLinked,
+    FileWritten,
+    NewerProgramNeeded,
+    StripesAbandoned,
+)
+from wormfs.core.limits import FILE_SIZE_MAX_BYTES, INLINE_MAX_BYTES
+from wormfs.core.model.records import Extent, Span, Stripe
+from wormfs.core.namespace.changes import decide_remove_dir, decide_set_attr, decide_unlink
+from wormfs.core.types import Policy
 
 PLACEMENT = Placement(1, 4, 2, (1, 2, 3, 4, 5, 6))
 

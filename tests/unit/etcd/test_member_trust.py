@@ -12,8 +12,8 @@ import pytest
 
 from tests.etcd_members import EtcdMembers
 from tests.unit.etcd.test_etcd_member import Node, free_endpoints, living, settings
+from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.errors import ConfigError, UnavailableError
-from wormfs.core.identities import Identity, Kind
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.member.certificate import certify, member_files
 from wormfs.etcd.member.changes import member_states, options_of

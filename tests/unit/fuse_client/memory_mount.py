@@ -15,7 +15,7 @@ from fuse_client.kernel_tables import KernelTables
 from fuse_client.quick_answers import QuickAnswers
 from fuse_client.serving import _serve
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem
-from wormfs.cli.mounts import unmount
+from wormfs.system.mounts import unmount
 
 MountFactory = Callable[..., AbstractAsyncContextManager["Mounted"]]
 

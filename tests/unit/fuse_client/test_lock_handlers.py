@@ -12,7 +12,7 @@ from fuse_client.raw_requests import Opcode, RawRequest
 from fuse_client.tables import OpenFile
 from tests.unit.client.masters import masters
 from tests.unit.client.test_file_locks import program
-from wormfs.core.locks import LAST_BYTE
+from wormfs.core.leases.locks import LAST_BYTE
 
 pytestmark = pytest.mark.timeout(60)
 

@@ -12,9 +12,9 @@ import trio
 from fuse_client import serving
 from fuse_client.serving import MountSettings, serve_mount
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem
-from wormfs.cli.mounts import find_kernel_mount
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import UnavailableError
+from wormfs.system.mounts import find_kernel_mount
 
 pytestmark = pytest.mark.timeout(30)
 

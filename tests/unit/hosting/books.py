@@ -4,9 +4,9 @@ from collections.abc import Iterable, Mapping
 
 from tests.unit.core.memory_state import World
 from wormfs.core import events as ev
-from wormfs.core.accounts import Account
-from wormfs.core.bookings import CLUSTER, PROVIDER, Balance, BookingKind, Payment
-from wormfs.core.shares import decide_make_share
+from wormfs.core.auth.accounts import Account
+from wormfs.core.model.bookings import CLUSTER, PROVIDER, Balance, BookingKind, Payment
+from wormfs.core.shares.membership import decide_make_share
 from wormfs.core.state import Decision
 from wormfs.hosting.ledger import Kept, decide_begin_hour, decide_payment, decide_set_payer, decide_settlement
 from wormfs.hosting.standing import Outlook, outlooks

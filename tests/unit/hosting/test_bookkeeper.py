@@ -12,22 +12,22 @@ import trio
 from trio.testing import MockClock
 
 from wormfs.core import events as ev
-from wormfs.core.access import Principal
-from wormfs.core.accounts import Account
-from wormfs.core.bookings import Balance
+from wormfs.core.auth.access import Principal
+from wormfs.core.auth.accounts import Account
+from wormfs.core.auth.identities import user_uri
 from wormfs.core.errors import UnavailableError
-from wormfs.core.identities import user_uri
-from wormfs.core.namespace import existing_inode
-from wormfs.core.shares import decide_make_share
+from wormfs.core.model.bookings import Balance
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.shares.membership import decide_make_share
 from wormfs.core.state import Decision
 from wormfs.core.types import Policy
 from wormfs.hosting import bookkeeper, meter
 from wormfs.hosting.bookkeeper import Bookkeeper
 from wormfs.hosting.ledger import CREDIT_UNITS, Kept, decide_set_payer
-from wormfs.metadata.master.machine import Machine
-from wormfs.node.access import AccessCopy
+from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin.operations import Cluster
 from wormfs.node.admin.storage_credits import purchase, transfer
+from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 from wormfs.rpc.v1.storage_credits_pb2 import PurchaseRequest, TransferRequest
 from wormfs.settings.hosting import HostingConfig

@@ -1,6 +1,6 @@
 """Which hosted disks a writer goes past, and for how long."""
 
-from wormfs.core.doubts import Doubts, with_their_owners
+from wormfs.core.placement.doubts import Doubts, with_their_owners
 
 OWNERS = {2: "user/anna", 3: "user/anna", 4: "user/anna", 5: "user/bert", 6: "user/bert"}
 

@@ -14,8 +14,8 @@ import trio.testing
 from tests.false_announcer import reply
 from tests.unit.security.machines import CLUSTER, make_machine
 from tests.waiting import until
+from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.errors import InvalidError, UnavailableError
-from wormfs.core.identities import Identity, Kind
 from wormfs.hosting import mdns
 from wormfs.rpc import methods as m
 from wormfs.rpc.frames import KIND_REPLY, pack_frame

@@ -4,9 +4,9 @@ import pytest
 
 from tests.unit.hosting.books import ANNA, BEN, CEM, GIB, HOUR_NS, Books
 from wormfs.core import events as ev
-from wormfs.core.bookings import CLUSTER, HISTORY_DAYS, PROVIDER, BookingKind, Payment
 from wormfs.core.errors import ExistsError, InvalidError, NotFoundError, PaymentError, WormError
 from wormfs.core.limits import NUMBER_MAX
+from wormfs.core.model.bookings import CLUSTER, HISTORY_DAYS, PROVIDER, BookingKind, Payment
 from wormfs.hosting import ledger
 from wormfs.hosting.ledger import CREDIT_UNITS, PAYMENT_MAX_UNITS, Kept, credits_text, earned_units
 from wormfs.hosting.standing import Standing, outlooks

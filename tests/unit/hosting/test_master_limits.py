@@ -14,15 +14,15 @@ from tests.unit.node.serving import join, open_machine
 from tests.unit.node.test_jobs import working
 from tests.waiting import until
 from wormfs.core.errors import DeadlineError
-from wormfs.core.jobs import JobKind
-from wormfs.core.moving import Move
+from wormfs.core.model.jobs import JobKind
+from wormfs.core.placement.moving import Move
 from wormfs.hosting.reports import believed_heartbeat
-from wormfs.node.hosts.history import History
-from wormfs.node.master.links import NodeLinks
-from wormfs.node.master.nodes import Nodes
-from wormfs.node.upkeep import routine
-from wormfs.node.upkeep.stripe_copier import PutFailedError
+from wormfs.master.links import NodeLinks
+from wormfs.master.nodes import Nodes
 from wormfs.rpc.v1 import cluster_pb2
+from wormfs.workers import routine
+from wormfs.workers.hosts.history import History
+from wormfs.workers.stripe_copier import PutFailedError
 
 pytestmark = pytest.mark.timeout(90)
 CONTENT = Random(5).randbytes(24 * 2 * CHUNK_BYTES)  # 24 stripes of 2+1

@@ -8,10 +8,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from wormfs.core.errors import NoSpaceError
-from wormfs.core.hosts import guesses
-from wormfs.core.placement import DiskView, place_stripes
-from wormfs.core.records import Stripe
-from wormfs.core.spreading import Levels, plan_moves
+from wormfs.core.model.records import Stripe
+from wormfs.core.placement.hosts import guesses
+from wormfs.core.placement.new_stripes import DiskView, place_stripes
+from wormfs.core.placement.spreading import Levels, plan_moves
 from wormfs.core.types import Policy
 
 OWNERS = st.lists(st.sampled_from(["", "", "anna", "anna", "anna", "bert", "carl"]), min_size=1, max_size=16)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from wormfs.core.records import HostedDay
+from wormfs.core.model.records import HostedDay
 from wormfs.hosting.reputation import reputation_of, reputations_of
 
 GOOD = HostedDay(1, 0, passed=6000, looks=288, online_looks=288, replies=200, reply_ms=20_000)

@@ -7,8 +7,8 @@ from hypothesis import strategies as st
 
 from wormfs.client.content.true_stripes import find_true
 from wormfs.codec.erasure import available_codecs, codec_for, get_codec
-from wormfs.core.sealing import Seal, coded_length_bytes
-from wormfs.core.stripes import chunk_length_bytes
+from wormfs.core.model.sealing import Seal, coded_length_bytes
+from wormfs.core.model.stripes import chunk_length_bytes
 from wormfs.rpc.v1 import types_pb2
 from wormfs.security.sealing import ShareKey, seal_stripe
 

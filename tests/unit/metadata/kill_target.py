@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 
 from wormfs.core.types import Policy
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import types_pb2
 

@@ -3,9 +3,9 @@
 from pathlib import Path
 
 from tests.unit.core.memory_state import World
+from wormfs.core.auth.permissions import User
+from wormfs.core.auth.rights import AccessTable, Rights, Role, ShareGrant
 from wormfs.core.events import AccessEnforced, Event, RightsSet, SessionOpened
-from wormfs.core.permissions import User
-from wormfs.core.rights import AccessTable, Rights, Role, ShareGrant
 from wormfs.metadata.state.checks import digest
 from wormfs.metadata.state.entries import Entry, apply_entry, pack_entry, read_entry
 from wormfs.metadata.state.sqlite_state import SqliteState

@@ -2,7 +2,9 @@
 
 from pathlib import Path
 
-from wormfs.core.accounts import Account, Login
+from wormfs.core.auth.accounts import Account, Login
+from wormfs.core.auth.permissions import User
+from wormfs.core.auth.rights import ApiKey, Rights, Role, ShareGrant
 from wormfs.core.events import (
     AccountRemoved,
     AccountSet,
@@ -13,8 +15,6 @@ from wormfs.core.events import (
     LoginsEnded,
     RightsSet,
 )
-from wormfs.core.permissions import User
-from wormfs.core.rights import ApiKey, Rights, Role, ShareGrant
 from wormfs.metadata.state.checks import digest
 from wormfs.metadata.state.entries import Entry, apply_entry, pack_entry, read_entry
 from wormfs.metadata.state.restored import begin_again

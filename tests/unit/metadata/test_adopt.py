@@ -9,10 +9,10 @@ import pytest
 import trio
 
 from wormfs.core.errors import InvalidError, NotMasterError, StaleError, TooLargeError, UnavailableError
+from wormfs.core.leases.ordering import EARLY_MAX_ENTRIES, SKIPPED_INODES, Place
 from wormfs.core.limits import ALLOCATE_MAX
-from wormfs.core.ordering import EARLY_MAX_ENTRIES, SKIPPED_INODES, Place
 from wormfs.core.types import Policy
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import cluster_pb2, event_pb2, filesystem_pb2, metadata_pb2, types_pb2
 
 NAMES = (b"one", b"two", b"three")

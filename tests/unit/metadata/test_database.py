@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from wormfs.core.types import Policy
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.files import state_path
 from wormfs.metadata.state.sqlite_state import move_wal, set_up
 from wormfs.rpc.v1 import filesystem_pb2 as fs

@@ -19,11 +19,11 @@ from wormfs.metadata.log import etcd as etcd_log
 from wormfs.metadata.log.election import Mastership, campaign, current_leader
 from wormfs.metadata.log.etcd import ENTRY_MAX_BYTES, OTHERS_MAX_ENTRIES, EtcdLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.replica import Replica
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2, replication_pb2, types_pb2
-from wormfs.settings.clocks import boot_time_s
+from wormfs.system.clocks import boot_time_s
 
 POLICY = Policy(2, 1, 65536)
 pytestmark = [pytest.mark.timeout(60), pytest.mark.process]

@@ -16,7 +16,7 @@ from wormfs.metadata.etcd_seed import refuse_log, refuse_other_history, seed
 from wormfs.metadata.log.election import campaign
 from wormfs.metadata.log.etcd import EtcdLog, head_value
 from wormfs.metadata.log.etcd_keys import EtcdKeys
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.replica import Replica, read_floor
 from wormfs.metadata.state.restored import install
 from wormfs.rpc.v1 import filesystem_pb2 as fs

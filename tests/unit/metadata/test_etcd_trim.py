@@ -17,7 +17,7 @@ from wormfs.metadata import etcd_trim
 from wormfs.metadata.etcd_trim import LogTrimmer, TrimLimits
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.log.replica_table import FRESH_S, LAG_S, ReplicaTable
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.replica import Replica, TrimmedError, read_floor
 from wormfs.metadata.state import entries
 from wormfs.metadata.state.convert import event_record

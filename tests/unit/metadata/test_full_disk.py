@@ -11,7 +11,7 @@ import trio
 from tests.waiting import until
 from wormfs.core.errors import NoSpaceError, UnavailableError
 from wormfs.core.types import Policy
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import types_pb2
 

@@ -5,9 +5,9 @@ import sqlite3
 from pathlib import Path
 from typing import Any
 
-from wormfs.core.records import Span, Stripe
+from wormfs.core.model.records import Span, Stripe
 from wormfs.core.types import Policy
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.columns import pack_disks
 from wormfs.metadata.state.files import state_path
 from wormfs.metadata.state.schema import MIGRATIONS

@@ -15,7 +15,7 @@ from wormfs.core.types import Policy
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log.port import LogRecord
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.replica import Replica
 from wormfs.metadata.state.convert import fill_event
 from wormfs.metadata.state.files import state_path

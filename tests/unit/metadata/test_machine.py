@@ -11,11 +11,11 @@ import pytest
 import trio
 
 from wormfs.core import errors as er
-from wormfs.core.namespace import existing_inode
+from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.state import Touch
 from wormfs.core.types import Policy
 from wormfs.metadata.log import disks as files
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.files import state_path
 from wormfs.metadata.state.sqlite_state import wal_reaches
 from wormfs.rpc.v1 import cluster_pb2, types_pb2
@@ -603,6 +603,6 @@ def test_a_log_with_a_number_past_63_bits_makes_a_state(
 ) -> None:
     request = fs.MakeNodeRequest(caller=owner.caller(), parent=1, name=b"f", mode=stat.S_IFREG)
     setattr(request.caller, field, 1 << 63)
-    monkeypatch.setattr("wormfs.metadata.master.machine.NUMBER_MAX", 1 << 64)
+    monkeypatch.setattr("wormfs.metadata.machine.machine.NUMBER_MAX", 1 << 64)
     owner.machine.execute(request)
     assert owner.reopen().execute(fs.LookupRequest(parent=1, name=b"f")).reply

@@ -14,7 +14,7 @@ from wormfs.metadata import keeper as keeper_module
 from wormfs.metadata.log.checkpoints import Taken, take
 from wormfs.metadata.log.disks import LogCopy
 from wormfs.metadata.log.embedded import SEGMENT_BYTES, EmbeddedLog
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 
 pytestmark = pytest.mark.timeout(30)

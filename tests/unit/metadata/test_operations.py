@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 
-from wormfs.core.access import Permission
+from wormfs.core.auth.access import Permission
 from wormfs.metadata.operations import cloning, content, own, saving_space
 from wormfs.metadata.operations.index import BY_REQUEST, OPERATIONS
 from wormfs.metadata.operations.record import Operation

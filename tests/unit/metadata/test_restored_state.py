@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from wormfs.core import errors as er
-from wormfs.core.records import Restored
+from wormfs.core.model.records import Restored
 from wormfs.core.types import Policy
 from wormfs.metadata.log.checkpoints import HEADER_BYTES
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.restored import (
     EPOCH_STEP,
     NUMBERS_STEP,

@@ -9,7 +9,7 @@ import pytest
 from wormfs.core.errors import ExistsError, UnavailableError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.types import Policy
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 
 

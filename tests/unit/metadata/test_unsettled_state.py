@@ -20,7 +20,7 @@ from wormfs.metadata.log import disks as files
 from wormfs.metadata.log import spare_disks
 from wormfs.metadata.log.checkpoints import take
 from wormfs.metadata.log.etcd_keys import EtcdKeys
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.replica import Replica
 from wormfs.metadata.state.files import state_path
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from tests.unit.node.one_node import OneNode
 from wormfs.codec.checksums import block_checksums
 from wormfs.codec.chunk_format import HEADER_BYTES, pack_header, parse_header
-from wormfs.core.owners import chunk_key
+from wormfs.core.layout.owners import chunk_key
 
 
 def chunk_file(node: OneNode, inode: int, stripe: int, index: int) -> Path:

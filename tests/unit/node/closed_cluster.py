@@ -12,10 +12,10 @@ import trio
 from tests.unit.audit.noted import Noted
 from tests.unit.node.serving import Served, cluster_parts, cluster_registry, serving
 from tests.unit.security.machines import make_machine
-from wormfs.core.identities import Kind
-from wormfs.node.access import AccessCopy
+from wormfs.core.auth.identities import Kind
 from wormfs.node.people import People
 from wormfs.node.registration import Registration
+from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_client import StreamConnection, open_connection

@@ -10,26 +10,26 @@ from typing import Any
 import trio
 
 from tests.unit.node.serving import CAPABILITY_KEYS, open_machine, run_master
-from wormfs.core.records import Stripe
+from wormfs.core.model.records import Stripe
 from wormfs.core.types import ChunkKey
-from wormfs.metadata.master.machine import Machine
+from wormfs.master.links import NodeLinks
+from wormfs.master.nodes import Nodes
+from wormfs.master.service import MasterService
+from wormfs.metadata.machine.machine import Machine
 from wormfs.node.chunks.catalog_service import CatalogService
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.service import ChunkService
-from wormfs.node.master.links import NodeLinks
-from wormfs.node.master.nodes import Nodes
-from wormfs.node.master.service import MasterService
-from wormfs.node.upkeep.fsck import Fsck
-from wormfs.node.upkeep.moved_chunks import MovedChunks
-from wormfs.node.upkeep.repair import Repair
-from wormfs.node.upkeep.stripe_copier import StripeCopier
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2, filesystem_pb2, metadata_pb2, types_pb2
 from wormfs.security.cluster_keys import ClusterKeys
-from wormfs.settings.machine import machine_id
 from wormfs.store.chunk_store import ChunkStore
 from wormfs.store.disk import Disk
+from wormfs.system.machine import machine_id
+from wormfs.workers.fsck import Fsck
+from wormfs.workers.moved_chunks import MovedChunks
+from wormfs.workers.repair import Repair
+from wormfs.workers.stripe_copier import StripeCopier
 
 ROOMY = 1 << 40
 CHUNK_BYTES = 65536

@@ -9,11 +9,11 @@ from tests.unit.node.one_node import ROOMY
 from tests.waiting import until
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.state.restored import install
-from wormfs.node.upkeep import collector
-from wormfs.node.upkeep.backup_retention import BackupRetention
-from wormfs.node.upkeep.jobs import Jobs
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.rpc.v1.monitoring_pb2 import BackupRecord
+from wormfs.workers import collector
+from wormfs.workers.backup_retention import BackupRetention
+from wormfs.workers.jobs import Jobs
 
 
 def hurry_collector(monkeypatch):

@@ -10,26 +10,26 @@ from typing import TypeVar
 import trio
 from google.protobuf.message import Message
 
-from wormfs.core.rights import CapabilityKey
+from wormfs.core.auth.rights import CapabilityKey
 from wormfs.core.types import Policy
-from wormfs.metadata.master.machine import Machine
+from wormfs.master.links import NodeLinks
+from wormfs.master.node_service import NodeService
+from wormfs.master.nodes import Nodes
+from wormfs.master.service import MasterService
+from wormfs.master.snapshots.keeper import SnapshotKeeper
+from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin.logins import LoginService
 from wormfs.node.admin.operations import Cluster, register_operations
-from wormfs.node.master.links import NodeLinks
-from wormfs.node.master.node_service import NodeService
-from wormfs.node.master.nodes import Nodes
-from wormfs.node.master.service import MasterService
-from wormfs.node.snapshots.keeper import SnapshotKeeper
-from wormfs.node.upkeep.health import Health
-from wormfs.node.upkeep.jobs import Jobs
-from wormfs.node.upkeep.repair import Repair
-from wormfs.node.upkeep.savings import ClusterSavings
-from wormfs.node.upkeep.share_marker import ShareMarker
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import StreamConnection, open_connection
 from wormfs.rpc.stream_server import Registry, serve_streams
 from wormfs.rpc.v1 import cluster_pb2, filesystem_pb2, metadata_pb2, types_pb2
 from wormfs.security.cluster_keys import ClusterKeys
+from wormfs.workers.health import Health
+from wormfs.workers.jobs import Jobs
+from wormfs.workers.repair import Repair
+from wormfs.workers.savings import ClusterSavings
+from wormfs.workers.share_marker import ShareMarker
 
 Req = TypeVar("Req", bound=Message)
 Rep = TypeVar("Rep", bound=Message)

@@ -13,24 +13,24 @@ from tests.unit.node.serving import POLICY
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import StaleError
-from wormfs.core.jobs import Job
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.namespace import existing_inode
-from wormfs.core.patches import is_pack
-from wormfs.core.records import Inode, Stripe
-from wormfs.core.shares import decide_make_share, decide_mark_page
-from wormfs.core.space_settings import decide_set_settings
+from wormfs.core.model.jobs import Job
+from wormfs.core.model.patches import is_pack
+from wormfs.core.model.records import Inode, Stripe
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.namespace.space_settings import decide_set_settings
+from wormfs.core.shares.membership import decide_make_share, decide_mark_page
 from wormfs.core.state import Decision, StateView
 from wormfs.core.types import ChunkKey
-from wormfs.node.upkeep import usage
-from wormfs.node.upkeep.dedup import Dedup
-from wormfs.node.upkeep.packing import Packing
-from wormfs.node.upkeep.space_work import connector
-from wormfs.node.upkeep.tally import Tally
 from wormfs.rpc.methods import CLUSTER_GET_CLUSTER_MAP
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2
+from wormfs.workers import usage
+from wormfs.workers.dedup import Dedup
+from wormfs.workers.packing import Packing
+from wormfs.workers.space_work import connector
+from wormfs.workers.tally import Tally
 
 STRIPE_BYTES = POLICY.k * POLICY.chunk_size_bytes
 OPTIONS = ClientOptions(block_cache_bytes=0, local_reads=False)

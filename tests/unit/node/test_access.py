@@ -11,15 +11,15 @@ import trio
 from tests.unit.node.closed_cluster import closed_cluster
 from tests.unit.node.serving import cluster_parts, cluster_registry, serving
 from tests.unit.security.machines import CLUSTER, make_machine
+from wormfs.core.auth.identities import Identity, Kind
+from wormfs.core.auth.rights import AccessTable, Rights, Role, ShareGrant
+from wormfs.core.auth.tokens import Certificate
 from wormfs.core.errors import NotFoundError, RefusedError
 from wormfs.core.events import AccessEnforced, AuthoritiesSet, CertificateIssued, RightsSet
-from wormfs.core.identities import Identity, Kind
-from wormfs.core.rights import AccessTable, Rights, Role, ShareGrant
 from wormfs.core.state import Decision
-from wormfs.core.tokens import Certificate
-from wormfs.node.access import AccessCopy, changes_after_restore
 from wormfs.node.registration import Registration, heartbeat_message
 from wormfs.rpc import methods as m
+from wormfs.rpc.access_copy import AccessCopy, changes_after_restore
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_client import open_connection

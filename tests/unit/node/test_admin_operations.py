@@ -9,7 +9,7 @@ import trio
 
 from tests.unit.audit.noted import Noted
 from tests.unit.node.serving import cluster_parts, cluster_registry, serving
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import NotPermittedError, WormError
 from wormfs.node.admin.metadata import mark_differing
 from wormfs.node.registration import Registration

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from tests.unit.node.serving import serving
-from wormfs.core.ordering import SKIPPED_INODES
+from wormfs.core.leases.ordering import SKIPPED_INODES
 
 
 async def test_a_master_skips_the_numbers_that_a_log_may_have_lost(tmp_path: Path) -> None:

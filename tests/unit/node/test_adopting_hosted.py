@@ -6,10 +6,10 @@ import pytest
 
 from wormfs.client.content.true_stripes import TrueStripe
 from wormfs.core.errors import SealBrokenError
-from wormfs.core.records import FileStripe, Stripe
-from wormfs.node.upkeep.moved_chunks import MovedChunks
-from wormfs.node.upkeep.stripe_copier import StripeCopier
+from wormfs.core.model.records import FileStripe, Stripe
 from wormfs.rpc.v1.chunk_pb2 import CheckChunksReply
+from wormfs.workers.moved_chunks import MovedChunks
+from wormfs.workers.stripe_copier import StripeCopier
 
 
 @pytest.mark.parametrize(

@@ -12,14 +12,14 @@ from tests.unit.node.serving import cluster_parts, serving
 from wormfs.audit import files
 from wormfs.audit.records import Record, RecordKind
 from wormfs.audit.trail import FileTrail
-from wormfs.core.access import EVERYTHING, Principal
+from wormfs.core.auth.access import EVERYTHING, Principal
+from wormfs.master.nodes import Nodes
 from wormfs.metadata.history import past
 from wormfs.node.admin.audit import check, search
 from wormfs.node.admin.operations import Cluster
 from wormfs.node.admin.witness import note_newest
 from wormfs.node.audit.past_keeper import PastKeeper
 from wormfs.node.audit.service import AuditService
-from wormfs.node.master.nodes import Nodes
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import audit_pb2, cluster_pb2, filesystem_pb2

@@ -11,15 +11,15 @@ from tests.unit.node.space_world import STRIPE_BYTES, space_world
 from tests.waiting import until
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import InvalidError, UnavailableError
-from wormfs.core.jobs import JobKind
-from wormfs.core.moving import Move
-from wormfs.core.records import FileStripe
+from wormfs.core.model.jobs import JobKind
+from wormfs.core.model.records import FileStripe
+from wormfs.core.placement.moving import Move
 from wormfs.core.types import Policy
 from wormfs.node.monitoring.ledger import merged
-from wormfs.node.upkeep import backup_retention
-from wormfs.node.upkeep.folding import Folding
 from wormfs.rpc.v1 import filesystem_pb2
 from wormfs.rpc.v1.monitoring_pb2 import BackupRecord, Ledger
+from wormfs.workers import backup_retention
+from wormfs.workers.folding import Folding
 
 pytestmark = pytest.mark.timeout(120)
 CONTENT = Random(5).randbytes(2 * 2 * CHUNK_BYTES)

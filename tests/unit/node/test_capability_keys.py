@@ -4,9 +4,9 @@ import datetime
 from pathlib import Path
 
 from tests.unit.security.machines import CLUSTER, make_machine
-from wormfs.core.identities import Kind
-from wormfs.core.rights import AccessTable
-from wormfs.node.access import AccessCopy
+from wormfs.core.auth.identities import Kind
+from wormfs.core.auth.rights import AccessTable
+from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.access_messages import table_message, table_record
 from wormfs.rpc.admission import Admission
 from wormfs.security.authority import Authority

@@ -10,10 +10,10 @@ import trio
 
 from tests.unit.store.samples import CLUSTER, open_disk
 from wormfs.codec.checksums import block_checksums
-from wormfs.core.access import Principal
-from wormfs.core.capabilities import issue
+from wormfs.core.auth.access import Principal
+from wormfs.core.auth.capabilities import issue
+from wormfs.core.auth.rights import CapabilityKey, ShareGrant
 from wormfs.core.errors import CapabilityError, ExistsError
-from wormfs.core.rights import CapabilityKey, ShareGrant
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.service import ChunkService
 from wormfs.rpc import methods as m

@@ -10,18 +10,18 @@ import trio.testing
 from cryptography import x509
 
 from tests.unit.node.one_node import one_node
+from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.events import JobSet
-from wormfs.core.identities import Identity, Kind
-from wormfs.core.jobs import Job, JobKind, JobState
+from wormfs.core.model.jobs import Job, JobKind, JobState
 from wormfs.core.state import Decision
 from wormfs.etcd.member.certificate import certify
 from wormfs.node.trust.upkeep import IdentityUpkeep
-from wormfs.node.upkeep import routine
-from wormfs.node.upkeep.jobs import Jobs
 from wormfs.security.authority import Authority
 from wormfs.security.credentials import Credentials, use
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import MetadataConfig, NodeConfig
+from wormfs.workers import routine
+from wormfs.workers.jobs import Jobs
 
 NOW = datetime.datetime.now(datetime.UTC)
 YEAR = datetime.timedelta(days=365)

@@ -14,16 +14,16 @@ import trio.testing
 from tests.etcd_members import EtcdMembers
 from tests.unit.metadata.test_etcd_log import Node
 from tests.unit.node.serving import cluster_parts, cluster_registry, join
-from wormfs.core.access import Principal
+from wormfs.core.auth.access import Principal
 from wormfs.core.errors import NotFoundError, NotMasterError
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdOptions
+from wormfs.master.nodes import Nodes
+from wormfs.master.service import MasterService
 from wormfs.metadata.log import spare_disks
 from wormfs.metadata.log.election import Mastership
 from wormfs.metadata.log.etcd_keys import EtcdKeys
-from wormfs.metadata.master.machine import Machine
-from wormfs.node.master.nodes import Nodes
-from wormfs.node.master.service import MasterService
+from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import Registry, RequestContext
 from wormfs.rpc.stream_client import open_connection

@@ -12,7 +12,7 @@ import trio.testing
 from tests.unit.node.serving import Served, cluster_parts, cluster_registry, serving
 from tests.unit.node.test_kept_entries import MINE, OTHER, Kept, kept, mounts, resume
 from tests.waiting import until
-from wormfs.core.access import Principal
+from wormfs.core.auth.access import Principal
 from wormfs.core.errors import NotFoundError
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import Registry, RequestContext

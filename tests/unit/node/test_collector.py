@@ -10,10 +10,10 @@ from tests.unit.node.serving import Mount, Served, join, serving
 from tests.unit.node.test_power_cut_numbers import allocate
 from tests.waiting import until
 from wormfs.core.errors import NotMasterError
-from wormfs.node.upkeep import collector
-from wormfs.node.upkeep.collector import drop_garbage_of_forgotten_disks, free_orphans, opens_are_known
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
+from wormfs.workers import collector
+from wormfs.workers.collector import drop_garbage_of_forgotten_disks, free_orphans, opens_are_known
 
 LEASE_S = 0.5
 CONTENT = b"fsynced"

@@ -9,12 +9,12 @@ from tests.unit.node.one_node import CHUNK_BYTES, ROOMY, one_node
 from tests.unit.node.restoring import Upkeep, back_up, chunk_files, hurry_collector, report, restore
 from tests.waiting import until
 from wormfs.core.errors import InvalidError, UnavailableError
-from wormfs.core.jobs import JobKind, JobState
-from wormfs.core.moving import Move, decide_begin_copies
-from wormfs.core.records import FileStripe
+from wormfs.core.model.jobs import JobKind, JobState
+from wormfs.core.model.records import FileStripe
+from wormfs.core.placement.moving import Move, decide_begin_copies
 from wormfs.core.types import ChunkKey
-from wormfs.node.upkeep import comparison
 from wormfs.rpc.v1 import filesystem_pb2
+from wormfs.workers import comparison
 
 pytestmark = pytest.mark.timeout(120)
 FIVE = (ROOMY,) * 5

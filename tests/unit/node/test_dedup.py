@@ -6,14 +6,14 @@ from pathlib import Path
 import pytest
 
 from tests.unit.node.space_world import STRIPE_BYTES, space_world
-from wormfs.core import dedup
-from wormfs.core.policies import decide_set_policy
-from wormfs.core.records import FileStripe
-from wormfs.core.snapshots import decide_take
+from wormfs.core.content import dedup
+from wormfs.core.model.records import FileStripe
+from wormfs.core.namespace.snapshots import decide_take
+from wormfs.core.placement.policies import decide_set_policy
 from wormfs.core.types import Policy
 from wormfs.metadata.state.convert import stripe_message
-from wormfs.node.upkeep import dedup as dedup_work
 from wormfs.rpc.v1 import metadata_pb2
+from wormfs.workers import dedup as dedup_work
 
 pytestmark = pytest.mark.timeout(120)
 

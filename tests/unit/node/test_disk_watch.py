@@ -13,17 +13,17 @@ from tests.unit.node.chunk_damage import chunk_file
 from tests.unit.node.one_node import ROOMY, OneNode, one_node
 from tests.unit.node.test_jobs import CONTENT, until_ended, working
 from tests.waiting import until
-from wormfs.core.disk_health import DAY_NS, Day
-from wormfs.core.jobs import JobKind
+from wormfs.core.model.jobs import JobKind
+from wormfs.core.placement.disk_health import DAY_NS, Day
 from wormfs.node.chunks import disk_records
 from wormfs.node.chunks.disk_records import DiskRecords
-from wormfs.node.upkeep.disk_watch import DiskWatch
-from wormfs.node.upkeep.jobs import Jobs
-from wormfs.settings.clocks import wall_time_ns
 from wormfs.settings.node import DiskHealthConfig
 from wormfs.store.disk import Disk
 from wormfs.store.disk_history import History
 from wormfs.store.layout import HEALTH_NAME
+from wormfs.system.clocks import wall_time_ns
+from wormfs.workers.disk_watch import DiskWatch
+from wormfs.workers.jobs import Jobs
 
 pytestmark = pytest.mark.timeout(90)
 TODAY = wall_time_ns() // DAY_NS

@@ -7,11 +7,11 @@ import pytest
 
 from tests.unit.node.serving import CAPABILITY_KEYS
 from wormfs.client.master.kept_entries import KeptEntries
-from wormfs.core.access import Principal
+from wormfs.core.auth.access import Principal
 from wormfs.core.errors import UnavailableError
+from wormfs.master.early_answers import EarlyAnswers
 from wormfs.metadata.log.port import LogRecord
-from wormfs.metadata.master.machine import Machine
-from wormfs.node.master.early_answers import EarlyAnswers
+from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.registry import RequestContext
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.unit.security.machines import CLUSTER, make_machine
+from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import UnavailableError
-from wormfs.core.identities import Kind
 from wormfs.node.trust.enroller import Enroller
 from wormfs.node.trust.file_records import FileRecords
 from wormfs.rpc.enrollment_messages import kind_number

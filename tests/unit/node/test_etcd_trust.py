@@ -11,8 +11,8 @@ import trio
 from tests.unit.etcd.test_etcd_member import Node, free_endpoints, living, settings
 from tests.unit.etcd.test_member_trust import NOW
 from tests.waiting import until
+from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.errors import UnavailableError
-from wormfs.core.identities import Identity, Kind
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.member.changes import is_plain, member_states, options_of
 from wormfs.etcd.tls import note_plain_etcd, plain_mark

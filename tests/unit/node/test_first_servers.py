@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from wormfs.core.access import Link, Principal
+from wormfs.core.auth.access import Link, Principal
+from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.errors import RefusedError
-from wormfs.core.identities import Identity, Kind
 from wormfs.node.trust.first_servers import serve_first
 from wormfs.node.trust.first_start import note_formed
 from wormfs.node.trust.going_over import form_authority

@@ -8,7 +8,7 @@ import pytest
 from tests.unit.node.one_node import CHUNK_BYTES, ROOMY, OneNode, one_node
 from wormfs.codec.chunk_format import HEADER_BYTES
 from wormfs.core.errors import NotFoundError
-from wormfs.core.records import Restored
+from wormfs.core.model.records import Restored
 from wormfs.core.types import ChunkKey
 from wormfs.rpc import methods as m
 from wormfs.rpc.chunk_ids import id_from

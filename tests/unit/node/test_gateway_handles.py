@@ -12,7 +12,7 @@ from trio.testing import MockClock
 
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem, MemoryHandle
 from wormfs.client.filesystem import Entry
-from wormfs.core.access import Principal
+from wormfs.core.auth.access import Principal
 from wormfs.core.errors import BadHandleError, NotFoundError, UnavailableError
 from wormfs.node import gateway as gateway_module
 from wormfs.node.gateway import IDLE_S, PIECE_BYTES, Gateway

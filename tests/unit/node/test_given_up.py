@@ -4,8 +4,8 @@ from pathlib import Path
 
 from tests.unit.node.serving import join, open_machine
 from tests.unit.node.test_members import Clock, beat
-from wormfs.node.master.nodes import Nodes
-from wormfs.node.upkeep.given_up import GivenUp, Pending
+from wormfs.master.nodes import Nodes
+from wormfs.workers.given_up import GivenUp, Pending
 
 AFTER_S = 300.0
 

@@ -9,10 +9,10 @@ import trio.testing
 
 from tests.unit.metadata.test_lost_state import bar, fail_writes, unbar
 from tests.unit.node.serving import join, open_machine
-from wormfs.core.danger import Danger
 from wormfs.core.errors import UnavailableError
-from wormfs.node.master.nodes import Nodes
-from wormfs.node.upkeep.health import Health
+from wormfs.core.placement.danger import Danger
+from wormfs.master.nodes import Nodes
+from wormfs.workers.health import Health
 
 
 async def test_a_count_that_fails_is_tried_again(
@@ -33,10 +33,10 @@ async def test_a_count_that_fails_is_tried_again(
     assert not nodes.is_online(1)
     health = Health(machine, nodes)
     async with trio.open_nursery() as nursery:
-        with caplog.at_level(logging.WARNING, logger="wormfs.node.upkeep.health"):
+        with caplog.at_level(logging.WARNING, logger="wormfs.workers.health"):
             nursery.start_soon(health.run)
             assert await health.counted(60.0) == Danger()  # not counted yet
-        told = [record.message for record in caplog.records if record.name == "wormfs.node.upkeep.health"]
+        told = [record.message for record in caplog.records if record.name == "wormfs.workers.health"]
         assert len(told) == 1
         assert told[0].startswith("stripes in danger are not counted: no disk takes the metadata state")
         for disk in disks:

@@ -7,7 +7,7 @@ import pytest
 import trio
 import trio.testing
 
-from wormfs.core.identities import Identity, Kind
+from wormfs.core.auth.identities import Identity, Kind
 from wormfs.node.trust.upkeep import IdentityUpkeep
 from wormfs.security.authority import Authority
 from wormfs.security.credentials import use

@@ -6,7 +6,7 @@ import pytest
 
 from tests.unit.node.one_node import one_node
 from tests.unit.node.serving import cluster_parts
-from wormfs.core.access import Principal
+from wormfs.core.auth.access import Principal
 from wormfs.core.errors import InvalidError, NotFoundError
 from wormfs.node.admin.jobs import cancel_jobs, list_jobs, start_job
 from wormfs.rpc.v1 import cluster_pb2 as pb

@@ -14,18 +14,18 @@ from tests.unit.node.one_node import CHUNK_BYTES, ROOMY, OneNode, one_node
 from tests.waiting import until
 from wormfs.core.errors import InvalidError, NotFoundError
 from wormfs.core.events import JobSet, PolicySet
-from wormfs.core.jobs import Job, JobKind, JobState
-from wormfs.core.namespace import directory
-from wormfs.core.policies import decide_set_policy
+from wormfs.core.model.jobs import Job, JobKind, JobState
+from wormfs.core.namespace.changes import directory
+from wormfs.core.placement.policies import decide_set_policy
 from wormfs.core.state import Decision
 from wormfs.core.types import ChunkKey, Policy
-from wormfs.node.upkeep import jobs as jobs_module
-from wormfs.node.upkeep import routine
-from wormfs.node.upkeep.collector import Collector
-from wormfs.node.upkeep.jobs import Jobs
-from wormfs.node.upkeep.planners import Plan, Work
-from wormfs.node.upkeep.walk import Page
 from wormfs.rpc.v1 import cluster_pb2, filesystem_pb2
+from wormfs.workers import jobs as jobs_module
+from wormfs.workers import routine
+from wormfs.workers.collector import Collector
+from wormfs.workers.jobs import Jobs
+from wormfs.workers.planners import Plan, Work
+from wormfs.workers.walk import Page
 
 pytestmark = pytest.mark.timeout(90)
 STRIPES = 6

@@ -11,16 +11,16 @@ import pytest
 
 from tests.unit.node.one_node import CHUNK_BYTES, OneNode, one_node
 from wormfs.codec.checksums import block_checksums
-from wormfs.core.access import Principal
+from wormfs.core.auth.access import Principal
 from wormfs.core.types import ChunkKey
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.service import ChunkService
-from wormfs.node.upkeep.mover import SESSION_LABEL
-from wormfs.node.upkeep.stripe_copier import PutFailedError
 from wormfs.rpc import methods as m
 from wormfs.rpc.chunk_ids import id_from
 from wormfs.rpc.registry import HeapBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import chunk_pb2, metadata_pb2, types_pb2
+from wormfs.workers.mover import SESSION_LABEL
+from wormfs.workers.stripe_copier import PutFailedError
 
 pytestmark = pytest.mark.timeout(30)
 DISKS = [1, 2, 3]

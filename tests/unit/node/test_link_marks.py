@@ -2,12 +2,12 @@
 
 from tests.unit.node.test_share_gate import shared
 from wormfs.core.account_changes import decide_add_account, decide_log_in, decide_make_key
-from wormfs.core.accounts import Account, Login, find_key, key_text
-from wormfs.core.bookings import CLUSTER, BookingKind
+from wormfs.core.auth.accounts import Account, Login, find_key, key_text
+from wormfs.core.auth.rights import ApiKey, Rights, Role
+from wormfs.core.auth.tokens import hash_secret
 from wormfs.core.events import PaymentBooked
-from wormfs.core.rights import ApiKey, Rights, Role
+from wormfs.core.model.bookings import CLUSTER, BookingKind
 from wormfs.core.state import Decision
-from wormfs.core.tokens import hash_secret
 
 ANNA = Account("anna", "a hash", made_ns=5)
 KEY = ApiKey("anna/backup", hash_secret("secret"), made_ns=5, until_ns=1 << 62)  # as old as the account

@@ -10,18 +10,18 @@ import trio
 import trio.testing
 
 from tests.unit.node.serving import join, open_machine
-from wormfs.core.danger import Danger
 from wormfs.core.errors import InvalidError, NotFoundError, UnavailableError, WrongClusterError
-from wormfs.core.placement import place_stripes
+from wormfs.core.placement.danger import Danger
+from wormfs.core.placement.new_stripes import place_stripes
 from wormfs.core.types import Policy
-from wormfs.metadata.master.machine import Machine
+from wormfs.master.nodes import Nodes
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.restored import install
 from wormfs.node.chunks.drain import Drain
-from wormfs.node.master.nodes import Nodes
 from wormfs.node.registration import disk_info, heartbeat_message
-from wormfs.node.upkeep.health import Health
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.store.disk import Disk
+from wormfs.workers.health import Health
 
 
 class Clock:

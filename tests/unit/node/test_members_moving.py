@@ -8,9 +8,9 @@ import pytest
 
 from tests.unit.node.serving import POLICY, join, open_machine
 from wormfs.core.errors import UnavailableError
-from wormfs.core.placement import place_stripes
-from wormfs.metadata.master.machine import Machine
-from wormfs.node.master.nodes import Nodes
+from wormfs.core.placement.new_stripes import place_stripes
+from wormfs.master.nodes import Nodes
+from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import cluster_pb2 as pb
 
 ROOM_BYTES = 1 << 40

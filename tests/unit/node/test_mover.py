@@ -8,9 +8,9 @@ import trio
 
 from tests.unit.node.one_node import CHUNK_BYTES, one_node
 from wormfs.core.errors import UnavailableError
-from wormfs.core.moving import Move
-from wormfs.core.records import FileStripe
-from wormfs.node.upkeep.mover import Mover
+from wormfs.core.model.records import FileStripe
+from wormfs.core.placement.moving import Move
+from wormfs.workers.mover import Mover
 
 
 async def test_a_chunk_is_copied_to_a_disk_by_one_at_a_time(

@@ -12,11 +12,11 @@ from tests.unit.node.test_share_gate import FOLDER, World, open_for, shared
 from tests.waiting import until
 from wormfs.core.errors import InvalidError, RefusedError, StaleError, UnavailableError
 from wormfs.core.limits import ROOT_INODE, UNCONFIRMED_MAX
-from wormfs.core.policies import decide_set_policy
-from wormfs.core.quotas import user_subject
-from wormfs.core.renaming import RENAME_WHITEOUT
+from wormfs.core.namespace.renaming import RENAME_WHITEOUT
+from wormfs.core.placement.policies import decide_set_policy
+from wormfs.core.quotas.subjects import user_subject
 from wormfs.core.types import Policy
-from wormfs.node.master import exclusive, number_grants, own_gate, own_queue
+from wormfs.master import exclusive, number_grants, own_gate, own_queue
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import metadata_pb2 as md
 

@@ -11,23 +11,23 @@ import trio
 from tests.unit.node.space_world import STRIPE_BYTES, World, space_world
 from tests.waiting import until
 from wormfs.client.content import chunk_calls, stripe_reader
-from wormfs.core.access import Principal
+from wormfs.core.auth.access import Principal
+from wormfs.core.auth.rights import CapabilityKey
+from wormfs.core.content.packs import FILES_MIN, PACK_INDEX
 from wormfs.core.errors import NoSpaceError, NotSupportedError, RefusedError, UnavailableError
 from wormfs.core.events import NewFormatUsed
-from wormfs.core.holes import KEEP_SIZE, PUNCH_HOLE
-from wormfs.core.packs import FILES_MIN, PACK_INDEX
-from wormfs.core.policies import decide_set_policy
-from wormfs.core.records import FileStripe
-from wormfs.core.rights import CapabilityKey
-from wormfs.core.snapshot_inodes import Shown, slot_of
+from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
+from wormfs.core.model.records import FileStripe
+from wormfs.core.model.snapshot_inodes import Shown, slot_of
+from wormfs.core.placement.policies import decide_set_policy
 from wormfs.core.state import Decision
 from wormfs.core.types import Policy
+from wormfs.master.capabilities import Capabilities
+from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata.operations.replies import map_reply
-from wormfs.node.master.capabilities import Capabilities
-from wormfs.node.snapshots.keeper import SnapshotKeeper
-from wormfs.node.upkeep import packing, space_work
-from wormfs.node.upkeep.folding import Folding
 from wormfs.rpc.v1 import cluster_pb2, filesystem_pb2, metadata_pb2
+from wormfs.workers import packing, space_work
+from wormfs.workers.folding import Folding
 
 pytestmark = pytest.mark.timeout(120)
 

@@ -8,11 +8,11 @@ import pytest
 from tests.unit.node.chunk_damage import chunk_file, flip
 from tests.unit.node.one_node import CHUNK_BYTES, ROOMY, OneNode, one_node
 from tests.unit.node.test_jobs import collected, until_ended, working
-from wormfs.core.jobs import JobKind
-from wormfs.core.moving import Move
-from wormfs.core.records import FileStripe
-from wormfs.node.upkeep.parity_check import ParityCheck
-from wormfs.node.upkeep.stripe_copier import StripeCopier
+from wormfs.core.model.jobs import JobKind
+from wormfs.core.model.records import FileStripe
+from wormfs.core.placement.moving import Move
+from wormfs.workers.parity_check import ParityCheck
+from wormfs.workers.stripe_copier import StripeCopier
 
 pytestmark = pytest.mark.timeout(90)
 CONTENT = Random(7).randbytes(4 * CHUNK_BYTES)

@@ -8,14 +8,14 @@ import trio
 from google.protobuf.message import Message
 
 from tests.unit.node.closed_cluster import CALL_S, Closed, closed_cluster
-from wormfs.core.access import Permission
-from wormfs.core.attempts import LIMIT_OF_BOTH
+from wormfs.core.auth.access import Permission
+from wormfs.core.auth.attempts import LIMIT_OF_BOTH
+from wormfs.core.auth.permissions import User
+from wormfs.core.auth.rights import AccessTable, ApiKey, Rights, Role
 from wormfs.core.errors import InvalidError, NotFoundError, RefusedError
 from wormfs.core.events import AccountRemoved, ApiKeyRemoved
-from wormfs.core.permissions import User
-from wormfs.core.rights import AccessTable, ApiKey, Rights, Role
-from wormfs.node.access import changes_after_restore
 from wormfs.rpc import methods as m
+from wormfs.rpc.access_copy import changes_after_restore
 from wormfs.rpc.v1 import access_pb2
 from wormfs.rpc.v1 import accounts_pb2 as pb
 from wormfs.security.passwords import hash_password

@@ -9,8 +9,8 @@ import trio.testing
 
 from tests.unit.node.serving import POLICY, join, open_machine
 from wormfs.core.errors import NoSpaceError, TooFewDisksError
-from wormfs.node.master.nodes import Nodes
-from wormfs.node.master.placing import PATIENCE_S, place
+from wormfs.master.nodes import Nodes
+from wormfs.master.placing import PATIENCE_S, place
 from wormfs.rpc.v1 import cluster_pb2, metadata_pb2
 
 ONE = metadata_pb2.AllocateStripesRequest(inode=9, count=1)

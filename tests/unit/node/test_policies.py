@@ -9,10 +9,10 @@ import pytest
 import trio
 
 from tests.unit.node.serving import POLICY, cluster_parts, join, serving
-from wormfs.core.access import Principal
+from wormfs.core.auth.access import Principal
 from wormfs.core.errors import InvalidError, NotDirectoryError, NotFoundError
 from wormfs.core.events import FileWritten
-from wormfs.core.records import Stripe
+from wormfs.core.model.records import Stripe
 from wormfs.core.state import Decision
 from wormfs.node.admin.operations import Cluster
 from wormfs.node.admin.policy import get_policy, list_policies, set_policy

@@ -12,7 +12,7 @@ from tests.unit.client.test_power_cut import Harshest
 from tests.unit.node.serving import FILE, join, open_machine, serving
 from wormfs.core.errors import StaleError
 from wormfs.metadata import keeper
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 from wormfs.sim.disk import SimDisk, faked_disks

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from wormfs.core.placement import FREE_RESERVE_BYTES
+from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES
 from wormfs.node.admin.problems import find_problems, judge
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import types_pb2

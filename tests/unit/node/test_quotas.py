@@ -5,12 +5,12 @@ from pathlib import Path
 import pytest
 
 from tests.unit.node.test_share_gate import ADMIN, FOLDER, World, shared
+from wormfs.core.auth.permissions import User, check_xattr
 from wormfs.core.errors import AccessDeniedError, InvalidError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
-from wormfs.core.namespace import existing_inode
-from wormfs.core.permissions import User, check_xattr
-from wormfs.core.records import Inode
-from wormfs.core.totals import XATTR_ALL, parse_figures
+from wormfs.core.model.records import Inode
+from wormfs.core.model.totals import XATTR_ALL, parse_figures
+from wormfs.core.namespace.changes import existing_inode
 from wormfs.metadata.state.convert import attributes_message
 from wormfs.node.admin.snapshots import restore
 from wormfs.rpc import methods as m

@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from tests.unit.security.machines import CLUSTER, make_machine
-from wormfs.core.identities import Kind
+from wormfs.core.auth.identities import Kind
 from wormfs.hosting import mdns
 from wormfs.hosting.discovery import note_found
 from wormfs.node.node import tell_when_served

@@ -9,14 +9,14 @@ import trio
 from tests.unit.node.one_node import CHUNK_BYTES, OneNode, one_node
 from tests.unit.node.test_repair_limits import disk_state
 from wormfs.core.errors import InvalidError
-from wormfs.core.moving import Move
-from wormfs.core.records import FileStripe
+from wormfs.core.model.records import FileStripe
+from wormfs.core.placement.moving import Move
 from wormfs.core.types import ChunkKey
 from wormfs.node.chunks import rebuilding
-from wormfs.node.upkeep.rebuilder import Rebuilder, Replacement
-from wormfs.node.upkeep.repair import REBUILT_TOGETHER
 from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS, REBUILDS_READ_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2, rebuild_pb2
+from wormfs.workers.rebuilder import Rebuilder, Replacement
+from wormfs.workers.repair import REBUILT_TOGETHER
 
 STRIPE_BYTES = 2 * CHUNK_BYTES
 

@@ -9,9 +9,9 @@ import trio
 from google.protobuf.message import Message
 
 from tests.unit.node.serving import Mount, Served, serving
-from wormfs.node.upkeep.collector import free_orphans
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
+from wormfs.workers.collector import free_orphans
 
 pytestmark = pytest.mark.timeout(30)
 FIFO = 0o010644
@@ -20,7 +20,7 @@ FIFO = 0o010644
 @pytest.fixture(autouse=True)
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Wait long for answers, because the machine may be slow."""
-    monkeypatch.setattr("wormfs.node.master.removed_inodes.ANSWER_S", 20.0)
+    monkeypatch.setattr("wormfs.master.removed_inodes.ANSWER_S", 20.0)
 
 
 class KernelMount(Mount):
@@ -83,7 +83,7 @@ async def test_what_a_kernel_uses_lives_until_it_does_not(tmp_path: Path) -> Non
 async def test_a_session_that_does_not_answer_keeps_all_until_it_ends(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("wormfs.node.master.removed_inodes.ANSWER_S", 0.1)
+    monkeypatch.setattr("wormfs.master.removed_inodes.ANSWER_S", 0.1)
     async with serving(tmp_path) as served, served.mount() as other:
         async with kernel_mount(served) as one:
             one.silent = True

@@ -13,26 +13,26 @@ import trio
 from tests.etcd_members import EtcdMembers
 from tests.unit.metadata.test_etcd_log import Node
 from tests.waiting import until
-from wormfs.core.records import Stripe
+from wormfs.core.model.records import Stripe
 from wormfs.core.types import ChunkKey
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdOptions
+from wormfs.master.links import NodeLinks
+from wormfs.master.nodes import Nodes
+from wormfs.master.service import MasterService
 from wormfs.metadata.log.election import Mastership
 from wormfs.metadata.log.etcd_keys import EtcdKeys
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.service import ChunkService
-from wormfs.node.master.links import NodeLinks
-from wormfs.node.master.nodes import Nodes
-from wormfs.node.master.service import MasterService
-from wormfs.node.upkeep.repair import Repair
-from wormfs.node.upkeep.stripe_copier import StripeCopier
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2, filesystem_pb2, metadata_pb2, types_pb2
-from wormfs.settings.machine import machine_id
 from wormfs.store.chunk_store import ChunkStore
 from wormfs.store.disk import Disk
+from wormfs.system.machine import machine_id
+from wormfs.workers.repair import Repair
+from wormfs.workers.stripe_copier import StripeCopier
 
 pytestmark = [pytest.mark.timeout(60), pytest.mark.process]
 
@@ -215,7 +215,7 @@ async def test_chunks_are_written_once_their_number_is_in_the_log(nodes: list[No
 async def test_who_is_deposed_has_written_nothing_that_the_next_master_numbers_so(
     nodes: list[Node], tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    caplog.set_level("INFO", "wormfs.node.upkeep.repair")
+    caplog.set_level("INFO", "wormfs.workers.repair")
     # One stripe is under way; the others wait for a minute each.
     async with damaged_world(nodes[0], tmp_path, rate_bytes=STRIPE_BYTES // 60) as world:
         first = world.machine.content.next_stripe_id
@@ -232,7 +232,7 @@ async def test_who_is_deposed_has_written_nothing_that_the_next_master_numbers_s
         with trio.fail_after(5):
             await ended.wait()  # by itself
         assert world.machine.content.next_stripe_id == first + 1
-        told = [record.message for record in caplog.records if record.name == "wormfs.node.upkeep.repair"]
+        told = [record.message for record in caplog.records if record.name == "wormfs.workers.repair"]
         assert [line for line in told if "is to be rebuilt" not in line] == [
             "repair ends: this node is no longer the metadata master: the test says so"
         ]

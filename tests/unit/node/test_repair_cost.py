@@ -9,13 +9,13 @@ import trio
 from tests.unit.node.one_node import CHUNK_BYTES, ROOMY, OneNode, one_node
 from tests.unit.node.test_repair_limits import CONTENT, disk_state
 from tests.waiting import until
-from wormfs.core.jobs import JobKind, JobState
-from wormfs.core.repair import Need
+from wormfs.core.model.jobs import JobKind, JobState
+from wormfs.core.placement.repair import Need
 from wormfs.metadata.state.stripe_pages import StripesPage
-from wormfs.node.upkeep import repair as repair_module
-from wormfs.node.upkeep.health import Health
-from wormfs.node.upkeep.jobs import Jobs
-from wormfs.node.upkeep.survey import Survey
+from wormfs.workers import repair as repair_module
+from wormfs.workers.health import Health
+from wormfs.workers.jobs import Jobs
+from wormfs.workers.survey import Survey
 
 pytestmark = pytest.mark.timeout(60)
 ONE_STRIPE = CONTENT[: 2 * CHUNK_BYTES]

@@ -14,24 +14,24 @@ from tests.unit.node.serving import cluster_registry
 from tests.waiting import until
 from wormfs.client.master.peers import Peer
 from wormfs.client.options import ClientOptions
-from wormfs.core.records import Stripe
-from wormfs.core.stripe_counts import StripeCounts
+from wormfs.core.model.records import Stripe
+from wormfs.core.placement.stripe_counts import StripeCounts
 from wormfs.core.types import ChunkKey
-from wormfs.metadata.master.machine import Machine
+from wormfs.master.snapshots.keeper import SnapshotKeeper
+from wormfs.metadata.machine.machine import Machine
 from wormfs.node import registration as registration_module
 from wormfs.node.admin import status as admin_status
 from wormfs.node.admin.operations import Cluster
 from wormfs.node.registration import DAMAGED_AT_ONCE, Registration, damaged_message, heartbeat_message
-from wormfs.node.snapshots.keeper import SnapshotKeeper
-from wormfs.node.upkeep import repair as repair_module
-from wormfs.node.upkeep.health import Health
-from wormfs.node.upkeep.jobs import Jobs
-from wormfs.node.upkeep.repair import Repair
-from wormfs.node.upkeep.savings import ClusterSavings
-from wormfs.node.upkeep.share_marker import ShareMarker
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2, filesystem_pb2
+from wormfs.workers import repair as repair_module
+from wormfs.workers.health import Health
+from wormfs.workers.jobs import Jobs
+from wormfs.workers.repair import Repair
+from wormfs.workers.savings import ClusterSavings
+from wormfs.workers.share_marker import ShareMarker
 
 pytestmark = pytest.mark.timeout(30)
 STRIPES = 6

@@ -6,8 +6,8 @@ import pytest
 
 from tests.unit.node.one_node import CHUNK_BYTES, one_node
 from wormfs.core.errors import TooFewChunksError
-from wormfs.core.owners import chunk_key
-from wormfs.core.records import FileStripe
+from wormfs.core.layout.owners import chunk_key
+from wormfs.core.model.records import FileStripe
 
 CONTENT = b"ab" * CHUNK_BYTES
 

@@ -17,7 +17,7 @@ from wormfs.metadata.etcd_trim import LogTrimmer, TrimLimits
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.log.port import LogRecord
 from wormfs.metadata.log.replica_table import ReplicaTable
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.node.replica import followers as followers_module
 from wormfs.node.replica.checkpoint_fetch import fetch_checkpoint, peers_of
 from wormfs.node.replica.checkpoint_service import PIECE_MAX_BYTES

@@ -8,13 +8,13 @@ import pytest
 from tests.unit.node.serving import FILE
 from tests.unit.node.test_share_gate import FOLDER, shared
 from wormfs.cli import snapshot_receive
-from wormfs.cli.tree import Tree
 from wormfs.cli.undelete import _copies
 from wormfs.core.errors import InvalidError
 from wormfs.core.events import EntryRenamed, NumbersSkipped
-from wormfs.core.renaming import RENAME_EXCHANGE
-from wormfs.core.snapshot_inodes import LIST_NAME, Shown, slot_of
+from wormfs.core.model.snapshot_inodes import LIST_NAME, Shown, slot_of
+from wormfs.core.namespace.renaming import RENAME_EXCHANGE
 from wormfs.core.state import Decision
+from wormfs.fs.tree import Tree
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md

@@ -6,7 +6,7 @@ import pytest
 
 from wormfs.core import errors as er
 from wormfs.core.types import Policy
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.node.offline.restore import restore_metadata
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.settings.node import load_node_config

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from tests.unit.node.serving import FILE, Mount, Served, cluster_parts, join, serving
-from wormfs.core.access import Principal
+from wormfs.core.auth.access import Principal
 from wormfs.core.errors import (
     InvalidError,
     NoSpaceError,
@@ -22,19 +22,19 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.events import NumbersSkipped
-from wormfs.core.locks import LAST_BYTE, Lock, LockOwner
-from wormfs.core.shares import decide_mark_page
+from wormfs.core.leases.locks import LAST_BYTE, Lock, LockOwner
+from wormfs.core.shares.membership import decide_mark_page
 from wormfs.core.state import Decision
 from wormfs.core.times import CLOCKS_APART_NS
 from wormfs.metadata.operations.index import BY_REQUEST, OPERATIONS
 from wormfs.metadata.operations.record import Operation
 from wormfs.node.admin.shares import create_share, grant_share, list_shares, remove_share, revoke_share
-from wormfs.node.upkeep.collector import free_orphans
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md
 from wormfs.rpc.v1 import shares_pb2 as pb
 from wormfs.security.cluster_keys import ClusterKeys
+from wormfs.workers.collector import free_orphans
 
 ADMIN = Principal("a test")
 FOLDER = 0o040755
@@ -365,7 +365,7 @@ async def test_a_bound_mount_is_not_asked_about_inodes_outside_and_keeps_none_of
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The master asks mounts which removed inodes their kernels use. This one never answers."""
-    monkeypatch.setattr("wormfs.node.master.removed_inodes.ANSWER_S", 0.2)
+    monkeypatch.setattr("wormfs.master.removed_inodes.ANSWER_S", 0.2)
     async with shared(tmp_path) as world, world.served.mount(session=False) as mount:
         await world.grant("photos")
         asked: list[int] = []
@@ -381,7 +381,7 @@ async def test_a_bound_mount_is_not_asked_about_inodes_outside_and_keeps_none_of
 async def test_a_client_cannot_use_up_the_masters_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("wormfs.node.master.sessions.SESSIONS_MAX", 3)
+    monkeypatch.setattr("wormfs.master.sessions.SESSIONS_MAX", 3)
     async with shared(tmp_path) as world, world.served.mount(session=False) as mount:
         await world.grant("photos")
         for _ in range(3):
@@ -452,7 +452,7 @@ async def test_a_bound_machine_gets_no_rights_on_other_machines_by_devices_and_s
 async def test_a_client_that_answers_no_recalls_delays_others_a_few_times_only(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("wormfs.node.master.service.RECALL_LIMIT_S", 0.1)
+    monkeypatch.setattr("wormfs.master.service.RECALL_LIMIT_S", 0.1)
     async with shared(tmp_path) as world, world.client("client/owner") as other:
         await world.grant("photos")
         for attempt in range(4):
@@ -487,7 +487,7 @@ async def test_who_may_only_read_sets_no_access_time_in_the_future(tmp_path: Pat
 async def test_a_session_cannot_allocate_stripes_without_end(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("wormfs.node.master.service.ALLOCATED_MAX", 3)
+    monkeypatch.setattr("wormfs.master.service.ALLOCATED_MAX", 3)
     async with shared(tmp_path) as world, world.served.mount() as mount:
         join(world.served.nodes, "node", ["a", "b", "c"])
         wanted = md.AllocateStripesRequest(inode=world.inside, count=2)

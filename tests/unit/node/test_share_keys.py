@@ -7,8 +7,8 @@ import trio
 
 from tests.unit.node.test_share_gate import ADMIN, FOLDER, World, shared
 from wormfs.core.errors import ConfigError, InvalidError, NotSupportedError, UnavailableError
+from wormfs.master import share_keys
 from wormfs.node.admin.shares import create_share, rotate_key
-from wormfs.node.master import share_keys
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import metadata_pb2 as md
 from wormfs.rpc.v1 import shares_pb2 as pb

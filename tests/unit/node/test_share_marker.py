@@ -8,11 +8,11 @@ import trio
 import trio.lowlevel
 
 from tests.unit.node.serving import FILE, Served, serving
-from wormfs.core.namespace import existing_inode
-from wormfs.core.shares import decide_make_share, decide_mark_page, share_of
-from wormfs.node.upkeep import share_marker
-from wormfs.node.upkeep.share_marker import ShareMarker
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.shares.membership import decide_make_share, decide_mark_page, share_of
 from wormfs.rpc.v1 import filesystem_pb2 as fs
+from wormfs.workers import share_marker
+from wormfs.workers.share_marker import ShareMarker
 
 FOLDER = 0o040755
 COUNT = 50

@@ -9,8 +9,8 @@ import trio
 
 from tests.unit.node.one_node import CHUNK_BYTES, OneNode, one_node
 from wormfs.core.types import ChunkKey
-from wormfs.node.upkeep import repair as repair_module
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
+from wormfs.workers import repair as repair_module
 
 pytestmark = pytest.mark.timeout(30)
 CONTENT = Random(4).randbytes(2 * 2 * CHUNK_BYTES)  # two stripes of 2+1

@@ -5,10 +5,10 @@ import pytest
 from tests.unit.node.test_share_gate import ADMIN, FOLDER, shared
 from tests.unit.node.test_share_keys import encrypt
 from wormfs.core.events import FileWritten
-from wormfs.core.inode_flags import APPEND_ONLY, IMMUTABLE
-from wormfs.core.records import Extent
-from wormfs.core.sealing import EXTENT_OVERHEAD_BYTES, SealedBytes
-from wormfs.core.share_keys import is_encrypted
+from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE
+from wormfs.core.model.records import Extent
+from wormfs.core.model.sealing import EXTENT_OVERHEAD_BYTES, SealedBytes
+from wormfs.core.shares.share_keys import is_encrypted
 from wormfs.core.state import Decision
 from wormfs.node.admin.shares import create_share, remove_share
 from wormfs.node.admin.snapshots import clone, restore

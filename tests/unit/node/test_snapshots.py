@@ -7,18 +7,18 @@ import pytest
 import trio
 
 from tests.unit.node.test_share_gate import ADMIN, FOLDER, World, name_inodes, shared
-from wormfs.core.access import Principal
+from wormfs.core.auth.access import Principal
+from wormfs.core.auth.permissions import User
 from wormfs.core.errors import NotFoundError, ReadOnlyError, RefusedError, StaleError, WormError
-from wormfs.core.inode_flags import IMMUTABLE
-from wormfs.core.permissions import User
-from wormfs.core.renaming import RENAME_EXCHANGE
-from wormfs.core.snapshot_inodes import LIST_NAME, Shown, slot_of
+from wormfs.core.model.inode_flags import IMMUTABLE
+from wormfs.core.model.snapshot_inodes import LIST_NAME, Shown, slot_of
+from wormfs.core.namespace.renaming import RENAME_EXCHANGE
+from wormfs.master.snapshots.comparing import pairs
 from wormfs.metadata.operations.index import OPERATIONS
 from wormfs.metadata.operations.record import Operation
 from wormfs.node.admin.jobs import start_job
 from wormfs.node.admin.shares import create_share
 from wormfs.node.admin.snapshots import restore
-from wormfs.node.snapshots.comparing import pairs
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2, job_pb2, shares_pb2, snapshots_pb2, types_pb2
 from wormfs.rpc.v1 import filesystem_pb2 as fs

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.node.serving import open_machine
-from wormfs.node.master.nodes import Nodes
+from wormfs.master.nodes import Nodes
 from wormfs.rpc.v1 import cluster_pb2
 
 pytestmark = pytest.mark.timeout(30)

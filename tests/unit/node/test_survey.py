@@ -8,13 +8,13 @@ from random import Random
 import pytest
 
 from tests.unit.node.serving import open_machine
-from wormfs.core.danger import Danger, danger_from_counts, total
-from wormfs.core.records import DiskRecord, FileStripe, Stripe
-from wormfs.core.repair import URGENCY, Need, Situation, need_of, spare_chunks
-from wormfs.metadata.master.machine import Machine
-from wormfs.node.upkeep.health import count_danger
-from wormfs.node.upkeep.survey import Damage, Survey
-from wormfs.node.upkeep.walk import count_stripes
+from wormfs.core.model.records import DiskRecord, FileStripe, Stripe
+from wormfs.core.placement.danger import Danger, danger_from_counts, total
+from wormfs.core.placement.repair import URGENCY, Need, Situation, need_of, spare_chunks
+from wormfs.metadata.machine.machine import Machine
+from wormfs.workers.health import count_danger
+from wormfs.workers.survey import Damage, Survey
+from wormfs.workers.walk import count_stripes
 
 DISKS = range(1, 13)
 

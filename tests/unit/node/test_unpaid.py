@@ -8,8 +8,8 @@ import trio.testing
 
 from tests.unit.node.serving import FILE, serving
 from wormfs.core.errors import ReadOnlyError
-from wormfs.core.namespace import existing_inode
-from wormfs.core.shares import decide_make_share
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.shares.membership import decide_make_share
 from wormfs.metadata.operations import content
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2

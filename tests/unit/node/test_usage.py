@@ -9,9 +9,9 @@ import trio
 from tests.unit.node.test_policies import ADMIN, twelve_disks
 from wormfs.cli.usage import usage_text
 from wormfs.core import events as ev
-from wormfs.core.namespace import decide_make_node
-from wormfs.core.records import Extent, Stripe
-from wormfs.core.snapshots import decide_take
+from wormfs.core.model.records import Extent, Stripe
+from wormfs.core.namespace.changes import decide_make_node
+from wormfs.core.namespace.snapshots import decide_take
 from wormfs.core.state import At, Decision
 from wormfs.metadata.state.usage_rows import PAGE_ROWS
 from wormfs.node.admin.operations import Cluster

@@ -9,14 +9,14 @@ import trio
 from tests.unit.node.one_node import CHUNK_BYTES, one_node
 from tests.unit.node.serving import cluster_parts, join
 from tests.unit.node.test_share_gate import FOLDER, shared
-from wormfs.core.access import Link, Principal, resolve, with_key
-from wormfs.core.accounts import key_text
+from wormfs.core.auth.access import Link, Principal, resolve, with_key
+from wormfs.core.auth.accounts import key_text
+from wormfs.core.auth.identities import Identity, Kind, user_uri
+from wormfs.core.auth.permissions import User
+from wormfs.core.auth.rights import AccessTable, ApiKey, Rights, Role, ShareGrant
+from wormfs.core.auth.tokens import hash_secret
 from wormfs.core.errors import AccessDeniedError, NotFoundError, RefusedError
-from wormfs.core.identities import Identity, Kind, user_uri
-from wormfs.core.jobs import JobKind
-from wormfs.core.permissions import User
-from wormfs.core.rights import AccessTable, ApiKey, Rights, Role, ShareGrant
-from wormfs.core.tokens import hash_secret
+from wormfs.core.model.jobs import JobKind
 from wormfs.node.admin import files, jobs, policy, quotas, shares, space_settings, status, usage
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import filesystem_pb2 as fs

@@ -7,8 +7,8 @@ import trio
 import trio.testing
 
 from tests.unit.node.one_node import one_node
-from wormfs.node.upkeep.walk import GENTLE_REST, REST, StripeWalk
 from wormfs.rpc.v1 import filesystem_pb2
+from wormfs.workers.walk import GENTLE_REST, REST, StripeWalk
 
 WORK_S = 0.01
 

@@ -1,7 +1,7 @@
 """Which servers and disks must not fail."""
 
-from wormfs.core.danger import Danger, total
-from wormfs.core.records import Stripe
+from wormfs.core.model.records import Stripe
+from wormfs.core.placement.danger import Danger, total
 from wormfs.node.admin.weak_points import weak_points
 from wormfs.rpc.v1 import cluster_pb2 as pb
 

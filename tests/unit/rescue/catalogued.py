@@ -11,11 +11,11 @@ import trio
 
 from tests.unit.node.one_node import ROOMY, OneNode, one_node
 from tests.waiting import until
-from wormfs.node.upkeep.catalog import Catalog
 from wormfs.rescue.disks import Disks
 from wormfs.rescue.report import Report
 from wormfs.rescue.rescue import rescue
 from wormfs.security.cluster_keys import ClusterKeys
+from wormfs.workers.catalog import Catalog
 
 
 @dataclass

@@ -13,12 +13,12 @@ import trio
 from tests.unit.node.one_node import one_node
 from tests.unit.rescue.catalogued import Catalogued, catalogued
 from tests.waiting import until
-from wormfs.core.catalog import STRIPE_BYTES, place_catalog
-from wormfs.core.placement import FREE_RESERVE_BYTES, DiskView
+from wormfs.core.placement.catalog import STRIPE_BYTES, place_catalog
+from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView
 from wormfs.metadata.state.files import state_path
 from wormfs.node.admin import disk_care
-from wormfs.node.upkeep import catalog
 from wormfs.store.layout import parse_catalog_name
+from wormfs.workers import catalog
 
 
 def series_of(one: Catalogued) -> set[str]:

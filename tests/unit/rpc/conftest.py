@@ -9,7 +9,7 @@ from typing import Any
 
 import trio
 
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import NotFoundError, UnavailableError
 from wormfs.rpc import methods
 from wormfs.rpc.grpc_server import serve_grpc

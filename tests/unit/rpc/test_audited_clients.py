@@ -10,8 +10,8 @@ import trio
 from tests.unit.audit.noted import Noted
 from tests.unit.rpc.conftest import ECHO, Server, make_registry
 from tests.unit.security.machines import CLUSTER, make_machine
+from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import NotPermittedError, UnavailableError
-from wormfs.core.identities import Kind
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.stream_server import serve_streams

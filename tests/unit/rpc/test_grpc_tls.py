@@ -15,8 +15,8 @@ import trio
 from tests.harness import wait_until
 from tests.unit.rpc.conftest import ECHO, SLOW, Server, make_registry
 from tests.unit.security.machines import CLUSTER, make_machine
+from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import UnavailableError
-from wormfs.core.identities import Kind
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.grpc_client import GrpcClient
 from wormfs.rpc.grpc_server import serve_grpc

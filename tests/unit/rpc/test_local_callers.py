@@ -11,8 +11,8 @@ import trio
 
 from tests.unit.rpc.conftest import ECHO, PUT, Server, make_registry, pattern, unix_address
 from tests.unit.security.machines import CLUSTER, make_machine
+from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import NotPermittedError, UnavailableError
-from wormfs.core.identities import Kind
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.grpc_client import call
 from wormfs.rpc.grpc_server import serve_grpc

@@ -9,11 +9,11 @@ import trio
 
 from tests.unit.rpc.conftest import ECHO, Server, unix_address
 from tests.unit.security.machines import CLUSTER, make_machine
-from wormfs.core.access import Link, Permission
+from wormfs.core.auth.access import Link, Permission
+from wormfs.core.auth.identities import Kind
+from wormfs.core.auth.rights import AccessTable, Rights, Role, ShareGrant
 from wormfs.core.errors import NotPermittedError, UnavailableError
-from wormfs.core.identities import Kind
-from wormfs.core.rights import AccessTable, Rights, Role, ShareGrant
-from wormfs.node.access import AccessCopy
+from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.grpc_client import call
 from wormfs.rpc.grpc_server import serve_grpc

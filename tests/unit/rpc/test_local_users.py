@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from wormfs.core.access import Permission, Principal, authorize, resolve
+from wormfs.core.auth.access import Permission, Principal, authorize, resolve
+from wormfs.core.auth.permissions import User
+from wormfs.core.auth.rights import AccessTable
 from wormfs.core.errors import NotPermittedError
-from wormfs.core.permissions import User
-from wormfs.core.rights import AccessTable
 from wormfs.rpc import local_users
 from wormfs.rpc.sockets import principal_of
 

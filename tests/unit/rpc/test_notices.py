@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from wormfs.core.access import EVERYTHING, Principal
+from wormfs.core.auth.access import EVERYTHING, Principal
 from wormfs.rpc.link import FrameLink
 from wormfs.rpc.methods import METADATA_SYNC, METADATA_TELL_OWN
 from wormfs.rpc.stream_client import StreamConnection

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from tests.unit.rpc.conftest import ECHO, PUT, Server, allocate, unix_address
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import NotPermittedError
 from wormfs.rpc import grpc_server, stream_server
 from wormfs.rpc.grpc_client import call

@@ -10,9 +10,9 @@ import trio
 
 from tests.unit.rpc.conftest import ECHO, FAILS, PUT, Server
 from tests.unit.security.machines import CLUSTER, make_machine
-from wormfs.core.access import Permission
+from wormfs.core.auth.access import Permission
+from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import UnavailableError
-from wormfs.core.identities import Kind
 from wormfs.rpc import strangers
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.registry import Registry

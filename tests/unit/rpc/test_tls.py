@@ -19,9 +19,9 @@ import trio
 
 from tests.unit.rpc.conftest import ECHO, GET, PUT, Server, allocate, make_registry, pattern
 from tests.unit.security.machines import CLUSTER, make_machine
-from wormfs.core.access import Permission
+from wormfs.core.auth.access import Permission
+from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import NotPermittedError, UnavailableError
-from wormfs.core.identities import Kind
 from wormfs.rpc import tls
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.link import FrameLink, Outgoing

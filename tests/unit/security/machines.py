@@ -4,7 +4,7 @@ import datetime
 import ssl
 from pathlib import Path
 
-from wormfs.core.identities import Identity, Kind
+from wormfs.core.auth.identities import Identity, Kind
 from wormfs.security.authority import NODE_DNS_NAME, Authority, key_pem, new_key, signing_request
 from wormfs.security.credentials import Credentials, save_identity
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.unit.security.machines import CLUSTER, make_machine, shake_hands
+from wormfs.core.auth.identities import Identity, Kind, parse_identity
 from wormfs.core.errors import ConfigError, InvalidError, NotFoundError
-from wormfs.core.identities import Identity, Kind, parse_identity
 from wormfs.security.authority import Authority
 from wormfs.security.credentials import Credentials, save_authority, split_pem
 

@@ -6,7 +6,7 @@ import pytest
 
 from wormfs.core.errors import InvalidError, SealBrokenError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
-from wormfs.core.sealing import (
+from wormfs.core.model.sealing import (
     Run,
     Seal,
     SealedBytes,
@@ -14,7 +14,7 @@ from wormfs.core.sealing import (
     runs,
     sealed_length_bytes,
 )
-from wormfs.core.stripes import chunk_length_bytes
+from wormfs.core.model.stripes import chunk_length_bytes
 from wormfs.security.sealing import ShareKey, open_extent, open_run, seal_extent, seal_stripe
 
 KEY = ShareKey(3, bytes(range(32)))

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.security.machines import CLUSTER, make_machine, shake_hands
-from wormfs.core.identities import Kind
+from wormfs.core.auth.identities import Kind
 from wormfs.security.authority import Authority
 from wormfs.security.credentials import Credentials, save_authority
 

@@ -1,4 +1,4 @@
-"""What some builds of Python lack is called through wormfs.settings.linux only."""
+"""What some builds of Python lack is called through wormfs.system.linux only."""
 
 import errno
 import os
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from wormfs.settings import linux
+from wormfs.system import linux
 
 ROOT = Path(__file__).parents[3]
 

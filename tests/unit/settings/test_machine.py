@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from wormfs.settings import machine
+from wormfs.system import machine
 
 KERNEL = machine.kernel_id()
 

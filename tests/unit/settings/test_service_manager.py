@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from wormfs.settings import service_manager
+from wormfs.system import service_manager
 
 
 @pytest.mark.parametrize("abstract", [False, True])

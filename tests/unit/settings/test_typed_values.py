@@ -14,12 +14,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import TypeAdapter, ValidationError
 
-from wormfs.admin.api.downloads import NewLink
-from wormfs.admin.models import TimeNs, request_model, to_message
 from wormfs.cli.main import build_parser
 from wormfs.cli.rest import RestClient
 from wormfs.core.errors import ConfigError, InvalidError
-from wormfs.core.snapshot_schedule import stored_schedule
+from wormfs.core.namespace.snapshot_schedule import stored_schedule
 from wormfs.core.values.addresses import complete_address
 from wormfs.core.values.amounts import parse_duration_s, parse_policy, parse_rate_bytes, parse_size_bytes
 from wormfs.core.values.dates import parse_time_ns
@@ -28,6 +26,8 @@ from wormfs.rpc.v1 import cluster_pb2, enrollment_pb2, quotas_pb2
 from wormfs.settings.client import load_client_config
 from wormfs.settings.loader import Override
 from wormfs.settings.node import load_node_config
+from wormfs.web.api.downloads import NewLink
+from wormfs.web.models import TimeNs, request_model, to_message
 
 DAY = 86400
 NOW = datetime(2026, 12, 26, 18, 0, tzinfo=UTC)

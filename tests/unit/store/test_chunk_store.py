@@ -10,6 +10,7 @@ import trio
 
 from tests.unit.store.samples import CLUSTER, chunk_files, content_of, get, header_of, open_disk, put
 from wormfs.codec.chunk_format import CHUNK_LENGTH_MAX_BYTES
+from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.errors import (
     ChunkCorruptError,
     ChunkSizeError,
@@ -21,7 +22,6 @@ from wormfs.core.errors import (
     WrongClusterError,
 )
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES as BLOCK
-from wormfs.core.packs import PACK_INDEX
 from wormfs.core.types import ChunkKey
 from wormfs.store.chunk_listing import scan
 from wormfs.store.chunk_store import ChunkStore, StoreOptions

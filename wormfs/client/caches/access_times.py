@@ -14,9 +14,9 @@ import trio
 
 from wormfs.client.master.session import Session
 from wormfs.core.errors import WormError
-from wormfs.core.inode_flags import NO_ATIME
-from wormfs.core.reading import counts_as_read
-from wormfs.core.snapshot_inodes import MADE_UP
+from wormfs.core.model.inode_flags import NO_ATIME
+from wormfs.core.model.snapshot_inodes import MADE_UP
+from wormfs.core.namespace.access_times import counts_as_read
 from wormfs.rpc.methods import METADATA_TELL_READS
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from wormfs.client.master.pack_files import PackKind
 from wormfs.core.limits import NAMES_END
-from wormfs.core.records import Inode, Share
+from wormfs.core.model.records import Inode, Share
 from wormfs.core.types import Policy
 from wormfs.rpc.v1 import types_pb2
 

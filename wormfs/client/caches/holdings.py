@@ -14,9 +14,9 @@ import trio
 
 from wormfs.client.caches.held_state import Directory, HeldState, row_of
 from wormfs.client.master.session import Session
-from wormfs.core.reading import takes_access_time
-from wormfs.core.records import Inode
-from wormfs.core.renaming import RENAME_NOREPLACE
+from wormfs.core.model.records import Inode
+from wormfs.core.namespace.access_times import takes_access_time
+from wormfs.core.namespace.renaming import RENAME_NOREPLACE
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md
 

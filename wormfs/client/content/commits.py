@@ -11,8 +11,8 @@ from wormfs.client.content.pieces import Piece
 from wormfs.client.content.sealed_pieces import pieces_to_seal
 from wormfs.client.master.session import Session
 from wormfs.core.errors import UnavailableError
-from wormfs.core.patches import OVERLAY_FIRST_INDEX, patches_end_bytes
-from wormfs.core.sealing import SEALED_EXTENT_MAX_BYTES
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, patches_end_bytes
+from wormfs.core.model.sealing import SEALED_EXTENT_MAX_BYTES
 from wormfs.rpc.methods import METADATA_COMMIT_WRITE
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 from wormfs.security.sealing import ShareKey, seal_extent

@@ -10,7 +10,7 @@ from wormfs.client.content.file_reader import ReadPattern
 from wormfs.client.content.inode_state import InodeState
 from wormfs.core.errors import CallerGoneError
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES
-from wormfs.core.records import Inode
+from wormfs.core.model.records import Inode
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 WHOLE_FILE = ((0, FILE_SIZE_MAX_BYTES),)

@@ -8,7 +8,7 @@ stripes are rewritten, which makes room for extents of other stripes.
 from collections import Counter
 
 from wormfs.client.content.inode_state import InodeState
-from wormfs.core.content import extents_max_bytes
+from wormfs.core.layout.file_map import extents_max_bytes
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, INLINE_MAX_BYTES, PAGE_EXTENTS_MAX_BYTES
 
 COMMIT_SLACK_BYTES = 1 << 20

@@ -11,7 +11,7 @@ from wormfs.client.content.keyring import Keyring
 from wormfs.client.master.session import Session
 from wormfs.core.errors import NoKeyError, UnavailableError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
-from wormfs.core.records import Extent
+from wormfs.core.model.records import Extent
 from wormfs.rpc import methods
 from wormfs.rpc.stream_client import CallReply
 from wormfs.rpc.v1 import metadata_pb2, types_pb2

@@ -15,7 +15,7 @@ from wormfs.client.content.window import Window
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import WormError
 from wormfs.core.limits import OWN_PACKED_MAX_BYTES
-from wormfs.core.stripes import StripeRange
+from wormfs.core.model.stripes import StripeRange
 from wormfs.rpc.v1 import types_pb2
 
 SEQUENTIAL_REACH_BYTES = 4 << 20

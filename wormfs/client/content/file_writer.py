@@ -31,7 +31,7 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.limits import INLINE_MAX_BYTES, SCATTERED_MAX_BYTES
-from wormfs.core.stripes import split_range
+from wormfs.core.model.stripes import split_range
 from wormfs.core.times import next_written_at
 from wormfs.core.wording import counted
 

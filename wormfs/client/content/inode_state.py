@@ -25,8 +25,8 @@ from wormfs.client.content.pieces import DirtyStripe, Piece, lay_spans, overlay,
 from wormfs.client.master.pack_files import PackKind
 from wormfs.core.errors import WormError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
-from wormfs.core.patches import OVERLAY_FIRST_INDEX, overlay_number, page_of, unpack
-from wormfs.core.records import Extent
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, overlay_number, page_of, unpack
+from wormfs.core.model.records import Extent
 from wormfs.core.times import written_at
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 

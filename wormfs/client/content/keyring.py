@@ -7,8 +7,8 @@ import trio
 
 from wormfs.client.master.session import Session
 from wormfs.core.errors import NoKeyError, UnavailableError
-from wormfs.core.records import Extent
-from wormfs.core.sealing import SealedBytes
+from wormfs.core.model.records import Extent
+from wormfs.core.model.sealing import SealedBytes
 from wormfs.rpc.methods import METADATA_GET_SHARE_KEYS
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 from wormfs.security.sealing import ShareKey, open_extent

@@ -12,9 +12,9 @@ from typing import NamedTuple
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.patch_map import PatchPage
 from wormfs.client.content.pieces import DirtyStripe, Piece, total_bytes
-from wormfs.core.content import extents_max_bytes
+from wormfs.core.layout.file_map import extents_max_bytes
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, INLINE_MAX_BYTES, PAGE_OVERLAYS_MAX, RANGE_PATCHES_MAX
-from wormfs.core.patches import OVERLAY_PAGES, overlays_in, page_of
+from wormfs.core.model.patches import OVERLAY_PAGES, overlays_in, page_of
 
 SCATTERED_SHARE = 4
 """Bytes go into an overlay only if their stripe is at least so many times as long."""

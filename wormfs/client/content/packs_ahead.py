@@ -12,7 +12,7 @@ from typing import NoReturn
 import trio
 
 from wormfs.client.content.inode_state import InodeState
-from wormfs.core.patches import PACK_NUMBER, unpack
+from wormfs.core.model.patches import PACK_NUMBER, unpack
 from wormfs.rpc.v1 import types_pb2
 
 PACKS_MAX = 1024

@@ -1,9 +1,9 @@
-"""The patches and overlays on one page of a file's map, as a client knows them (core/patches.py)."""
+"""The patches and overlays on one page of a file's map, as a client knows them (core/model/patches.py)."""
 
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from wormfs.core.patches import PATCH_BYTES, overlays_in, patched_bytes, patches_end_bytes, unused
+from wormfs.core.model.patches import PATCH_BYTES, overlays_in, patched_bytes, patches_end_bytes, unused
 from wormfs.rpc.v1 import types_pb2
 
 

@@ -10,7 +10,7 @@ from wormfs.client.content.stripe_content import StripeContent, whole_bytes
 from wormfs.codec.buffers import mapped_memory
 from wormfs.core.errors import DataLossError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
-from wormfs.core.patches import Patch, is_pack, page_of, visible
+from wormfs.core.model.patches import Patch, is_pack, page_of, visible
 from wormfs.rpc.v1 import types_pb2
 
 GAP_MAX_BYTES = 4 * CHECKSUM_BLOCK_BYTES

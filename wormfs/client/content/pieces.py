@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from operator import attrgetter, itemgetter
 
-from wormfs.core.content import MERGE_MAX_BYTES
+from wormfs.core.layout.file_map import MERGE_MAX_BYTES
 from wormfs.core.limits import INLINE_MAX_BYTES
 
 Buffer = bytes | bytearray | memoryview

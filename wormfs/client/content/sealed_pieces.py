@@ -7,7 +7,7 @@ changes, so none is cut.
 from collections.abc import Sequence
 
 from wormfs.client.content.pieces import Piece, overlay
-from wormfs.core.sealing import SEALED_EXTENT_MAX_BYTES
+from wormfs.core.model.sealing import SEALED_EXTENT_MAX_BYTES
 
 
 def pieces_to_seal(committed: Sequence[Piece], changed: Sequence[Piece]) -> list[Piece]:

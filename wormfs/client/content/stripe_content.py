@@ -17,8 +17,8 @@ from wormfs.client.content.stripe_reader import StripeReader, block_range
 from wormfs.client.content.stripes_ahead import StripesAhead
 from wormfs.core.errors import FramesBrokenError, SealBrokenError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
-from wormfs.core.sealing import Run, Seal, runs
-from wormfs.core.stripes import chunk_length_bytes
+from wormfs.core.model.sealing import Run, Seal, runs
+from wormfs.core.model.stripes import chunk_length_bytes
 from wormfs.rpc.v1 import types_pb2
 from wormfs.security.sealing import ShareKey, open_run
 

@@ -12,8 +12,8 @@ from wormfs.client.content.pieces import DirtyStripe
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES, StripeWriter
 from wormfs.client.master.session import Session
 from wormfs.core.errors import StaleError, TooFewChunksError, UnavailableError
-from wormfs.core.holes import holes_between
-from wormfs.core.patches import overlay_index, overlay_number, pack, page_of
+from wormfs.core.layout.holes import holes_between
+from wormfs.core.model.patches import overlay_index, overlay_number, pack, page_of
 from wormfs.rpc.v1 import types_pb2
 
 

@@ -20,7 +20,7 @@ from wormfs.client.options import ClientOptions
 from wormfs.codec.erasure import get_codec
 from wormfs.core.errors import ChunksRefusedError, NotFoundError, RefusedError, TooFewChunksError, WormError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
-from wormfs.core.sealing import coded_length_bytes
+from wormfs.core.model.sealing import coded_length_bytes
 from wormfs.core.types import ChunkKey
 from wormfs.rpc.v1 import types_pb2
 from wormfs.security.sealing import ShareKey

@@ -24,7 +24,7 @@ from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
 from wormfs.codec.checksums import block_checksums
 from wormfs.codec.erasure import get_codec
-from wormfs.core.doubts import Doubts
+from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.errors import (
     CapabilityError,
     NoSpaceError,
@@ -34,10 +34,10 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.limits import CHUNK_ALIGNMENT_BYTES, STRIPE_WIDTH_MAX
-from wormfs.core.packs import PACK_INDEX
-from wormfs.core.patches import OVERLAY_FIRST_INDEX
-from wormfs.core.sealing import sealed_length_bytes
-from wormfs.core.stripes import chunk_length_bytes
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
+from wormfs.core.model.sealing import sealed_length_bytes
+from wormfs.core.model.stripes import chunk_length_bytes
+from wormfs.core.placement.doubts import Doubts
 from wormfs.rpc.methods import METADATA_ALLOCATE_STRIPES
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 from wormfs.security.sealing import ShareKey, seal_stripe

@@ -13,9 +13,9 @@ from wormfs.client.content.chunk_calls import get_chunk, payload_bytes
 from wormfs.client.master.peers import Peer
 from wormfs.codec.erasure import get_codec
 from wormfs.core.errors import SealBrokenError, WormError
-from wormfs.core.hosts import guesses
-from wormfs.core.sealing import Seal, runs
-from wormfs.core.stripes import chunk_length_bytes
+from wormfs.core.model.sealing import Seal, runs
+from wormfs.core.model.stripes import chunk_length_bytes
+from wormfs.core.placement.hosts import guesses
 from wormfs.rpc.v1 import types_pb2
 from wormfs.security.sealing import ShareKey, open_run
 

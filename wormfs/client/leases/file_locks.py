@@ -28,7 +28,7 @@ from google.protobuf.message import Message
 
 from wormfs.client.leases.lock_reports import LockReports, LockSession
 from wormfs.core.errors import LockCircleError, LockedError, LockLostError, UnavailableError, WormError
-from wormfs.core.locks import LAST_BYTE, InodeLocks, Lock, LockOwner
+from wormfs.core.leases.locks import LAST_BYTE, InodeLocks, Lock, LockOwner
 from wormfs.rpc import methods
 from wormfs.rpc.lock_messages import from_held, from_lock, to_lock
 from wormfs.rpc.v1 import metadata_pb2

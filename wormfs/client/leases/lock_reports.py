@@ -12,7 +12,7 @@ import trio
 from google.protobuf.message import Message
 
 from wormfs.core.errors import UnavailableError, WormError
-from wormfs.core.locks import InodeLocks, Lock
+from wormfs.core.leases.locks import InodeLocks, Lock
 from wormfs.rpc import methods
 from wormfs.rpc.lock_messages import from_held, from_lock
 from wormfs.rpc.v1 import metadata_pb2

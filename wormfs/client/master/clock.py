@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable
 
 from wormfs.core.times import written_at
-from wormfs.settings.clocks import boot_time_ns, wall_time_ns
+from wormfs.system.clocks import boot_time_ns, wall_time_ns
 
 _KEPT = 8
 """The number of renewals whose times count. If somebody sets the master's clock, the estimate follows

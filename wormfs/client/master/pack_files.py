@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from math import exp
 from typing import NamedTuple
 
-from wormfs.core.packs import FILES_MAX, has_room
+from wormfs.core.content.packs import FILES_MAX, has_room
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 LINGER_S = 0.15

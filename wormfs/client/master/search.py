@@ -14,7 +14,7 @@ from wormfs.core.errors import DeadlineError, NotPermittedError, OtherClusterErr
 from wormfs.rpc.methods import CLUSTER_GET_CLUSTER_MAP, CLUSTER_GET_LOG_MEMBERS
 from wormfs.rpc.stream_client import StreamConnection, connect
 from wormfs.rpc.v1 import cluster_pb2
-from wormfs.settings.machine import reaches
+from wormfs.system.machine import reaches
 
 STAGGER_S = 0.25
 """If a node does not answer within this time, the next one is asked, too."""

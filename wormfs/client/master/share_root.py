@@ -16,7 +16,7 @@ from google.protobuf.message import Message
 
 from wormfs.core.errors import RefusedError
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.share_access import allowed_mode, is_device
+from wormfs.core.shares.share_access import allowed_mode, is_device
 from wormfs.metadata.operations.index import BY_METHOD
 from wormfs.metadata.operations.own import change_of
 from wormfs.rpc.methods import Method

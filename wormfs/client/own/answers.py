@@ -28,13 +28,13 @@ from wormfs.client.master.pack_files import PackFile, PackKind
 from wormfs.client.master.session import Session
 from wormfs.client.own.grants import Grants
 from wormfs.client.own.packs import OwnPacks
-from wormfs.core import namespace
 from wormfs.core.apply import apply
+from wormfs.core.content.packs import file_max_bytes
 from wormfs.core.errors import WormError
 from wormfs.core.limits import INLINE_MAX_BYTES, OWN_PART_MAX_BYTES
-from wormfs.core.packs import file_max_bytes
-from wormfs.core.records import Inode
-from wormfs.core.renaming import RENAME_WHITEOUT, decide_rename
+from wormfs.core.model.records import Inode
+from wormfs.core.namespace import changes
+from wormfs.core.namespace.renaming import RENAME_WHITEOUT, decide_rename
 from wormfs.core.state import At, Decision, State, Touch
 from wormfs.metadata.state.convert import attributes_message
 from wormfs.rpc.v1 import metadata_pb2
@@ -138,9 +138,9 @@ class OwnAnswers:
         if fields["uid"] in self._held.limited_uids:
             return None
         at = At(0, self._now_ns())
-        granted = namespace.Granted(number, directory.policy)
+        granted = changes.Granted(number, directory.policy)
         try:
-            decision = namespace.decide_make_node(self._view, at, granted=granted, **fields)
+            decision = changes.decide_make_node(self._view, at, granted=granted, **fields)
         except (WormError, NotHeldError):
             return None
         fields["exclusive"], fields["open"] = True, opens
@@ -193,16 +193,16 @@ class OwnAnswers:
         """Give an inode another name. Below a quota the name needs room, so the master decides."""
         if self._quota_of(parent):
             return None
-        return self._change("link", namespace.decide_link, inode=inode, parent=parent, name=name)
+        return self._change("link", changes.decide_link, inode=inode, parent=parent, name=name)
 
     def unlink(self, parent: int, name: bytes) -> Inode | None:
         """Remove a name of anything but a directory."""
-        return self._change("unlink", namespace.decide_unlink, parent=parent, name=name)
+        return self._change("unlink", changes.decide_unlink, parent=parent, name=name)
 
     def rmdir(self, parent: int, name: bytes) -> Inode | None:
         """Remove an empty directory."""
         self._caches.misses.removes_directory(parent, trio.current_time())
-        return self._change("remove_dir", namespace.decide_remove_dir, parent=parent, name=name)
+        return self._change("remove_dir", changes.decide_remove_dir, parent=parent, name=name)
 
     def rename(self, parent: int, name: bytes, new_parent: int, new_name: bytes, flags: int) -> Inode | None:
         """Move a name. A directory stays in its parent: the rule would need all ancestors up to the root."""
@@ -222,7 +222,7 @@ class OwnAnswers:
         if state is not None and (state.gate.lock.locked() or (state.has_dirty and not self.commit(state))):
             return None  # earlier writes come first: their mtime must not replace the new one
         self._caches.access_times.forget(inode)
-        return self._change("set_attr", namespace.decide_set_attr, inode=inode, **fields)
+        return self._change("set_attr", changes.decide_set_attr, inode=inode, **fields)
 
     def can_commit(self, state: InodeState) -> bool:
         """Whether the unsaved bytes are the first ones of a held file that is small, or fits into a pack."""

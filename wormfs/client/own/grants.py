@@ -18,7 +18,7 @@ from wormfs.client.master.session import Session
 from wormfs.client.own.packs import OwnPacks
 from wormfs.core.errors import WormError
 from wormfs.core.limits import GRANTED_NUMBERS_MAX, NAMES_END
-from wormfs.core.records import Share
+from wormfs.core.model.records import Share
 from wormfs.metadata.state.convert import policy_record
 from wormfs.rpc.methods import METADATA_TAKE_EXCLUSIVE
 from wormfs.rpc.v1 import metadata_pb2, types_pb2

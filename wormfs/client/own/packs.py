@@ -13,9 +13,9 @@ from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.keyring import Keyring
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES, StripeWriter
 from wormfs.client.master.pack_files import PackFile
+from wormfs.core.content.packs import lay_out
 from wormfs.core.errors import WormError
 from wormfs.core.limits import OWN_PACK_WAIT_S
-from wormfs.core.packs import lay_out
 from wormfs.core.wording import counted
 from wormfs.rpc.v1 import types_pb2
 

@@ -12,8 +12,8 @@ from wormfs.client.master.session import Session
 from wormfs.client.own.answers import OwnAnswers
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.core.errors import DataLossError, TooLargeError
-from wormfs.core.inode_flags import check_flags
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES, ROOT_INODE
+from wormfs.core.model.inode_flags import check_flags
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2
 
@@ -72,7 +72,7 @@ class AttributeChanges:
         """Change what is given; `size_bytes` truncates or extends.
 
         Times are packed (core.times). `touch`: the given times are the current time, which append-only
-        files accept, too. `flags`: see core.inode_flags.
+        files accept, too. `flags`: see core.model.inode_flags.
         """
         if flags is not None:
             check_flags(flags)

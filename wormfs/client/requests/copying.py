@@ -42,9 +42,9 @@ class Copying:
     ) -> int:
         """As copy_file_range(2): copy bytes and holes. Returns the number of bytes, which may be smaller.
 
-        Whole stripes are shared where that is possible (core/copying.py): their bytes are not read. Returns 0
-        at the end of the source. Raises InvalidError for ranges of one file that overlap, and the errors of
-        `read` and `write`, unless something was copied before.
+        Whole stripes are shared where that is possible (core/content/copying.py): their bytes are not read.
+        Returns 0 at the end of the source. Raises InvalidError for ranges of one file that overlap, and the
+        errors of `read` and `write`, unless something was copied before.
         """
         if source.inode == target.inode and abs(source_offset - target_offset) < length_bytes:
             raise InvalidError(f"inode {source.inode}: it cannot be copied over itself")

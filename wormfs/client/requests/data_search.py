@@ -5,9 +5,9 @@ from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.master.session import Session
 from wormfs.core.errors import BadHandleError, NoDataError
-from wormfs.core.holes import first_data
+from wormfs.core.layout.holes import first_data
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
-from wormfs.core.records import Span
+from wormfs.core.model.records import Span
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import metadata_pb2
 

@@ -23,9 +23,9 @@ from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.master.session import Session
 from wormfs.core.errors import NotFoundError, WormError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NAME_MAX_BYTES
-from wormfs.core.namespace import check_name
-from wormfs.core.records import Extent
-from wormfs.core.snapshot_inodes import LIST_NAME
+from wormfs.core.model.records import Extent
+from wormfs.core.model.snapshot_inodes import LIST_NAME
+from wormfs.core.namespace.changes import check_name
 from wormfs.metadata.state.convert import attributes_message
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2

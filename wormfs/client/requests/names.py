@@ -16,11 +16,11 @@ from wormfs.client.own.answers import OwnAnswers
 from wormfs.client.requests.attributes import AttributeChanges
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.client.requests.known_listings import KnownListings, page_of
-from wormfs.core.conditions import Condition
 from wormfs.core.errors import NotFoundError, WormError
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.records import Inode
-from wormfs.core.renaming import RENAME_EXCHANGE, RENAME_WHITEOUT
+from wormfs.core.model.records import Inode
+from wormfs.core.namespace.conditions import Condition
+from wormfs.core.namespace.renaming import RENAME_EXCHANGE, RENAME_WHITEOUT
 from wormfs.rpc import methods
 from wormfs.rpc.condition_messages import from_condition
 from wormfs.rpc.stream_client import CallReply

@@ -21,7 +21,7 @@ from wormfs.client.requests.attributes import AttributeChanges
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.client.requests.names import Names
 from wormfs.core.errors import IsADirectoryWormError, WormError
-from wormfs.core.inode_flags import check_writable
+from wormfs.core.model.inode_flags import check_writable
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 

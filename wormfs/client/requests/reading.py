@@ -20,7 +20,7 @@ from wormfs.core.errors import (
     TooFewChunksError,
     UnavailableError,
 )
-from wormfs.core.stripes import StripeRange, split_range
+from wormfs.core.model.stripes import StripeRange, split_range
 
 RECALLED_WAIT_S = 0.1
 """A new read waits this long at most for a recall to end: the recall may need pages that the read locks."""

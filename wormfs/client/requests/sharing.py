@@ -9,7 +9,7 @@ from wormfs.client.master.session import Session
 from wormfs.client.requests.reading import check_open_for_reading
 from wormfs.client.requests.sparse_files import SparseFiles
 from wormfs.client.requests.writing import check_open_for_writing
-from wormfs.core.copying import shareable_bytes
+from wormfs.core.content.copying import shareable_bytes
 from wormfs.core.errors import NotSupportedError, StaleError
 from wormfs.core.limits import INLINE_MAX_BYTES
 from wormfs.rpc import methods

@@ -1,4 +1,4 @@
-"""Holes in files: allocating ranges and punching holes. The rules for holes are in core/holes.py."""
+"""Holes in files: allocating ranges and punching holes. The rules for holes are in core/layout/holes.py."""
 
 from typing import Any
 
@@ -15,8 +15,8 @@ from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
 from wormfs.client.requests.writing import Writing, check_open_for_writing
 from wormfs.core.errors import NoSpaceError, StaleError
-from wormfs.core.holes import KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE, check_allocation, whole_blocks
-from wormfs.core.inode_flags import check_writable
+from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE, check_allocation, whole_blocks
+from wormfs.core.model.inode_flags import check_writable
 from wormfs.rpc import methods
 from wormfs.rpc.methods import Reply
 from wormfs.rpc.stream_client import CallReply

@@ -14,8 +14,8 @@ from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import BadHandleError, DataLossError, TooLargeError
-from wormfs.core.inode_flags import check_writable
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES
+from wormfs.core.model.inode_flags import check_writable
 
 DIRTY_CHECKS = 64
 """Writers check for too many unsaved bytes once per `dirty_bytes` / DIRTY_CHECKS written bytes, and not at

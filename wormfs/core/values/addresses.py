@@ -3,7 +3,7 @@
 import ipaddress
 import re
 
-from wormfs.core.tokens import is_token
+from wormfs.core.auth.tokens import is_token
 
 NODE_PORT = 7400
 GRPC_PORT = 7401

@@ -22,8 +22,8 @@ from wormfs.security.authority import (
     signing_request,
 )
 from wormfs.security.credentials import Credentials, own
-from wormfs.settings.durable import write_file
 from wormfs.settings.node import MetadataConfig, host_of, peer_address
+from wormfs.system.durable import write_file
 
 _TRUSTED = "trusted.pem"
 _CERTIFICATE = "member.pem"

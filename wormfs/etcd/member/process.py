@@ -13,7 +13,7 @@ from pathlib import Path
 
 import trio
 
-from wormfs.settings import linux
+from wormfs.system import linux
 
 
 @dataclass(frozen=True, slots=True)

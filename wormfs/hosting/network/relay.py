@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 
 import trio
 
-from wormfs.core.access import Permission, Principal, resolve
+from wormfs.core.auth.access import Permission, Principal, resolve
+from wormfs.core.auth.identities import Kind, parse_identity
 from wormfs.core.errors import BusyError, InvalidError, UnavailableError
-from wormfs.core.identities import Kind, parse_identity
 from wormfs.hosting.network import limits
 from wormfs.hosting.network.copying import Copier
 from wormfs.rpc import meeting

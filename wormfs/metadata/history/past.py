@@ -12,7 +12,7 @@ from google.protobuf.message import DecodeError
 
 from wormfs.core.errors import DataLossError
 from wormfs.rpc.v1 import audit_pb2
-from wormfs.settings.durable import write_file
+from wormfs.system.durable import write_file
 
 _NAME = re.compile(r"(\d{20})-(\d{20})\.past")
 

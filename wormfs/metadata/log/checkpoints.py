@@ -18,8 +18,8 @@ import xxhash
 
 from wormfs.core.errors import DataLossError, DiskError
 from wormfs.metadata.database import connect, copy_compact, remove
-from wormfs.settings.descriptors import is_shortage
-from wormfs.settings.durable import fsync_folder
+from wormfs.system.descriptors import is_shortage
+from wormfs.system.durable import fsync_folder
 
 HEADER_BYTES = 128
 _HEADER = struct.Struct("<8sQQ16sQ16s")

@@ -22,7 +22,7 @@ from wormfs.metadata.log.disks import LogCopy, SegmentFile
 from wormfs.metadata.log.recovery import Recovered
 from wormfs.metadata.log.segment import SEGMENT_HEADER_BYTES
 from wormfs.metadata.log.sync_threads import SyncThreads
-from wormfs.settings import descriptors
+from wormfs.system import descriptors
 
 logger = logging.getLogger(__name__)
 

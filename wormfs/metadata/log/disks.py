@@ -24,8 +24,8 @@ from pathlib import Path
 
 from wormfs.core.errors import DataLossError, NewerProgramError, WrongClusterError
 from wormfs.metadata.log.segment import SEGMENT_HEADER_BYTES, segment_header
-from wormfs.settings.descriptors import is_shortage
-from wormfs.settings.durable import fsync_folder, sync_file_system_of, write_file
+from wormfs.system.descriptors import is_shortage
+from wormfs.system.durable import fsync_folder, sync_file_system_of, write_file
 
 FORMAT = 1
 SMALL_SYNC_BYTES = 32 << 10

@@ -15,7 +15,7 @@ from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import compare_absent, compare_value, put
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.rpc.v1 import replication_pb2
-from wormfs.settings.clocks import boot_time_s
+from wormfs.system.clocks import boot_time_s
 
 LEASE_TTL_S = 2
 """etcd's minimum with its default election timeout of one second."""

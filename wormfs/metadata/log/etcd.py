@@ -22,7 +22,7 @@ import trio
 
 from wormfs.core.errors import InvalidError, NotMasterError, TooLargeError, UnavailableError, WormError
 from wormfs.core.lasting import Lasting
-from wormfs.core.ordering import EARLY_MAX_ENTRIES
+from wormfs.core.leases.ordering import EARLY_MAX_ENTRIES
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdFullError, compare_absent, compare_value, get, put
 from wormfs.metadata.log.election import Mastership

@@ -22,8 +22,8 @@ import xxhash
 from wormfs.core.errors import DataLossError
 from wormfs.metadata.log.disks import segment_path
 from wormfs.metadata.log.segment import header_matches, scan
-from wormfs.settings.descriptors import is_shortage
-from wormfs.settings.durable import write_file
+from wormfs.system.descriptors import is_shortage
+from wormfs.system.durable import write_file
 
 NAME = "increments"
 _MAGIC = b"WORMINC1"

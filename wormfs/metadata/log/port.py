@@ -5,7 +5,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple, Protocol
 
 UPKEEP = -1
-"""Stands for a session in `append`: the entry is upkeep, see core.ordering."""
+"""Stands for a session in `append`: the entry is upkeep, see core.leases.ordering."""
 
 
 class LogRecord(NamedTuple):

@@ -21,7 +21,7 @@ from wormfs.metadata.log.checkpoints import HEADER_BYTES, CheckpointInfo, copy_c
 from wormfs.metadata.log.disks import CopyList
 from wormfs.metadata.log.increments import Increment
 from wormfs.metadata.log.segment import MergedSegment, merge
-from wormfs.settings.durable import fsync_folder, write_file
+from wormfs.system.durable import fsync_folder, write_file
 
 logger = logging.getLogger(__name__)
 

@@ -13,7 +13,7 @@ from queue import SimpleQueue
 import trio
 
 from wormfs.core.backoff import Backoff
-from wormfs.settings import descriptors
+from wormfs.system import descriptors
 
 FAST_SYNC_S = 0.0007
 LONE_PAUSE_MAX_S = 0.01

@@ -2,10 +2,15 @@
 
 from typing import TYPE_CHECKING, Any
 
-from wormfs.core.access import Permission
+from wormfs.core.auth.access import Permission
 from wormfs.core.errors import InvalidError, NoXattrError
-from wormfs.core.namespace import decide_remove_xattr, decide_set_attr, decide_set_xattr, existing_inode
-from wormfs.core.reading import decide_access_times
+from wormfs.core.namespace.access_times import decide_access_times
+from wormfs.core.namespace.changes import (
+    decide_remove_xattr,
+    decide_set_attr,
+    decide_set_xattr,
+    existing_inode,
+)
 from wormfs.core.state import At, Decision
 from wormfs.metadata.operations.record import Operation
 from wormfs.metadata.operations.replies import attr_reply, changed_attributes

@@ -2,8 +2,8 @@
 
 from typing import TYPE_CHECKING
 
-from wormfs.core.access import Permission
-from wormfs.core.cloning import (
+from wormfs.core.auth.access import Permission
+from wormfs.core.content.cloning import (
     decide_clone,
     decide_clone_attributes,
     decide_clone_link,
@@ -12,7 +12,7 @@ from wormfs.core.cloning import (
     xattrs_after,
 )
 from wormfs.core.events import RangeCopied
-from wormfs.core.namespace import existing_inode
+from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.state import At, Decision
 from wormfs.metadata.operations.record import Operation
 from wormfs.rpc import methods as m

@@ -3,16 +3,9 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from wormfs.core.access import Permission
-from wormfs.core.copying import decide_copy
-from wormfs.core.events import RangeCopied
-from wormfs.core.inode_flags import check_writable
-from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
-from wormfs.core.moving import Move, decide_adopt_chunks, decide_move_chunks
-from wormfs.core.namespace import check_content, existing_inode
-from wormfs.core.owners import owners_of
-from wormfs.core.state import At, Decision
-from wormfs.core.writing import (
+from wormfs.core.auth.access import Permission
+from wormfs.core.content.copying import decide_copy
+from wormfs.core.content.writing import (
     WrittenStripe,
     decide_commit_write,
     decide_fold,
@@ -20,6 +13,13 @@ from wormfs.core.writing import (
     decide_replace_stripe,
     decide_truncate,
 )
+from wormfs.core.events import RangeCopied
+from wormfs.core.layout.owners import owners_of
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
+from wormfs.core.model.inode_flags import check_writable
+from wormfs.core.namespace.changes import check_content, existing_inode
+from wormfs.core.placement.moving import Move, decide_adopt_chunks, decide_move_chunks
+from wormfs.core.state import At, Decision
 from wormfs.metadata.operations.record import Operation
 from wormfs.metadata.operations.replies import changed_attributes, map_reply, opened_file
 from wormfs.metadata.state.convert import attributes_message, extent_records, hole_records, patch_records

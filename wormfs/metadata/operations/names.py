@@ -4,10 +4,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from wormfs.core.access import Permission
-from wormfs.core.conditions import check_condition
+from wormfs.core.auth.access import Permission
 from wormfs.core.errors import NotFoundError, StaleError
-from wormfs.core.namespace import (
+from wormfs.core.model.records import Inode
+from wormfs.core.model.snapshot_inodes import LIST_NAME, MADE_UP, REAL_END, Shown
+from wormfs.core.namespace.changes import (
     Granted,
     check_name,
     decide_link,
@@ -18,11 +19,10 @@ from wormfs.core.namespace import (
     existing_child,
     existing_inode,
 )
-from wormfs.core.records import Inode
-from wormfs.core.renaming import decide_rename
-from wormfs.core.snapshot_inodes import LIST_NAME, MADE_UP, REAL_END, Shown
+from wormfs.core.namespace.conditions import check_condition
+from wormfs.core.namespace.renaming import decide_rename
+from wormfs.core.namespace.unnamed import decide_make_unnamed
 from wormfs.core.state import At, Decision
-from wormfs.core.unnamed import decide_make_unnamed
 from wormfs.metadata.operations.record import Operation
 from wormfs.metadata.operations.replies import attr_reply, changed_attributes, opened_file
 from wormfs.metadata.state.listings import add_file, page_limit, read_dir, read_tree

@@ -2,11 +2,11 @@
 
 from typing import TYPE_CHECKING, Any
 
-from wormfs.core.access import Permission
+from wormfs.core.auth.access import Permission
+from wormfs.core.content.own_packs import decide_whole_file
 from wormfs.core.errors import InvalidError, StaleError
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.namespace import Granted
-from wormfs.core.own_packs import decide_whole_file
+from wormfs.core.namespace.changes import Granted
 from wormfs.core.state import At, Decision
 from wormfs.metadata.operations import attributes, content, names
 from wormfs.metadata.operations.record import Operation

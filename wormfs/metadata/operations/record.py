@@ -4,8 +4,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Generic
 
-from wormfs.core.access import Permission
-from wormfs.core.snapshot_inodes import check_real
+from wormfs.core.auth.access import Permission
+from wormfs.core.model.snapshot_inodes import check_real
 from wormfs.core.state import At, Decision
 from wormfs.rpc.methods import Method, Reply, Request
 

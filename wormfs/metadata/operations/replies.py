@@ -3,8 +3,8 @@
 from typing import TYPE_CHECKING
 
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, FILE_SIZE_MAX_BYTES
-from wormfs.core.patches import overlay_indexes
-from wormfs.core.records import Inode
+from wormfs.core.model.patches import overlay_indexes
+from wormfs.core.model.records import Inode
 from wormfs.core.state import Decision
 from wormfs.metadata.state.convert import (
     attributes_message,

@@ -2,10 +2,10 @@
 
 from typing import TYPE_CHECKING
 
-from wormfs.core.access import Permission
-from wormfs.core.dedup import decide_merge
-from wormfs.core.packs import PackedFile, decide_pack
-from wormfs.core.records import FileStripe
+from wormfs.core.auth.access import Permission
+from wormfs.core.content.dedup import decide_merge
+from wormfs.core.content.packs import PackedFile, decide_pack
+from wormfs.core.model.records import FileStripe
 from wormfs.core.state import At, Decision
 from wormfs.metadata.operations.content import files_of_stripe, written_stripe
 from wormfs.metadata.operations.record import Operation

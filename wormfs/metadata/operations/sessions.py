@@ -1,6 +1,6 @@
 """Operations on sessions, and on the leases and locks that belong to them."""
 
-from wormfs.core.access import Permission
+from wormfs.core.auth.access import Permission
 from wormfs.metadata.operations.record import Operation
 from wormfs.rpc import methods as m
 

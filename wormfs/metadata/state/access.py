@@ -2,9 +2,9 @@
 
 import sqlite3
 
-from wormfs.core.identities import Kind
-from wormfs.core.permissions import User
-from wormfs.core.rights import AccessTable, ApiKey, Rights, Role, ShareGrant
+from wormfs.core.auth.identities import Kind
+from wormfs.core.auth.permissions import User
+from wormfs.core.auth.rights import AccessTable, ApiKey, Rights, Role, ShareGrant
 from wormfs.metadata.state.columns import pack_disks, unpack_disks
 from wormfs.metadata.state.head import Head
 

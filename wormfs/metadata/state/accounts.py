@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Sequence
 
-from wormfs.core.accounts import Account, Login
+from wormfs.core.auth.accounts import Account, Login
 
 
 class Accounts:

@@ -2,7 +2,7 @@
 
 import sqlite3
 
-from wormfs.core.records import Allocation
+from wormfs.core.model.records import Allocation
 from wormfs.metadata.state.columns import pack_disks, unpack_disks
 from wormfs.metadata.state.head import Head
 

@@ -6,8 +6,8 @@ from itertools import chain
 import xxhash
 
 from wormfs.core.limits import INLINE_MAX_BYTES, ROOT_INODE
-from wormfs.core.patches import OVERLAY_FIRST_INDEX, overlay_index, page_of, patched_bytes, unpack
-from wormfs.core.snapshot_inodes import MADE_UP
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, overlay_index, page_of, patched_bytes, unpack
+from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.metadata.state.columns import unpack_disks, unpack_holes
 from wormfs.metadata.state.schema import DIGESTED
 from wormfs.metadata.state.sqlite_state import SqliteState

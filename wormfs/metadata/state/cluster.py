@@ -2,8 +2,8 @@
 
 import sqlite3
 
-from wormfs.core.identities import Kind, owner_of
-from wormfs.core.records import DiskRecord, NodeRecord
+from wormfs.core.auth.identities import Kind, owner_of
+from wormfs.core.model.records import DiskRecord, NodeRecord
 from wormfs.metadata.state.head import Head
 from wormfs.metadata.state.stripe_index import StripeIndex
 

@@ -2,7 +2,7 @@
 
 import struct
 
-from wormfs.core.records import Span
+from wormfs.core.model.records import Span
 
 
 def pack_disks(disks: tuple[int, ...]) -> bytes:

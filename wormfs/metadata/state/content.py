@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
-from wormfs.core.patches import OVERLAY_FIRST_INDEX
-from wormfs.core.records import Extent, FileStripe, Inode, RangePatches, Span, Stripe
-from wormfs.core.sealing import ExtentBytes, SealedBytes
-from wormfs.core.stripes import with_parity_bytes
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
+from wormfs.core.model.records import Extent, FileStripe, Inode, RangePatches, Span, Stripe
+from wormfs.core.model.sealing import ExtentBytes, SealedBytes
+from wormfs.core.model.stripes import with_parity_bytes
 from wormfs.metadata.state.columns import pack_disks, pack_holes, unpack_disks, unpack_holes
 from wormfs.metadata.state.head import Head
 from wormfs.metadata.state.kept_rows import KeptRows

@@ -5,11 +5,11 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 
 from wormfs.core import events as ev
-from wormfs.core.bookings import HourItem
 from wormfs.core.errors import NewerProgramError
-from wormfs.core.jobs import Job
-from wormfs.core.records import Extent, HostedDay, Inode, RangePatches, Span, Stripe
-from wormfs.core.sealing import ExtentBytes, SealedBytes
+from wormfs.core.model.bookings import HourItem
+from wormfs.core.model.jobs import Job
+from wormfs.core.model.records import Extent, HostedDay, Inode, RangePatches, Span, Stripe
+from wormfs.core.model.sealing import ExtentBytes, SealedBytes
 from wormfs.core.types import Codec, Policy
 from wormfs.rpc.access_messages import api_key_message, api_key_record, rights_message, rights_record
 from wormfs.rpc.account_messages import account_message, account_record, login_message, login_record

@@ -2,8 +2,8 @@
 
 import sqlite3
 
-from wormfs.core.identities import Kind
-from wormfs.core.tokens import Certificate, Token
+from wormfs.core.auth.identities import Kind
+from wormfs.core.auth.tokens import Certificate, Token
 
 _TOKEN = ", ".join(Token._fields)
 _CERTIFICATE = ", ".join(Certificate._fields)

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from wormfs.core import events as ev
 from wormfs.core.apply import apply
 from wormfs.core.errors import DataLossError
-from wormfs.core.ordering import Place, next_tail
+from wormfs.core.leases.ordering import Place, next_tail
 from wormfs.core.state import At, ContentChange
 from wormfs.metadata.state.convert import event_record, fill_event
 from wormfs.metadata.state.sqlite_state import SqliteState

@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Iterable
 
-from wormfs.core.records import GarbageChunk
+from wormfs.core.model.records import GarbageChunk
 from wormfs.metadata.state.head import Head
 
 

@@ -6,8 +6,8 @@ All of them are in memory, also after the database is closed. `flush` writes cha
 import sqlite3
 from typing import Final
 
-from wormfs.core.ordering import Place
-from wormfs.core.records import Counts, Restored
+from wormfs.core.leases.ordering import Place
+from wormfs.core.model.records import Counts, Restored
 
 # Values that may differ between states of equal logs: a state that an older program began knows the highest
 # numbers only of those nodes and disks that still exist.
@@ -40,7 +40,7 @@ _NEWER = frozenset(
 _DEFAULTS: Final[dict[str, int | str]] = {
     "applied": 0,  # sequence of the last entry applied
     "applied_epoch": 0,  # its epoch; differs in a state of another history
-    "tail_epoch": 0,  # the tail, see core.ordering
+    "tail_epoch": 0,  # the tail, see core.leases.ordering
     "tail_sequence": 0,
     "epoch": 0,  # the last mastership
     "master": 0,  # its node
@@ -49,11 +49,11 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "cluster_name": "",
     "policy": "1 0 1048576 0",  # number 0: k, m, chunk size, codec
     "cluster_policy": 0,  # the number of the policy that the root hands down
-    "access_version": 0,  # see core/rights.py
+    "access_version": 0,  # see core/auth/rights.py
     "access_enforced": 0,
     "access_closing": 0,
     "trusted": "",  # authorities: PEM
-    "capability_key": 0,  # see core/capabilities.py
+    "capability_key": 0,  # see core/auth/capabilities.py
     "capability_key_ns": 0,
     "new_format_used": 0,  # 1: the state may hold what release 0.3.0 does not know
     "compressed_from_bytes": 0,  # sums over the table compressed_stripes
@@ -70,12 +70,12 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "last_session_id": 0,
     "last_share": 0,
     "last_snapshot": 0,
-    "snapshot_schedule": "",  # see core/snapshot_schedule.py
+    "snapshot_schedule": "",  # see core/namespace/snapshot_schedule.py
     "last_node": 0,  # the highest number ever given out: none is used again
     "last_disk": 0,
     "restored_sequence": 0,  # last entry of the backup that the metadata was restored from; else 0
     "restored_stripe_id": 0,  # no stripe up to this one was allocated after the restore: restored.py
-    "inodes": 0,  # counts, see core.records.Counts
+    "inodes": 0,  # counts, see core.model.records.Counts
     "stripes": 0,
     "extents": 0,
     "inline_bytes": 0,
@@ -156,7 +156,7 @@ class Head:
 
     @property
     def tail(self) -> Place:
-        """The state's tail, see core.ordering."""
+        """The state's tail, see core.leases.ordering."""
         return tuple.__new__(Place, (self.numbers["tail_epoch"], self.numbers["tail_sequence"]))
 
     def set_applied(self, sequence: int, epoch: int, tail: Place) -> None:

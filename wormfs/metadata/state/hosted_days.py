@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Iterable
 
-from wormfs.core.records import HOSTED_DAYS_KEPT, HostedDay, ProofProgress
+from wormfs.core.model.records import HOSTED_DAYS_KEPT, HostedDay, ProofProgress
 
 _MARKS = ", ".join("?" * len(HostedDay._fields))
 

@@ -6,8 +6,8 @@ Rows are kept in memory and written back by `flush`, so that a hot directory cos
 import sqlite3
 
 from wormfs.core.limits import NUMBER_MAX
-from wormfs.core.records import Inode
-from wormfs.core.snapshot_inodes import MADE_UP
+from wormfs.core.model.records import Inode
+from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.metadata.state.head import Head
 from wormfs.metadata.state.kept_rows import KeptRows
 from wormfs.metadata.state.kept_tables import XATTRS

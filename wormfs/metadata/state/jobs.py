@@ -2,7 +2,7 @@
 
 import sqlite3
 
-from wormfs.core.jobs import Job
+from wormfs.core.model.jobs import Job
 from wormfs.metadata.state.columns import pack_disks, unpack_disks
 
 _COLUMNS = ", ".join(Job._fields)

@@ -13,8 +13,8 @@ from google.protobuf.message import DecodeError
 
 from wormfs.core import events as ev
 from wormfs.core.errors import DataLossError, NewerProgramError
+from wormfs.core.leases.ordering import is_upkeep
 from wormfs.core.limits import NUMBER_MAX
-from wormfs.core.ordering import is_upkeep
 from wormfs.metadata.state.entries import Entry, apply_entry, read_entry
 from wormfs.metadata.state.sqlite_state import SqliteState
 

@@ -9,8 +9,8 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from wormfs.core.errors import DataLossError
-from wormfs.core.records import FileStripe, Inode, Snapshot, Stripe
-from wormfs.core.snapshot_inodes import MADE_UP, parts_of
+from wormfs.core.model.records import FileStripe, Inode, Snapshot, Stripe
+from wormfs.core.model.snapshot_inodes import MADE_UP, parts_of
 from wormfs.metadata.state import kept_tables
 from wormfs.metadata.state.head import Head
 from wormfs.metadata.state.kept_tables import INODES, STRIPES, KeptTable

@@ -5,13 +5,13 @@ NULL values mean that the snapshot has no such row. *A snapshot shows, for each 
 lowest number that is not below its own; without one it shows the real row.*
 
 A kept stripe has no values of its own. It points to a row of `stripes` under a made-up inode
-(core/snapshot_inodes.py). So repair, jobs, fsck and garbage take it for one more owner of the stripe.
+(core/model/snapshot_inodes.py). So repair, jobs, fsck and garbage take it for one more owner of the stripe.
 """
 
 from typing import NamedTuple
 
-from wormfs.core.records import Inode
-from wormfs.core.snapshot_inodes import MADE_UP
+from wormfs.core.model.records import Inode
+from wormfs.core.model.snapshot_inodes import MADE_UP
 
 _NAMING_FILE = (
     "stripe_id, codec, k, m, chunk_length_bytes, length_bytes, valid_bytes, disks, holes, policy, "

@@ -8,7 +8,7 @@ import sqlite3
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from wormfs.core.bookings import (
+from wormfs.core.model.bookings import (
     CLUSTER,
     DAY_HOURS,
     HISTORY_DAYS,
@@ -34,7 +34,7 @@ class Day(NamedTuple):
 
 
 class LedgerRows:
-    """Implements wormfs.core.bookings.Ledger."""
+    """Implements wormfs.core.model.bookings.Ledger."""
 
     def __init__(self, connection: sqlite3.Connection, head: Head) -> None:
         self._execute = connection.execute

@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.errors import NotDirectoryError
 from wormfs.core.limits import LISTING_PAGE_DEFAULT, NUMBER_MAX
-from wormfs.core.namespace import existing_inode
-from wormfs.core.packs import PACK_INDEX
-from wormfs.core.records import Inode
+from wormfs.core.model.records import Inode
+from wormfs.core.namespace.changes import existing_inode
 from wormfs.metadata.state.convert import extent_messages, fill_attributes, stripe_message
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md

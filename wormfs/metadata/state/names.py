@@ -6,8 +6,8 @@ Directories that programs fill are also in memory, whole, so that looking for a 
 import sqlite3
 from collections import defaultdict
 
-from wormfs.core.records import Inode
-from wormfs.core.snapshot_inodes import MADE_UP
+from wormfs.core.model.records import Inode
+from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.metadata.state.inodes import Inodes
 from wormfs.metadata.state.kept_rows import KeptRows
 from wormfs.metadata.state.kept_tables import ENTRIES

@@ -3,8 +3,8 @@
 from typing import NamedTuple
 
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.namespace import existing_inode
-from wormfs.core.policies import policy_source
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.placement.policies import policy_source
 from wormfs.core.types import Policy
 from wormfs.metadata.state.sqlite_state import SqliteState
 

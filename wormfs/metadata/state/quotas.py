@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Mapping
 
-from wormfs.core.records import Amount
+from wormfs.core.model.records import Amount
 
 
 class QuotaRows:

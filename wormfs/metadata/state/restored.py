@@ -21,13 +21,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 from wormfs.core.errors import DataLossError, DiskError, ExistsError
-from wormfs.core.ordering import Place
-from wormfs.core.records import Counts, Restored
+from wormfs.core.leases.ordering import Place
+from wormfs.core.model.records import Counts, Restored
 from wormfs.metadata.log.checkpoints import HEADER_BYTES, CheckpointInfo, extract, read_header, take
 from wormfs.metadata.log.embedded import SEGMENT_BYTES, EmbeddedLog
 from wormfs.metadata.state import checks
 from wormfs.metadata.state.sqlite_state import SqliteState
-from wormfs.settings.durable import fsync_folder
+from wormfs.system.durable import fsync_folder
 
 NUMBERS_STEP = 1 << 40
 """More than any cluster gives out between a backup and its loss: 5,000 a second for seven years."""

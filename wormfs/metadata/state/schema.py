@@ -3,6 +3,8 @@
 The database is a cache: it can always be rebuilt from a checkpoint (an older copy of itself) and
 the log. All integers fit 63 bits (limits.py bounds sizes; ids count up from 1). Names and values
 are BLOBs, so that order and equality are those of bytes.
+
+Released scripts never change, so their comments may name modules that have moved (wormfs/aliases.py).
 """
 
 import sqlite3

@@ -6,7 +6,7 @@ Both are kept in memory and written back by `flush`: most replies are acknowledg
 import sqlite3
 
 from wormfs.core.limits import NUMBER_MAX
-from wormfs.core.records import SessionRow
+from wormfs.core.model.records import SessionRow
 from wormfs.metadata.state.head import Head
 
 

@@ -4,7 +4,7 @@ import sqlite3
 from collections.abc import Mapping
 from types import MappingProxyType
 
-from wormfs.core.records import WrappedKey
+from wormfs.core.model.records import WrappedKey
 
 
 class ShareKeys:

@@ -1,10 +1,10 @@
-"""What made-up inode numbers stand for (core/snapshot_inodes.py): inodes in snapshots, and `.snapshots`."""
+"""Looks up virtual inodes (core/model/snapshot_inodes.py): those in snapshots, and `.snapshots` itself."""
 
 import stat
 
-from wormfs.core.records import Inode, Snapshot
-from wormfs.core.snapshot_inodes import Shown, parts_of, slot_of
-from wormfs.core.snapshots import TEMPORARY
+from wormfs.core.model.records import Inode, Snapshot
+from wormfs.core.model.snapshot_inodes import Shown, parts_of, slot_of
+from wormfs.core.namespace.snapshots import TEMPORARY
 from wormfs.metadata.state.kept_rows import KeptRows
 
 

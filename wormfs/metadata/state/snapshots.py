@@ -2,8 +2,8 @@
 
 import sqlite3
 
-from wormfs.core.records import Snapshot
-from wormfs.core.snapshot_inodes import slot_of
+from wormfs.core.model.records import Snapshot
+from wormfs.core.model.snapshot_inodes import slot_of
 from wormfs.metadata.state.head import Head
 
 
@@ -32,7 +32,7 @@ class SnapshotRows:
 
     @property
     def schedule(self) -> str:
-        """As core/snapshot_schedule.py reads it."""
+        """As core/namespace/snapshot_schedule.py reads it."""
         return self._head.texts["snapshot_schedule"]
 
     def set_schedule(self, schedule: str) -> None:

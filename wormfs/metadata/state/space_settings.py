@@ -4,7 +4,7 @@ import sqlite3
 from collections.abc import Mapping
 from types import MappingProxyType
 
-from wormfs.core.records import SpaceSettings
+from wormfs.core.model.records import SpaceSettings
 
 _NONE = SpaceSettings()
 

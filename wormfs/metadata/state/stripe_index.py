@@ -1,4 +1,4 @@
-"""The index of stripes by disk, and their counts (core/stripe_counts.py).
+"""The index of stripes by disk, and their counts (core/placement/stripe_counts.py).
 
 Both are derived from the table `stripes`: no event and no digest knows of them, and each replica has its own.
 
@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, TypeAlias
 
 from wormfs.core.limits import NUMBER_MAX
-from wormfs.core.stripe_counts import ALL, Layout, StripeCounts
+from wormfs.core.placement.stripe_counts import ALL, Layout, StripeCounts
 from wormfs.core.types import Policy
 from wormfs.metadata.state.columns import pack_disks, unpack_disks
 from wormfs.metadata.state.head import Head

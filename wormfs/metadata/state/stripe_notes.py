@@ -2,12 +2,12 @@
 
 import sqlite3
 
-from wormfs.core.stripe_notes import Fingerprint, Pack
+from wormfs.core.model.stripe_notes import Fingerprint, Pack
 from wormfs.metadata.state.head import Head
 
 
 class StripeNoteRows:
-    """Implements wormfs.core.stripe_notes.StripeNotes."""
+    """Implements wormfs.core.model.stripe_notes.StripeNotes."""
 
     def __init__(self, connection: sqlite3.Connection, head: Head) -> None:
         self._execute = connection.execute

@@ -8,8 +8,8 @@ from collections import Counter
 from collections.abc import Collection
 from typing import NamedTuple
 
-from wormfs.core.records import FileStripe
-from wormfs.core.stripe_counts import Layout
+from wormfs.core.model.records import FileStripe
+from wormfs.core.placement.stripe_counts import Layout
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.metadata.state.stripe_index import SHARED, Key
 
@@ -47,8 +47,8 @@ def stripes_page(
 ) -> StripesPage:
     """About `limit` stripes at most, each at its first owner. `after`: the `next` of the page before.
 
-    `lists`: only the stripes in these lists are wanted (core/stripe_counts.py). While the index is not
-    complete, all others come, too.
+    `lists`: only the stripes in these lists are wanted (core/placement/stripe_counts.py). While the index is
+    not complete, all others come, too.
     """
     inode, position = after or (0, -1)
     if lists is not None and not lists:

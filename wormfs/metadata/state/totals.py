@@ -17,8 +17,8 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
-from wormfs.core.records import Inode
-from wormfs.core.totals import Totals
+from wormfs.core.model.records import Inode
+from wormfs.core.model.totals import Totals
 from wormfs.metadata.state.head import Head
 from wormfs.metadata.state.inodes import Inodes
 from wormfs.metadata.state.names import NameChange, Names

@@ -1,10 +1,10 @@
-"""The rows that say what files take (node/upkeep/usage.py). Each query reads one page."""
+"""The rows that say what files take (workers/usage.py). Each query reads one page."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from wormfs.core.packs import PACK_INDEX, pieces_in_pack
-from wormfs.core.snapshot_inodes import MADE_UP
+from wormfs.core.content.packs import PACK_INDEX, pieces_in_pack
+from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.metadata.state.sqlite_state import SqliteState
 
 PAGE_ROWS = 400
@@ -21,7 +21,7 @@ _OWNED = (
 
 
 class Owned(NamedTuple):
-    """One owner's place with a stripe. The fields are those of core.records.Stripe."""
+    """One owner's place with a stripe. The fields are those of core.model.records.Stripe."""
 
     inode: int
     stripe_index: int

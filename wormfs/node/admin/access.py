@@ -2,12 +2,12 @@
 
 import trio
 
-from wormfs.core.access import Permission, Principal
 from wormfs.core.account_changes import check_known, decide_set_rights
+from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.auth.identities import Kind, parse_short
+from wormfs.core.auth.rights import Rights, Role
 from wormfs.core.errors import InvalidError, NotFoundError
 from wormfs.core.events import AccessEnforced
-from wormfs.core.identities import Kind, parse_short
-from wormfs.core.rights import Rights, Role
 from wormfs.core.state import Decision
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.rpc import methods as m

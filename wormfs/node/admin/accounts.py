@@ -5,7 +5,6 @@ from collections.abc import Callable
 
 import trio
 
-from wormfs.core.access import Permission, Principal
 from wormfs.core.account_changes import (
     decide_add_account,
     decide_end_logins,
@@ -15,13 +14,14 @@ from wormfs.core.account_changes import (
     decide_set_password,
     existing_account,
 )
-from wormfs.core.accounts import Account, check_validity, highest_role, key_text
+from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.auth.accounts import Account, check_validity, highest_role, key_text
+from wormfs.core.auth.identities import Kind, check_name, owner_of, user_uri
+from wormfs.core.auth.rights import ApiKey, Rights, Role
+from wormfs.core.auth.tokens import hash_secret
 from wormfs.core.errors import BusyError, InvalidError, UnavailableError
-from wormfs.core.identities import Kind, check_name, owner_of, user_uri
-from wormfs.core.rights import ApiKey, Rights, Role
-from wormfs.core.shares import share_named
+from wormfs.core.shares.membership import share_named
 from wormfs.core.state import Decision
-from wormfs.core.tokens import hash_secret
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.access import end_sessions
 from wormfs.node.admin.operations import Cluster, operation

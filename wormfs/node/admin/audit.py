@@ -9,7 +9,7 @@ from typing import Any
 import trio
 
 from wormfs.audit.search import Wanted
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import WormError
 from wormfs.metadata.history.past import LogSpan
 from wormfs.node.admin import witness

@@ -3,12 +3,12 @@
 import datetime
 import logging
 
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.auth.tokens import Certificate
 from wormfs.core.errors import InvalidError, UnavailableError
 from wormfs.core.events import AuthoritiesSet
 from wormfs.core.state import Decision
-from wormfs.core.tokens import Certificate
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.trust.enroller import trusted_authority
 from wormfs.node.trust.lost_authority import is_newer_than

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from wormfs.core.wording import human_time
 from wormfs.node.admin.operations import Cluster
 from wormfs.node.admin.problems import Grade, Problem
-from wormfs.node.upkeep.catalog import Catalog
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import job_pb2
+from wormfs.workers.catalog import Catalog
 
 CATALOG_LATE_S = 600.0
 """Longer than a copy of a large state takes."""

@@ -1,13 +1,13 @@
 """Disks of the cluster."""
 
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import InvalidError
 from wormfs.core.wording import counted
 from wormfs.node.admin.operations import Cluster, operation
-from wormfs.node.upkeep.walk import count_stripes
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
+from wormfs.workers.walk import count_stripes
 
 
 @operation(m.CLUSTER_FORGET_DISK, Permission.OPERATE)

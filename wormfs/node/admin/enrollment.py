@@ -3,16 +3,16 @@
 from collections.abc import Sequence
 from functools import partial
 
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.auth.identities import Kind
+from wormfs.core.auth.rights import ShareGrant
+from wormfs.core.auth.tokens import Certificate, Token, outdated_tokens
 from wormfs.core.errors import NotSupportedError
 from wormfs.core.events import CertificateIssued, Event, NewFormatUsed, TokenRemoved, TokenSet
-from wormfs.core.identities import Kind
-from wormfs.core.rights import ShareGrant
-from wormfs.core.share_access import decide_grant
-from wormfs.core.shares import share_named
+from wormfs.core.shares.membership import share_named
+from wormfs.core.shares.share_access import decide_grant
 from wormfs.core.state import Decision
-from wormfs.core.tokens import Certificate, Token, outdated_tokens
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.trust.enroller import Enroller

@@ -5,21 +5,21 @@ from typing import cast
 
 import trio
 
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import NotFoundError, ReadOnlyError, RefusedError
-from wormfs.core.locks import LAST_BYTE
-from wormfs.core.snapshot_inodes import MADE_UP
+from wormfs.core.leases.locks import LAST_BYTE
+from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.core.types import ChunkKey
-from wormfs.metadata.master.machine import Machine
+from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin.operations import Cluster, operation, stream_operation
 from wormfs.node.admin.paths import check_path, path_filter
-from wormfs.node.upkeep.fsck import Fsck
-from wormfs.node.upkeep.moved_chunks import MovedChunks
 from wormfs.rpc import methods as m
 from wormfs.rpc.hidden_paths import HIDDEN_LINE
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 from wormfs.store import layout
+from wormfs.workers.fsck import Fsck
+from wormfs.workers.moved_chunks import MovedChunks
 
 LOCATE_DEFAULT = 256
 LOCATE_MAX = 4096

@@ -5,10 +5,10 @@ The master checks the permissions of whoever asked the node, and its log and aud
 
 from google.protobuf.message import DecodeError, Message
 
-from wormfs.core.access import Principal, authorize, resolve
+from wormfs.core.auth.access import Principal, authorize, resolve
 from wormfs.core.errors import InvalidError
-from wormfs.node.access import AccessCopy
 from wormfs.rpc import methods as m
+from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.access_messages import asker_message, asker_record
 from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext

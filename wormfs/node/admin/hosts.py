@@ -2,18 +2,18 @@
 
 from collections.abc import Iterator
 
-from wormfs.core.access import Permission, Principal
-from wormfs.core.accounts import check_whole_account
+from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.auth.accounts import check_whole_account
+from wormfs.core.auth.identities import owner_of
 from wormfs.core.errors import NotFoundError, NotSupportedError, RefusedError
-from wormfs.core.identities import owner_of
 from wormfs.core.wording import human_bytes
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.problems import Grade, Problem
-from wormfs.node.hosts.watch import HostWatch
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import hosts_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
 from wormfs.settings.hosting import HOSTING_IS_OFF
+from wormfs.workers.hosts.watch import HostWatch
 
 NOTED_BELOW = 900
 """`status` names a disk with a lower reputation."""

@@ -2,17 +2,17 @@
 
 from collections.abc import Iterable
 
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import InvalidError, NotFoundError
-from wormfs.core.jobs import Job, JobKind
+from wormfs.core.model.jobs import Job, JobKind
 from wormfs.metadata.state.convert import job_message
 from wormfs.node.admin.files import resolve
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.paths import check_path, hide_job_paths
-from wormfs.node.upkeep.jobs import SAVING, Progress
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import job_pb2
+from wormfs.workers.jobs import SAVING, Progress
 
 
 @operation(m.CLUSTER_START_JOB, Permission.OPERATE)

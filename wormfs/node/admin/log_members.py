@@ -4,7 +4,7 @@ import logging
 
 import trio
 
-from wormfs.core.access import Permission
+from wormfs.core.auth.access import Permission
 from wormfs.core.errors import UnavailableError, WormError
 from wormfs.etcd.member.changes import member_states, quorum
 from wormfs.rpc import methods as m

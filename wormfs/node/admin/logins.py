@@ -5,15 +5,15 @@ import secrets
 import trio
 
 from wormfs.audit.records import RecordKind
-from wormfs.core.access import Link, Principal
 from wormfs.core.account_changes import decide_log_in
-from wormfs.core.accounts import Account, Login
-from wormfs.core.attempts import Attempts
+from wormfs.core.auth.access import Link, Principal
+from wormfs.core.auth.accounts import Account, Login
+from wormfs.core.auth.attempts import Attempts
+from wormfs.core.auth.identities import user_uri
+from wormfs.core.auth.tokens import hash_secret
 from wormfs.core.errors import NotFoundError, RefusedError, UnavailableError
-from wormfs.core.identities import user_uri
-from wormfs.core.tokens import hash_secret
+from wormfs.master.early_answers import confirming
 from wormfs.node.admin.operations import Cluster
-from wormfs.node.master.early_answers import confirming
 from wormfs.rpc import methods as m
 from wormfs.rpc.account_messages import login_message
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext

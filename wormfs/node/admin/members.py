@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import InvalidError
 from wormfs.core.values.addresses import ETCD_PORT
 from wormfs.etcd.member.changes import add_member, remove_member

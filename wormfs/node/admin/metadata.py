@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 import trio
 
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import StaleError, WormError
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.rpc import methods as m

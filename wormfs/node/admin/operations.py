@@ -27,33 +27,33 @@ from google.protobuf.message import Message
 
 from wormfs.audit.records import RecordKind
 from wormfs.audit.trail import NO_TRAIL, Trail
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import UnavailableError, WormError
 from wormfs.hosting.bookkeeper import Bookkeeper
-from wormfs.metadata.master.machine import Machine
-from wormfs.node.access import AccessCopy
+from wormfs.master.early_answers import confirming
+from wormfs.master.links import NodeLinks
+from wormfs.master.nodes import Nodes
+from wormfs.master.service import MasterService
+from wormfs.master.snapshots.keeper import SnapshotKeeper
+from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin.forwarding import register_forwarding
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.audit.past_keeper import PastKeeper
-from wormfs.node.hosts.watch import HostWatch
-from wormfs.node.master.early_answers import confirming
-from wormfs.node.master.links import NodeLinks
-from wormfs.node.master.nodes import Nodes
-from wormfs.node.master.service import MasterService
 from wormfs.node.replica.status import ReplicationStatus
-from wormfs.node.snapshots.keeper import SnapshotKeeper
-from wormfs.node.upkeep.backup_retention import BackupRetention
-from wormfs.node.upkeep.catalog import Catalog
-from wormfs.node.upkeep.disk_watch import DiskWatch
-from wormfs.node.upkeep.health import Health
-from wormfs.node.upkeep.jobs import Jobs
-from wormfs.node.upkeep.repair import Repair
-from wormfs.node.upkeep.savings import ClusterSavings
-from wormfs.node.upkeep.share_marker import ShareMarker
+from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.summary import summary_of
 from wormfs.rpc.v1.cluster_pb2 import StatusReply
+from wormfs.workers.backup_retention import BackupRetention
+from wormfs.workers.catalog import Catalog
+from wormfs.workers.disk_watch import DiskWatch
+from wormfs.workers.health import Health
+from wormfs.workers.hosts.watch import HostWatch
+from wormfs.workers.jobs import Jobs
+from wormfs.workers.repair import Repair
+from wormfs.workers.savings import ClusterSavings
+from wormfs.workers.share_marker import ShareMarker
 
 log = logging.getLogger(__name__)
 

@@ -8,14 +8,14 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 
-from wormfs.core import permissions as rules
-from wormfs.core.access import Principal, user_with
+from wormfs.core.auth import permissions as rules
+from wormfs.core.auth.access import Principal, user_with
 from wormfs.core.errors import AccessDeniedError, NotDirectoryError, NotFoundError
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.namespace import existing_inode
-from wormfs.core.records import Inode
-from wormfs.core.shares import share_of
-from wormfs.metadata.master.machine import Machine
+from wormfs.core.model.records import Inode
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.shares.membership import share_of
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.names import resolve_child
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.hidden_paths import hide_in_jobs

@@ -1,11 +1,11 @@
 """Policies of directories: how many chunks their files' stripes get, and how many of them may be lost."""
 
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import InvalidError, NotDirectoryError
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.namespace import existing_inode
-from wormfs.core.policies import check_disks
-from wormfs.core.survival import new_stripes
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.placement.policies import check_disks
+from wormfs.core.placement.survival import new_stripes
 from wormfs.core.types import Policy
 from wormfs.metadata.state.convert import policy_message, policy_record
 from wormfs.metadata.state.policy_places import PolicyPlace, policy_at, policy_places

@@ -10,7 +10,7 @@ from enum import IntEnum
 from typing import Literal
 
 from wormfs.core.alert_names import AlertName
-from wormfs.core.placement import FREE_RESERVE_BYTES
+from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES
 from wormfs.core.wording import counted, human_bytes, human_time
 from wormfs.metadata.etcd_quota import FULL, REMEDY
 from wormfs.node.replica.status import ReplicationStatus

@@ -2,19 +2,19 @@
 
 from collections.abc import Sequence
 
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import InvalidError, NotDirectoryError
-from wormfs.core.namespace import existing_inode
-from wormfs.core.quotas import uid_of, user_subject
-from wormfs.core.records import Amount
-from wormfs.core.shares import share_named
+from wormfs.core.model.records import Amount
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.quotas.subjects import uid_of, user_subject
+from wormfs.core.shares.membership import share_named
+from wormfs.master.figures import used_now
+from wormfs.master.unsaved import UnsavedFile
 from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import resolve
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.paths import path_filter
-from wormfs.node.master.figures import used_now
-from wormfs.node.master.unsaved import UnsavedFile
 from wormfs.rpc import methods as m
 from wormfs.rpc.hidden_paths import HIDDEN
 from wormfs.rpc.v1 import quotas_pb2 as pb

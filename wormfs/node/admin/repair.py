@@ -1,6 +1,6 @@
 """Repair on request."""
 
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb

@@ -2,16 +2,16 @@
 
 from collections.abc import Iterable
 
-from wormfs.core.access import Permission, Principal
 from wormfs.core.account_changes import check_known
+from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.auth.identities import client_name
+from wormfs.core.auth.rights import ShareGrant
 from wormfs.core.errors import NotDirectoryError, UnavailableError
-from wormfs.core.identities import client_name
-from wormfs.core.namespace import existing_inode
-from wormfs.core.records import Share
-from wormfs.core.rights import ShareGrant
-from wormfs.core.share_access import decide_grant, decide_revoke, revoked_with
-from wormfs.core.share_keys import newest_key
-from wormfs.core.shares import decide_make_share, decide_remove_share, share_named
+from wormfs.core.model.records import Share
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.shares.membership import decide_make_share, decide_remove_share, share_named
+from wormfs.core.shares.share_access import decide_grant, decide_revoke, revoked_with
+from wormfs.core.shares.share_keys import newest_key
 from wormfs.core.state import Decision, StateView
 from wormfs.hosting.ledger import account_named, decide_set_payer
 from wormfs.metadata.state.policy_places import path_of

@@ -9,8 +9,10 @@ from contextlib import suppress
 import trio
 
 from wormfs.audit.records import RecordKind
-from wormfs.core.access import Link, Principal
-from wormfs.core.accounts import Account
+from wormfs.core.auth.access import Link, Principal
+from wormfs.core.auth.accounts import Account
+from wormfs.core.auth.identities import user_uri
+from wormfs.core.auth.tokens import hash_secret
 from wormfs.core.errors import (
     ConfigError,
     ExistsError,
@@ -20,16 +22,14 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
-from wormfs.core.identities import user_uri
 from wormfs.core.state import At, Decision
-from wormfs.core.tokens import hash_secret
 from wormfs.hosting.sign_up import Limit, check_free, check_new_name, decide_sign_up
+from wormfs.master.early_answers import confirming
 from wormfs.metadata.operations import names
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.accounts import wait_known
 from wormfs.node.admin.files import resolve
 from wormfs.node.admin.operations import Cluster
-from wormfs.node.master.early_answers import confirming
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import accounts_pb2 as pb

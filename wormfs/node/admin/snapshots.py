@@ -5,25 +5,25 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, aclosing
 from functools import partial
 
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import ExistsError, InvalidError, NotDirectoryError, NotFoundError, RefusedError
 from wormfs.core.events import NewFormatUsed, ScheduleSet
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.namespace import check_content, directory, existing_inode
-from wormfs.core.records import Inode, Snapshot
-from wormfs.core.shares import share_with
-from wormfs.core.snapshot_inodes import MADE_UP, Shown, parts_of, real_inode, slot_of
-from wormfs.core.snapshot_schedule import stored_schedule, time_name
-from wormfs.core.snapshots import TEMPORARY, snapshot_named
+from wormfs.core.model.records import Inode, Snapshot
+from wormfs.core.model.snapshot_inodes import MADE_UP, Shown, parts_of, real_inode, slot_of
+from wormfs.core.namespace.changes import check_content, directory, existing_inode
+from wormfs.core.namespace.snapshot_schedule import stored_schedule, time_name
+from wormfs.core.namespace.snapshots import TEMPORARY, snapshot_named
+from wormfs.core.namespace.xattrs import xattrs_bytes
+from wormfs.core.shares.membership import share_with
 from wormfs.core.state import Decision
-from wormfs.core.xattrs import xattrs_bytes
-from wormfs.metadata.master.machine import Machine
+from wormfs.master.snapshots.comparing import Pacer, Pair, changed_ranges, has_same_content, pairs
+from wormfs.master.snapshots.tree_copy import TreeCopy
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import fill_attributes
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import check_all_files, resolve
 from wormfs.node.admin.operations import Cluster, operation, stream_operation
-from wormfs.node.snapshots.comparing import Pacer, Pair, changed_ranges, has_same_content, pairs
-from wormfs.node.snapshots.tree_copy import TreeCopy
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import snapshots_pb2 as pb
 from wormfs.rpc.v1 import types_pb2

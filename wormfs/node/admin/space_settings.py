@@ -1,9 +1,9 @@
 """Settings of directories and files: compression and dedup."""
 
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.namespace import existing_inode
-from wormfs.core.space_settings import CHOICES, decide_set_settings, setting_source, settings_for
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.namespace.space_settings import CHOICES, decide_set_settings, setting_source, settings_for
 from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import check_all_files, resolve

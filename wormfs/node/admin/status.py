@@ -6,11 +6,11 @@ from contextlib import suppress
 
 import trio
 
-from wormfs.core.access import Permission, Principal
-from wormfs.core.danger import Danger, total
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import WormError
-from wormfs.core.placement import usable_count
-from wormfs.core.survival import ANY, Part, new_stripes, survival
+from wormfs.core.placement.danger import Danger, total
+from wormfs.core.placement.new_stripes import usable_count
+from wormfs.core.placement.survival import ANY, Part, new_stripes, survival
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
 from wormfs.metadata.state.convert import policy_message

@@ -7,14 +7,14 @@ from collections.abc import Iterator
 from functools import partial
 
 from wormfs.audit.records import RecordKind
-from wormfs.core.access import Permission, Principal, authorize
-from wormfs.core.accounts import check_whole_account, key_of
 from wormfs.core.alert_names import AlertName
-from wormfs.core.bookings import CLUSTER, HISTORY_DAYS, PROVIDER, Balance, BookingKind, Payment
+from wormfs.core.auth.access import Permission, Principal, authorize
+from wormfs.core.auth.accounts import check_whole_account, key_of
+from wormfs.core.auth.identities import owner_of
 from wormfs.core.errors import NotSupportedError, RefusedError
-from wormfs.core.identities import owner_of
 from wormfs.core.limits import NUMBER_MAX
-from wormfs.core.shares import share_named
+from wormfs.core.model.bookings import CLUSTER, HISTORY_DAYS, PROVIDER, Balance, BookingKind, Payment
+from wormfs.core.shares.membership import share_named
 from wormfs.core.wording import counted
 from wormfs.hosting.bookkeeper import Bookkeeper
 from wormfs.hosting.ledger import CREDIT_UNITS, account_named, check_account, credits_text, decide_set_payer

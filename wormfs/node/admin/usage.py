@@ -1,15 +1,15 @@
 """What files take on the disks, and what is saved."""
 
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.namespace import existing_inode
+from wormfs.core.namespace.changes import existing_inode
 from wormfs.node.admin.files import check_all_files, resolve
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.paths import check_path
-from wormfs.node.upkeep.savings import savings_message
-from wormfs.node.upkeep.usage import Tally, TreeUsage, UsageCount
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import space_pb2 as pb
+from wormfs.workers.savings import savings_message
+from wormfs.workers.usage import Tally, TreeUsage, UsageCount
 
 LISTED_DEFAULT = 20
 LISTED_MAX = 10_000

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from wormfs.core.danger import Danger
-from wormfs.core.survival import ANY
+from wormfs.core.placement.danger import Danger
+from wormfs.core.placement.survival import ANY
 from wormfs.core.wording import counted
 from wormfs.rpc.v1 import cluster_pb2 as pb
 

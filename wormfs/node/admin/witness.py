@@ -16,7 +16,7 @@ from wormfs.node.admin.operations import Cluster
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import audit_pb2 as pb
 from wormfs.rpc.v1 import cluster_pb2
-from wormfs.settings.clocks import wall_time_ns
+from wormfs.system.clocks import wall_time_ns
 
 INTERVAL_S = 600.0
 _ASK_S = 30.0

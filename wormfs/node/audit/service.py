@@ -7,7 +7,7 @@ import trio
 
 from wormfs.audit import chain, files
 from wormfs.audit.search import Wanted, newest_first
-from wormfs.core.access import Permission
+from wormfs.core.auth.access import Permission
 from wormfs.node.audit.past_keeper import PastKeeper
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext

@@ -8,16 +8,16 @@ from pathlib import Path
 
 import trio
 
-from wormfs.core.disk_health import DAY_NS, HISTORY_DAYS, Day
+from wormfs.core.placement.disk_health import DAY_NS, HISTORY_DAYS, Day
 from wormfs.node.chunks.smart import Drive, Smart, ask_smartctl, drive_of
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import disk_care_pb2 as pb
-from wormfs.settings.clocks import wall_time_ns
 from wormfs.settings.node import DiskHealthConfig
 from wormfs.store import disk_history
 from wormfs.store.disk import Disk
 from wormfs.store.layout import HEALTH_NAME
+from wormfs.system.clocks import wall_time_ns
 
 LOOK_S = 2.0
 PROBES_KEPT = 60

@@ -15,10 +15,10 @@ from wormfs.core.errors import DiskError, WormError, WrongClusterError
 from wormfs.metadata.log.disks import read_copy_list
 from wormfs.node.chunks.home import Home, KnownDisk
 from wormfs.settings.node import NodeConfig
-from wormfs.settings.service_manager import tell_status
 from wormfs.store.chunk_store import ChunkStore
 from wormfs.store.disk import Disk, Identity, forget_cluster, read_identity
 from wormfs.store.mounting import is_mount_point, refuse_unmounted
+from wormfs.system.service_manager import tell_status
 
 WAIT_S = 30.0
 """How long a node with recorded disks waits for them at its start. Then systemd starts it again."""

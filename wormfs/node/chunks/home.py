@@ -14,9 +14,9 @@ from pathlib import Path
 
 from wormfs.core.errors import DiskError
 from wormfs.metadata.log.disks import read_copy_list
-from wormfs.settings.durable import write_file
 from wormfs.store.disk import Disk, read_identity
 from wormfs.store.mounting import is_mount_point
+from wormfs.system.durable import write_file
 
 log = logging.getLogger(__name__)
 

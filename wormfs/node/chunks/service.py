@@ -9,8 +9,9 @@ from functools import partial
 import trio
 
 from wormfs.codec.chunk_format import ChunkHeader
-from wormfs.core import capabilities
-from wormfs.core.access import Permission, Principal
+from wormfs.core.auth import capabilities
+from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.auth.rights import CapabilityKey
 from wormfs.core.errors import (
     ChunkError,
     InvalidError,
@@ -21,7 +22,6 @@ from wormfs.core.errors import (
     WrongClusterError,
 )
 from wormfs.core.pacing import BUSY_BYTES_S
-from wormfs.core.rights import CapabilityKey
 from wormfs.core.types import ChunkKey
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.meter import Meter

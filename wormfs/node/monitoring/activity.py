@@ -9,7 +9,7 @@ from google.protobuf.message import DecodeError
 
 from wormfs.core.errors import ProtocolError, WormError
 from wormfs.core.timings import BOUNDS_S
-from wormfs.node.master.sessions import SessionService
+from wormfs.master.sessions import SessionService
 from wormfs.node.monitoring.neighbours import Neighbours
 from wormfs.node.monitoring.shared_ledger import SharedLedger
 from wormfs.rpc import methods as m

@@ -24,7 +24,7 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.rpc.v1 import monitoring_pb2 as pb
 from wormfs.settings.alerts import AlertsConfig
-from wormfs.settings.clocks import wall_time_ns
+from wormfs.system.clocks import wall_time_ns
 
 log = logging.getLogger(__name__)
 

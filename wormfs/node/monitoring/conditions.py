@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable, Iterator
 
-from wormfs.core.jobs import SCRUBS
-from wormfs.core.room import space_of
+from wormfs.core.model.jobs import SCRUBS
+from wormfs.core.placement.free_space import space_of
 from wormfs.core.wording import counted, human_bytes, human_time
 from wormfs.node.monitoring.forecast import DAY_S, online_disks
 from wormfs.rpc.v1 import job_pb2

@@ -2,11 +2,11 @@
 
 from collections.abc import Iterable
 
-from wormfs.core.room import space_of
+from wormfs.core.placement.free_space import space_of
 from wormfs.hosting.network.relay import Relay
+from wormfs.master.service import MasterService
 from wormfs.metrics.page import Page
 from wormfs.node.chunks.service import ChunkCounts
-from wormfs.node.master.service import MasterService
 from wormfs.node.monitoring.conditions import kind_of, last_scrub, stripes_at_risk
 from wormfs.node.monitoring.forecast import DAY_S, online_disks
 from wormfs.rpc.v1 import job_pb2

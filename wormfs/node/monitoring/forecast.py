@@ -4,7 +4,7 @@ import zlib
 from collections.abc import Iterable, Sequence
 from itertools import pairwise
 
-from wormfs.core.room import space_of
+from wormfs.core.placement.free_space import space_of
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.rpc.v1.monitoring_pb2 import SpaceSample
 

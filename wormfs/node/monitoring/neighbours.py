@@ -6,7 +6,7 @@ import trio
 
 from wormfs.client.master.peers import Peer, usable_addresses
 from wormfs.client.options import ClientOptions
-from wormfs.core.access import Principal
+from wormfs.core.auth.access import Principal
 from wormfs.core.errors import DeadlineError, UnavailableError, WormError
 from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.rpc.registry import Registry, RequestContext, reported

@@ -8,17 +8,16 @@ from contextlib import suppress
 import trio
 
 from wormfs.audit.records import RecordKind
-from wormfs.core.access import Permission
+from wormfs.core.auth.access import Permission
 from wormfs.core.errors import NotMasterError, WormError
 from wormfs.core.timings import BOUNDS_S
 from wormfs.hosting.network.relay import Relay
+from wormfs.master.service import MasterService
 from wormfs.metrics.endpoint import METRICS_TYPE, Endpoint, Route
 from wormfs.metrics.page import new_page
 from wormfs.metrics.process import ProcessFigures
 from wormfs.metrics.report import process_report
-from wormfs.node.access import AccessCopy
 from wormfs.node.chunks.service import ChunkCounts
-from wormfs.node.master.service import MasterService
 from wormfs.node.monitoring import exposition
 from wormfs.node.monitoring.activity import ClusterActivity, is_background, mounts_of
 from wormfs.node.monitoring.alerts import Alerts
@@ -27,14 +26,15 @@ from wormfs.node.monitoring.ledger import NS
 from wormfs.node.monitoring.neighbours import Neighbours
 from wormfs.node.monitoring.receivers import Receivers
 from wormfs.node.monitoring.shared_ledger import SharedLedger
-from wormfs.node.upkeep.backup_retention import BackupRecords, BackupRetention
 from wormfs.rpc import methods as m
+from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.registry import Registry, RequestContext
 from wormfs.rpc.v1 import cluster_pb2, types_pb2
 from wormfs.rpc.v1 import monitoring_pb2 as pb
-from wormfs.settings.clocks import wall_time_ns
 from wormfs.settings.node import NodeConfig
 from wormfs.store.disk import Disk
+from wormfs.system.clocks import wall_time_ns
+from wormfs.workers.backup_retention import BackupRecords, BackupRetention
 
 log = logging.getLogger(__name__)
 

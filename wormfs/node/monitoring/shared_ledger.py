@@ -18,8 +18,8 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.rpc.v1.monitoring_pb2 import BackupRecord, Ledger, LedgerCopy, Receiver
 from wormfs.security.credentials import own
-from wormfs.settings.clocks import wall_time_ns
-from wormfs.settings.durable import write_file
+from wormfs.system.clocks import wall_time_ns
+from wormfs.system.durable import write_file
 
 log = logging.getLogger(__name__)
 

@@ -16,7 +16,7 @@ from wormfs.metadata.replica import Replica
 from wormfs.node.replica.follower import Follower
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import replication_pb2 as pb
-from wormfs.settings.machine import reaches
+from wormfs.system.machine import reaches
 
 CONNECT_S = 2.0
 log = logging.getLogger(__name__)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import trio
 
-from wormfs.core.access import Permission
+from wormfs.core.auth.access import Permission
 from wormfs.core.errors import InvalidError, NotFoundError, UnavailableError
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log import disks as files

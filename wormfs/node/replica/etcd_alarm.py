@@ -9,7 +9,7 @@ from contextlib import suppress
 
 import trio
 
-from wormfs.core.access import Permission
+from wormfs.core.auth.access import Permission
 from wormfs.core.errors import WormError
 from wormfs.core.lasting import Lasting
 from wormfs.etcd.client import EtcdClient
@@ -23,7 +23,7 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import replication_pb2 as pb
-from wormfs.settings.machine import reaches
+from wormfs.system.machine import reaches
 
 CALL_S = 2.0
 PAUSE_S = 1.0

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from wormfs.core.access import Permission
+from wormfs.core.auth.access import Permission
 from wormfs.metadata.replica import Replica
 from wormfs.metadata.state_copy import StateCopies
 from wormfs.node.replica.checkpoint_service import CheckpointService

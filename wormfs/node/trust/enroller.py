@@ -10,9 +10,8 @@ import secrets
 from collections.abc import Sequence
 from typing import Protocol
 
-from wormfs.core.errors import InvalidError, NotFoundError, RefusedError, UnavailableError
-from wormfs.core.identities import Identity, Kind, check_name
-from wormfs.core.tokens import (
+from wormfs.core.auth.identities import Identity, Kind, check_name
+from wormfs.core.auth.tokens import (
     Certificate,
     Joining,
     JoiningView,
@@ -21,12 +20,13 @@ from wormfs.core.tokens import (
     decide_join,
     hash_secret,
 )
+from wormfs.core.errors import InvalidError, NotFoundError, RefusedError, UnavailableError
 from wormfs.rpc.enrollment_messages import kind_of, token_message
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 from wormfs.security.authority import VALID_DAYS, Authority, fingerprint, issued_s, public_key_hash
 from wormfs.security.credentials import Credentials, is_authority_unknown, own, split_pem
 from wormfs.security.renewal import verify_renewal
-from wormfs.settings.clocks import wall_time_ns
+from wormfs.system.clocks import wall_time_ns
 
 _NUMBER_BYTES = 5
 _SECRET_BYTES = 20
@@ -43,7 +43,7 @@ class Records(JoiningView, Protocol):
         """All tokens, the newest first."""
 
     def revoked_s(self, identity: str) -> int:
-        """Certificates of this identity that were made up to this time are refused; see core/rights.py."""
+        """This identity's certificates up to this time are refused (core/auth/rights.py)."""
 
     def trusted(self) -> str:
         """Certificates of the trusted authorities, PEM; empty: those that this node trusts."""

@@ -3,8 +3,8 @@
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
+from wormfs.core.auth.tokens import Certificate, Token
 from wormfs.core.errors import NotFoundError
-from wormfs.core.tokens import Certificate, Token
 from wormfs.rpc.enrollment_messages import (
     certificate_message,
     certificate_record,
@@ -14,7 +14,7 @@ from wormfs.rpc.enrollment_messages import (
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 from wormfs.security.authority import issued_s, key_hash
 from wormfs.security.credentials import Credentials, own
-from wormfs.settings.durable import write_file
+from wormfs.system.durable import write_file
 
 _FILE = "enrolled"
 """An AddEnrolledRequest."""

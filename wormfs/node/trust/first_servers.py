@@ -15,7 +15,7 @@ from contextlib import suppress
 
 import trio
 
-from wormfs.core.access import Permission
+from wormfs.core.auth.access import Permission
 from wormfs.core.errors import RefusedError, UnavailableError
 from wormfs.node.trust.enroller import Enroller
 from wormfs.node.trust.file_records import FileRecords

@@ -9,15 +9,15 @@ import logging
 import uuid
 from pathlib import Path
 
+from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.errors import ConfigError, InvalidError, WrongClusterError
-from wormfs.core.identities import Identity, Kind
 from wormfs.node.trust.file_records import note_certificate
 from wormfs.node.trust.joining import has_joined
 from wormfs.security.authority import Authority
 from wormfs.security.credentials import Credentials, has_identity
 from wormfs.security.offline import give_identity
-from wormfs.settings.durable import write_file
 from wormfs.settings.node import NodeConfig
+from wormfs.system.durable import write_file
 
 _FORMED = "formed"
 """This file is in the security folder once the cluster has metadata: never form it under its id again."""

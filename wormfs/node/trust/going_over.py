@@ -11,14 +11,14 @@ import trio
 from wormfs.client.going_over import CHECK_S, get_identity
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
+from wormfs.core.auth.identities import Identity, Kind, proper_name
 from wormfs.core.errors import ConfigError, UnavailableError, WormError
-from wormfs.core.identities import Identity, Kind, proper_name
 from wormfs.core.lasting import Lasting
 from wormfs.etcd.tls import note_plain_etcd
-from wormfs.node.access import AccessCopy
 from wormfs.node.trust.file_records import note_certificate
 from wormfs.node.trust.first_start import note_formed
 from wormfs.node.trust.upkeep import IdentityUpkeep
+from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.stream_client import renew_plain_connections
 from wormfs.security.authority import Authority
 from wormfs.security.credentials import note_open, own, use

@@ -7,13 +7,13 @@ from pathlib import Path
 import trio
 
 from wormfs.client.joining import Joiner, join
+from wormfs.core.auth.identities import Kind, proper_name
+from wormfs.core.auth.tokens import NO_TOKEN, parse_token
 from wormfs.core.errors import ConfigError, NotPermittedError, UnavailableError
-from wormfs.core.identities import Kind, proper_name
-from wormfs.core.tokens import NO_TOKEN, parse_token
 from wormfs.node.trust.waiting import WaitForServers
 from wormfs.security.credentials import Credentials, has_identity
-from wormfs.settings.durable import write_file
 from wormfs.settings.node import NodeConfig, host_of
+from wormfs.system.durable import write_file
 
 _JOINED_WITH = "joined-with"
 """This file has the number of the token that was used last: the configuration may name the token for ever."""

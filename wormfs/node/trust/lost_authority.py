@@ -9,9 +9,9 @@ import datetime
 import logging
 from pathlib import Path
 
+from wormfs.core.auth.identities import Identity, Kind, proper_name
+from wormfs.core.auth.rights import AccessTable
 from wormfs.core.errors import ConfigError, InvalidError, WormError
-from wormfs.core.identities import Identity, Kind, proper_name
-from wormfs.core.rights import AccessTable
 from wormfs.node.trust.file_records import note_certificate
 from wormfs.node.trust.first_start import note_formed
 from wormfs.security.authority import Authority

@@ -8,9 +8,9 @@ from ipaddress import IPv4Address
 
 import trio
 
+from wormfs.core.auth.identities import Kind
+from wormfs.core.auth.tokens import parse_token
 from wormfs.core.errors import UnavailableError
-from wormfs.core.identities import Kind
-from wormfs.core.tokens import parse_token
 from wormfs.hosting.discovery import Wanted, find_servers, last_found
 from wormfs.node.trust.joining import has_used_token
 from wormfs.node.trust.waiting import WaitForServers

@@ -2,9 +2,9 @@
 
 from collections.abc import Callable
 
-from wormfs.core.access import Permission
+from wormfs.core.auth.access import Permission
+from wormfs.core.auth.identities import Kind, parse_identity
 from wormfs.core.errors import RefusedError, UnavailableError
-from wormfs.core.identities import Kind, parse_identity
 from wormfs.node.trust.lost_authority import is_newer_than
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext

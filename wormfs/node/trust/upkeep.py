@@ -13,8 +13,8 @@ import trio
 from wormfs.client.joining import fetch_authority
 from wormfs.client.master.search import trusted_nodes, usable_addresses
 from wormfs.client.renewal import CHECK_S, TIMEOUT_S, is_due, renew
+from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import UnavailableError, WormError
-from wormfs.core.identities import Kind
 from wormfs.core.lasting import Lasting
 from wormfs.node.trust.file_records import note_certificate
 from wormfs.node.trust.joining import enrollment_addresses

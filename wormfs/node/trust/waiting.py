@@ -5,7 +5,7 @@ import logging
 import trio
 
 from wormfs.core.lasting import Lasting
-from wormfs.settings.service_manager import tell_ready
+from wormfs.system.service_manager import tell_ready
 
 READY_S = 10.0
 """How long `systemctl start`, and the machine's boot, wait when this node needs other servers."""

@@ -7,7 +7,7 @@ from random import Random
 from wormfs.audit.trail import NO_TRAIL
 from wormfs.codec.checksums import block_checksums
 from wormfs.codec.chunk_format import pack_header, parse_header
-from wormfs.core.identities import Kind
+from wormfs.core.auth.identities import Kind
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.hosted_role import HostedRole
 from wormfs.settings.hosting import HostingConfig

@@ -14,11 +14,11 @@ from typing import Any
 import trio
 
 from wormfs.client.filesystem import FileSystem, open_filesystem
+from wormfs.core.auth.identities import owner_of
 from wormfs.core.errors import UnavailableError, WormError
-from wormfs.core.hosts import is_allowed
-from wormfs.core.identities import owner_of
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.sealing import sealed_length_bytes
+from wormfs.core.model.sealing import sealed_length_bytes
+from wormfs.core.placement.hosts import is_allowed
 from wormfs.core.wording import counted
 from wormfs.hosting.ledger import CREDIT_UNITS
 from wormfs.node.master_contact import MasterContact

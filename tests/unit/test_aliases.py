@@ -1,0 +1,34 @@
+"""Programs that use the import paths of a released version keep working."""
+
+import subprocess
+import sys
+from importlib import import_module
+
+import pytest
+
+from wormfs import aliases
+
+
+@pytest.mark.parametrize("old", [*aliases.MODULES, "wormfs.admin.api.files", "wormfs.node.master.service"])
+def test_an_old_path_gives_the_same_module_as_the_new_one(old):
+    module = import_module(old)
+    assert module.__name__ == module.__spec__.name == aliases.current_name(old) != old
+    assert module is import_module(module.__name__)
+
+
+def test_old_names_are_the_current_objects():
+    for name, renamed in aliases.NAMES.items():
+        module = import_module(name)
+        assert all(getattr(module, old) is getattr(module, new) for old, new in renamed.items())
+
+
+def test_a_module_that_never_existed_is_not_found():
+    with pytest.raises(ModuleNotFoundError, match=r"wormfs\.admin\.nothing"):
+        import_module("wormfs.admin.nothing")
+
+
+@pytest.mark.process
+def test_the_web_process_starts_under_its_old_name():
+    """A node of the last release starts it that way after the package was upgraded."""
+    command = [sys.executable, "-W", "error", "-m", "wormfs.admin", "--help"]
+    assert "--config" in subprocess.run(command, capture_output=True, text=True, check=True).stdout

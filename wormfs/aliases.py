@@ -1,0 +1,134 @@
+"""Keeps the import paths and names of released versions working after a module or a class is renamed."""
+
+import sys
+from collections.abc import Sequence
+from importlib import import_module
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from importlib.util import find_spec
+from types import CodeType, ModuleType
+
+MODULES = {
+    "wormfs.admin": "wormfs.web",
+    "wormfs.cli.importing": "wormfs.system.importing",
+    "wormfs.cli.mounts": "wormfs.system.mounts",
+    "wormfs.cli.node_user": "wormfs.node.user",
+    "wormfs.cli.processes": "wormfs.system.processes",
+    "wormfs.core.access": "wormfs.core.auth.access",
+    "wormfs.core.accounts": "wormfs.core.auth.accounts",
+    "wormfs.core.attempts": "wormfs.core.auth.attempts",
+    "wormfs.core.bookings": "wormfs.core.model.bookings",
+    "wormfs.core.capabilities": "wormfs.core.auth.capabilities",
+    "wormfs.core.catalog": "wormfs.core.placement.catalog",
+    "wormfs.core.cloning": "wormfs.core.content.cloning",
+    "wormfs.core.copying": "wormfs.core.content.copying",
+    "wormfs.core.credits": "wormfs.core.quotas.reservations",
+    "wormfs.core.danger": "wormfs.core.placement.danger",
+    "wormfs.core.dedup": "wormfs.core.content.dedup",
+    "wormfs.core.disk_health": "wormfs.core.placement.disk_health",
+    "wormfs.core.doubts": "wormfs.core.placement.doubts",
+    "wormfs.core.draining": "wormfs.core.placement.draining",
+    "wormfs.core.exclusive_leases": "wormfs.core.leases.exclusive_leases",
+    "wormfs.core.handed_down": "wormfs.core.inheritance",
+    "wormfs.core.holes": "wormfs.core.layout.holes",
+    "wormfs.core.hosts": "wormfs.core.placement.hosts",
+    "wormfs.core.identities": "wormfs.core.auth.identities",
+    "wormfs.core.inode_flags": "wormfs.core.model.inode_flags",
+    "wormfs.core.jobs": "wormfs.core.model.jobs",
+    "wormfs.core.lock_table": "wormfs.core.leases.lock_table",
+    "wormfs.core.locks": "wormfs.core.leases.locks",
+    "wormfs.core.moving": "wormfs.core.placement.moving",
+    "wormfs.core.ordering": "wormfs.core.leases.ordering",
+    "wormfs.core.overlays": "wormfs.core.layout.overlays",
+    "wormfs.core.owners": "wormfs.core.layout.owners",
+    "wormfs.core.packs": "wormfs.core.content.packs",
+    "wormfs.core.patches": "wormfs.core.model.patches",
+    "wormfs.core.permissions": "wormfs.core.auth.permissions",
+    "wormfs.core.policies": "wormfs.core.placement.policies",
+    "wormfs.core.quota_growth": "wormfs.core.quotas.growth",
+    "wormfs.core.read_leases": "wormfs.core.leases.read_leases",
+    "wormfs.core.reading": "wormfs.core.namespace.access_times",
+    "wormfs.core.records": "wormfs.core.model.records",
+    "wormfs.core.renaming": "wormfs.core.namespace.renaming",
+    "wormfs.core.repair": "wormfs.core.placement.repair",
+    "wormfs.core.rights": "wormfs.core.auth.rights",
+    "wormfs.core.room": "wormfs.core.placement.free_space",
+    "wormfs.core.sealing": "wormfs.core.model.sealing",
+    "wormfs.core.share_access": "wormfs.core.shares.share_access",
+    "wormfs.core.share_keys": "wormfs.core.shares.share_keys",
+    "wormfs.core.shown_leases": "wormfs.core.leases.shown_leases",
+    "wormfs.core.snapshot_inodes": "wormfs.core.model.snapshot_inodes",
+    "wormfs.core.snapshot_schedule": "wormfs.core.namespace.snapshot_schedule",
+    "wormfs.core.snapshots": "wormfs.core.namespace.snapshots",
+    "wormfs.core.space_settings": "wormfs.core.namespace.space_settings",
+    "wormfs.core.spreading": "wormfs.core.placement.spreading",
+    "wormfs.core.stripe_notes": "wormfs.core.model.stripe_notes",
+    "wormfs.core.stripes": "wormfs.core.model.stripes",
+    "wormfs.core.survival": "wormfs.core.placement.survival",
+    "wormfs.core.tokens": "wormfs.core.auth.tokens",
+    "wormfs.core.totals": "wormfs.core.model.totals",
+    "wormfs.core.unnamed": "wormfs.core.namespace.unnamed",
+    "wormfs.core.writing": "wormfs.core.content.writing",
+    "wormfs.metadata.master": "wormfs.metadata.machine",
+    "wormfs.node.access": "wormfs.rpc.access_copy",
+    "wormfs.node.hosts": "wormfs.workers.hosts",
+    "wormfs.node.master": "wormfs.master",
+    "wormfs.node.snapshots": "wormfs.master.snapshots",
+    "wormfs.node.upkeep": "wormfs.workers",
+    "wormfs.settings.clocks": "wormfs.system.clocks",
+    "wormfs.settings.durable": "wormfs.system.durable",
+    "wormfs.settings.machine": "wormfs.system.machine",
+    "wormfs.settings.service_manager": "wormfs.system.service_manager",
+}
+"""The current name of each old module. The entry of a package also covers the modules in it."""
+
+NAMES: dict[str, dict[str, str]] = {}
+"""For a current module: the current name of each class or function that it once had under another name."""
+
+
+def current_name(name: str) -> str:
+    """The name that a module has now. A module that never moved keeps its name."""
+    prefix = name
+    while prefix and prefix not in MODULES:
+        prefix = prefix.rpartition(".")[0]
+    return current_name(MODULES[prefix] + name.removeprefix(prefix)) if prefix else name
+
+
+class _AliasLoader(SourceFileLoader):
+    """Gives the current module under its old name. `python -m` runs the current module's code."""
+
+    def exec_module(self, module: ModuleType) -> None:
+        sys.modules[self.name] = import_module(current_name(self.name))
+
+    def get_code(self, fullname: str) -> CodeType | None:
+        return SourceFileLoader(fullname, self.path).get_code(fullname)
+
+
+class _OldNamesLoader(SourceFileLoader):
+    """Loads a module, and adds its old names."""
+
+    def exec_module(self, module: ModuleType) -> None:
+        super().exec_module(module)
+        for old, new in NAMES[self.name].items():
+            setattr(module, old, getattr(module, new))
+
+
+class AliasFinder:
+    """An entry for `sys.meta_path`. It comes first: the usual finder would load a moved module twice."""
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, _target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        """As importlib.abc.MetaPathFinder."""
+        if not name.startswith("wormfs."):
+            return None
+        if name in NAMES:
+            spec = PathFinder.find_spec(name, path)
+            if spec is not None and spec.origin:
+                spec.loader = _OldNamesLoader(name, spec.origin)
+            return spec
+        current = current_name(name)
+        spec = None if current == name else find_spec(current)
+        if spec is None or not spec.origin:
+            return None
+        is_package = spec.submodule_search_locations is not None
+        return ModuleSpec(name, _AliasLoader(name, spec.origin), origin=spec.origin, is_package=is_package)

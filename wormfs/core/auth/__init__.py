@@ -1,0 +1,1 @@
+"""Identities, accounts, rights and permissions: who asks, and what they may do."""

@@ -1,0 +1,157 @@
+"""Which users may do what with files: the rules of Linux for modes, owners and sticky directories.
+
+For a mount the kernel applies these rules; for programs that use the API without a mount, WormFS does.
+The rules follow fs/namei.c and fs/attr.c of Linux, with protected_hardlinks=1.
+"""
+
+import stat
+from dataclasses import dataclass
+from typing import Protocol
+
+from wormfs.core.errors import AccessDeniedError, NotPermittedError, NoXattrError
+from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE
+from wormfs.core.model.totals import XATTR_PREFIX
+
+READ, WRITE, SEARCH = 4, 2, 1
+"""As in mode bits. SEARCH, of a directory: use its entries by name."""
+
+
+class Owned(Protocol):
+    """The attributes that the rules look at."""
+
+    @property
+    def inode(self) -> int:
+        """As in Inode."""
+
+    @property
+    def mode(self) -> int:
+        """As in Inode."""
+
+    @property
+    def uid(self) -> int:
+        """As in Inode."""
+
+    @property
+    def gid(self) -> int:
+        """As in Inode."""
+
+    @property
+    def flags(self) -> int:
+        """As in Inode."""
+
+
+@dataclass(frozen=True, slots=True)
+class User:
+    """The user whose permissions count. `groups` includes the main group."""
+
+    uid: int
+    gid: int
+    groups: frozenset[int]
+
+    @property
+    def is_root(self) -> bool:
+        """Root may do everything."""
+        return self.uid == 0
+
+
+def check_access(user: User, found: Owned, wanted: int) -> None:
+    """Check READ, WRITE and SEARCH, any of them added up. Raises AccessDeniedError."""
+    if found.uid == user.uid:
+        granted = found.mode >> 6
+    elif found.gid in user.groups:
+        granted = found.mode >> 3
+    else:
+        granted = found.mode
+    if wanted & ~granted and not user.is_root:
+        raise AccessDeniedError(f"inode {found.inode}: user {user.uid} has no permission")
+
+
+def check_owner(user: User, found: Owned) -> None:
+    """Check that a user owns an inode. Raises NotPermittedError."""
+    if not user.is_root and found.uid != user.uid:
+        raise NotPermittedError(f"inode {found.inode} belongs to user {found.uid}, not to {user.uid}")
+
+
+def check_remove(user: User, directory: Owned, found: Owned) -> None:
+    """Check that an entry may be removed from a directory, moved or replaced.
+
+    Raises AccessDeniedError, or NotPermittedError for somebody else's entry in a sticky directory.
+    """
+    check_access(user, directory, WRITE | SEARCH)
+    sticky = directory.mode & stat.S_ISVTX and user.uid not in (found.uid, directory.uid)
+    if sticky and not user.is_root:
+        raise NotPermittedError(
+            f"inode {found.inode} belongs to user {found.uid}, and its directory is sticky: "
+            "only the owners of both may move or remove it"
+        )
+
+
+def check_link(user: User, found: Owned) -> None:
+    """Check that a user may give a file one more name. Raises NotPermittedError."""
+    if user.is_root or found.uid == user.uid:
+        return
+    runs_as_group = found.mode & (stat.S_ISGID | stat.S_IXGRP) == stat.S_ISGID | stat.S_IXGRP
+    if stat.S_ISREG(found.mode) and not found.mode & stat.S_ISUID and not runs_as_group:
+        try:
+            check_access(user, found, READ | WRITE)
+        except AccessDeniedError:
+            pass
+        else:
+            return
+    raise NotPermittedError(f"inode {found.inode} belongs to user {found.uid}: {user.uid} may not link it")
+
+
+def check_new_owner(user: User, found: Owned, uid: int | None, gid: int | None) -> None:
+    """Check a change of owner and group; None: no change. Raises NotPermittedError."""
+    if user.is_root:
+        return
+    if uid not in (None, found.uid) or (uid is not None and found.uid != user.uid):
+        raise NotPermittedError(f"inode {found.inode}: only root gives files to other users")
+    if gid is not None and (found.uid != user.uid or gid not in {found.gid, *user.groups}):
+        raise NotPermittedError(f"inode {found.inode}: user {user.uid} may not give it to group {gid}")
+
+
+def check_new_flags(user: User, found: Owned, flags: int) -> None:
+    """Check new inode flags (chattr). Raises NotPermittedError."""
+    check_owner(user, found)
+    if not user.is_root and (flags ^ found.flags) & (IMMUTABLE | APPEND_ONLY):
+        raise NotPermittedError(f"inode {found.inode}: only root changes the flags a and i")
+
+
+def mode_after_chmod(user: User, mode: int, gid: int) -> int:
+    """The mode that a file of this group gets: set-group-id is for members of the group."""
+    return mode if user.is_root or gid in user.groups else mode & ~stat.S_ISGID
+
+
+def mode_after_write(user: User, found: Owned) -> int:
+    """The mode after a user changed a file's content or size. Only root keeps all set-id bits."""
+    return found.mode if user.is_root or not stat.S_ISREG(found.mode) else mode_after_chown(user, found)
+
+
+def mode_after_chown(user: User, found: Owned) -> int:
+    """The mode after a user changed the owner or group of `found`. Directories keep their set-id bits.
+
+    Set-gid stays only if the group may not execute the file, and the user is root or in that (old) group.
+    """
+    if stat.S_ISDIR(found.mode):
+        return found.mode
+    mode = found.mode & ~stat.S_ISUID
+    return mode & ~stat.S_ISGID if mode & stat.S_IXGRP else mode_after_chmod(user, mode, found.gid)
+
+
+def check_xattr(user: User, found: Owned, name: bytes, *, write: bool) -> None:
+    """Check access to an extended attribute. Raises AccessDeniedError, NotPermittedError, NoXattrError."""
+    if user.is_root:
+        return
+    if name.startswith(b"user."):
+        if not stat.S_ISREG(found.mode) and not stat.S_ISDIR(found.mode):
+            raise NotPermittedError(f"inode {found.inode}: only files and directories have such attributes")
+        if write and stat.S_ISDIR(found.mode) and found.mode & stat.S_ISVTX:
+            check_owner(user, found)
+        check_access(user, found, WRITE if write else READ)
+    elif write:
+        raise NotPermittedError(f"only root sets {name.decode(errors='replace')}")
+    elif name.startswith(XATTR_PREFIX):
+        check_access(user, found, READ)
+    elif name.startswith(b"trusted."):
+        raise NoXattrError(f"inode {found.inode} has no {name.decode(errors='replace')} for user {user.uid}")

@@ -1,0 +1,1 @@
+"""Rules for commands that change a file's content: writes, copies, packs and dedup."""

@@ -1,0 +1,100 @@
+"""Rules for dedup: the owners of a stripe become owners of an equal one (docs/dedup.md).
+
+The rules cannot see the bytes. The master compares them before it asks for a merge, and stripes never change.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Collection
+
+from wormfs.core.events import NewFormatUsed, StripeHashed, StripesMerged
+from wormfs.core.layout.owners import is_in_snapshot, owners_of, tell_owners
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
+from wormfs.core.model.records import FileStripe, Stripe
+from wormfs.core.model.sealing import Seal
+from wormfs.core.placement.survival import servers_outlived
+from wormfs.core.state import Decision, StateView
+
+OWNERS_MAX = 1024
+"""Dedup gives a stripe no more owners: the mover switches all of them in one event."""
+CANDIDATES_MAX = 32
+"""Of stripes with one digest, only the newest are tried."""
+
+
+def find_stripe(view: StateView, inode: int, index: int, stripe_id: int) -> FileStripe | None:
+    """A stripe as it is now, at a file that has it. It was at this place before. None: no file has it."""
+    stripe = None if is_in_snapshot(inode) else view.content.stripe(inode, index)
+    if stripe is not None and stripe.stripe_id == stripe_id:
+        return FileStripe(inode, stripe)
+    return next((each for each in view.content.owners(stripe_id, 1) if not is_in_snapshot(each.inode)), None)
+
+
+def _key(stripe: Stripe) -> int:
+    return Seal.unpack(stripe.seal).key if stripe.seal else 0
+
+
+def may_merge(view: StateView, one: FileStripe, other: FileStripe) -> bool:
+    """Whether two stripes may become one if their bytes are equal.
+
+    They must have one length, policy and key, and all their files must be in one share, or all in none.
+    """
+    a, b = one.stripe, other.stripe
+    if a.stripe_id == b.stripe_id or max(a.index, b.index) >= OVERLAY_FIRST_INDEX:
+        return False
+    if (a.length_bytes, a.policy, _key(a)) != (b.length_bytes, b.policy, _key(b)):
+        return False
+    if sum([view.content.owner_count(each.stripe_id, OWNERS_MAX) or 1 for each in (a, b)]) > OWNERS_MAX:
+        return False
+    files = {owner.inode for each in (one, other) for owner in owners_of(view, *each)}
+    rows = [view.inodes.get(inode) for inode in files if not is_in_snapshot(inode)]
+    return not view.shares.unmarked and len({row.share for row in rows if row is not None}) == 1
+
+
+def twins_of(view: StateView, each: FileStripe, digest: bytes) -> list[FileStripe]:
+    """The stripes with this digest that a stripe may be merged with."""
+    found = [
+        find_stripe(view, noted.inode, noted.stripe_index, noted.stripe_id)
+        for noted in view.stripe_notes.with_digest(digest, CANDIDATES_MAX)
+    ]
+    return [twin for twin in found if twin is not None and may_merge(view, each, twin)]
+
+
+def is_as_safe(kept: Stripe, freed: Stripe, unsound: Collection[int], node_of: Callable[[int], int]) -> bool:
+    """Whether `kept` survives the loss of as many disks and nodes as `freed`.
+
+    `unsound`: disks that are offline or are being emptied. `kept` may have no chunk on them.
+    """
+
+    def nodes_survived(stripe: Stripe) -> int:
+        return servers_outlived(Counter(map(node_of, stripe.disks)).values(), stripe.m)
+
+    if kept.m < freed.m or any(disk in unsound for disk in kept.disks):
+        return False
+    return any(disk in unsound for disk in freed.disks) or nodes_survived(kept) >= nodes_survived(freed)
+
+
+def decide_note_hash(view: StateView, each: FileStripe, digest: bytes) -> Decision:
+    """Note a stripe's fingerprint. No events if no file has the stripe any more."""
+    now = find_stripe(view, each.inode, each.stripe.index, each.stripe.stripe_id)
+    if now is None:
+        return Decision(())
+    return Decision(
+        (NewFormatUsed(), StripeHashed(now.inode, now.stripe.index, now.stripe.stripe_id, digest))
+    )
+
+
+def decide_merge(view: StateView, *, freed: FileStripe, kept: FileStripe) -> Decision:
+    """Let all owners of one stripe use another one with the same bytes. No file's content or times change.
+
+    Both stripes are given as they were when they were compared. No events if one of the files has another
+    stripe by now, if chunks of `kept` have moved, or if the two may not be merged any more.
+    """
+    old = view.content.stripe(freed.inode, freed.stripe.index)
+    new = view.content.stripe(kept.inode, kept.stripe.index)
+    if old is None or new is None or old.stripe_id != freed.stripe.stripe_id:
+        return Decision(())
+    if (new.stripe_id, new.disks) != (kept.stripe.stripe_id, kept.stripe.disks):
+        return Decision(())
+    if not may_merge(view, FileStripe(freed.inode, old), FileStripe(kept.inode, new)):
+        return Decision(())
+    event = StripesMerged(freed.inode, old.index, kept.inode, new.index)
+    return Decision((NewFormatUsed(), event), touched=tell_owners(view, freed.inode, old))

@@ -1,0 +1,214 @@
+"""Rules for packs: one stripe that holds many small files (docs/dedup.md).
+
+A pack is an overlay with the number PACK_NUMBER that all its files own (core/layout/overlays.py,
+core/layout/owners.py). Each file has one patch, which says where its bytes lie in the pack. So reads, writes,
+truncation, copies, repair and garbage need no rule for packs.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import accumulate
+from typing import NamedTuple
+
+from wormfs.core.content.writing import WrittenStripe
+from wormfs.core.errors import InvalidError
+from wormfs.core.events import FilesPacked, NewFormatUsed
+from wormfs.core.layout.file_map import complete_stripe
+from wormfs.core.layout.owners import is_in_snapshot, owners_of
+from wormfs.core.limits import CHUNK_ALIGNMENT_BYTES, NUMBER_MAX, OWN_PACKED_MAX_BYTES
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, PACK_NUMBER, is_pack, overlay_index, pack, unpack
+from wormfs.core.model.records import Inode, RangePatches, Span, Stripe
+from wormfs.core.model.stripe_notes import Pack
+from wormfs.core.namespace.space_settings import OFF, settings_for
+from wormfs.core.placement.new_stripes import DiskView, usable_count
+from wormfs.core.placement.survival import new_stripes
+from wormfs.core.shares.membership import share_of
+from wormfs.core.shares.share_keys import check_sealed
+from wormfs.core.state import ContentChange, Decision, StateView, Touch
+from wormfs.core.types import Policy
+
+PACK_INDEX = overlay_index(0, PACK_NUMBER)
+FILE_MIN_BYTES = 512
+"""The rows of a packed file take about 200 bytes of the metadata: shorter files would gain little."""
+FILE_MAX_BYTES = 256 << 10
+"""A longer file wastes little in a stripe of its own."""
+PADDING_SHARE = 8
+"""Padding may take the length of a pack's files divided by this."""
+FILES_MIN = 8
+FILES_MAX = 256
+"""One event switches all files of a pack, and the master answers nobody meanwhile."""
+
+
+class PackedFile(NamedTuple):
+    """A file whose bytes were copied into a new pack."""
+
+    inode: int
+    change: int  # of the file when its bytes were read
+    offset_bytes: int  # in the pack
+
+
+def has_room(content_bytes: int, size_bytes: int, stripe_size_bytes: int, k: int) -> bool:
+    """Whether a pack takes another file. Room stays for padding, unless the file fills most of a chunk."""
+    is_long = 4 * k * size_bytes > 3 * stripe_size_bytes
+    padding_bytes = 0 if is_long else -(-stripe_size_bytes // (PADDING_SHARE + 1))
+    return content_bytes + size_bytes + padding_bytes <= stripe_size_bytes
+
+
+def file_max_bytes(stripe_size_bytes: int) -> int:
+    """The longest file that a pack takes: it leaves room for another one."""
+    return min(OWN_PACKED_MAX_BYTES, stripe_size_bytes // 2)
+
+
+def fits(view: StateView, row: Inode) -> bool:
+    """Whether a pack can take a file: it is small, and has no holes."""
+    if not row.is_file or not 0 < row.size_bytes <= row.allocated_bytes:
+        return False
+    chunk_bytes = row.stripe_size_bytes // view.policies.all[row.policy].k
+    if row.size_bytes > min(FILE_MAX_BYTES, chunk_bytes) and view.content.stripe(row.inode, 0) is not None:
+        return False
+    return row.size_bytes <= file_max_bytes(row.stripe_size_bytes)
+
+
+def gains(view: StateView, row: Inode) -> bool:
+    """Whether a pack would free extents or a stripe of a file that fits."""
+    if row.size_bytes < FILE_MIN_BYTES or not row.nlink:
+        return False
+    stripe = view.content.stripe(row.inode, 0)
+    if stripe is None:
+        return bool(view.content.extent_bytes(row.inode, 0, row.size_bytes))
+    if stripe.compressed_bytes and settings_for(view, row).compression == OFF:
+        return False  # its pack would not be compressed
+    return not stripe.file or view.content.owner_count(stripe.stripe_id, 2) == 1
+
+
+def is_weakened(disks: Sequence[DiskView], policy: Policy) -> bool:
+    """Whether a new pack would be narrower, or survive fewer servers, than with all disks online and roomy.
+
+    False if no stripe can be written at all: placement says why.
+    """
+
+    def strength(views: Sequence[DiskView]) -> tuple[int, int] | None:
+        parts = new_stripes(views, policy)
+        return (min(usable_count(views, policy), policy.k + policy.m), parts[0].servers) if parts else None
+
+    kept = [disk for disk in disks if not disk.suspect]
+    now = strength(kept)
+    return now not in (None, strength([replace(disk, online=True, free_bytes=NUMBER_MAX) for disk in kept]))
+
+
+def packs_of(view: StateView, inode: int) -> list[Stripe]:
+    """The packs that a file owns. It has several only if packed files were copied into it."""
+    overlays = view.content.stripes_from(inode, OVERLAY_FIRST_INDEX, -1, NUMBER_MAX)
+    return [each for each in overlays if is_pack(each.index)]
+
+
+def pieces_in_pack(patches: bytes) -> list[Span]:
+    """The parts of a pack that the patches of a stripe name."""
+    return [Span(at, length) for _, length, number, at in unpack(patches) if number == PACK_NUMBER]
+
+
+def is_foreign(view: StateView, row: Inode, stripe_id: int) -> bool:
+    """Whether a stripe of a file is a pack that identities of the file's share must not read."""
+    found = view.stripe_notes.pack(stripe_id)
+    return found is not None and share_of(view, row) not in (0, found.share)
+
+
+def is_mostly_dead(view: StateView, inode: int, stripe: Stripe) -> bool:
+    """Whether a pack of `inode` should be packed anew for its space. False while a snapshot keeps it."""
+    written, owners = view.stripe_notes.pack(stripe.stripe_id), owners_of(view, inode, stripe)
+    if written is None or any(is_in_snapshot(owner.inode) for owner in owners):
+        return False
+    needed = {  # copies of a file have the same patch
+        span
+        for owner in owners
+        for span in pieces_in_pack(view.content.patches(owner.inode, 0, 1).get(0, b""))
+    }
+    return 2 * sum([length for _, length in needed]) < (written.content_bytes or stripe.valid_bytes)
+
+
+def _offsets_in_chunks(lengths_bytes: Sequence[int], k: int, chunk_bytes: int) -> list[int] | None:
+    """Lay each file into the first of k chunks that has room for all of it. None: they do not fit."""
+    offsets, filled = [], [0] * k
+    for length in lengths_bytes:
+        chunk = next((at for at in range(k) if filled[at] + length <= chunk_bytes), None)
+        if chunk is None:
+            return None
+        offsets.append(chunk * chunk_bytes + filled[chunk])
+        filled[chunk] += length
+    return offsets
+
+
+def lay_out(lengths_bytes: Sequence[int], k: int, stripe_size_bytes: int) -> tuple[list[int], int]:
+    """The offset of each file in a pack, and the pack's length in bytes. The files fit into a stripe.
+
+    The chunks are as short as they can be if no file crosses a border, so that one request reads a file. If
+    this needs much padding, the files follow each other without gaps: then k-1 of them may cross a border.
+    """
+    total_bytes, unit = sum(lengths_bytes), CHUNK_ALIGNMENT_BYTES
+    longest_bytes = min(stripe_size_bytes, total_bytes + total_bytes // PADDING_SHARE)
+    found = [0, *accumulate(lengths_bytes[:-1])], total_bytes
+    low, high = total_bytes // (k * unit), longest_bytes // (k * unit)
+    while low <= high:
+        middle = (low + high + 1) // 2
+        offsets = _offsets_in_chunks(lengths_bytes, k, middle * unit)
+        if offsets is None:
+            low = middle + 1
+        else:
+            found, high = (offsets, k * middle * unit), middle - 1
+    return found
+
+
+def decide_pack(
+    view: StateView, *, holder: int, share: int, stripe: WrittenStripe, files: Sequence[PackedFile]
+) -> Decision:
+    """Let files use a new pack. Their bytes, times and `change` stay the same.
+
+    Leaves out files that have changed, or have another share or policy by now. No events if none is left:
+    then the caller must abandon the pack. Raises InvalidError if the pack is not allocated to the session
+    `holder` or lacks a file's bytes, NoKeyError if it is not encrypted as the share is.
+    """
+    allocation = view.allocations.get(stripe.stripe_id)
+    if allocation is None:
+        raise InvalidError(f"the pack {stripe.stripe_id} is not allocated to session {holder}")
+    taken: dict[Inode, int] = {}
+    for inode, change, offset_bytes in files:
+        row = view.inodes.get(inode)
+        if row is None or (row.change, row.share, row.policy) != (change, share, allocation.policy):
+            continue
+        if offset_bytes + row.size_bytes > stripe.valid_bytes:
+            raise InvalidError(f"inode {inode} reaches past the end of the pack {stripe.stripe_id}")
+        if fits(view, row):  # a fold may have shown that it has holes
+            taken[row] = offset_bytes
+    if not taken:
+        return Decision(())
+    first = next(iter(taken))
+    check_sealed(view, first, [stripe.seal], ())
+    # The file that names the chunks may be gone.
+    whole = complete_stripe(view, first._replace(inode=allocation.inode), holder, PACK_INDEX, *stripe[1:])
+    event = FilesPacked(
+        tuple([row.inode for row in taken]),
+        tuple(taken.values()),
+        (whole._replace(file=allocation.inode),),
+        share,
+    )
+    touched = [Touch(row.inode, (), row.allocated_bytes != row.size_bytes, True) for row in taken]
+    return Decision((NewFormatUsed(), event), touched=tuple(touched))
+
+
+def plan_packed(view: StateView, before: Inode, stripe: Stripe, offset_bytes: int) -> ContentChange:
+    """Compute the effect of a FilesPacked on one file: a patch replaces all that the file had."""
+    inode, size = before.inode, before.size_bytes
+    return ContentChange(
+        before._replace(allocated_bytes=size),
+        freed=tuple(view.content.stripes_from(inode, 0, -1, NUMBER_MAX)),
+        stripes=(stripe,),
+        removed=tuple(view.content.extent_spans(inode, 0, size)),
+        extents=(),
+        patches=(RangePatches(0, pack([(0, size, PACK_NUMBER, offset_bytes)])),),
+    )
+
+
+def new_pack(event: FilesPacked, rows: Sequence[Inode]) -> Pack:
+    """The note about the pack of an event. `rows`: of its files."""
+    lengths = dict(zip(event.offsets_bytes, [row.size_bytes for row in rows], strict=True))
+    return Pack(event.stripes[0].stripe_id, event.share, sum(lengths.values()))

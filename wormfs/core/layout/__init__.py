@@ -1,0 +1,1 @@
+"""Where a file's bytes lie: stripes, overlays, inline data and holes."""

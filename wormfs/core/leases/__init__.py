@@ -1,0 +1,1 @@
+"""The master's tables of sessions, leases and locks."""

@@ -1,0 +1,1 @@
+"""The rows of the metadata state, and the arithmetic on them."""

@@ -1,0 +1,79 @@
+"""The numbers of the inodes that snapshots show (docs/snapshots.md).
+
+Such a number is made up from the real inode's number, so no table lists them:
+
+    bit 62: set | 4 bits: depth | 14 bits: slot | 44 bits: the real inode
+
+- The *slot* names the snapshot. With slot 0, a directory's number names its `.snapshots`, and a file's
+  number names the owner of the stripes that only snapshots need (core/layout/owners.py).
+- The *depth* counts a directory's levels below `.snapshots/NAME`. `a/.snapshots/NAME/b` and
+  `a/b/.snapshots/NAME` show the same directory, and a kernel allows only one path to a directory. Other
+  inodes have depth 0, so that hard links have one number.
+"""
+
+from typing import NamedTuple
+
+from wormfs.core.errors import InvalidError, ReadOnlyError
+
+LIST_NAME = b".snapshots"
+MADE_UP = 1 << 62
+"""Made-up numbers begin here."""
+REAL_END = 1 << 44
+SLOTS = (1 << 14) - 1
+_DEPTHS = 15
+
+
+class Shown(NamedTuple):
+    """The parts of a made-up number."""
+
+    inode: int
+    slot: int = 0
+    depth: int = 0
+
+    @property
+    def number(self) -> int:
+        """The made-up number."""
+        return MADE_UP | self.depth << 58 | self.slot << 44 | self.inode
+
+    def child(self, inode: int, *, is_directory: bool) -> "Shown":
+        """An entry of this directory. Depths repeat after 15 levels, but never as 0."""
+        return Shown(inode, self.slot, self.depth % _DEPTHS + 1 if is_directory else 0)
+
+    def parent(self, inode: int) -> "Shown":
+        """The directory above this one. `inode`: the real one, which the top of a snapshot does not show."""
+        return Shown(inode, self.slot, self.depth - 1) if self.depth else Shown(self.inode)
+
+
+def parts_of(number: int) -> Shown:
+    """The parts of a made-up number. A number past 63 bits gets inode 0, which never exists."""
+    return Shown(number % REAL_END if number >> 63 == 0 else 0, number >> 44 & SLOTS, number >> 58 & _DEPTHS)
+
+
+def real_inode(number: int) -> int:
+    """The real inode behind any number."""
+    return number if number < MADE_UP else number % REAL_END
+
+
+def slot_of(snapshot: int) -> int:
+    """The slot of a snapshot's number. It is used again 16,383 snapshots later."""
+    return (snapshot - 1) % SLOTS + 1
+
+
+def check_not_reserved(name: bytes) -> None:
+    """Check that a directory may get a new entry with this name. Raises InvalidError.
+
+    A real `.snapshots` would hide the snapshots, and could pass for them. Older releases allowed one.
+    """
+    if name == LIST_NAME:
+        raise InvalidError("the name .snapshots is reserved for the snapshots: choose another name")
+
+
+def is_snapshot_list(inode: int) -> bool:
+    """Whether what a lookup of `.snapshots` found is the list of snapshots, and not a real entry."""
+    return inode >= MADE_UP and not parts_of(inode).slot
+
+
+def check_real(inode: int) -> None:
+    """Check that an inode may be changed. Raises ReadOnlyError."""
+    if inode >= MADE_UP:
+        raise ReadOnlyError(f"inode {inode} is in a snapshot, which never changes")

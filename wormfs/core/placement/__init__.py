@@ -1,0 +1,1 @@
+"""Which disks hold the chunks of a stripe, and which failures that survives."""

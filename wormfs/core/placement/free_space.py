@@ -1,0 +1,65 @@
+"""The cluster's total and free space, and how many bytes of files can still be written.
+
+To find out, trial stripes are placed on the free space by the real placement rule until none fits. A cluster
+has room for millions of stripes, so the trial stripes are larger, and a few hundred fill the cluster. The
+space that the last ones leave unused makes the answer too small, never too large.
+"""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from random import Random
+from typing import Protocol
+
+from wormfs.core.errors import WormError
+from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView, place_stripes
+from wormfs.core.types import Policy
+
+_STEPS = 128
+_MARGIN = 16
+"""1/16 of the room, and at least one stripe, is held back: real placement is random and may fit less."""
+
+
+class Space(Protocol):
+    """A disk's space. Disks with the same `file_system` share their space, unless the name is empty."""
+
+    @property
+    def file_system(self) -> str:
+        """The name of the file system that the disk is on."""
+
+    @property
+    def total_bytes(self) -> int:
+        """Size of that file system."""
+
+    @property
+    def free_bytes(self) -> int:
+        """Free bytes of that file system."""
+
+
+def space_of(disks: Iterable[Space]) -> tuple[int, int]:
+    """Total and free bytes of disks, each file system counted once."""
+    shared: dict[str | int, Space] = {}
+    for number, disk in enumerate(disks):
+        key = disk.file_system or number
+        if key not in shared or disk.free_bytes < shared[key].free_bytes:  # reports differ in age
+            shared[key] = disk
+    return sum(each.total_bytes for each in shared.values()), sum(each.free_bytes for each in shared.values())
+
+
+def room_bytes(disks: Sequence[DiskView], policy: Policy) -> int:
+    """Bytes of files that are sure to fit on the disks that are online."""
+    places = {disk.number: disk.file_system or disk.number for disk in disks}
+    free = {places[disk.number]: disk.free_bytes for disk in disks if disk.online}
+    spare = sum(max(0, each - FREE_RESERVE_BYTES) for each in free.values())
+    scale = max(1, spare // (policy.k + policy.m) // policy.chunk_size_bytes // _STEPS)
+    trial = replace(policy, chunk_size_bytes=scale * policy.chunk_size_bytes)
+    random = Random(0)
+    room = 0
+    while True:
+        views = [replace(disk, free_bytes=free.get(places[disk.number], 0)) for disk in disks]
+        try:
+            (placement,) = place_stripes(views, trial, 1, random)
+        except WormError:  # no room, or too few disks
+            return max(0, room - max(room // _MARGIN, policy.stripe_size_bytes))
+        for disk in placement.disks:
+            free[places[disk]] -= trial.chunk_size_bytes
+        room += placement.k * trial.chunk_size_bytes

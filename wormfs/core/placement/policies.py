@@ -1,0 +1,91 @@
+"""Which policy holds where.
+
+The number of a policy means the same values for ever; number 0 is the cluster's first. A file keeps the
+number that its directory handed down when the file was made, also when it moves. A stripe keeps the number
+that it was written for.
+"""
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from wormfs.core.errors import InvalidError
+from wormfs.core.events import Event, PolicyGiven, PolicyMade
+from wormfs.core.inheritance import setting_directory
+from wormfs.core.layout.owners import owners_of
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.model.records import Inode, Stripe
+from wormfs.core.model.stripes import chunk_length_bytes
+from wormfs.core.placement.repair import target_policy
+from wormfs.core.state import Decision, StateView
+from wormfs.core.types import Codec, Policy
+
+
+def policy_source(view: StateView, directory: Inode) -> Inode:
+    """The directory whose policy holds for new files in `directory`."""
+    return setting_directory(view, directory, lambda row: row.policy != 0)
+
+
+def policy_below(view: StateView, directory: Inode) -> int:
+    """The number of the policy for new files in a directory."""
+    return policy_source(view, directory).policy or view.policies.root_number
+
+
+def policy_for(view: StateView, inode: int) -> Policy:
+    """The policy for what is written in a directory or file; the root's for an inode that is gone."""
+    row = view.inodes.get(inode)
+    if row is None:
+        return view.policies.all[view.policies.root_number]
+    return view.policies.all[policy_below(view, row) if row.is_dir else row.policy]
+
+
+def file_policy(view: StateView, file: Inode) -> Policy:
+    """The policy for new stripes of a file. `chunk_size_bytes`: the length of a full stripe's chunks.
+
+    A file keeps its stripe size, so these chunks may have another length than the policy says.
+    """
+    policy = view.policies.all[file.policy]
+    return replace(policy, chunk_size_bytes=chunk_length_bytes(file.stripe_size_bytes, policy.k))
+
+
+def check_disks(policy: Policy, disk_count: int) -> None:
+    """Raise InvalidError when a cluster with so many disks cannot hold whole stripes."""
+    width = policy.k + policy.m
+    if disk_count < width:
+        raise InvalidError(
+            f"policy {policy} needs {width} disks, and the cluster has {disk_count}: add disks, or choose a "
+            "policy with fewer chunks"
+        )
+
+
+def wanted_policy(view: StateView, inode: int, stripe: Stripe) -> int:
+    """The number of the policy that a stripe of `inode` should have now: that of its file.
+
+    If several files share it, it is the policy that survives the loss of the most disks.
+    """
+    rows = [view.inodes.get(owner.inode) for owner in owners_of(view, inode, stripe)]
+    numbers = {row.policy for row in rows if row is not None}
+    policies = view.policies.all
+    return max(numbers, key=lambda number: (policies[number].m, number), default=stripe.policy)
+
+
+def must_convert(stripe: Stripe, file_policy: int, policies: Mapping[int, Policy]) -> bool:
+    """Whether a stripe was written for other values of k, m or codec than its file's policy has now."""
+    wanted, written = policies[file_policy], target_policy(stripe, policies)
+    other_codec = wanted.codec not in (Codec.UNSPECIFIED, stripe.codec) and stripe.k > 1
+    # Older programs noted no policy: a stripe that is wider than any of this one was written for another.
+    return (written.k, written.m) != (wanted.k, wanted.m) or stripe.k > wanted.k or other_codec
+
+
+def decide_set_policy(view: StateView, directory: Inode, policy: Policy | None) -> Decision:
+    """Give a directory a policy for what is made in it from now on; None: the one handed down to it again."""
+    if policy is None:
+        return Decision((PolicyGiven(directory.inode, 0),) if directory.policy else ())
+    is_root = directory.inode == ROOT_INODE
+    before = view.policies.root_number if is_root else directory.policy
+    if (before or is_root) and view.policies.all[before] == policy:
+        return Decision(())
+    # A directory cannot have number 0: 0 means that it has no policy of its own.
+    known = [number for number, each in view.policies.all.items() if number and each == policy]
+    number = known[0] if known else max(view.policies.all) + 1
+    events: tuple[Event, ...] = (PolicyGiven(directory.inode, number),)
+    return Decision(events if known else (PolicyMade(number, policy), *events))

@@ -1,0 +1,97 @@
+"""What repair does about a stripe: a pure function of its record and of which disks are there.
+
+A stripe is *rebuilt* when a chunk of it is gone for good (its disk is gone) or found missing or
+damaged, and *widened* when it was written narrower than the policy while disks were missing. Both
+are done by reading any k chunks. If only lost disks are the reason, their chunks alone are written to other
+disks; otherwise k+m new chunks under a new stripe id.
+A rebuilt stripe gets the width of the policy that it was written for, and is narrower where disks are few, so
+that it survives m losses again wherever that is possible.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from enum import IntEnum
+
+from wormfs.core.model.records import Stripe
+from wormfs.core.placement.hosts import widest_k
+from wormfs.core.types import Policy
+
+
+class Need(IntEnum):
+    """What a stripe needs, most urgent first."""
+
+    REBUILD_NOW = 1  # the loss of one more chunk would lose the stripe
+    REBUILD = 2
+    WIDEN = 3
+    NOTHING = 4
+    DISKS = 5  # to be rebuilt, but too few disks are there to write it to
+    CHUNKS = 6  # fewer than k chunks are on disks online: it waits for disks to come back
+
+
+URGENCY = (Need.REBUILD_NOW, Need.REBUILD, Need.WIDEN)
+"""The needs that repair can work on, the most urgent first."""
+
+
+@dataclass(frozen=True, slots=True)
+class Situation:
+    """Which disks are there. `gone` (given up) is a part of `offline`; `usable_count` take new chunks."""
+
+    policies: Mapping[int, Policy]
+    offline: frozenset[int]
+    gone: frozenset[int]
+    usable_count: int
+    widen: bool = True  # no disk has come or gone for long enough
+    registered: frozenset[int] | None = None  # disks that are not in it were forgotten; None: none was
+    owner_counts: Sequence[
+        int
+    ] = ()  # hosted disks that take new chunks, of each owner; not in `usable_count`
+
+
+def target_policy(stripe: Stripe, policies: Mapping[int, Policy]) -> Policy:
+    """The policy for the stripe when all disks are there: the one that it was written for.
+
+    Older programs recorded no policy. Their stripes keep their k if their m is not that of policy 0.
+    """
+    policy = policies[stripe.policy]
+    k = policy.k if stripe.m == policy.m else stripe.k
+    return Policy(k, stripe.m, stripe.chunk_length_bytes, policy.codec)
+
+
+def readable_chunks(stripe: Stripe, offline: Collection[int], damaged: Collection[int]) -> list[int]:
+    """Indexes of the chunks worth reading, data chunks first.
+
+    Chunks reported as damaged come last: they may have been repaired since.
+    """
+    there = [index for index, disk in enumerate(stripe.disks) if disk not in offline]
+    return sorted(there, key=lambda index: index in damaged)
+
+
+def _gone(stripe: Stripe, situation: Situation) -> frozenset[int]:
+    """Disks that will not come back, including disks that were forgotten while the stripe was written."""
+    if situation.registered is None or situation.registered.issuperset(stripe.disks):
+        return situation.gone
+    return situation.gone | (frozenset(stripe.disks) - situation.registered)
+
+
+def spare_chunks(stripe: Stripe, situation: Situation, damaged: Collection[int] = ()) -> int:
+    """How many more chunks a stripe may lose and still be read."""
+    there = readable_chunks(stripe, situation.offline | _gone(stripe, situation), damaged)
+    return sum(index not in damaged for index in there) - stripe.k
+
+
+def need_of(stripe: Stripe, situation: Situation, damaged: Collection[int] = ()) -> Need:
+    """What to do about a stripe; `damaged`: indexes of chunks known to be missing or damaged."""
+    gone = _gone(stripe, situation)
+    lost = sum(disk in gone or index in damaged for index, disk in enumerate(stripe.disks))
+    wanted = target_policy(stripe, situation.policies)
+    k = widest_k(wanted.k, wanted.m, situation.usable_count, situation.owner_counts if stripe.seal else ())
+    if not lost:
+        if situation.widen and not situation.offline.intersection(stripe.disks) and stripe.k < k:
+            return Need.WIDEN
+        return Need.NOTHING
+    there = readable_chunks(stripe, situation.offline | gone, damaged)
+    if len(there) < stripe.k:
+        return Need.CHUNKS
+    if k < 1:
+        return Need.DISKS
+    return Need.REBUILD_NOW if spare_chunks(stripe, situation, damaged) <= 0 else Need.REBUILD

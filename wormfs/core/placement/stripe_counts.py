@@ -1,0 +1,107 @@
+"""How many stripes of which kind lie on each disk. Pure; metadata/state/stripe_index.py keeps them current.
+
+Stripes are counted in *lists*. A stripe is in the list of each of its disks, which has the disk's number. If
+it is narrower than its policy, it is also in `narrow_list(k)`. The list `ALL` has every stripe.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from wormfs.core.model.records import Stripe
+from wormfs.core.placement.survival import servers_outlived
+from wormfs.core.types import Policy
+
+ALL = 0
+
+
+def narrow_list(k: int) -> int:
+    """The list of the stripes that have k data chunks, and should have more."""
+    return -k
+
+
+def server_of(disk: int, node_of: Mapping[int, int]) -> int:
+    """The server of a disk. A forgotten disk counts as a server of its own."""
+    return node_of.get(disk, -disk)
+
+
+class Layout(NamedTuple):
+    """What the counts need to know of a stripe."""
+
+    policy: int
+    k: int
+    m: int
+    is_sealed: bool
+    chunk_length_bytes: int
+    disks: Sequence[int]
+
+    @classmethod
+    def of(cls, stripe: Stripe) -> "Layout":
+        """The layout of a stripe."""
+        return cls(
+            stripe.policy, stripe.k, stripe.m, bool(stripe.seal), stripe.chunk_length_bytes, stripe.disks
+        )
+
+
+class Group(NamedTuple):
+    """Stripes of a list that are counted together. `servers` and `crowd` hold while all disks are online."""
+
+    list: int
+    policy: int
+    k: int
+    m: int
+    is_sealed: bool
+    servers: int  # how many servers may fail
+    crowd: int  # in the list of a disk: the chunks on its server, if they are more than m; else 0
+
+
+class StripeCounts:
+    """The counts of a cluster, or changes of them. A shared stripe counts once."""
+
+    def __init__(self) -> None:
+        self.sums: defaultdict[tuple[int, ...], list[int]] = defaultdict(lambda: [0, 0])
+        """By the fields of a Group: its stripes, and the bytes of one chunk of each."""
+
+    def add(
+        self,
+        layout: Layout,
+        node_of: Mapping[int, int],
+        policies: Mapping[int, Policy],
+        sign: int = 1,
+        count: int = 1,
+    ) -> list[int]:
+        """Count a stripe, or with `sign` -1 take it back. Returns its lists, without ALL.
+
+        `count`: the layout stands for so many stripes, and has the sum of their lengths.
+        """
+        number, k, m, is_sealed, length_bytes, disks = layout
+        nodes = [server_of(disk, node_of) for disk in disks]
+        on_each = {node: nodes.count(node) for node in nodes}
+        servers = servers_outlived(on_each.values(), m)
+        crowds = {disk: on_each[node] for disk, node in zip(disks, nodes, strict=True)}
+        policy = policies.get(number)
+        if policy is not None and k < policy.k and m == policy.m:  # see core.placement.repair.target_policy
+            crowds[narrow_list(k)] = 0
+        for each, crowd in (*crowds.items(), (ALL, 0)):
+            sums = self.sums[each, number, k, m, is_sealed, servers, crowd if crowd > m else 0]
+            sums[0] += sign * count
+            sums[1] += sign * length_bytes
+        return list(crowds)
+
+    def groups(self) -> dict[Group, int]:
+        """The number of stripes in each group."""
+        return {Group._make(key): count for key, (count, _) in self.sums.items()}
+
+    def stripes(self) -> Counter[int]:
+        """The number of stripes in each list."""
+        return self._by_list(0)
+
+    def used_bytes(self) -> Counter[int]:
+        """The bytes of chunks on each disk that has some."""
+        return Counter({disk: sum_bytes for disk, sum_bytes in self._by_list(1).items() if disk > ALL})
+
+    def _by_list(self, column: int) -> Counter[int]:
+        found = Counter[int]()
+        for key, sums in self.sums.items():
+            found[key[0]] += sums[column]
+        return found

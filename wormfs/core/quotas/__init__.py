@@ -1,0 +1,1 @@
+"""Quotas, and the space that sessions have reserved in them."""

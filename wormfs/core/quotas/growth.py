@@ -1,0 +1,213 @@
+"""Computes what events, or credits, add to directories and users. Changes nothing.
+
+A file weighs its size, or its largest credit if that is more. It weighs on a directory once for each name
+there, and on its owner once. An open file without a name weighs as before, but is no file.
+"""
+
+import stat
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from typing import Protocol
+
+from wormfs.core import events as ev
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.model.records import Amount
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.quotas.subjects import used, user_subject
+from wormfs.core.state import StateView
+
+_Resizing = ev.FileWritten | ev.FileTruncated | ev.HolePunched | ev.RangeCopied
+_GROWING = ev.InodeMade | ev.EntryLinked | ev.EntryRenamed | _Resizing
+
+
+def may_grow(events: Iterable[ev.Event]) -> bool:
+    """False if the events surely add nothing."""
+    return any(
+        isinstance(event, _GROWING) or (isinstance(event, ev.AttributesSet) and event.uid is not None)
+        for event in events
+    )
+
+
+class Promises(Protocol):
+    """What weighs on quotas, but is not in the metadata."""
+
+    def promised_inodes(self) -> Iterable[int]:
+        """At least the files for which the other two methods return something."""
+
+    def credit_bytes(self, inode: int) -> int:
+        """A file's largest credit, or 0."""
+
+    def last_home(self, inode: int) -> int | None:
+        """The directory that a file weighs on if it has no name; 0: only on its owner; None: on nothing."""
+
+
+@dataclass(slots=True)
+class _Node:
+    """An inode, as the events so far have left it."""
+
+    uid: int
+    size_bytes: int
+    homes: dict[int, int]  # names, by directory
+    is_dir: bool = False
+
+
+class Growth:
+    """Sums for each subject, whether it has a quota or not."""
+
+    def __init__(self, view: StateView, promises: Promises) -> None:
+        self._view = view
+        self._promises = promises
+        self._nodes: dict[int, _Node] = {}
+        self._parents: dict[int, int] = {}  # of directories that the events made or moved
+        self.bytes: Counter[int] = Counter()
+        self.files: Counter[int] = Counter()
+        self.changed: set[int] = set()
+        """Files with a credit that the events move, or change otherwise."""
+        self.entering: set[int] = set()
+        """Existing files that had no quota, and have one now."""
+        self.moves_tree = False
+        """An existing directory is below other quotas now."""
+
+    def amounts(self) -> dict[int, Amount]:
+        """The sums of the subjects that have a quota."""
+        limits = self._view.quotas.all
+        return {each: Amount(self.bytes[each], self.files[each]) for each in self.bytes if each in limits}
+
+    def weights(self, inode: int) -> Counter[int]:
+        """How often each byte of a file counts for each quota."""
+        node, limits = self._node(inode), self._view.quotas.all
+        found: Counter[int] = Counter()
+        for subject, times in self._charged(inode, node) if node is not None else ():
+            if subject in limits:
+                found[subject] += times
+        return found
+
+    def weight_bytes(self, inode: int) -> int:
+        """A file's size, or its largest credit."""
+        node = self._node(inode)
+        return 0 if node is None or node.is_dir else max(node.size_bytes, self._promises.credit_bytes(inode))
+
+    def add_promises(self) -> "Growth":
+        """Add all that weighs, but is not in the totals: credits, and open files without a name."""
+        for inode in self._promises.promised_inodes():
+            if (node := self._node(inode)) is not None:
+                beyond_bytes = self.weight_bytes(inode) - (node.size_bytes if node.homes else 0)
+                for subject, times in self._charged(inode, node):
+                    self.bytes[subject] += times * beyond_bytes
+        return self
+
+    def add_events(self, events: Iterable[ev.Event]) -> "Growth":
+        """Add the effect of one decision. Later events may build on earlier ones."""
+        for event in events:
+            match event:
+                case ev.InodeMade():
+                    self._made(event)
+                case ev.UnnamedMade():
+                    self._nodes[event.inode] = _Node(event.uid, 0, {})
+                case ev.EntryLinked():
+                    self._move(event.inode, 0, event.parent)
+                case ev.EntryRemoved():
+                    self._move(event.inode, event.parent, 0)
+                case ev.EntryRenamed():
+                    self._move(event.inode, event.parent, event.new_parent)
+                    if event.replaced_inode:
+                        self._move(event.replaced_inode, event.new_parent, event.parent * event.exchange)
+                case ev.AttributesSet() if event.uid is not None:
+                    for node in self._changing(event.inode):
+                        node.uid = event.uid
+                case _ if isinstance(event, _Resizing):
+                    for node in self._changing(event.inode):
+                        node.size_bytes = self._size_after(event)
+        return self
+
+    def _size_after(self, event: _Resizing) -> int:
+        """The first step of a clone needs room for all steps, because it may replace a file."""
+        if isinstance(event, ev.RangeCopied) and self._view.inodes.get(event.inode) is None:
+            return existing_inode(self._view, event.source).size_bytes
+        return event.size_bytes
+
+    def _made(self, event: ev.InodeMade) -> None:
+        is_dir = stat.S_ISDIR(event.mode)
+        node = self._nodes[event.inode] = _Node(event.uid, len(event.target), {event.parent: 1}, is_dir)
+        if is_dir:
+            self._parents[event.inode] = event.parent
+        self._add(event.inode, node, 1)
+
+    def _move(self, inode: int, source: int, target: int) -> None:
+        """An inode loses a name in `source`, and gets one in `target`; 0: none."""
+        for node in self._changing(inode) if source != target else ():
+            if node.is_dir:
+                self._move_tree(inode, source, target)
+            homes = Counter(node.homes)
+            homes[source] -= 1
+            homes[target] += 1
+            node.homes = {directory: names for directory, names in homes.items() if directory and names}
+
+    def _move_tree(self, directory: int, source: int, target: int) -> None:
+        limits = self._view.quotas.all
+        if target and limits.keys() & self._way_up(source) != limits.keys() & self._way_up(target):
+            self.moves_tree = True
+        if target:  # else it is removed, and so empty
+            promised = Growth(self._view, self._promises).add_promises()
+            below = used(self._view, directory)
+            size_bytes = below.bytes + promised.bytes[directory] + self.bytes[directory]
+            files = below.files + self.files[directory]
+            for parent, sign in ((source, -1), (target, 1)):
+                for each in self._way_up(parent):
+                    self.bytes[each] += sign * size_bytes
+                    self.files[each] += sign * files
+            self._parents[directory] = target
+
+    def _changing(self, inode: int) -> Iterator[_Node]:
+        """Yields the inode once, if it exists. Adds the difference that the caller makes."""
+        node = self._node(inode)
+        if node is not None:
+            had_quota = self._add(inode, node, -1)
+            if self._promises.credit_bytes(inode):
+                self.changed.add(inode)
+            yield node
+            if self._add(inode, node, 1) and not had_quota and not node.is_dir:
+                self.entering.add(inode)
+
+    def _add(self, inode: int, node: _Node, sign: int) -> bool:
+        """Add an inode's weight, or take it away. True if it weighs on any quota."""
+        size_bytes, files = sign * self.weight_bytes(inode), sign if node.homes else 0
+        limits, has_quota = self._view.quotas.all, False
+        for subject, times in self._charged(inode, node):
+            self.bytes[subject] += times * size_bytes
+            self.files[subject] += times * files
+            has_quota = has_quota or subject in limits
+        return has_quota
+
+    def _charged(self, inode: int, node: _Node) -> Iterator[tuple[int, int]]:
+        """The subjects that an inode weighs on, and how often. A subject may come several times."""
+        homes = node.homes
+        if not homes and (last := self._promises.last_home(inode)) is not None:
+            homes = {last: 1}
+        if homes:
+            yield user_subject(node.uid), 1
+        for directory, names in homes.items():
+            for each in self._way_up(directory):
+                yield each, names
+
+    def _way_up(self, directory: int) -> Iterator[int]:
+        while directory:
+            yield directory
+            if directory in self._parents:
+                directory = self._parents[directory]
+            else:
+                row = self._view.inodes.get(directory)
+                directory = row.parent if row is not None and directory != ROOT_INODE else 0
+
+    def _node(self, inode: int) -> _Node | None:
+        if inode not in self._nodes:
+            row = self._view.inodes.get(inode)
+            if row is None:
+                return None
+            if row.is_dir:
+                homes = {0 if inode == ROOT_INODE else row.parent: 1} if row.nlink else {}
+            else:
+                homes = self._view.totals.homes(inode)
+            self._nodes[inode] = _Node(row.uid, row.size_bytes, homes, row.is_dir)
+        return self._nodes[inode]

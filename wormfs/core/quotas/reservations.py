@@ -1,0 +1,200 @@
+"""The master's ledger of credits: room in quotas that is promised to sessions (docs/quotas.md).
+
+A *credit* is the size up to which a session may make an open file grow without asking. The ledger is in the
+master's memory only. Sessions report their unsaved bytes to each new master.
+
+Invariant: what is used of a quota, plus what is promised, grows only through `Ledger.take`, and so only as
+far as the limit. Reports of sessions are the exception: they tell what programs were answered already.
+"""
+
+from collections.abc import Iterable, Mapping
+from math import inf
+from typing import NamedTuple
+
+from wormfs.core import events as ev
+from wormfs.core.leases.table import LeaseTable
+from wormfs.core.limits import GRANTED_NUMBERS_MAX, OWN_CREDIT_BYTES
+from wormfs.core.model.records import Amount
+from wormfs.core.quotas.growth import Growth
+from wormfs.core.quotas.subjects import quotas_over, used
+from wormfs.core.state import StateView
+
+OWN_AMOUNT = Amount(GRANTED_NUMBERS_MAX * OWN_CREDIT_BYTES, GRANTED_NUMBERS_MAX)
+"""What own answers can add between two grants of inode numbers."""
+AHEAD_MIN_BYTES = 1 << 20
+AHEAD_MAX_BYTES = 256 << 20
+"""A credit lets a file double, within these limits."""
+AHEAD_SHARE = 8
+"""A credit reaches ahead by this fraction of the room, at most: other writers need some, too."""
+_PRUNED_FROM = 256
+
+
+class Room(NamedTuple):
+    """What is left of a quota: negative if more is used, infinite without a limit."""
+
+    bytes: float
+    files: float
+
+    def minus(self, amount: Amount) -> "Room":
+        """What is left after an amount. Limits may pass the precision of floats, so ints stay ints."""
+        return Room(self.bytes - amount.bytes, self.files - amount.files)
+
+    def holds(self, amount: Amount) -> bool:
+        """Whether an amount fits. A full quota holds whatever adds nothing."""
+        return amount.bytes <= max(0, self.bytes) and amount.files <= max(0, self.files)
+
+
+def unused(view: StateView, subject: int) -> Room:
+    """The room of a quota if nothing were promised."""
+    limit = view.quotas.all[subject]
+    return Room(limit.bytes or inf, limit.files or inf).minus(used(view, subject))
+
+
+class Ledger:
+    """See the module. The caller may read the containers; only methods change them."""
+
+    def __init__(self, leases: LeaseTable) -> None:
+        self._leases = leases
+        self.credits: dict[int, dict[int, int]] = {}
+        """Sizes in bytes, by inode and session. A credit ends when its session closes the file."""
+        self.nameless: dict[int, int] = {}
+        """Open files without a name, each with the nearest directory with a quota that it was in, or 0."""
+        self.answering: dict[int, set[int]] = {}
+        """By session: the quotas below which it has exclusive leases. OWN_AMOUNT of each is promised."""
+        self._rooms: dict[int, Room] = {}  # no more than there is: what is freed shows at the next count
+        self._limits: Mapping[int, Amount] | None = None  # that `_rooms` is about
+        self._prune_at = _PRUNED_FROM
+
+    def growth(self, view: StateView) -> Growth:
+        """An empty sum."""
+        return Growth(view, self)
+
+    # --- what is promised ---------------------------------------------------------------------
+    # Entries that have ended must not count here: `counted_room` may drop them between a sum and its check.
+
+    def promised_inodes(self) -> set[int]:
+        """As Promises."""
+        return self.credits.keys() | self.nameless.keys()
+
+    def credit_bytes(self, inode: int) -> int:
+        """As Promises."""
+        given = self.credits.get(inode)
+        if not given:
+            return 0
+        return max((size for session, size in given.items() if self._has_open(session, inode)), default=0)
+
+    def last_home(self, inode: int) -> int | None:
+        """As Promises."""
+        return self.nameless[inode] if inode in self.nameless and self._leases.is_open(inode) else None
+
+    def _has_open(self, session: int, inode: int) -> bool:
+        return session in self._leases.sessions and inode in self._leases.sessions[session].opens
+
+    # --- room ---------------------------------------------------------------------------------
+
+    def room(self, view: StateView, subject: int, wanted: Amount) -> Room:
+        """What is neither used nor promised. Exact if it does not hold `wanted`, else perhaps too little."""
+        if view.quotas.all is not self._limits:
+            self._limits, self._rooms = view.quotas.all, {}
+        room = self._rooms.get(subject)
+        return room if room is not None and room.holds(wanted) else self.counted_room(view, subject)
+
+    def counted_room(self, view: StateView, subject: int) -> Room:
+        """The exact room. The cost grows with the number of open files that have credits."""
+        self._prune()
+        room = unused(view, subject).minus(Amount(self.growth(view).add_promises().bytes[subject]))
+        for subjects in self.answering.values():
+            if subject in subjects:
+                room = room.minus(OWN_AMOUNT)
+        self._rooms[subject] = room
+        return room
+
+    def short(self, view: StateView, amounts: Mapping[int, Amount]) -> list[int]:
+        """The quotas that have no room for their amounts."""
+        wanted = {subject: amount for subject, amount in amounts.items() if max(amount) > 0}
+        return [each for each, amount in wanted.items() if not self.room(view, each, amount).holds(amount)]
+
+    def take(self, amounts: Mapping[int, Amount]) -> None:
+        """Amounts for which no quota is `short` are about to be used or promised."""
+        for subject, amount in amounts.items():
+            if subject in self._rooms:
+                grown = Amount(max(0, amount.bytes), max(0, amount.files))
+                self._rooms[subject] = self._rooms[subject].minus(grown)
+
+    def holders(self, view: StateView, subjects: set[int]) -> set[int]:
+        """The sessions that may give room of these quotas back, apart from `answering`."""
+        growth, found = self.growth(view), set[int]()
+        for inode in self.promised_inodes():
+            if not subjects.isdisjoint(growth.weights(inode)):
+                found.update(self.openers(inode) if inode in self.nameless else self.credits[inode])
+        return found
+
+    def openers(self, inode: int) -> list[int]:
+        """The sessions that have a file open."""
+        return [number for number, session in self._leases.sessions.items() if inode in session.opens]
+
+    # --- credits ------------------------------------------------------------------------------
+
+    def ahead_bytes(self, view: StateView, weights: Mapping[int, int], size_bytes: int) -> int:
+        """How far a credit may reach beyond `size_bytes`, which is taken already."""
+        ahead_bytes = min(max(size_bytes, AHEAD_MIN_BYTES), AHEAD_MAX_BYTES)
+        for subject, times in weights.items():
+            room = self.room(view, subject, Amount(ahead_bytes * times * AHEAD_SHARE))
+            ahead_bytes = int(min(ahead_bytes, max(0, room.bytes) / (times * AHEAD_SHARE)))
+        return ahead_bytes
+
+    def give(self, session: int, inode: int, size_bytes: int) -> None:
+        """Note a credit, unless the session has a larger one. The caller has taken the room."""
+        if len(self.credits) > self._prune_at:
+            self._prune()
+        given = self.credits.setdefault(inode, {})
+        given[session] = max(size_bytes, given.get(session, 0))
+
+    def replace(self, session: int, sizes: Mapping[int, int]) -> None:
+        """A session has given up its credits, but for these sizes, by inode."""
+        for given in self.credits.values():
+            given.pop(session, None)
+        self._prune()
+        for inode, size_bytes in sizes.items():
+            self.credits.setdefault(inode, {})[session] = size_bytes
+        self._rooms.clear()
+
+    def note_nameless(self, view: StateView, events: Iterable[ev.Event]) -> None:
+        """Before events are applied: remember the quotas of open files that will have no name."""
+        for event in events:
+            match event:
+                case ev.UnnamedMade():
+                    self.lost_name(view, event.inode, event.parent)
+                case ev.EntryRemoved() if self._leases.is_open(event.inode):
+                    self.lost_name(view, event.inode, event.parent)
+                case ev.EntryRenamed() if not event.exchange and self._leases.is_open(event.replaced_inode):
+                    self.lost_name(view, event.replaced_inode, event.new_parent)
+
+    def lost_name(self, view: StateView, inode: int, directory: int) -> None:
+        """An open file weighs on this directory if it has no name."""
+        if len(self.nameless) > self._prune_at:
+            self._prune()
+        self.nameless[inode] = next(iter(quotas_over(view, directory)), 0)
+
+    def answers_below(self, session: int, subjects: Iterable[int]) -> None:
+        """A session gets exclusive leases below these quotas, which have room for OWN_AMOUNT."""
+        self.answering.setdefault(session, set()).update(subjects)
+        self._rooms.clear()
+
+    def end_answers(self, session: int) -> None:
+        """Forget a session's `answering` if no own command can come any more."""
+        if session not in self._leases.exclusive.sessions and session not in self._leases.lapsed:
+            self.answering.pop(session, None)
+
+    def _prune(self) -> None:
+        """Drop what has ended. A session that lapsed keeps all: it may come back with its changes."""
+        for inode, given in list(self.credits.items()):
+            for session in [each for each in given if not self._has_open(each, inode)]:
+                del given[session]
+            if not given:
+                del self.credits[inode]
+        for inode in [each for each in self.nameless if not self._leases.is_open(each)]:
+            del self.nameless[inode]
+        for session in list(self.answering):
+            self.end_answers(session)
+        self._prune_at = _PRUNED_FROM + 2 * max(len(self.credits), len(self.nameless))

@@ -1,0 +1,1 @@
+"""Shares: directories that identities are given access to, and their encryption keys."""

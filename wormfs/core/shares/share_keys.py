@@ -1,0 +1,69 @@
+"""Keys of encrypted shares (docs/encryption.md). The metadata has them only encrypted by a cluster key.
+
+A share is encrypted if it has a key. Files in it take encrypted bytes only.
+"""
+
+from collections.abc import Callable, Iterable
+
+from wormfs.core.errors import InvalidError, NoKeyError
+from wormfs.core.events import ShareKeySet, ShareMade
+from wormfs.core.model.records import Extent, Inode, WrappedKey
+from wormfs.core.model.sealing import Seal, SealedBytes
+from wormfs.core.shares.membership import share_named
+from wormfs.core.state import Decision, StateView
+
+
+def newest_key(view: StateView, share: int) -> int:
+    """The number of the key that encrypts new bytes in a share; 0: the share is not encrypted."""
+    return view.share_keys.newest.get(share, 0)
+
+
+def is_encrypted(view: StateView, inode: int) -> bool:
+    """Whether new bytes of a file, or of the files in a directory, are encrypted."""
+    row = view.inodes.get(inode)
+    return row is not None and newest_key(view, row.share) != 0
+
+
+MakeKey = Callable[[int], bytes]
+"""Makes a wrapped key for a number."""
+
+
+def _new_key(view: StateView, share: int, make: MakeKey) -> ShareKeySet:
+    number = max(view.share_keys.all, default=0) + 1
+    return ShareKeySet(number, share, make(number))
+
+
+def decide_encrypt(view: StateView, made: Decision, make: MakeKey) -> Decision:
+    """Encrypt a share that the decision `made` makes. Raises InvalidError when its directory has entries."""
+    event = next(event for event in made.events if isinstance(event, ShareMade))
+    if view.names.has_any(event.inode):
+        raise InvalidError(
+            "only an empty directory can become an encrypted share: move the files into it afterwards"
+        )
+    return made._replace(events=(*made.events, _new_key(view, event.number, make)))
+
+
+def decide_new_key(view: StateView, name: str, make: MakeKey) -> Decision:
+    """Replace the key that encrypts new bytes in a share. Raises NotFoundError, InvalidError."""
+    share = share_named(view, name)
+    if not newest_key(view, share.number):
+        raise InvalidError(f"the share {name} is not encrypted: only new shares can be, with --encrypted")
+    return Decision((_new_key(view, share.number, make),))
+
+
+def decide_set_key(key: WrappedKey) -> Decision:
+    """Another cluster key encrypts a share key now."""
+    return Decision((ShareKeySet(*key),))
+
+
+def check_sealed(view: StateView, row: Inode, seals: Iterable[bytes], extents: Iterable[Extent]) -> None:
+    """Check that new bytes of a file are encrypted with a key of its share, or plain if it has none.
+
+    Raises NoKeyError.
+    """
+    used = {Seal.unpack(seal).key if seal else 0 for seal in seals}
+    used |= {extent.data.key if isinstance(extent.data, SealedBytes) else 0 for extent in extents}
+    keys = view.share_keys.all
+    own = {number for number in used if number in keys and keys[number].share == row.share}
+    if used != (own if newest_key(view, row.share) else {0}) and used:
+        raise NoKeyError(f"inode {row.inode}: the bytes are not encrypted with a key of its share")

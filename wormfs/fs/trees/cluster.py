@@ -1,0 +1,186 @@
+"""Directories of a cluster, by inode numbers, over the FileSystem service."""
+
+import posixpath
+import secrets
+import stat
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass
+from typing import Self, TypeVar
+
+from wormfs.core.errors import AccessDeniedError, NotPermittedError, WormError
+from wormfs.core.times import unpack_time
+from wormfs.fs.tree import Piece, Place, Tree
+from wormfs.fs.trees.directory import Content, Directory, Entry, Inode
+from wormfs.rpc.v1 import filesystem_pb2, types_pb2
+
+_T = TypeVar("_T")
+
+
+def entry_of(name: bytes, has: types_pb2.Attributes) -> Entry:
+    """An entry with the attributes that the cluster has sent."""
+    sizes = has.size_bytes, has.allocated_bytes
+    times_ns = unpack_time(has.atime_ns), unpack_time(has.mtime_ns), unpack_time(has.ctime_ns)
+    return Entry(name, has.inode, has.mode, has.uid, has.gid, *sizes, *times_ns, has.share)
+
+
+class ClusterDirectory(Directory):
+    """Start with `above`."""
+
+    def __init__(self, parent: Self | None, name: bytes, tree: Tree, inode: int) -> None:
+        super().__init__(parent, name)
+        self._tree = tree
+        self.inode = inode
+
+    @classmethod
+    def above(cls, tree: Tree, place: Place) -> Self:
+        """The directory that has `place.name`."""
+        return cls(None, posixpath.dirname(place.path), tree, place.parent)
+
+    def call(self, name: bytes, request: Callable[[], _T]) -> _T:
+        """Make a request about an entry; with an empty name, about the directory.
+
+        A node lets an ordinary user name only the inodes that the user has looked up lately. After a large
+        subtree it has forgotten those above, so the path is looked up once more before a refusal counts.
+        """
+        with self.naming(name):
+            try:
+                return request()
+            except AccessDeniedError:
+                self._tree.place(self.path(name), follow=False)
+                return request()
+
+    def listing(self, *, attributes: bool = True) -> Iterator[filesystem_pb2.DirEntry]:
+        """The entries as the cluster sends them, a page in memory at a time."""
+        after = b""
+        while True:
+            page = self._page(after, attributes)
+            yield from page.entries
+            if page.end or not page.entries:
+                return
+            after = page.entries[-1].name
+
+    def _page(self, after: bytes, attributes: bool) -> filesystem_pb2.ReadDirReply:
+        return self.call(b"", lambda: self._tree.page(self.inode, after, attributes=attributes))
+
+    def entries(self) -> Iterator[Entry]:
+        """As Directory."""
+        return (entry_of(each.name, each.attributes) for each in self.listing())
+
+    def lookup(self, name: bytes) -> Entry | None:
+        """As Directory."""
+        found = self.call(name, lambda: self._tree.lookup(self.inode, name))
+        return None if found is None else entry_of(name, found)
+
+    def below(self, name: bytes, inode: int) -> Self:
+        """A directory in this one. There is nothing to close."""
+        return type(self)(self, name, self._tree, inode)
+
+    @contextmanager
+    def enter(self, entry: Entry) -> Iterator[Self]:
+        """As Directory."""
+        yield self.below(entry.name, entry.inode)
+
+    @contextmanager
+    def changing(self, entry: Entry) -> Iterator[Inode]:
+        """As Directory."""
+        yield _Numbered(self._tree, self, entry.name, entry.inode, (entry.uid, entry.gid))
+
+    def read_link(self, entry: Entry) -> bytes:
+        """As Directory."""
+        return self.call(entry.name, lambda: self._tree.read_link(entry.inode))
+
+    @contextmanager
+    def reading(self, entry: Entry, advance: Callable[[int], None]) -> Iterator[Content]:
+        """As Directory."""
+        with closing(self.pieces(entry, holes=True)) as pieces:
+            yield Content(entry, pieces, advance, self)
+
+    def pieces(self, entry: Entry, *, holes: bool) -> Generator[Piece, None, None]:
+        """All of a file, or an error if it was cut meanwhile. The caller closes the generator."""
+        holes = holes and entry.allocated_bytes < entry.size_bytes
+
+        def begin() -> tuple[Piece, Generator[Piece, None, None]]:
+            pieces = self._tree.read_file(entry.inode, entry.size_bytes, holes=holes)
+            return next(pieces, b""), pieces
+
+        first, rest = self.call(entry.name, begin)
+        with self.naming(entry.name), closing(rest):
+            yield first
+            copied = len(first)
+            for piece in rest:
+                yield piece
+                copied += len(piece)
+            if copied != entry.size_bytes:
+                raise WormError(
+                    f"it ended after {copied} of {entry.size_bytes} bytes: "
+                    "it was changed while it was read; copy it again"
+                )
+
+    def make_directory(self, name: bytes) -> Entry:
+        """As Directory."""
+        made = self.call(name, lambda: self._tree.make_directory(self.inode, name, stat.S_IRWXU))
+        return entry_of(name, made)
+
+    def put_symlink(self, name: bytes, target: bytes) -> Entry:
+        """As Directory."""
+        return entry_of(name, self.call(name, lambda: self._tree.put_symlink(self.inode, name, target)))
+
+    @contextmanager
+    def replacing(self, name: bytes, content: Content) -> Iterator[Inode]:
+        """As Directory. The file is durable before it gets its name."""
+        temporary, tree = b".wormfs-put-" + secrets.token_hex(8).encode(), self._tree
+        try:
+            with self.naming(name):
+                made = self._write(temporary, content)
+            yield _Numbered(tree, self, name, made.inode, (made.uid, made.gid))
+            self.call(name, lambda: tree.rename(self.inode, temporary, self.inode, name, replace=True))
+        except BaseException:
+            with suppress(WormError):  # the error that led here says more
+                tree.unlink(self.inode, temporary)
+            raise
+
+    def _write(self, name: bytes, content: Content) -> types_pb2.Attributes:
+        tree, source, holder = self._tree, content.entry, content.holder
+        if source is None or not isinstance(holder, ClusterDirectory) or holder._tree is not tree:
+            return tree.write_file(self.inode, name, 0o600, _counted(content))
+        handle = holder.call(source.name, lambda: tree.open_file(source.inode))
+        try:
+            return tree.copy_file(handle, source.size_bytes, self.inode, name, 0o600, content.advance)
+        finally:
+            tree.release(handle)
+
+    def remove(self, entry: Entry) -> None:
+        """Remove a name; a directory must be empty."""
+        remove = self._tree.remove_directory if entry.is_directory else self._tree.unlink
+        self.call(entry.name, lambda: remove(self.inode, entry.name))
+
+
+def _counted(content: Content) -> Iterator[Piece]:
+    for piece in content.pieces:
+        content.advance(len(piece))
+        yield piece
+
+
+@dataclass(frozen=True, slots=True)
+class _Numbered:
+    """An inode of the cluster."""
+
+    tree: Tree
+    holder: ClusterDirectory
+    name: bytes
+    inode: int
+    owner: tuple[int, int]
+
+    def set_owner(self, uid: int, gid: int) -> bool:
+        try:
+            self.holder.call(self.name, lambda: self.tree.set_attributes(self.inode, owner=(uid, gid)))
+        except NotPermittedError:  # also for root here, whose identity may act as an ordinary user there
+            return False
+        return True
+
+    def set_mode_and_times(self, mode: int | None, times_of: Entry | None) -> None:
+        times_ns = None if times_of is None else (times_of.atime_ns, times_of.mtime_ns)
+        self.holder.call(
+            self.name, lambda: self.tree.set_attributes(self.inode, mode=mode, times_ns=times_ns)
+        )

@@ -1,0 +1,152 @@
+"""Copies files and trees between any two directories, by the rules of cp(1) (docs/copying.md)."""
+
+import os
+import stat
+from contextlib import suppress
+from typing import Protocol
+
+from wormfs.core.errors import (
+    ExistsError,
+    InvalidError,
+    IsADirectoryWormError,
+    NotDirectoryError,
+    NotPermittedError,
+)
+from wormfs.fs.trees.directory import Content, Directory, Entry, Inode
+from wormfs.fs.trees.walk import Visit, walk
+
+_SET_ID = stat.S_ISUID | stat.S_ISGID
+
+
+class Observer(Protocol):
+    """Is told how a copy goes."""
+
+    def begin_file(self, name: bytes, size_bytes: int) -> None:
+        """The next file is about to be copied."""
+
+    def advance(self, amount: int) -> None:
+        """So many more bytes are copied."""
+
+    def leave_out(self, path: str) -> None:
+        """A device, pipe or socket in a tree is not copied."""
+
+
+class TreeCopier:
+    """Copies with the caller's permissions, and stops at the first error: a WormError or an OSError."""
+
+    def __init__(self, observer: Observer, *, recursive: bool) -> None:
+        """`recursive`: also directories, and all with its modes, times and owners, as `cp -rp`."""
+        self._observer = observer
+        self._recursive = recursive
+        self._top: tuple[Directory, Entry] | None = None  # the top of the copy, and the directory that has it
+
+    def copy(self, source: Directory, entry: Entry, target: Directory, name: bytes) -> None:
+        """Copy one entry of `source` to `name` in `target`. A symlink of that name is not followed."""
+        if entry.is_directory:
+            if not self._recursive:
+                raise IsADirectoryWormError(f"{source.shown(entry.name)} is a directory; copy it with -r")
+            self._top = None
+            walk(self._copy_directory(source, entry, target, name))
+        elif stat.S_ISLNK(entry.mode):
+            self._copy_symlink(source, entry, target, name)
+        else:
+            self._copy_file(source, entry, target, name)
+
+    def write(self, content: Content, mode: int, target: Directory, name: bytes) -> None:
+        """Make or replace a file, in one step. `mode`: for a new file whose attributes are not preserved."""
+        there = target.lookup(name)
+        if there is not None and there.is_directory:
+            raise IsADirectoryWormError(f"{target.shown(name)}: is a directory")
+        if there is not None and not (stat.S_ISREG(there.mode) or stat.S_ISLNK(there.mode)):
+            raise ExistsError(f"{target.shown(name)}: is a device, pipe or socket: remove it first")
+        with target.replacing(name, content) as made:
+            if self._recursive and content.entry is not None:
+                _preserve(made, content.entry)
+            elif there is not None and stat.S_ISREG(there.mode):
+                _inherit(made, there)
+            else:
+                made.set_mode_and_times(mode & 0o777, None)
+
+    def _copy_file(self, source: Directory, entry: Entry, target: Directory, name: bytes) -> None:
+        self._observer.begin_file(name, entry.size_bytes)
+        with source.reading(entry, self._observer.advance) as content:
+            self.write(content, (content.entry or entry).mode, target, name)
+
+    def _copy_symlink(self, source: Directory, entry: Entry, target: Directory, name: bytes) -> None:
+        target.lookup(name)  # refuses a name that no file may have
+        with target.changing(target.put_symlink(name, source.read_link(entry))) as made:
+            _preserve(made, entry)
+
+    def _copy_directory(self, source: Directory, entry: Entry, target: Directory, name: bytes) -> Visit:
+        """Merges into a directory that is there. Its mode comes last: it may forbid writing."""
+        self._refuse_own_copy(source, entry)
+        made = _writable_directory(target, name)
+        self._top = self._top or (target, made)
+        with source.enter(entry) as inside, target.enter(made) as into:
+            for each in inside.entries():
+                if each.is_directory:
+                    yield self._copy_directory(inside, each, into, each.name)
+                elif stat.S_ISREG(each.mode):
+                    self._copy_file(inside, each, into, each.name)
+                elif stat.S_ISLNK(each.mode):
+                    self._copy_symlink(inside, each, into, each.name)
+                else:
+                    self._observer.leave_out(inside.shown(each.name))
+        with target.changing(made) as directory:
+            _preserve(directory, entry)
+
+    def _refuse_own_copy(self, source: Directory, entry: Entry) -> None:
+        """Through a mount the target may lie in the source, and the copy would never end.
+
+        A mount shows the cluster's inode numbers. Other numbers may match by chance, so times count too.
+        """
+        if self._top is not None and entry.inode == self._top[1].inode:
+            here, top = source.lookup(entry.name), self._top[0].lookup(self._top[1].name)
+            if here is not None and top is not None and here.ctime_ns == top.ctime_ns:
+                raise InvalidError(f"{source.shown(entry.name)}: a directory cannot be copied into itself")
+
+
+def _writable_directory(target: Directory, name: bytes) -> Entry:
+    there = target.lookup(name)
+    if there is None:
+        return target.make_directory(name)
+    if not there.is_directory:
+        what = "a symlink, which a copy does not follow" if stat.S_ISLNK(there.mode) else "no directory"
+        raise NotDirectoryError(f"{target.shown(name)}: is there already and {what}: remove it first")
+    if there.mode & stat.S_IRWXU != stat.S_IRWXU:  # as an earlier copy has left it
+        with suppress(NotPermittedError, PermissionError), target.changing(there) as directory:
+            directory.set_mode_and_times(stat.S_IMODE(there.mode) | stat.S_IRWXU, None)
+    return there
+
+
+def _give(made: Inode, uid: int, gid: int) -> tuple[int, int]:
+    """Set the owner and the group, or else the group alone, as far as the caller may. Returns the result."""
+    had = made.owner
+    for wanted in dict.fromkeys([(uid, gid), (had[0], gid)]):
+        if wanted == had or made.set_owner(*wanted):
+            return wanted
+    return had
+
+
+def _preserve(made: Inode, source: Entry) -> None:
+    """As `cp -p`: set-id bits are kept only together with the owner and the group."""
+    uid, gid = made.owner
+    if os.geteuid() == 0:
+        uid = source.uid
+    if os.geteuid() == 0 or source.gid in (os.getegid(), *os.getgroups()):
+        gid = source.gid
+    mode = stat.S_IMODE(source.mode)
+    if _give(made, uid, gid) != (source.uid, source.gid) and not source.is_directory:
+        mode &= 0o777
+    made.set_mode_and_times(None if stat.S_ISLNK(source.mode) else mode, source)
+
+
+def _inherit(made: Inode, replaced: Entry) -> None:
+    """Make the new file look as if the old one had been overwritten; nobody gains a right by it."""
+    uid, gid = _give(made, replaced.uid, replaced.gid)
+    mode = stat.S_IMODE(replaced.mode)
+    if os.geteuid() != 0 or (uid, gid) != (replaced.uid, replaced.gid):
+        mode &= ~_SET_ID  # as a write by an ordinary user does
+    if gid != replaced.gid:
+        mode &= ~stat.S_IRWXG | (mode & stat.S_IRWXO) << 3  # the new group's members were "others"
+    made.set_mode_and_times(mode, None)

@@ -1,0 +1,167 @@
+"""What a tree walk needs of a directory, wherever it is.
+
+Every operation takes one name in one open directory and follows no symlink. So no name leads out of the tree,
+and the length of a path does not matter. Paths appear only in errors.
+"""
+
+import os
+import posixpath
+import re
+import stat
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass
+from typing import Protocol, Self
+
+from wormfs.core import errors
+from wormfs.core.escaping import escaped
+from wormfs.fs.tree import Piece
+
+PATH_SHOWN_BYTES = 1000
+"""Messages leave out the middle of a longer path."""
+_NAMELESS = (
+    errors.AccessDeniedError,
+    errors.ExistsError,
+    errors.IsADirectoryWormError,
+    errors.NotDirectoryError,
+    errors.NotEmptyError,
+    errors.NotFoundError,
+    errors.StaleError,
+)
+"""The cluster's text for these has only inode numbers to add to the errno."""
+_INODE_AS_SUBJECT = re.compile(r"^(?:inode|directory) \d+(?= (?:is|has|was|belongs|ended) )")
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """A name in a directory, and what lstat(2) says about it. Times are nanoseconds since 1970."""
+
+    name: bytes
+    inode: int
+    mode: int
+    uid: int
+    gid: int
+    size_bytes: int
+    allocated_bytes: int
+    atime_ns: int
+    mtime_ns: int
+    ctime_ns: int
+    share: int = 0
+
+    @property
+    def is_directory(self) -> bool:
+        """Whether it is a directory itself, not a symlink to one."""
+        return stat.S_ISDIR(self.mode)
+
+
+class Inode(Protocol):
+    """A file, directory or symlink whose attributes can be set, whatever happens to its name meanwhile."""
+
+    @property
+    def owner(self) -> tuple[int, int]:
+        """Its uid and gid, before any `set_owner`."""
+
+    def set_owner(self, uid: int, gid: int) -> bool:
+        """Change the owner and the group. False: an ordinary user may not, and nothing has changed."""
+
+    def set_mode_and_times(self, mode: int | None, times_of: Entry | None) -> None:
+        """Change the permission bits, and the times of access and modification; those that are given."""
+
+
+@dataclass(frozen=True, slots=True)
+class Content:
+    """A file that is open for reading."""
+
+    entry: Entry | None  # as it was when the file was opened; None: a stream that has no name
+    pieces: Iterator[Piece]
+    advance: Callable[[int], None]  # is told how many more bytes were copied
+    holder: "Directory | None" = None  # lets a cluster copy its own file without reading it
+
+
+class Directory(ABC):
+    """An open directory. Its methods raise WormError or OSError, with the path of the entry."""
+
+    def __init__(self, parent: Self | None, name: bytes) -> None:
+        """`name`: without a parent, the whole path."""
+        self._parent = parent
+        self._name = name
+
+    def path(self, name: bytes = b"") -> bytes:
+        """The path of an entry, or of the directory. It is made on demand: deep trees have long ones."""
+        names = [name]
+        here: Directory | None = self
+        while here is not None:
+            names.append(here._name)
+            here = here._parent
+        return b"/".join(_joinable([each for each in reversed(names) if each not in (b"", b".")])) or b"."
+
+    def shown(self, name: bytes = b"") -> str:
+        """The path for a message: on one line, and without control characters."""
+        path, half = self.path(name), PATH_SHOWN_BYTES // 2
+        if len(path) > PATH_SHOWN_BYTES:
+            path = path[:half] + b"..." + path[-half:]
+        return escaped(os.fsdecode(path))
+
+    @contextmanager
+    def naming(self, name: bytes = b"") -> Iterator[None]:
+        """Put the entry's path into errors, unless the other side of a copy has put its own there."""
+        try:
+            yield
+        except errors.UnavailableError:
+            raise  # no fault of this path
+        except (errors.WormError, OSError) as error:
+            if "path" not in vars(error):
+                vars(error)["path"] = shown = self.shown(name)
+                if isinstance(error, OSError):
+                    error.filename = shown
+                else:
+                    error.args = (f"{shown}: {_reason(error)}",)
+            raise
+
+    @abstractmethod
+    def entries(self) -> Iterator[Entry]:
+        """All entries, in byte order."""
+
+    @abstractmethod
+    def lookup(self, name: bytes) -> Entry | None:
+        """One entry; None if there is none."""
+
+    @abstractmethod
+    def enter(self, entry: Entry) -> AbstractContextManager[Self]:
+        """Open a directory in this one. Use this one again only after the block."""
+
+    @abstractmethod
+    def changing(self, entry: Entry) -> AbstractContextManager[Inode]:
+        """A directory or a symlink in this one, to set its attributes."""
+
+    @abstractmethod
+    def read_link(self, entry: Entry) -> bytes:
+        """A symlink's target."""
+
+    @abstractmethod
+    def reading(self, entry: Entry, advance: Callable[[int], None]) -> AbstractContextManager[Content]:
+        """Open a regular file."""
+
+    @abstractmethod
+    def make_directory(self, name: bytes) -> Entry:
+        """A new directory that only its owner may use."""
+
+    @abstractmethod
+    def put_symlink(self, name: bytes, target: bytes) -> Entry:
+        """A new symlink, in the place of anything but a directory."""
+
+    @abstractmethod
+    def replacing(self, name: bytes, content: Content) -> AbstractContextManager[Inode]:
+        """Write a file with mode 0600 under a temporary name. It takes `name` when the block ends well."""
+
+
+def _joinable(names: list[bytes]) -> list[bytes]:
+    """The first name may be a path that ends with a slash."""
+    return [posixpath.join(*names[:2]), *names[2:]] if names else []
+
+
+def _reason(error: errors.WormError) -> str:
+    if isinstance(error, _NAMELESS):
+        return os.strerror(error.errno).lower()
+    return _INODE_AS_SUBJECT.sub("it", error.message)

@@ -1,0 +1,279 @@
+"""Directories of this machine, by descriptors: a symlink cannot steer a walk, not even one made meanwhile."""
+
+import errno
+import os
+import secrets
+import stat
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from typing import Self
+
+from wormfs.core.errors import InvalidError, WormError
+from wormfs.fs.tree import PIECE_BYTES, Hole, Piece
+from wormfs.fs.trees.directory import Content, Directory, Entry, Inode
+
+OPEN_LEVELS = 16
+"""So many directories above the current one stay open. The others are opened again through `..`."""
+_DIRECTORY = os.O_DIRECTORY | os.O_CLOEXEC
+
+
+class LocalDirectory(Directory):
+    """Start with `at` or `of_arguments`."""
+
+    def __init__(self, parent: Self | None, name: bytes, descriptor: int | None) -> None:
+        super().__init__(parent, name)
+        self._descriptor = descriptor  # None: names are paths that the user gave; -1: closed for now
+        self._identity = None if descriptor is None else _identity(descriptor)
+
+    @classmethod
+    def of_arguments(cls) -> Self:
+        """For sources that the user has named: its names are whole paths, and their symlinks are followed."""
+        return cls(None, b"", None)
+
+    @classmethod
+    @contextmanager
+    def at(cls, path: bytes) -> Iterator[Self]:
+        """Open the directory that the user has named; symlinks in this path are followed. Raises OSError."""
+        directory = cls(None, path, os.open(os.fsdecode(path), os.O_PATH | _DIRECTORY))
+        try:
+            yield directory
+        finally:
+            directory._close()
+
+    @property
+    def _follows(self) -> bool:
+        return self._descriptor is None
+
+    def _open(self, name: bytes, flags: int) -> int:
+        flags |= os.O_CLOEXEC | (0 if self._follows else os.O_NOFOLLOW)
+        return os.open(name, flags, 0o600, dir_fd=self._descriptor)
+
+    def _close(self) -> None:
+        if self._descriptor is not None and self._descriptor >= 0:
+            descriptor, self._descriptor = self._descriptor, -1
+            os.close(descriptor)
+
+    def _stat(self, name: bytes) -> Entry:
+        return _entry(name, os.stat(name, dir_fd=self._descriptor, follow_symlinks=self._follows))
+
+    def entries(self) -> Iterator[Entry]:
+        """As Directory. An entry that is removed meanwhile is left out."""
+        with self.naming():
+            descriptor = self._open(b".", os.O_RDONLY | _DIRECTORY)
+            try:
+                names = sorted(map(os.fsencode, os.listdir(descriptor)))
+            finally:
+                os.close(descriptor)
+        for name in names:
+            if (entry := self.lookup(name)) is not None:
+                yield entry
+
+    def lookup(self, name: bytes) -> Entry | None:
+        """As Directory."""
+        with self.naming(name), suppress(FileNotFoundError):
+            if (b"/" in name and not self._follows) or name == b"..":
+                raise InvalidError("no file may have this name")
+            return self._stat(name)
+        return None
+
+    @contextmanager
+    def enter(self, entry: Entry) -> Iterator[Self]:
+        """As Directory."""
+        with self.naming(entry.name):
+            below = type(self)(self, entry.name, self._open(entry.name, os.O_PATH | _DIRECTORY))
+        far: Self | None = self
+        for _ in range(OPEN_LEVELS):
+            far = far and far._parent
+        if far is not None and far._parent is not None:  # the top stays open: it may be no real parent
+            far._close()
+        try:
+            yield below
+            if self._descriptor == -1:
+                self._reopen(below)
+        finally:
+            below._close()
+
+    def _reopen(self, below: Self) -> None:
+        with below.naming():
+            self._descriptor = below._open(b"..", os.O_PATH | _DIRECTORY)
+            if _identity(self._descriptor) != self._identity:
+                self._close()
+                raise WormError("it was moved during the copy; copy it again")
+
+    @contextmanager
+    def changing(self, entry: Entry) -> Iterator[Inode]:
+        """As Directory."""
+        with self.naming(entry.name):
+            if not entry.is_directory:
+                yield _Symlink(entry, self._descriptor)
+                return
+            descriptor = self._open(entry.name, os.O_RDONLY | _DIRECTORY)
+            try:
+                yield _Opened(descriptor)
+            finally:
+                os.close(descriptor)
+
+    def read_link(self, entry: Entry) -> bytes:
+        """As Directory."""
+        with self.naming(entry.name):
+            return os.readlink(entry.name, dir_fd=self._descriptor)
+
+    @contextmanager
+    def reading(self, entry: Entry, advance: Callable[[int], None]) -> Iterator[Content]:
+        """As Directory. A pipe can be read, too."""
+        with self.naming(entry.name):
+            # A pipe that has taken a file's place must not block the walk.
+            waits = 0 if stat.S_ISFIFO(entry.mode) else os.O_NONBLOCK
+            descriptor = self._open(entry.name, os.O_RDONLY | os.O_NOCTTY | waits)
+        try:
+            with self.naming(entry.name):
+                opened = _entry(entry.name, os.fstat(descriptor))
+                if stat.S_IFMT(opened.mode) != stat.S_IFMT(entry.mode):
+                    raise WormError("it was replaced during the copy; copy it again")
+                os.set_blocking(descriptor, True)
+            yield Content(opened, self._pieces(opened, descriptor), advance)
+        finally:
+            os.close(descriptor)
+
+    def _pieces(self, entry: Entry, descriptor: int) -> Iterator[Piece]:
+        with self.naming(entry.name):
+            is_sparse = stat.S_ISREG(entry.mode) and entry.allocated_bytes < entry.size_bytes
+            yield from _read_sparse(descriptor) if is_sparse else read_to_end(descriptor)
+
+    def make_directory(self, name: bytes) -> Entry:
+        """As Directory."""
+        with self.naming(name):
+            os.mkdir(name, stat.S_IRWXU, dir_fd=self._descriptor)
+            return self._stat(name)
+
+    def put_symlink(self, name: bytes, target: bytes) -> Entry:
+        """As Directory."""
+        with self.naming(name):
+            with suppress(FileNotFoundError):
+                os.unlink(name, dir_fd=self._descriptor)
+            os.symlink(target, name, dir_fd=self._descriptor)
+            return self._stat(name)
+
+    @contextmanager
+    def replacing(self, name: bytes, content: Content) -> Iterator[Inode]:
+        """As Directory."""
+        temporary, here = b".wormfs-get-" + secrets.token_hex(8).encode(), self._descriptor
+        with self.naming(name):
+            descriptor = self._open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
+            try:
+                try:
+                    write_pieces(descriptor, content.pieces, content.advance)
+                    yield _Opened(descriptor)
+                finally:
+                    os.close(descriptor)
+                os.rename(temporary, name, src_dir_fd=here, dst_dir_fd=here)
+            except BaseException:
+                with suppress(OSError):  # the error that led here says more
+                    os.unlink(temporary, dir_fd=here)
+                raise
+
+
+@dataclass(frozen=True, slots=True)
+class _Opened:
+    """A file or a directory."""
+
+    descriptor: int
+
+    @property
+    def owner(self) -> tuple[int, int]:
+        found = os.fstat(self.descriptor)
+        return found.st_uid, found.st_gid
+
+    def set_owner(self, uid: int, gid: int) -> bool:
+        return _is_permitted(lambda: os.chown(self.descriptor, uid, gid))
+
+    def set_mode_and_times(self, mode: int | None, times_of: Entry | None) -> None:
+        if mode is not None:
+            os.chmod(self.descriptor, mode)
+        if times_of is not None:
+            os.utime(self.descriptor, ns=(times_of.atime_ns, times_of.mtime_ns))
+
+
+@dataclass(frozen=True, slots=True)
+class _Symlink:
+    """A symlink cannot be opened, and has no mode of its own."""
+
+    entry: Entry
+    holder: int | None
+
+    @property
+    def owner(self) -> tuple[int, int]:
+        return self.entry.uid, self.entry.gid
+
+    def set_owner(self, uid: int, gid: int) -> bool:
+        name = self.entry.name
+        return _is_permitted(lambda: os.chown(name, uid, gid, dir_fd=self.holder, follow_symlinks=False))
+
+    def set_mode_and_times(self, mode: int | None, times_of: Entry | None) -> None:
+        if times_of is not None:
+            times_ns = times_of.atime_ns, times_of.mtime_ns
+            os.utime(self.entry.name, ns=times_ns, dir_fd=self.holder, follow_symlinks=False)
+
+
+def _is_permitted(chown: Callable[[], None]) -> bool:
+    try:
+        chown()
+    except PermissionError:
+        if os.geteuid() == 0:  # a backup by root must not lose its owners silently
+            raise
+        return False
+    return True
+
+
+def _identity(descriptor: int) -> tuple[int, int]:
+    found = os.fstat(descriptor)
+    return found.st_dev, found.st_ino
+
+
+def _entry(name: bytes, found: os.stat_result) -> Entry:
+    sizes = found.st_size, found.st_blocks * 512
+    times_ns = found.st_atime_ns, found.st_mtime_ns, found.st_ctime_ns
+    return Entry(name, found.st_ino, found.st_mode, found.st_uid, found.st_gid, *sizes, *times_ns)
+
+
+def read_to_end(descriptor: int) -> Iterator[bytes]:
+    """The rest of a file or a pipe."""
+    while piece := os.read(descriptor, PIECE_BYTES):
+        yield piece
+
+
+def _read_sparse(descriptor: int) -> Iterator[Piece]:
+    offset = 0
+    while True:
+        try:
+            start = os.lseek(descriptor, offset, os.SEEK_DATA)
+            end = os.lseek(descriptor, start, os.SEEK_HOLE)
+        except OSError as error:
+            if error.errno == errno.ENXIO:  # no more data
+                yield Hole(max(0, os.fstat(descriptor).st_size - offset))
+            elif error.errno == errno.EINVAL and not offset:  # the file system cannot tell
+                yield from read_to_end(descriptor)
+            else:
+                raise
+            return
+        yield Hole(start - offset)
+        offset = start
+        while offset < end:
+            piece = os.pread(descriptor, min(PIECE_BYTES, end - offset), offset)
+            if not piece:  # shorter than it says, as the files in /sys are
+                return
+            yield piece
+            offset += len(piece)
+
+
+def write_pieces(descriptor: int, pieces: Iterable[Piece], advance: Callable[[int], None]) -> None:
+    """Write at the descriptor's position. Only a new regular file can take holes."""
+    for piece in pieces:
+        if isinstance(piece, Hole):
+            os.ftruncate(descriptor, os.lseek(descriptor, len(piece), os.SEEK_CUR))
+        else:
+            view = memoryview(piece)
+            while view:
+                view = view[os.write(descriptor, view) :]
+        advance(len(piece))

@@ -1,0 +1,136 @@
+"""Decides which requests the master serves: those that come on their session's connection.
+
+After a restart it serves none before the grace period is over, or all sessions have resumed.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+import trio
+
+from wormfs.core.auth.rights import ShareGrant
+from wormfs.core.errors import InvalidError, NotMasterError, SessionExpiredError, UnavailableError
+from wormfs.core.leases.table import LeaseTable
+from wormfs.master.number_grants import GrantedNumbers
+from wormfs.metadata.machine.machine import Machine
+from wormfs.rpc.registry import Connection
+
+
+def check_connection(current: Mapping[int, object], session: int, connection: object) -> None:
+    """Refuse a session's request unless it came on the session's connection in `current`.
+
+    Raises UnavailableError. A client that gave an attempt up repeats the request on a new connection. If it
+    got an error there, the error is not stored. So the old request, which may still arrive on the old
+    connection, must do nothing.
+    """
+    if session and (connection is None or current.get(session) is not connection):
+        raise UnavailableError(f"session {session} does not live on this connection: resume it")
+
+
+@dataclass(slots=True)
+class Notes:
+    """What the master keeps about a session besides leases and locks."""
+
+    attempt: int = 0  # number of the last OpenSession
+    host: str = ""  # of the client: a name or an IP address
+    identity: str = ""  # of the client, as in Rights; empty: it has none
+    grants: Mapping[int, ShareGrant] | None = None  # as in Principal
+    share: int = 0  # the number of the share that is its root; 0: it sees the cluster's root
+    numbers: GrantedNumbers = field(default_factory=GrantedNumbers)  # for own commands, if it has `grants`
+    label: str = ""  # for people
+    activity: bytes = b""  # of a mount: its last RenewSessionRequest.activity
+    reads_holes: bool = True  # False: a mount of an older program, which ignores holes
+    reads_shared: bool = True  # False: one that looks for the chunks of shared stripes under a wrong name
+    reads_sealed: bool = True  # False: one that takes encrypted bytes for the files' own
+    reads_patches: bool = True  # False: one that would read the old bytes under patches
+    gives_way: bool = False  # it gives up read leases for a session that takes a directory over
+    closes: int = 0  # number of the last CloseFiles
+    allocated: int = 0  # at least as many stripes as it has allocated and not committed
+    done: set[int] = field(default_factory=set)  # operations executed, above `acknowledged`
+    changed_by_others: dict[int, set[int]] = field(default_factory=dict)
+    """Inodes that own commands came too late for, by the last operation of those that were sent again."""
+
+
+class SessionAdmission:
+    """Lets the requests of sessions in, or refuses them."""
+
+    def __init__(self, machine: Machine, leases: LeaseTable) -> None:
+        self._machine = machine
+        self._leases = leases
+        self.connections: dict[int, Connection] = {}  # by session; gRPC callers have none, and 0
+        self.notes: dict[int, Notes] = {}  # by session
+        self.confirmed = False  # replies wait until the log confirms the entries that they show
+        self.has_served = False  # a request was served: kept entries can no longer be replayed
+        self.has_ended = False  # no session is ended any more: requests would wait for ever
+        self._grace_changed = trio.Event()
+
+    async def admit(self, session: int, connection: Connection | None) -> None:
+        """Return when the session may be served; 0: a request without a session.
+
+        Kept entries come too late then.
+        Raises SessionExpiredError, UnavailableError (the session must resume), NotMasterError (the mastership
+        ended).
+        """
+        self.hear(session, connection)
+        while self._leases.must_wait(session):
+            self.check_running()
+            await self._grace_changed.wait()
+        self.check(session, connection)
+        if not self.has_served:
+            # With either engine, the log may have lost entries that clients saw.
+            self._machine.handover.begin_serving()
+            self.has_served = True
+
+    async def admit_session(self, session: int, connection: Connection | None) -> None:
+        """As `admit`. Raises InvalidError for a request without a session."""
+        if not session:
+            raise InvalidError("this request needs a session")
+        await self.admit(session, connection)
+
+    def adopt(self, session: int, kept: Sequence[bytes]) -> bool:
+        """Replay the entries that the session kept from an earlier master; False when that is too late."""
+        if self.has_served or session not in self._leases.sessions:
+            return self._machine.handover.has_kept(session, kept)
+        return self._machine.handover.adopt(session, kept)
+
+    async def wait_kept_entries(self) -> None:
+        """Return when no session can replay kept entries any more: they come before all other changes."""
+        while self.confirmed and self._leases.in_grace:
+            await self._grace_changed.wait()
+
+    def check(self, session: int, connection: Connection | None) -> None:
+        """Check that the session may be served on this connection; after each wait, too.
+
+        Raises SessionExpiredError, UnavailableError.
+        """
+        if session and session not in self._leases.sessions:
+            raise SessionExpiredError(f"session {session} is unknown or has ended: open a new one")
+        if session in self._leases.lapsed:
+            # Its client may not know yet that the leases are gone. It learns this when it resumes.
+            raise UnavailableError(f"session {session} was silent for too long: resume it")
+        check_connection(self.connections, session, connection)
+
+    def check_own(self, session: int, connection: Connection | None) -> None:
+        """As check_connection, for messages about a session that may have ended."""
+        if session in self._leases.sessions:
+            check_connection(self.connections, session, connection)
+            self.hear(session, connection)
+
+    def check_running(self) -> None:
+        """Raise NotMasterError when the mastership ended."""
+        if self.has_ended:
+            raise NotMasterError("this node is no longer the metadata master")
+
+    def hear(self, session: int, connection: Connection | None) -> None:
+        """Note a message of a session.
+
+        It completes a resume: without one, the client may have given up the attempt.
+        """
+        lives_here = session and self.connections.get(session) is connection
+        if lives_here and self._leases.heard(session, trio.current_time()):
+            self.grace_changed()
+
+    def grace_changed(self) -> None:
+        """Wake the requests that wait for the end of a restart's grace period: they check it again."""
+        self._grace_changed.set()
+        self._grace_changed = trio.Event()

@@ -1,0 +1,318 @@
+"""Grants and recalls exclusive leases (docs/own-answers.md)."""
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable
+from typing import Any
+
+import trio
+
+from wormfs.core.events import NumbersSkipped
+from wormfs.core.leases.table import LeaseTable
+from wormfs.core.limits import GRANTED_NUMBERS_MAX, NAMES_END, SMALL_DIRECTORY_MAX
+from wormfs.core.model.records import Inode
+from wormfs.core.model.snapshot_inodes import MADE_UP
+from wormfs.core.namespace.space_settings import OFF, settings_for
+from wormfs.core.placement.policies import policy_below
+from wormfs.core.quotas.subjects import uid_of
+from wormfs.core.shares.membership import share_of, share_with
+from wormfs.core.state import Decision
+from wormfs.master.admission import Notes, SessionAdmission
+from wormfs.master.format_gate import FormatGate
+from wormfs.master.number_grants import GrantedNumbers, NumberGrants
+from wormfs.master.own_queue import OwnQueues
+from wormfs.master.quotas import Quotas
+from wormfs.master.recalls import Recalls
+from wormfs.master.takeover import Takeover, Wanted, subdirectories_of, wanted_by
+from wormfs.master.unpaid import UnpaidShares
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.state.convert import attributes_message, fill_attributes, policy_message
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.registry import DataBuffer, RequestContext
+from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
+
+BOUND_HELD_MAX = 250_000
+"""An identity that is bound to shares gets no more exclusive leases. One mount holds 120,000 at most."""
+_NAMING_FIELDS = ("inode", "parent", "new_parent", "source")
+_NO_INODES = (0,)
+"""A recall of these takes no lease away. The holder only has its own commands confirmed."""
+
+
+class Exclusive:
+    """See the module. A session gets only what nobody else uses, or what readers give up for it."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        leases: LeaseTable,
+        admission: SessionAdmission,
+        recalls: Recalls,
+        quotas: Quotas,
+        unpaid: UnpaidShares,
+        queues: OwnQueues,
+        formats: FormatGate,
+        numbers: NumberGrants,
+        is_upgrading: Callable[[], bool],
+    ) -> None:
+        self._machine = machine
+        self._leases = leases
+        self._admission = admission
+        self._recalls = recalls
+        self._takeover = Takeover(leases, admission, recalls)
+        self._quotas = quotas
+        self._unpaid = unpaid
+        self._queues = queues
+        self._formats = formats
+        self._numbers = numbers
+        quotas.recall_exclusive = self.recall_sessions
+        self._is_upgrading = is_upgrading
+        self._recalling_all = 0
+
+    @property
+    def has_credit(self) -> bool:
+        """Whether this master, and any next one, can perform further own commands."""
+        return not self._machine.keeper.short_of_space and not self._is_upgrading()
+
+    async def take(
+        self, context: RequestContext, request: metadata_pb2.TakeExclusiveRequest, _: DataBuffer | None
+    ) -> metadata_pb2.TakeExclusiveReply:
+        """Take leases back, then grant inode numbers, and a directory with a page of its names."""
+        session, machine = request.session_id, self._machine
+        await self._admission.admit_session(session, context.connection)
+        if not set(request.released).isdisjoint(self._queues.inodes(session)):
+            self._queues.finish(session)
+        self._leases.end_exclusive(session, request.released)
+        reply = metadata_pb2.TakeExclusiveReply()
+        notes = self._admission.notes[session]
+        numbers = await self._new_numbers(notes, min(request.number_count, GRANTED_NUMBERS_MAX))
+        self._admission.check(session, context.connection)
+        # No task switch may follow: the result is true only now.
+        directories = await self._make_free(request) if 0 < request.inode < MADE_UP else []
+        self._admission.check(session, context.connection)
+        if not machine.read(
+            lambda state: self._quotas.may_answer(state, session, gets_numbers=bool(numbers))
+        ):
+            if session in self._leases.exclusive.sessions:
+                self._recall(session, ())
+        elif self._may_grant(session):
+            # Others may learn such a number from a program, before the command that makes the inode is here.
+            self._leases.exclusive.grant(session, numbers)
+            reply.first_number, reply.end_number = numbers.start, numbers.stop
+            if numbers and notes.grants is not None:
+                reply.number_grant.CopyFrom(self._numbers.issue(session, numbers, request.next_operation))
+                notes.numbers = GrantedNumbers([reply.number_grant])
+            machine.read(lambda state: self._grant_all(state, request, directories, reply))
+        reply.sequence, reply.time_ns = machine.sequence, machine.now_ns()
+        return reply
+
+    async def _new_numbers(self, notes: Notes, count: int) -> range:
+        """Reserve so many inode numbers, or none."""
+        machine = self._machine
+        if not count or not self.has_credit:
+            return range(0)
+        if notes.grants is not None and not self._numbers.allows(notes.identity, count, trio.current_time()):
+            return range(0)
+        first = machine.read(lambda state: state.inodes.next_number)
+        machine.change(lambda _: Decision((NumbersSkipped(first + count - 1),)))
+        await machine.log.wait_durable(machine.sequence)  # no later master may give them out again
+        return range(first, first + count)
+
+    def _may_grant(self, session: int) -> bool:
+        if not self.has_credit or self._recalling_all or self._leases.exclusive_recall(session) is not None:
+            return False
+        notes, exclusive = self._admission.notes, self._leases.exclusive
+        if notes[session].grants is None:
+            return True
+        same = [each for each in exclusive.sessions if notes[each].identity == notes[session].identity]
+        return sum([len(exclusive.of(each)) for each in same]) < BOUND_HELD_MAX
+
+    async def _make_free(self, request: metadata_pb2.TakeExclusiveRequest) -> list[Wanted]:
+        """Ask readers to give way. Returns the pages to grant."""
+        if not self.has_credit or (not request.takes_over and self._in_use(request, {request.inode})):
+            return []
+        wanted = self._machine.read(lambda state: wanted_by(state, request))
+        cached = await self._takeover.clear_way(request, wanted) if wanted else set()
+        return [] if request.inode in cached else [each for each in wanted if each.inode not in cached]
+
+    def _grant_all(
+        self,
+        state: SqliteState,
+        request: metadata_pb2.TakeExclusiveRequest,
+        directories: list[Wanted],
+        reply: metadata_pb2.TakeExclusiveReply,
+    ) -> None:
+        for each in directories:
+            self._grant(state, request, each, reply if each.inode == request.inode else reply.more.add())
+            if not reply.HasField("directory"):
+                return
+
+    def _in_use(self, request: metadata_pb2.TakeExclusiveRequest, inodes: set[int]) -> set[int]:
+        """Those of the inodes that the session cannot get now."""
+        contested = self._leases.contested(request.session_id, inodes, insists=request.insists)
+        contested |= inodes.intersection(self._queues.inodes(request.session_id))  # their rows are old
+        return contested.union(*self._leases.read_by_others(request.session_id, inodes).values())
+
+    def _grant(
+        self,
+        state: SqliteState,
+        request: metadata_pb2.TakeExclusiveRequest,
+        wanted: Wanted,
+        reply: metadata_pb2.TakeExclusiveReply,
+    ) -> None:
+        session, row = request.session_id, state.inodes.get(wanted.inode)
+        if row is None or not row.is_dir or not row.nlink or state.shares.unmarked:
+            return
+        share = share_of(state, row)
+        if share in self._unpaid.reasons or self._in_use(request, {row.inode}):
+            return
+        listing = state.names.listing(row.inode, wanted.after, len(wanted.page) + 1)
+        while listing and listing[-1][0] > wanted.last:
+            listing.pop()
+        if len(listing) > len(wanted.page):  # names were made while the readers gave way
+            return
+        if not self._grant_room(state, session, row, reply):
+            return
+        granted = [row.inode]
+        in_use = self._in_use(request, {child.inode for _, child in listing})
+        for name, child in listing:
+            entry = reply.entries.add(name=name, inode=child.inode)
+            if child.inode not in in_use and share_of(state, child) == share:
+                fill_attributes(entry.attributes, child)
+                granted.append(child.inode)
+        reply.directory.CopyFrom(attributes_message(row))
+        reply.after, reply.last = wanted.after, b"" if wanted.last == NAMES_END else wanted.last
+        reply.is_large = wanted.is_large
+        reply.policy_number = policy_below(state, row)
+        reply.policy.CopyFrom(policy_message(state.policies.all[reply.policy_number]))
+        reply.share_root = state.shares.all[share].inode if share else 0
+        settings = settings_for(state, row)
+        reply.takes_packs = settings.dedup == OFF and self._formats.is_open  # dedup skips packs
+        reply.compress = settings.compression != OFF
+        self._leases.exclusive.grant(session, granted)
+
+    def _grant_room(
+        self, state: SqliteState, session: int, row: Inode, reply: metadata_pb2.TakeExclusiveReply
+    ) -> bool:
+        """Promise room in the quotas over a directory. False: the session cannot answer there.
+
+        An identity that is bound to shares learns neither which users have quotas, nor a directory outside.
+        """
+        limited = [uid_of(subject) for subject in state.quotas.all if subject < 0]
+        grants, share = self._admission.notes[session].grants, share_of(state, row)
+        if grants is not None and (
+            share not in grants or (limited and grants[share].uid in (None, *limited))
+        ):
+            return False
+        quota = self._quotas.may_answer_in(state, session, row.inode)
+        if quota is None:
+            return False
+        if grants is None:
+            reply.limited_uids.extend(limited)
+        elif quota and share_with(state, quota) != share:
+            quota = state.shares.all[share].inode
+        reply.quota = quota
+        return True
+
+    # --- recalls ------------------------------------------------------------------------------
+
+    def recall_for(self, session: int, request: Any) -> list[int]:
+        """Recall the leases that are in a request's way. Returns the recalls to wait for; then ask again."""
+        exclusive = self._leases.exclusive
+        is_move = isinstance(request, filesystem_pb2.RenameRequest) and request.parent != request.new_parent
+        if is_move and exclusive.holders and self._changes_policy(request):
+            return [self._recall(holder, ()) for holder in exclusive.sessions]
+        if not exclusive.has_foreign(session):
+            return []
+        return self.recall_inodes(session, self.reached_by(request))
+
+    def reached_by(self, request: Any) -> tuple[int, ...]:
+        """The inodes whose own commands must come before a request. 0 stands for none."""
+        return *[getattr(request, field, 0) for field in _NAMING_FIELDS], *self._machine.targets(request)
+
+    def holder_ahead(self, session: int, request: Any, inode: int) -> int:
+        """Another session that writes or holds an inode which the request fetches ahead; 0 for none.
+
+        A scan of a tree recalls all leases of the holder, without waiting. Else each directory would need
+        its own recall.
+        """
+        holder = self._leases.exclusive.foreign_holder(session, inode)
+        if holder and isinstance(request, metadata_pb2.ReadTreeRequest):
+            self._recall(holder, ())
+        return holder or self._leases.foreign_writer(session, inode)
+
+    def _changes_policy(self, request: filesystem_pb2.RenameRequest) -> bool:
+        """Whether a directory moves below another policy. The policy is a part of each lease below it."""
+
+        def changes(state: SqliteState) -> bool:
+            if len(state.policies.all) == 1:
+                return False
+            moved = map(state.inodes.get, self._machine.targets(request))
+            if not any(row is not None and row.is_dir for row in moved):
+                return False
+            parents = map(state.inodes.get, (request.parent, request.new_parent))
+            return len({policy_below(state, row) for row in parents if row is not None}) > 1
+
+        return self._machine.read(changes)
+
+    def recall_inodes(self, session: int, inodes: Iterable[int]) -> list[int]:
+        """As `recall_for`, for the leases that other sessions have of these inodes."""
+        holders = self._leases.exclusive.holders
+        wanted: defaultdict[int, list[int]] = defaultdict(list)
+        for inode in filter(holders.__contains__, inodes):
+            wanted[holders[inode]].append(inode)
+        wanted.pop(session, None)
+        return [self._recall_with_entries(holder, held) for holder, held in wanted.items()]
+
+    def _recall_with_entries(self, holder: int, inodes: list[int]) -> int:
+        pending = self._leases.exclusive_recall(holder)
+        return pending.recall_id if pending else self._recall(holder, self._with_entries(holder, inodes))
+
+    def _with_entries(self, holder: int, inodes: list[int]) -> tuple[int, ...]:
+        """Add the files in the first inode: who looks at a directory soon looks at them, too."""
+        held = self._leases.exclusive.of(holder)
+        limit = min(len(held), SMALL_DIRECTORY_MAX)  # a recall costs no more than the grants did
+
+        def files(state: SqliteState) -> list[int]:
+            below = subdirectories_of(state, inodes[0], b"", limit)
+            page = state.names.page(inodes[0], b"", limit)
+            return [inode for _, inode in page if inode in held and inode not in below]
+
+        return (*inodes, *self._machine.read(files))
+
+    def _recall(self, holder: int, inodes: tuple[int, ...]) -> int:
+        recall = self._leases.exclusive_recall(holder)
+        if recall is None:
+            recall = self._leases.recall_exclusive(holder, inodes, trio.current_time())
+            self._recalls.push(recall)
+        return recall.recall_id
+
+    async def recall_sessions(self, sessions: Collection[int]) -> None:
+        """Return when these sessions have had no exclusive lease for a moment. Raises NotMasterError."""
+        holders = self._leases.exclusive.sessions
+        while sessions := [each for each in sessions if each in holders]:
+            await self._recalls.wait_answered([self._recall(each, ()) for each in sessions])
+
+    async def wait_own_commands(self) -> None:
+        """Return when the state has every change that mounts have answered so far. They keep their leases.
+
+        Raises NotMasterError.
+        """
+        # The answer to an older recall may be on its way already, ahead of further commands.
+        older = map(self._leases.exclusive_recall, self._leases.exclusive.sessions)
+        await self._recalls.wait_answered([recall.recall_id for recall in older if recall is not None])
+        owed = [self._recall(holder, _NO_INODES) for holder in self._leases.exclusive.sessions]
+        await self._recalls.wait_answered(owed)
+
+    async def wait_queued(self, session: int) -> None:
+        """Return when a session's own commands so far are performed. Raises NotMasterError."""
+        end = self._queues.operations(session).stop
+        while (waiting := self._queues.operations(session)) and waiting.start < end:
+            await self._recalls.wait_answered([self._recall(session, _NO_INODES)])
+
+    async def recall_all(self) -> None:
+        """Return when no session has an exclusive lease. Raises NotMasterError."""
+        self._recalling_all += 1
+        try:
+            while owed := [self._recall(holder, ()) for holder in self._leases.exclusive.sessions]:
+                await self._recalls.wait_answered(owed)
+        finally:
+            self._recalling_all -= 1

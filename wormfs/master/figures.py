@@ -1,0 +1,120 @@
+"""Totals and quotas as programs see them, with all unsaved bytes: extended attributes and statfs(2)."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from wormfs.core.auth.access import Permission
+from wormfs.core.errors import NotPermittedError, NoXattrError, UnavailableError
+from wormfs.core.limits import NUMBER_MAX
+from wormfs.core.model.records import Amount
+from wormfs.core.model.snapshot_inodes import MADE_UP
+from wormfs.core.model.totals import XATTR_PREFIX, Totals, xattr_value
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.quotas.subjects import quotas_over, uid_of, used, way_up
+from wormfs.master.admission import SessionAdmission
+from wormfs.master.unsaved import Unsaved, UnsavedFile
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.registry import DataBuffer, RequestContext
+from wormfs.rpc.v1 import filesystem_pb2
+
+COUNTING_WAIT_S = 5.0
+
+
+def unsaved_below(state: SqliteState, directory: int, files: Sequence[UnsavedFile]) -> Totals:
+    """What unsaved bytes add to a directory's totals."""
+    totals = Totals()
+    for file in files:
+        for home, names in state.totals.homes(file.row.inode).items():
+            if directory in way_up(state, home):
+                totals = totals.plus(Totals(bytes=names * file.more_bytes, changed_ns=file.mtime_ns))
+    return totals
+
+
+def used_now(state: SqliteState, subject: int, files: Sequence[UnsavedFile]) -> Amount:
+    """What is used of a quota, with unsaved bytes. The bytes fit 63 bits."""
+    if subject < 0:
+        more_bytes = sum(file.more_bytes for file in files if file.row.uid == uid_of(subject))
+    else:
+        more_bytes = unsaved_below(state, subject, files).bytes
+    saved = used(state, subject)
+    return Amount(min(saved.bytes + more_bytes, NUMBER_MAX), saved.files)
+
+
+class Figures:
+    """See the module."""
+
+    def __init__(self, machine: Machine, admission: SessionAdmission, unsaved: Unsaved) -> None:
+        self._machine = machine
+        self._admission = admission
+        self._unsaved = unsaved
+
+    async def unsaved_files(self) -> list[UnsavedFile]:
+        """Complete the totals, and return what they lack. Raises UnavailableError."""
+        if not await self._machine.keeper.count_totals(COUNTING_WAIT_S):
+            raise UnavailableError("the master is still counting the totals of directories: try again soon")
+        return await self._unsaved.files()
+
+    def getting(self, handler: Any) -> Any:
+        """Serve GetXattr: by `handler`, unless it asks for totals."""
+
+        def handle(context: RequestContext, request: filesystem_pb2.GetXattrRequest, data: Any) -> Any:
+            return (self._get if request.name.startswith(XATTR_PREFIX) else handler)(context, request, data)
+
+        return handle
+
+    def setting(self, handler: Any) -> Any:
+        """Serve SetXattr by `handler`, but not for the names of totals. Only operators pass the limits."""
+
+        async def handle(context: RequestContext, request: filesystem_pb2.SetXattrRequest, data: Any) -> Any:
+            if request.name.startswith(XATTR_PREFIX):
+                raise NotPermittedError(f"{request.name!r} is computed; `wormfs quota set` sets quotas")
+            if Permission.OPERATE not in context.principal.permissions:
+                request.beyond_limits = False
+            return await handler(context, request, data)
+
+        return handle
+
+    async def _get(
+        self, context: RequestContext, request: filesystem_pb2.GetXattrRequest, _: DataBuffer | None
+    ) -> filesystem_pb2.GetXattrReply:
+        await self._admission.admit(request.caller.session_id, context.connection)
+        files, inode = await self.unsaved_files(), request.inode
+
+        def value_in(state: SqliteState) -> bytes | None:
+            if not existing_inode(state, inode).is_dir or inode >= MADE_UP:
+                return None
+            totals = state.totals.of(inode).plus(unsaved_below(state, inode, files))
+            return xattr_value(request.name, totals, state.quotas.all.get(inode, Amount()))
+
+        value = self._machine.read(value_in)
+        if value is None:
+            raise NoXattrError(f"inode {inode} has no attribute {request.name!r}")
+        return filesystem_pb2.GetXattrReply(value=value)
+
+    async def narrow(self, inode: int, reply: filesystem_pb2.StatFsReply) -> None:
+        """Show the quotas over an inode in the reply: for bytes and for files the one with the least room."""
+        if not self._machine.read(lambda state: _quotas_of(state, inode)):
+            return
+        files = await self.unsaved_files()
+        found = self._machine.read(
+            lambda state: [
+                (state.quotas.all[each], used_now(state, each, files)) for each in _quotas_of(state, inode)
+            ]
+        )
+        if rooms := [(limit.bytes - has.bytes, limit.bytes) for limit, has in found if limit.bytes]:
+            left_bytes, reply.total_bytes = min(rooms)
+            reply.free_bytes = max(0, left_bytes)
+            reply.room_bytes = min(reply.room_bytes, reply.free_bytes)
+        if rooms := [(limit.files - has.files, has.files) for limit, has in found if limit.files]:
+            left, reply.inode_count = min(rooms)
+            reply.free_inodes = max(0, left)
+
+
+def _quotas_of(state: SqliteState, inode: int) -> set[int]:
+    """The directories whose quotas hold in a directory, or for a file."""
+    row = state.inodes.get(inode) if state.quotas.all else None
+    if row is None:
+        return set()
+    homes = [inode] if row.is_dir else state.totals.homes(inode)
+    return {each for home in homes for each in quotas_over(state, home)}

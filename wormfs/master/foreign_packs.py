@@ -1,0 +1,44 @@
+"""Packs that were not written for the share of some of their files: they may hold bytes from outside of it.
+
+Identities of the share get no capability for such a pack. These lists tell workers/packing.py which files
+to pack anew. They are in memory only: after a change of master, the next request fills them again.
+"""
+
+import trio
+
+
+class Waiting:
+    """Numbers that wait for work; each at most once, the newest first."""
+
+    def __init__(self) -> None:
+        self._numbers: dict[int, None] = {}
+        self._added = trio.Event()
+
+    def __bool__(self) -> bool:
+        return bool(self._numbers)
+
+    def add(self, number: int) -> None:
+        """Put a number in front of all others."""
+        self._numbers.pop(number, None)
+        self._numbers[number] = None
+        self._added.set()
+
+    def pop(self) -> int:
+        """Take the newest number; there must be one."""
+        return self._numbers.popitem()[0]
+
+    async def wait(self) -> None:
+        """Return when there is a number."""
+        while not self._numbers:
+            self._added = trio.Event()
+            await self._added.wait()
+
+
+class ForeignPacks:
+    """See the module."""
+
+    def __init__(self) -> None:
+        self.files = Waiting()
+        """Inodes whose packs were kept from an identity."""
+        self.directories = Waiting()
+        """Inodes of new shares, and of clones that were made in shares."""

@@ -1,0 +1,483 @@
+"""The nodes and disks of the cluster, and which are alive: registrations and heartbeats, on the master.
+
+Registrations are events in the log; liveness is in memory only. A node that was silent for half of
+`silent_after_s` is suspected: new chunks go elsewhere if they can. After the whole of it the node is offline,
+and its disks with it.
+"""
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, replace
+
+import trio
+
+from wormfs.client.master.search import trusted_nodes
+from wormfs.core.auth.identities import owner_of
+from wormfs.core.errors import InvalidError, NotFoundError, WrongClusterError
+from wormfs.core.placement.doubts import Doubts, with_their_owners
+from wormfs.core.placement.free_space import room_bytes, space_of
+from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView
+from wormfs.core.types import Policy
+from wormfs.core.wording import counted
+from wormfs.hosting.network.choice import name_relays
+from wormfs.master.registration_rules import check_registration
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.state.convert import policy_message
+from wormfs.rpc.v1 import cluster_pb2
+from wormfs.system.clocks import wall_time_ns
+
+log = logging.getLogger(__name__)
+
+LATE_S = 1.5
+"""No node is suspected sooner: heartbeats come every second, and one may be slow."""
+
+ROOM_FRESH_S = 1.0
+
+
+@dataclass(slots=True)
+class _NodeLife:
+    heard_s: float
+    online: bool
+    version: str
+    load: float
+    suspected: bool = False
+
+
+@dataclass(slots=True)
+class _DiskLife:
+    online: bool
+    total_bytes: int
+    free_bytes: int
+    problem: str
+    file_system: str
+
+
+def _disk_life(disk: cluster_pb2.DiskInfo) -> _DiskLife:
+    online = disk.state == cluster_pb2.DISK_STATE_ONLINE
+    return _DiskLife(online, disk.total_bytes, disk.free_bytes, disk.problem, disk.file_system)
+
+
+def _hold_safely(disks: Iterable[DiskView], policy: Policy) -> bool:
+    """Whether whole stripes fit on these disks so that they outlive the loss of one of the nodes."""
+    needed = FREE_RESERVE_BYTES + policy.chunk_size_bytes
+    counts = Counter(disk.node for disk in disks if disk.online and disk.free_bytes >= needed)
+    return sum(min(count, max(policy.m, 1)) for count in counts.values()) >= policy.k + policy.m
+
+
+class Nodes:
+    """Nodes and disks. `changed` is called when one registers, or goes online or offline."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        *,
+        silent_after_s: float,
+        clock_s: Callable[[], float] = trio.current_time,
+        is_hosting: bool = False,
+    ) -> None:
+        """`is_hosting`: hosted disks may get new chunks."""
+        self.is_hosting = is_hosting
+        self.hosted: dict[int, str] = {}
+        """By hosted disk, the name of its node."""
+        self.owners: dict[int, str] = {}
+        """By hosted disk, its owner."""
+        self.weights: Mapping[int, float] = {}
+        """By hosted disk, how much placement prefers it: from 0, which gets no chunks, to the default 1."""
+        self._machine = machine
+        self._silent_after_s = silent_after_s
+        self._suspect_after_s = max(silent_after_s / 2, LATE_S)
+        self._clock_s = clock_s
+        self._nodes: dict[int, _NodeLife] = {}
+        self._disks: dict[int, _DiskLife] = {}
+        self._missing: dict[int, dict[str, str]] = {}  # node -> path -> why no disk can be used there
+        self._listeners: list[tuple[Callable[[], None], Callable[[], None]]] = []
+        self._doubts = Doubts()
+        # Grows over restarts too: a client must never take a newer map for an older one.
+        self.version = wall_time_ns() // 1_000_000
+        self.own_node = 0
+        self._map: cluster_pb2.ClusterMap | None = None
+        self._node_of: dict[int, int] = {}
+        self._uuids: dict[int, str] = {}  # of the disks in the map
+        self._offline_since_s: dict[int, float] = {}
+        self.drained: frozenset[int] = frozenset()
+        """Disks that are emptied: new chunks go elsewhere."""
+        self.identities: dict[int, str | None] = {}
+        """By node, its identity, such as `node/server-1`. Empty: it has none. None: its program is older."""
+        self.authorities: dict[int, str] = {}
+        """By node, the SHA-256 of the authority whose key it has. Empty: it has none."""
+        self.plain: dict[int, tuple[str, ...]] = {}
+        """By node, the machines that are connected to it without encryption."""
+        self.access_versions: dict[int, int] = {}
+        """By node, the version of the access table that it had at its last heartbeat."""
+        self.shortages: dict[int, tuple[cluster_pb2.Shortage, ...]] = {}
+        """By node, what was running out at its last heartbeat."""
+        self._rooms: dict[tuple[Policy, bool], tuple[float, int]] = {}  # computed when, and bytes
+
+    def adopt(self, seen: cluster_pb2.ClusterMap) -> None:
+        """Start with the nodes that were online in an earlier master's map, until they are silent."""
+        now_s = self._clock_s()
+        # The map may be older than the state: a disk that was forgotten since is no disk any more.
+        nodes = {info.number for info in self._machine.cluster.nodes()}
+        disks = {info.number for info in self._machine.cluster.disks()}
+        for node in seen.nodes:
+            if node.online and node.number in nodes:
+                self._nodes[node.number] = _NodeLife(now_s, True, node.version, node.load)
+        for disk in seen.disks:
+            if disk.number in disks:
+                self._disks[disk.number] = _disk_life(disk)
+        self.touch()
+
+    def listen(self, changed: Callable[[], None], *, by_host: Callable[[], None] | None = None) -> None:
+        """Call `changed` after every change of the nodes and disks that are online.
+
+        `by_host`: is called instead if only hosted nodes have changed. A host can cause that at any time.
+        """
+        self._listeners.append((changed, by_host or changed))
+
+    def touch(self, *, by_host: bool = False) -> None:
+        """Renew the map, and call the listeners."""
+        self._renew_map()
+        self._learn_nodes()
+        now_s = self._clock_s()
+        self._offline_since_s = {
+            disk: self._offline_since_s.get(disk, now_s) for disk in self._node_of if not self.is_online(disk)
+        }
+        for listeners in self._listeners:
+            listeners[by_host]()
+
+    def _is_hosted(self, node: int) -> bool:
+        return bool(self.hosted) and bool(owner_of(self._called(node)))
+
+    def _learn_nodes(self) -> None:
+        self._node_of = {info.number: info.node for info in self._machine.cluster.disks()}
+        names = {info.number: info.name for info in self._machine.cluster.nodes() if info.owner}
+        self.hosted = {disk: names[node] for disk, node in self._node_of.items() if node in names}
+        self.owners = {disk: owner_of(name) for disk, name in self.hosted.items()}
+
+    def _renew_map(self) -> None:
+        self.version += 1
+        self._map = None
+
+    # Joining
+
+    def check_cluster(self, cluster_id: str, who: str) -> None:
+        """Raise WrongClusterError unless `cluster_id` is this cluster's."""
+        own = self._machine.cluster.id
+        if cluster_id != own:
+            raise WrongClusterError(
+                f"{who} belongs to cluster {cluster_id}, this is cluster {own}: "
+                "check its `join` addresses and its disks"
+            )
+
+    def register(
+        self, request: cluster_pb2.RegisterNodeRequest, *, own: bool = False
+    ) -> cluster_pb2.RegisterNodeReply:
+        """Register a node that joins or comes back; gives it and its disks their numbers.
+
+        `own`: the master's node itself. Raises WrongClusterError, InvalidError; UnavailableError while
+        another node with its name or disks is online.
+        """
+        node = request.node
+        if request.cluster_id:
+            self.check_cluster(request.cluster_id, f"node {node.name}")
+        restored_sequence = self._machine.cluster.restored.sequence
+        forgotten = check_registration(
+            request, self._make_map(), restored_sequence=restored_sequence, is_master=own
+        )
+        number = self._machine.cluster.register_node(node)
+        answer = cluster_pb2.RegisterNodeReply(cluster_id=self._machine.cluster.id, node=number)
+        for disk in request.disks:
+            named = cluster_pb2.DiskInfo()
+            named.CopyFrom(disk)
+            named.node = number
+            if disk.uuid in forgotten:
+                named.number, named.problem = 0, forgotten[disk.uuid]
+            else:
+                named.number = self._machine.cluster.register_disk(named)
+            answer.disks.append(named)
+        self._learn_nodes()
+        self._hear(number, answer.disks, node.version, node.load)
+        self._miss(number, {disk.number for disk in answer.disks})
+        self.touch(by_host=bool(owner_of(node.name)))
+        log.info("%s has joined with %s", node.name, counted(len(answer.disks), "disk"))
+        return answer
+
+    def _miss(self, node: int, served: set[int]) -> None:
+        """Mark disks offline that the node no longer serves: a folder was emptied, or a setting removed."""
+        for number, life in self._disks.items():
+            if life.online and number not in served and self.node_of(number) == node:
+                life.online = False
+                life.problem = "its node no longer serves it"
+                log.warning("disk %d of %s is offline: %s", number, self._called(node), life.problem)
+
+    def _called(self, node: int) -> str:
+        """The node's name, for people."""
+        names = (info.name for info in self._machine.cluster.nodes() if info.number == node)
+        return next(names, f"node number {node}")
+
+    def is_up(self, node: int) -> bool:
+        """Whether a node is online."""
+        life = self._nodes.get(node)
+        return life is not None and life.online
+
+    def lacks_access(self, version: int) -> bool:
+        """Whether another trusted node is online that does not have this version of the access table yet."""
+        others = [node.number for node in self.trusted() if node.online and not node.master]
+        return any(self.access_versions.get(number, 0) < version for number in others)
+
+    def heartbeat(self, request: cluster_pb2.HeartbeatRequest) -> bool:
+        """Take a node's heartbeat; False when the node must register (again). Raises WrongClusterError."""
+        self.check_cluster(request.cluster_id, f"node number {request.node}")
+        life = self._nodes.get(request.node)
+        if life is None:
+            return False
+        self.identities[request.node] = request.identity if request.knows_identities else None
+        self.authorities[request.node] = request.authority
+        self.plain[request.node] = tuple(request.plain)
+        self.access_versions[request.node] = request.access_version
+        self.shortages[request.node] = tuple(request.shortages)
+        missing = {disk.path: disk.problem for disk in request.missing}
+        if self._missing.get(request.node, {}) != missing:
+            self._missing[request.node] = missing
+            self._renew_map()
+        there = [disk for disk in request.disks if disk.state == cluster_pb2.DISK_STATE_ONLINE]
+        if any(disk.number and disk.number not in self._disks for disk in there):
+            return False
+        self.map()  # renews `_uuids` if need be
+        if any(disk.number and disk.uuid and disk.uuid != self._uuids.get(disk.number) for disk in there):
+            return False  # forgotten while it was cut off; an older master may have reused its number
+        version = request.version or life.version  # older programs do not send it
+        if self._hear(request.node, request.disks, version, request.load):
+            self.touch(by_host=self._is_hosted(request.node))
+        return True
+
+    def _hear(self, node: int, disks: Iterable[cluster_pb2.DiskInfo], version: str, load: float) -> bool:
+        """Note a node's report; True if it changes the state of the node or of a disk."""
+        life = self._nodes.get(node)
+        changed = life is None or not life.online
+        if life is not None:
+            if changed:
+                log.info("%s is online again", self._called(node))
+            elif life.suspected or life.version != version:
+                self._renew_map()
+        self._nodes[node] = _NodeLife(self._clock_s(), True, version, load)
+        for disk in disks:
+            if self._node_of.get(disk.number) != node:
+                continue  # it was moved to another node, which reports it
+            online = disk.state == cluster_pb2.DISK_STATE_ONLINE
+            before = self._disks.get(disk.number)
+            if before is None or before.online != online or before.problem != disk.problem:
+                changed = True
+                if before is not None:
+                    state = "online" if online else "offline"
+                    where = f"disk {disk.number} of {self._called(node)}"
+                    log.warning("%s is %s: %s", where, state, disk.problem)
+            self._disks[disk.number] = _disk_life(disk)
+        return changed
+
+    def sweep(self) -> None:
+        """Suspect silent nodes, and mark them offline when the silence lasts; called a few times a second."""
+        now_s = self._clock_s()
+        lost = []
+        for number, life in self._nodes.items():
+            silent_s = now_s - life.heard_s
+            if not life.online or number == self.own_node:
+                continue
+            if silent_s > self._silent_after_s:
+                life.online = life.suspected = False
+                lost.append(number)
+                log.warning("%s is offline: silent for %g s", self._called(number), self._silent_after_s)
+            elif silent_s > self._suspect_after_s and not life.suspected:
+                life.suspected = True
+                self._renew_map()
+                log.info("%s is suspected: silent for %g s", self._called(number), self._suspect_after_s)
+        if lost:
+            self.touch(by_host=all(map(self._is_hosted, lost)))
+
+    def check_lost(self, disk: int) -> None:
+        """Raise NotFoundError for an unknown disk, and InvalidError for one that is online."""
+        self.node_of(disk)
+        if self.is_online(disk):
+            raise InvalidError(f"disk {disk} is online: only a lost disk can be forgotten")
+
+    def forget_disk(self, disk: int) -> None:
+        """Remove a lost disk from the cluster. The caller made sure that no file needs it.
+
+        Raises as check_lost().
+        """
+        self.check_lost(disk)
+        self._machine.cluster.forget_disk(disk)
+        self._disks.pop(disk, None)
+        nodes = {info.number for info in self._machine.cluster.nodes()}
+        self._nodes = {number: life for number, life in self._nodes.items() if number in nodes}
+        self.touch()
+        log.warning("disk %d is forgotten", disk)
+
+    # Views
+
+    def offline(self, for_s: float = 0.0) -> dict[int, float]:
+        """Registered disks that have been offline for `for_s` at least, and since when."""
+        limit_s = self._clock_s() - for_s
+        return {disk: since_s for disk, since_s in self._offline_since_s.items() if since_s <= limit_s}
+
+    def is_online(self, disk: int) -> bool:
+        """Whether the disk and its node are online."""
+        life = self._disks.get(disk)
+        if life is None or not life.online:
+            return False
+        node = self._nodes.get(self.node_of(disk))
+        return node is not None and node.online
+
+    @property
+    def is_upgrading(self) -> bool:
+        """Whether nodes run different versions: the replicas of older ones stop at events new to them."""
+        return len({node.version for node in self.trusted() if node.online}) > 1
+
+    @property
+    def have_one_version(self) -> bool:
+        """Whether all nodes, also those offline, are known to run the same version."""
+        lives = [self._nodes.get(node.number) for node in self.trusted()]
+        return len({life.version if life else None for life in lives}) <= 1
+
+    def node_of(self, disk: int) -> int:
+        """The number of the disk's node; NotFoundError for an unknown disk."""
+        if disk not in self._node_of:
+            self._node_of = {info.number: info.node for info in self._machine.cluster.disks()}
+        try:
+            return self._node_of[disk]
+        except KeyError:
+            raise NotFoundError(f"disk {disk} is not registered") from None
+
+    def map(self) -> cluster_pb2.ClusterMap:
+        """The cluster map; not to be changed by the caller."""
+        if self._map is None:
+            self._map = self._make_map()
+            name_relays(self._map)
+            self._uuids = {disk.number: disk.uuid for disk in self._map.disks}
+        return self._map
+
+    def trusted(self) -> list[cluster_pb2.NodeInfo]:
+        """The nodes of the map, without the hosted ones."""
+        return trusted_nodes(self.map())
+
+    def _make_map(self) -> cluster_pb2.ClusterMap:
+        """A new map, with the addresses as the nodes have registered them."""
+        made = cluster_pb2.ClusterMap(
+            cluster_id=self._machine.cluster.id,
+            name=self._machine.cluster.name,
+            version=self.version,
+            policy=policy_message(self._machine.cluster.policy),
+            closing=self._machine.cluster.access.closing,
+            closed=self._machine.cluster.access.enforced,
+        )
+        for info in self._machine.cluster.nodes():
+            node = made.nodes.add()
+            node.CopyFrom(info)
+            life = self._nodes.get(info.number)
+            node.online = life is not None and life.online
+            if life is not None:
+                node.version = life.version
+                node.suspected = life.suspected
+                node.load = life.load
+            node.master = info.number == self.own_node
+        for disk_info in self._machine.cluster.disks():
+            disk = made.disks.add()
+            disk.CopyFrom(disk_info)
+            self._node_of[disk.number] = disk.node
+            online = self.is_online(disk.number)
+            disk.state = cluster_pb2.DISK_STATE_ONLINE if online else cluster_pb2.DISK_STATE_OFFLINE
+            disk_life = self._disks.get(disk.number)
+            if disk_life is not None:
+                disk.total_bytes = disk_life.total_bytes
+                disk.free_bytes = disk_life.free_bytes
+                disk.problem = disk_life.problem
+                disk.file_system = disk_life.file_system
+            if not online and self.is_up(disk.node):
+                why = self._missing.get(disk.node, {}).get(disk.path)
+                disk.problem = why or disk.problem or "its node no longer serves it"
+            elif not online and not disk.problem:
+                disk.problem = "its node is silent"
+        return made
+
+    def map_with_figures(self) -> cluster_pb2.ClusterMap:
+        """The map with load and free space of the last heartbeats: these alone do not make a new map."""
+        made = self.map()
+        for node in made.nodes:
+            if node.number in self._nodes:
+                node.load = self._nodes[node.number].load
+        for disk in made.disks:
+            life = self._disks.get(disk.number)
+            if life is not None:
+                disk.total_bytes = life.total_bytes
+                disk.free_bytes = life.free_bytes
+        return made
+
+    def doubt(self, disk: int) -> None:
+        """A disk has kept the master waiting. If it is a hosted one, it is suspect for a while."""
+        if disk in self.hosted:
+            self._doubts.note(disk, self.owners[disk], self._clock_s())
+
+    def doubted(self, suspects: Iterable[int] = ()) -> set[int]:
+        """These suspects, and the hosted disks that are suspect with them or by the master's own doubts."""
+        found = self._doubts.disks(self._clock_s()).union(suspects)
+        if not found:
+            return found
+        return with_their_owners(found, self.owners)
+
+    def views(self, suspects: Iterable[int] = (), *, hosted: bool = False) -> list[DiskView]:
+        """Every trusted disk, for placement. `hosted`: the hosted ones, too, for encrypted stripes.
+
+        Disks of suspected nodes are suspect only while the other disks are enough for whole stripes that are
+        as safe: a short delay of one node must not make stripes narrower, or put them on fewer nodes.
+        """
+        doubtful = self.drained.union(self.doubted(suspects))
+        made = [
+            DiskView(
+                number,
+                self.node_of(number),
+                life.free_bytes,
+                online=self.is_online(number),
+                suspect=number in doubtful,
+                file_system=life.file_system,
+            )
+            for number, life in self._disks.items()
+        ]
+        # A master that has just started has not heard of all disks yet: writes must wait for them, not fail.
+        made += [
+            DiskView(number, node, 0, online=False, suspect=number in doubtful)
+            for number, node in self._node_of.items()
+            if number not in self._disks
+        ]
+        if self.hosted:
+            made = [self._with_owner(disk) for disk in made if hosted or disk.number not in self.hosted]
+        late = {number for number, life in self._nodes.items() if life.suspected}
+        others = [disk for disk in made if disk.node not in late and not disk.suspect]
+        if late and _hold_safely(others, self._machine.cluster.policy):
+            return [replace(disk, suspect=disk.suspect or disk.node in late) for disk in made]
+        return made
+
+    def _with_owner(self, disk: DiskView) -> DiskView:
+        if disk.number not in self.hosted:
+            return disk
+        weight = self.weights.get(disk.number, 1.0) if self.is_hosting else 0.0
+        owner = self.owners[disk.number]
+        return replace(disk, owner=owner, weight=weight, free_bytes=disk.free_bytes if weight else 0)
+
+    def room_bytes(self, policy: Policy | None = None, *, hosted: bool = False) -> int:
+        """Bytes of files that still fit, with the root's policy or another. `hosted`: as for `views`.
+
+        Kept for a second, because computing it takes milliseconds.
+        """
+        policy = policy or self._machine.cluster.policy
+        now_s = self._clock_s()
+        computed_s, found_bytes = self._rooms.get((policy, hosted), (float("-inf"), 0))
+        if now_s >= computed_s + ROOM_FRESH_S:
+            found_bytes = room_bytes(self.views(hosted=hosted), policy)
+            self._rooms[policy, hosted] = now_s, found_bytes
+        return found_bytes
+
+    def space_bytes(self, *, hosted: bool = False) -> tuple[int, int]:
+        """Total and free bytes of all disks that are online. `hosted`: as for `views`."""
+        counted_in = (disk for disk in self._disks if hosted or disk not in self.hosted)
+        return space_of([self._disks[disk] for disk in counted_in if self.is_online(disk)])

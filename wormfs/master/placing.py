@@ -1,0 +1,57 @@
+"""Places new stripes for the master. When too few disks are online, it waits a short time for more."""
+
+from math import inf
+from random import Random
+
+import trio
+
+from wormfs.codec.erasure import codec_for
+from wormfs.core.errors import TooFewDisksError
+from wormfs.core.placement.new_stripes import place_stripes
+from wormfs.core.types import Policy
+from wormfs.master.nodes import Nodes
+from wormfs.rpc.v1 import metadata_pb2, types_pb2
+
+PATIENCE_S = 8.0
+"""How long to wait after the last disk went offline. Restarted servers are back sooner.
+
+The time does not start anew with each request: a file needs many, and its writer would wait for each.
+"""
+_PAUSE_S = 0.1
+
+
+def disks_expected_s(nodes: Nodes) -> float:
+    """How much longer writers and readers wait for disks that are offline."""
+    return max(0.0, max(nodes.offline().values(), default=-inf) + PATIENCE_S - trio.current_time())
+
+
+async def place(
+    nodes: Nodes,
+    policy: Policy,
+    request: metadata_pb2.AllocateStripesRequest,
+    random: Random,
+    *,
+    hosted: bool = False,
+) -> list[types_pb2.Stripe]:
+    """Codec, k, m and disks of the requested stripes. `hosted`: they may go to hosted disks.
+
+    Raises NoSpaceError, and TooFewDisksError when there have been too few disks for PATIENCE_S.
+    """
+    while True:
+        try:
+            disks = nodes.views(request.suspect_disks, hosted=hosted)
+            placements = place_stripes(disks, policy, request.count, random)
+        except TooFewDisksError:
+            if not disks_expected_s(nodes):
+                raise
+            await trio.sleep(_PAUSE_S)
+            continue
+        return [
+            types_pb2.Stripe(
+                codec=types_pb2.Codec.Name(codec_for(policy.codec, placement.k)),
+                k=placement.k,
+                m=placement.m,
+                disks=placement.disks,
+            )
+            for placement in placements
+        ]

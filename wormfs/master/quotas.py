@@ -1,0 +1,281 @@
+"""Holds changes to their quotas, and grants credits (docs/quotas.md).
+
+`check` decides at once. If its answer depends on what sessions have used of their credits, it raises
+UnsettledError. `settling` then recalls these credits, and tries again. Until then the quotas in question are
+*tight*: sessions get no credit ahead, and no exclusive lease below them.
+"""
+
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from typing import Any, TypeVar
+
+from google.protobuf.message import Message
+
+from wormfs.core.errors import QuotaError, TooLargeError, UnavailableError
+from wormfs.core.leases.table import LeaseTable
+from wormfs.core.limits import FILE_SIZE_MAX_BYTES, OWN_CREDIT_BYTES
+from wormfs.core.model.records import Amount
+from wormfs.core.model.snapshot_inodes import check_real
+from wormfs.core.namespace.changes import check_content, existing_inode
+from wormfs.core.quotas.growth import may_grow
+from wormfs.core.quotas.reservations import OWN_AMOUNT, Ledger, unused
+from wormfs.core.quotas.subjects import decide_set_quota, quotas_over, uid_of
+from wormfs.core.state import Decision
+from wormfs.core.wording import human_bytes
+from wormfs.master.admission import SessionAdmission
+from wormfs.master.unsaved import RECALL_WAIT_S, Unsaved
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.registry import DataBuffer, RequestContext
+from wormfs.rpc.v1 import metadata_pb2
+
+T = TypeVar("T")
+ALL = 0
+"""Among subjects: which quotas hold where is about to change, for many files."""
+_FIGURES = -(1 << 40)
+"""Among subjects: the totals are being counted, or own commands are sent again."""
+
+
+class UnsettledError(QuotaError):
+    """Sessions must give credits back first. `keys`: subjects, ALL, or files that come under a quota."""
+
+    def __init__(self, keys: Iterable[int], sessions: Iterable[int] = ()) -> None:
+        super().__init__("other mounts hold the room of the quota: try again")
+        self.keys, self.sessions = set(keys), set(sessions)
+
+
+class Quotas:
+    """See the module."""
+
+    def __init__(self, machine: Machine, leases: LeaseTable, admission: SessionAdmission) -> None:
+        self._machine = machine
+        self._leases = leases
+        self._admission = admission
+        self.ledger = Ledger(leases)
+        self.unsaved = Unsaved(machine, leases, admission, self.ledger)
+        self.recall_exclusive: Callable[[Collection[int]], Awaitable[None]]
+        """Ends the exclusive leases of sessions. Set it before use: its owner needs this object."""
+        self.tight: Counter[int] = Counter()
+        self._settled: dict[int, set[int]] = {}  # by id of a request that is tried again
+        machine.check_decision = self._check_request
+
+    @property
+    def exist(self) -> bool:
+        """Whether sessions need credits."""
+        return bool(self._machine.keeper.identity.quotas.all or self.tight)
+
+    # --- checks -------------------------------------------------------------------------------
+
+    def check(self, state: SqliteState, decision: Decision, settled: Collection[int] = ()) -> None:
+        """Check that a decision fits all quotas, and take its room. Log it without a task switch.
+
+        The machine calls this for every request. Raises QuotaError; UnsettledError, for `guarded`.
+        """
+        if not state.quotas.all:
+            return
+        ledger = self.ledger
+        ledger.note_nameless(state, decision.events)
+        if not may_grow(decision.events):
+            return
+        self._check_figures(state, settled)
+        growth = ledger.growth(state).add_events(decision.events)
+        amounts = growth.amounts()
+        if growth.moves_tree and ALL not in settled:
+            raise UnsettledError([ALL], [key for key, each in self._leases.sessions.items() if each.opens])
+        # The writer of an entering file has no limit yet. A moved credit may be larger than its writer needs.
+        doubtful = growth.entering | (growth.changed if ledger.short(state, amounts) else set())
+        for inode in doubtful.difference(settled):
+            if openers := ledger.openers(inode):
+                raise UnsettledError([inode], openers)
+        self._check_room(state, amounts, settled)
+        ledger.take(amounts)
+
+    def _check_request(self, state: SqliteState, request: Message, decision: Decision) -> None:
+        """Never refuse what a mount has answered under its credits. One that is bound to shares may lie."""
+        session = request.caller.session_id  # type: ignore[attr-defined]
+        if isinstance(request, metadata_pb2.OwnCommand):
+            has_credit = request.make_node.open and bool(quotas_over(state, request.make_node.parent))
+            notes = self._admission.notes.get(session)
+            if notes is not None and notes.grants is not None and may_grow(decision.events):
+                self._check_own(state, session, decision, OWN_CREDIT_BYTES if has_credit else 0)
+            self.ledger.note_nameless(state, decision.events)
+            if has_credit:
+                self.ledger.give(session, request.made, OWN_CREDIT_BYTES)
+            return
+        reporter = self.unsaved.reporters.get(session)
+        if not isinstance(request, metadata_pb2.CommitWriteRequest) or reporter is None or reporter.is_bound:
+            self.check(state, decision, self._settled.get(id(request), ()))
+
+    def _check_own(self, state: SqliteState, session: int, decision: Decision, credit_bytes: int) -> None:
+        """Check that an own command fits into the free room, and the room that came with the leases."""
+        self._check_figures(state, (_FIGURES,))
+        ledger = self.ledger
+        grown = ledger.growth(state).add_events(decision.events).amounts()
+        amounts = {each: Amount(amount.bytes + credit_bytes, amount.files) for each, amount in grown.items()}
+        for subject in ledger.short(state, amounts):
+            room = ledger.counted_room(state, subject)
+            if subject in ledger.answering.get(session, ()):
+                room = room.minus(Amount(-OWN_AMOUNT.bytes, -OWN_AMOUNT.files))
+            if not room.holds(amounts[subject]):
+                raise self._exceeded(state, subject, amounts[subject])
+        ledger.take(amounts)
+
+    def _check_figures(self, state: SqliteState, settled: Collection[int]) -> None:
+        if _FIGURES not in settled and (not state.totals.are_counted or self.unsaved.resending):
+            raise UnsettledError([_FIGURES])
+        if not state.totals.are_counted:
+            raise UnavailableError("the master is still counting what the quotas hold: try again soon")
+
+    def _check_room(
+        self, state: SqliteState, amounts: Mapping[int, Amount], settled: Collection[int]
+    ) -> None:
+        short = self.ledger.short(state, amounts)
+        for subject in short:
+            if subject in settled or not unused(state, subject).holds(amounts[subject]):
+                raise self._exceeded(state, subject, amounts[subject])
+        if short:
+            raise UnsettledError(short, self.ledger.holders(state, set(short)))
+
+    def _exceeded(self, state: SqliteState, subject: int, amount: Amount) -> QuotaError:
+        limit, room = state.quotas.all[subject], self.ledger.room(state, subject, amount)
+        whose = f"user {uid_of(subject)}" if subject < 0 else f"directory {subject}"
+        if room.holds(Amount(amount.bytes)):
+            what = f"{limit.files} files has no room for {amount.files} more"
+        else:
+            what = f"{human_bytes(limit.bytes)} has no room for {human_bytes(amount.bytes)} more"
+        return QuotaError(f"{whose}: the quota of {what}; remove files, or see `wormfs quota list`")
+
+    # --- settling -----------------------------------------------------------------------------
+
+    def guarded(self, handler: Any) -> Any:
+        """Serve by `handler`, and again after each UnsettledError."""
+
+        async def handle(context: RequestContext, request: Any, data: DataBuffer | None) -> Any:
+            try:
+                return await handler(context, request, data)
+            except UnsettledError as error:
+                unsettled = error
+            settled = self._settled[id(request)] = set()
+            try:
+                return await self._settling(unsettled, settled, lambda: handler(context, request, data))
+            finally:
+                del self._settled[id(request)]
+
+        return handle
+
+    async def set_quota(self, subject: int, bytes_max: int | None, files_max: int | None) -> None:
+        """Change a quota, once no session can write there without credit. Raises as decide_set_quota."""
+
+        async def attempt() -> None:
+            self._machine.change(lambda state: decide_set_quota(state, subject, bytes_max, files_max))
+
+        await self._settling(UnsettledError([ALL], self._leases.sessions), set(), attempt)
+
+    async def _settling(
+        self, unsettled: UnsettledError, settled: set[int], attempt: Callable[[], Awaitable[T]]
+    ) -> T:
+        """Each round adds keys to `settled`, and no check raises UnsettledError for these."""
+        try:
+            while True:
+                keys = unsettled.keys - settled
+                settled |= keys
+                self.tight.update(keys)
+                await self._recall(keys, unsettled.sessions)
+                try:
+                    return await attempt()
+                except UnsettledError as error:
+                    unsettled = error
+        finally:
+            self.tight -= Counter(settled)
+
+    async def _recall(self, keys: set[int], sessions: set[int]) -> None:
+        if _FIGURES in keys:
+            await self._machine.keeper.count_totals(RECALL_WAIT_S)
+            await self.unsaved.wait_resent()
+        if ALL in keys:
+            answering = set(self._leases.exclusive.sessions)
+        else:
+            answering = {key for key, each in self.ledger.answering.items() if not keys.isdisjoint(each)}
+        await self.recall_exclusive(answering)  # first: own answers make files with credits
+        await self.unsaved.recall_credits(sessions | answering)
+
+    # --- credits ------------------------------------------------------------------------------
+
+    async def take_credit(
+        self, context: RequestContext, request: metadata_pb2.TakeCreditRequest, _: DataBuffer | None
+    ) -> metadata_pb2.Credit:
+        """Let a session make a file grow. Raises QuotaError."""
+        session = request.caller.session_id
+        await self._admission.admit_session(session, context.connection)
+        check_real(request.inode)
+        if request.size_bytes > FILE_SIZE_MAX_BYTES:
+            raise TooLargeError(f"inode {request.inode}: no file may reach past {FILE_SIZE_MAX_BYTES} bytes")
+        settled = self._settled.get(id(request), ())
+
+        def grant(state: SqliteState) -> metadata_pb2.Credit:
+            if state.quotas.all:
+                self._check_figures(state, settled)
+            return self._grant(state, session, request.inode, request.size_bytes, settled)
+
+        return self._machine.read(grant)
+
+    def add_credit(self, session: int, reply: metadata_pb2.FileMapReply) -> None:
+        """Give a new file its first credit, to save its session the question."""
+        state = self._machine.keeper.state
+        if state.quotas.all and state.totals.are_counted and not self.unsaved.resending:
+            inode = reply.attributes.inode
+            reply.credit.CopyFrom(self._machine.read(lambda state: self._grant(state, session, inode, 0, ())))
+
+    def _grant(
+        self, state: SqliteState, session: int, inode: int, size_bytes: int, settled: Collection[int]
+    ) -> metadata_pb2.Credit:
+        check_content(existing_inode(state, inode))
+        ledger, reporter = self.ledger, self.unsaved.reporters.get(session)
+        credit = metadata_pb2.Credit(round=reporter.round if reporter else 0, has_quotas=self.exist)
+        growth = ledger.growth(state)
+        weights, had_bytes = growth.weights(inode), growth.weight_bytes(inode)
+        is_tight = not self.tight.keys().isdisjoint((ALL, inode, *weights))
+        if not weights and not is_tight:
+            credit.size_bytes = FILE_SIZE_MAX_BYTES
+            return credit
+        if size_bytes > had_bytes:
+            needed = {each: Amount(times * (size_bytes - had_bytes)) for each, times in weights.items()}
+            self._check_room(state, needed, settled)
+            ledger.take(needed)
+            ledger.give(session, inode, size_bytes)
+        credit.size_bytes = size_bytes
+        if not is_tight:
+            ahead_bytes = min(
+                ledger.ahead_bytes(state, weights, size_bytes), FILE_SIZE_MAX_BYTES - size_bytes
+            )
+            ledger.take({each: Amount(times * ahead_bytes) for each, times in weights.items()})
+            credit.size_bytes += ahead_bytes
+        ledger.give(session, inode, credit.size_bytes)
+        return credit
+
+    # --- own answers --------------------------------------------------------------------------
+
+    def may_answer(self, state: SqliteState, session: int, *, gets_numbers: bool) -> bool:
+        """Whether a session may get exclusive leases. False: it must lose those that it has, too."""
+        self.ledger.end_answers(session)
+        if not state.quotas.all:
+            return ALL not in self.tight
+        if ALL in self.tight or session not in self.unsaved.reporters or not state.totals.are_counted:
+            return False
+        below = self.ledger.answering.get(session, set()) & state.quotas.all.keys() if gets_numbers else ()
+        return all(min(self.ledger.counted_room(state, each)) >= 0 for each in below)
+
+    def may_answer_in(self, state: SqliteState, session: int, directory: int) -> int | None:
+        """Promise room for own answers in a directory. Returns its nearest quota, or 0; None: no room."""
+        subjects = quotas_over(state, directory) if state.quotas.all else []
+        if not subjects:
+            return 0
+        if self.unsaved.resending or not self.tight.keys().isdisjoint(subjects):
+            return None
+        new = set(subjects).difference(self.ledger.answering.get(session, ()))
+        twice = Amount(2 * OWN_AMOUNT.bytes, 2 * OWN_AMOUNT.files)  # as much is left for others
+        if self.ledger.short(state, dict.fromkeys(new, twice)):
+            return None
+        if new:
+            self.ledger.answers_below(session, new)
+        return subjects[0]

@@ -1,0 +1,112 @@
+"""Sends recalls to sessions, and lets requests wait for the answers."""
+
+import logging
+from collections.abc import Iterable, Sequence
+
+import trio
+
+from wormfs.core.errors import UnavailableError
+from wormfs.core.leases.table import LeaseTable, Recall
+from wormfs.core.state import Touch
+from wormfs.master.admission import SessionAdmission
+from wormfs.master.gates import Gates
+from wormfs.rpc.v1 import metadata_pb2
+
+log = logging.getLogger(__name__)
+
+
+class Recalls:
+    """Sends the recalls that the lease table made."""
+
+    def __init__(self, leases: LeaseTable, admission: SessionAdmission, gates: Gates) -> None:
+        self._leases = leases
+        self._admission = admission
+        self._gates = gates
+        self.sent_count = 0
+        self._answered: dict[int, trio.Event] = {}  # recalls that requests wait for
+
+    def push(
+        self,
+        recall: Recall,
+        *,
+        names_are_new: bool = False,
+        named_inodes: Sequence[int] = (),
+        directories: Sequence[metadata_pb2.WantedDirectory] = (),
+    ) -> None:
+        """Send a recall. If that fails, the lease runs out, or the session resumes and gets the recall."""
+        self._gates.recalled(recall.session, recall.inode)
+        connection = self._admission.connections.get(recall.session)
+        if connection is None:
+            return
+        message = metadata_pb2.Recall(
+            recall_id=recall.recall_id,
+            inode=recall.inode,
+            names=recall.names,
+            names_are_new=names_are_new,
+            named_inodes=named_inodes,
+            attributes=recall.attributes,
+            data=recall.data,
+            write_lease=recall.write_lease,
+            lock_right=recall.lock_right,
+            exclusive=recall.exclusive is not None,
+            exclusive_inodes=recall.exclusive,
+            directories=directories,
+            takes_notice=True,
+        )
+        try:
+            connection.push(message)
+            self.sent_count += 1
+        except UnavailableError as error:
+            log.debug("recall %d could not be pushed: %s", recall.recall_id, error.message)
+
+    def recall_readers(
+        self,
+        session: int,
+        operation: int,
+        touched: Sequence[Touch],
+        *,
+        names_are_new: bool = False,
+        has_named: bool = False,
+    ) -> None:
+        """Recall what a change of this session touched from all other sessions.
+
+        `names_are_new`: the change only added names, so that no kernel has an entry to drop.
+        `has_named`: every inode that loses a name is among the touched ones.
+        """
+        leases = self._leases
+        if len(leases.sessions) <= (1 if session else 0):
+            return
+        now_s = trio.current_time()
+        # Nobody can observe that chunks moved: then no reply must wait until all caches have dropped the map.
+        changed = tuple({touch.inode for touch in touched if touch.attributes or touch.names})
+        named = [touch.inode for touch in touched if not touch.names] if has_named else ()
+        for touch in touched:
+            for recall in leases.recall_readers(
+                session,
+                touch.inode,
+                now_s,
+                changed=changed,
+                operation=operation,
+                names=touch.names,
+                attributes=touch.attributes,
+                data=touch.data,
+            ):
+                self.push(recall, names_are_new=names_are_new, named_inodes=named if touch.names else ())
+
+    async def wait_answered(self, recalls: Iterable[int]) -> None:
+        """Return when these recalls are answered, or their sessions have ended. Raises NotMasterError."""
+        for key in recalls:
+            if key in self._leases.recalls:
+                self._admission.check_running()
+                event = self._answered.get(key)
+                if event is None:
+                    event = self._answered[key] = trio.Event()
+                await event.wait()
+                self._admission.check_running()
+
+    def wake(self) -> None:
+        """Wake the requests whose recalls are answered; all of them when the mastership has ended."""
+        if self._answered:
+            ended, pending = self._admission.has_ended, self._leases.recalls
+            for key in [key for key in self._answered if ended or key not in pending]:
+                self._answered.pop(key).set()

@@ -1,0 +1,94 @@
+"""Finds removed inodes that a kernel still uses: as working directory, fifo, mapped file or O_PATH file.
+
+Mounts do not report each inode that their kernel looks up or forgets. So before inodes are freed, the master
+asks every mount which of them its kernel still knows. A kernel cannot look up an inode without a name, so the
+answer "no" stays true. The answers are not stored: a new master asks again.
+
+Mounts that are bound to shares are asked about inodes there only: they learn of no others, and keep no others
+by their silence.
+"""
+
+from collections.abc import Callable, Collection, Container, Mapping
+
+import trio
+
+from wormfs.core.errors import UnavailableError
+from wormfs.core.leases.table import LeaseTable, first_recall_of
+from wormfs.rpc.registry import Connection
+from wormfs.rpc.v1 import metadata_pb2
+
+ANSWER_S = 2.0
+"""How long to wait for the answers. After that the collector's next round asks again."""
+
+
+class RemovedInodes:
+    """Asks the mounts' sessions, one question at a time."""
+
+    def __init__(
+        self,
+        leases: LeaseTable,
+        connections: Mapping[int, Connection],
+        *,
+        epoch: int,
+        share_of: Callable[[int], int],
+    ) -> None:
+        """`connections`: each session's current connection. `epoch`: the mastership's number.
+
+        `share_of`: the share of an inode; 0: none.
+        """
+        self._share_of = share_of
+        self._leases = leases
+        self._connections = connections
+        self._question = first_recall_of(epoch)
+        # Only sessions of mounts have a kernel. With the shares that they may use; None: all files.
+        self._kernels: dict[int, Container[int] | None] = {}
+        self._silent: dict[
+            int, Collection[int]
+        ] = {}  # sessions without an answer yet, and what they were asked
+        self._used: set[int] = set()
+        self._answered = trio.Event()
+
+    def begin(self, session: int, shares: Container[int] | None) -> None:
+        """A session with a kernel was opened or resumed. `shares`: see Principal.grants."""
+        self._kernels[session] = shares
+
+    def end(self, session: int) -> None:
+        """The session ended: do not wait for its answer."""
+        self._kernels.pop(session, None)
+        self._note_answer(session)
+
+    async def find_used(self, inodes: Collection[int]) -> Collection[int]:
+        """The inodes that a kernel may still use: all that a session does not answer for."""
+        self._question += 1
+        self._silent, self._used, self._answered = {}, set(), trio.Event()
+        for session, shares in self._kernels.items():
+            asked = inodes if shares is None else [each for each in inodes if self._share_of(each) in shares]
+            if asked and not self._ask(session, asked):
+                self._used.update(asked)
+        if self._silent:
+            with trio.move_on_after(ANSWER_S):
+                await self._answered.wait()
+        return self._used.union(*self._silent.values())
+
+    def _ask(self, session: int, inodes: Collection[int]) -> bool:
+        """Ask a session; False if it cannot be reached."""
+        connection = self._connections.get(session)
+        if connection is None or session in self._leases.lapsed:
+            return False
+        try:
+            connection.push(metadata_pb2.AskUsed(question=self._question, inodes=inodes))
+        except UnavailableError:
+            return False
+        self._silent[session] = inodes
+        return True
+
+    def told(self, session: int, question: int, inodes: Collection[int]) -> None:
+        """Record a session's answer. Ignores answers to earlier questions."""
+        if question == self._question and session in self._silent:
+            self._used.update(set(inodes).intersection(self._silent[session]))
+            self._note_answer(session)
+
+    def _note_answer(self, session: int) -> None:
+        self._silent.pop(session, None)
+        if not self._silent:
+            self._answered.set()

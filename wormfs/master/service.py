@@ -1,0 +1,452 @@
+"""The Metadata service: sessions, leases and recalls around the machine that orders every change.
+
+`requests.py` describes the way of a request. This module connects the parts, and has the requests with rules
+of their own.
+"""
+
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from random import Random
+from typing import Any, cast
+
+import trio
+
+from wormfs.core.auth.access import EVERYTHING, Permission, Principal
+from wormfs.core.auth.rights import CapabilityKey
+from wormfs.core.errors import (
+    InvalidError,
+    NoSpaceError,
+    WormError,
+)
+from wormfs.core.leases.table import LeaseTable, first_recall_of
+from wormfs.core.limits import ALLOCATE_MAX, RECALL_LIMIT_S, ROOT_INODE
+from wormfs.core.placement.policies import policy_for
+from wormfs.core.shares.membership import share_with
+from wormfs.core.shares.share_keys import is_encrypted
+from wormfs.core.state import Touch
+from wormfs.core.types import Policy
+from wormfs.master.admission import SessionAdmission
+from wormfs.master.capabilities import Capabilities
+from wormfs.master.early_answers import EarlyAnswer, EarlyAnswers, confirming
+from wormfs.master.exclusive import Exclusive
+from wormfs.master.figures import Figures
+from wormfs.master.format_gate import FormatGate
+from wormfs.master.gates import Gates
+from wormfs.master.locks import LockService
+from wormfs.master.nodes import Nodes
+from wormfs.master.number_grants import NumberGrants
+from wormfs.master.own_commands import OwnCommandService
+from wormfs.master.own_gate import OwnGate
+from wormfs.master.own_order import OwnOrder
+from wormfs.master.own_queue import OwnQueues
+from wormfs.master.placing import disks_expected_s, place
+from wormfs.master.quotas import Quotas
+from wormfs.master.recalls import Recalls
+from wormfs.master.removed_inodes import RemovedInodes
+from wormfs.master.requests import Requests
+from wormfs.master.sessions import SessionService
+from wormfs.master.share_gate import ShareGate
+from wormfs.master.share_keys import ShareKeyService
+from wormfs.master.unpaid import UnpaidShares
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.operations import attributes, content, names, own, saving_space, sessions
+from wormfs.metadata.operations.index import OPERATIONS
+from wormfs.metadata.operations.record import Operation
+from wormfs.rpc.methods import METHODS, Reply, Request
+from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
+from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
+from wormfs.security.cluster_keys import ClusterKeys
+
+log = logging.getLogger(__name__)
+
+ALLOCATED_MAX = 20_000
+"""How many stripes a session may have allocated, and not committed. Mounts have some dozens for each file."""
+
+_OURSELVES = RequestContext(None, "stream", Principal("this node's repair", permissions=EVERYTHING))
+
+
+class MasterService:
+    """See the module. `run` must be running for sessions to end."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        nodes: Nodes,
+        *,
+        lease_s: float,
+        random: Random,
+        cluster_keys: ClusterKeys | None = None,
+        capability_keys: Callable[[], Sequence[CapabilityKey]] = lambda: (),
+    ) -> None:
+        """`cluster_keys`: None on nodes without a folder for secrets, which cannot have encrypted shares.
+
+        `capability_keys`: those that all nodes know.
+        """
+        self._machine = machine
+        self._nodes = nodes
+        self._random = random
+        self.leases = LeaseTable(
+            lease_s=lease_s, recall_limit_s=RECALL_LIMIT_S, first_recall=first_recall_of(machine.epoch)
+        )
+        self._admission = SessionAdmission(machine, self.leases)
+        connections = self._admission.connections
+        gates = Gates(self.leases)
+        self.recalls = recalls = Recalls(self.leases, self._admission, gates)
+        self._early = EarlyAnswers(machine, connections, lambda: nodes.is_upgrading, capability_keys)
+        self.quotas = quotas = Quotas(machine, self.leases, self._admission)
+        self.figures = Figures(machine, self._admission, quotas.unsaved)
+        self._unpaid = UnpaidShares(machine)
+        self.formats = FormatGate(machine, nodes, self._admission)
+        capabilities, numbers = Capabilities(machine, nodes, capability_keys), NumberGrants(capability_keys)
+        own_gate = OwnGate(machine, self._admission, capabilities, self._unpaid, lambda: nodes.is_upgrading)
+        self.own_queues = queues = OwnQueues(machine, self._admission, own_gate)
+        self._exclusive = Exclusive(
+            machine,
+            self.leases,
+            self._admission,
+            recalls,
+            quotas,
+            self._unpaid,
+            queues,
+            self.formats,
+            numbers,
+            lambda: nodes.is_upgrading,
+        )
+        self._order = OwnOrder(self._admission, queues, self._exclusive)
+        self.share_keys = ShareKeyService(
+            machine, nodes, self._admission, self._exclusive, cluster_keys or ClusterKeys(None)
+        )
+        self.removed = RemovedInodes(
+            self.leases,
+            connections,
+            epoch=machine.epoch,
+            share_of=lambda inode: machine.read(lambda state: share_with(state, inode)),
+        )
+        self.locks = LockService(machine, self.leases, self._admission, recalls)
+        self.foreign_packs = capabilities.foreign_packs
+        self._gate = ShareGate(machine, self.leases, capabilities)
+        self.sessions = SessionService(
+            machine,
+            self.leases,
+            self._admission,
+            recalls,
+            self.locks,
+            self._early,
+            self.removed,
+            self._gate,
+            quotas,
+            queues,
+            numbers,
+            lambda: disks_expected_s(nodes),
+        )
+        self._own = OwnCommandService(
+            machine,
+            self.leases,
+            self._admission,
+            self._exclusive,
+            recalls,
+            quotas.unsaved,
+            queues,
+            own_gate,
+            self._gate,
+        )
+        self._requests = Requests(
+            machine, self.leases, self._admission, gates, recalls, self._exclusive, self.formats, self._unpaid
+        )
+        self._make_plain = self._requests.handler(names.MAKE_NODE)
+        self._commit_plain = self._requests.handler(content.COMMIT_WRITE)
+        self._take_lease = self._requests.handler(content.ACQUIRE_WRITE_LEASE)
+        self._replace = self._requests.handler(content.REPLACE_STRIPE)
+        self._move = self._requests.handler(content.MOVE_CHUNKS)
+        self._fold = self._requests.handler(content.FOLD_PATCHES)
+        self._pack = self._requests.handler(saving_space.PACK_FILES)
+        self._merge = self._requests.handler(saving_space.MERGE_STRIPES)
+        self._get_attr = self._requests.handler(attributes.GET_ATTR)
+
+    def register(self, registry: Registry, *, confirmed: bool = False) -> None:
+        """Add the Metadata service's handlers.
+
+        `confirmed`: replies wait until the log confirms the entries that they show; for an engine whose
+        appends can be taken back.
+        """
+        self._admission.confirmed = confirmed
+        special: dict[Operation[Any, Any], Any] = {
+            names.MAKE_NODE: self._make_node,
+            sessions.OPEN_SESSION: self.sessions.open,
+            sessions.RENEW_SESSION: self.sessions.renew,
+            sessions.CLOSE_SESSION: self.sessions.close,
+            sessions.RECALL_DONE: self.sessions.recall_done,
+            sessions.TELL_USED: self.sessions.tell_used,
+            sessions.TELL_UNSAVED: self.quotas.unsaved.tell,
+            sessions.TAKE_CREDIT: self.quotas.guarded(self.quotas.take_credit),
+            attributes.GET_XATTR: self.figures.getting(self._requests.handler(attributes.GET_XATTR)),
+            attributes.SET_XATTR: self.figures.setting(self._requests.handler(attributes.SET_XATTR)),
+            sessions.SYNC: self._sync,
+            content.COMMIT_WRITE: self._commit,
+            content.CLOSE_FILES: self._close_files,
+            content.ALLOCATE_STRIPES: self._allocate,
+            content.GET_SHARE_KEYS: self.share_keys.get,
+            attributes.STAT_FS: self._stat_fs,
+            own.TAKE_EXCLUSIVE: self._exclusive.take,
+            own.CONFIRM_OWN: self._own.confirm,
+        }
+        for operation in OPERATIONS:
+            handler = special.get(operation)
+            if handler is None and (operation.answer or operation.decide):
+                handler = self._requests.handler(operation)
+            if handler is not None and operation.method in METHODS:  # others are the master's own
+                if operation.decide is not None:
+                    handler = self.quotas.guarded(handler)
+                if confirmed and operation.shows_state:
+                    handler = confirming(self._machine, handler, self._early_answer(operation))
+                self._serve(registry, operation, handler)
+        self._serve(registry, own.TELL_OWN, self._own.tell)  # it has no reply that could wait
+        for operation, handler in self.locks.handlers().items():
+            self._serve(registry, operation, handler)
+
+    def _early_answer(self, operation: Operation[Any, Any]) -> EarlyAnswer | None:
+        if operation is content.ALLOCATE_STRIPES:
+            return self._allocates_early
+        return self._early.answers if operation.early else None
+
+    def _allocates_early(self, context: RequestContext, request: metadata_pb2.AllocateStripesRequest) -> bool:
+        """Not if the next master may run an older program, which skips no stripe ids."""
+        self._machine.log.hurry()  # if master and mount die before the commit, nobody deletes the chunks
+        return self._nodes.have_one_version and self._early.answers(context, request)
+
+    def _serve(self, registry: Registry, operation: Operation[Any, Any], handler: Any) -> None:
+        # In this order: the gate must see the inodes that waiting own commands make.
+        guarded = self._order.guarded(operation, self._gate.guarded(operation, handler))
+        registry.add(operation.method, guarded, permission=Permission.MOUNT | operation.permission)
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """End sessions whose time is over, until cancelled."""
+        await self.sessions.run(task_status=task_status)
+
+    async def admit(self) -> None:
+        """Wait until requests without a session may see the state. Kept entries come too late then.
+
+        Raises NotMasterError when the mastership ends meanwhile.
+        """
+        await self._admission.admit(0, None)
+
+    async def admit_to_names(self) -> None:
+        """As `admit`, and end all exclusive leases: the state then has every change that was answered."""
+        await self.admit()
+        await self._exclusive.recall_all()
+
+    async def admit_to_content(self) -> None:
+        """As `admit`, and wait until the state has all changes and bytes that mounts have answered so far."""
+        await self.admit()
+        await self._exclusive.wait_own_commands()
+        now_s = trio.current_time()
+        owed: set[int] = set()
+        for inode in list(self.leases.writers):
+            if (recall := self.leases.recall_writer(inode, now_s, (0, 0))) is not None:
+                self.recalls.push(recall)
+            owed |= self.leases.owed_to(0, [inode])
+        await self.recalls.wait_answered(owed)
+
+    async def recall(self, touched: Sequence[Touch]) -> None:
+        """Recall what a change of the master's own has touched, and wait for the answers."""
+        for touch in touched:  # one by one: each recall lists all inodes of its change
+            self.recalls.recall_readers(0, 0, [touch])
+        await self.recalls.wait_answered(self.leases.owed_to(0, [touch.inode for touch in touched]))
+
+    async def perform(self, operation: Operation[Request, Reply], request: Request) -> Reply:
+        """Perform a request of the master's own, under leases like any other. Raises what its rule raises."""
+        handler = self.quotas.guarded(self._requests.handler(operation))
+        return cast("Reply", await handler(_OURSELVES, request, None))
+
+    async def wait_kept_entries(self) -> None:
+        """Return when no session can replay kept entries any more: they come before all other changes."""
+        await self._admission.wait_kept_entries()
+
+    # Storage credits
+
+    async def admit_ledger(self) -> None:
+        """Return when events of the ledger may be logged. Raises NotSupportedError, NotMasterError."""
+        if not self._machine.keeper.state.content.new_format_used:  # later events are all independent
+            await self.admit()
+            self.formats.require("storage credits", of_mounts=False)
+
+    def set_unpaid(self, reasons: Mapping[int, str]) -> None:
+        """Make these shares read-only, and no others. `reasons`: the message for each share's number."""
+        self._unpaid.set(reasons)
+
+    async def watch_unpaid(self) -> None:
+        """Have mounts save their bytes when shares become read-only, until cancelled."""
+
+        async def recall_all() -> None:
+            await self.admit_to_names()
+            await self.admit_to_content()
+
+        await self._unpaid.run(recall_all)
+
+    # Requests with rules of their own
+
+    async def _make_node(
+        self, context: RequestContext, request: filesystem_pb2.MakeNodeRequest, data: DataBuffer | None
+    ) -> metadata_pb2.FileMapReply:
+        session = request.caller.session_id
+        if request.open and not session:
+            raise InvalidError("only a session can open what it makes")
+        reply: metadata_pb2.FileMapReply = await self._make_plain(context, request, data)
+        inode = reply.attributes.inode
+        if not request.open:
+            return reply
+        if reply.created and self.leases.writers.get(inode) == session:
+            reply.write_lease = True
+            self.quotas.add_credit(session, reply)
+            return reply
+        # The file existed before, or this is a retry: get its write lease and its newest map first.
+        query = metadata_pb2.AcquireWriteLeaseRequest(caller=request.caller, inode=inode)
+        query.caller.operation = 0
+        created = reply.created
+        reply = await self._take_lease(context, query, data)
+        reply.created = created
+        return reply
+
+    async def _commit(
+        self, context: RequestContext, request: metadata_pb2.CommitWriteRequest, data: DataBuffer | None
+    ) -> filesystem_pb2.AttrReply:
+        reply: filesystem_pb2.AttrReply = await self._commit_plain(context, request, data)
+        if request.sync:
+            with suppress(WormError):  # the commit is done; the client's Sync gets the error
+                await self._machine.log.wait_durable(self._machine.sequence)
+                reply.synced = True
+        return reply
+
+    async def _allocate(
+        self, context: RequestContext, request: metadata_pb2.AllocateStripesRequest, _: DataBuffer | None
+    ) -> metadata_pb2.AllocateStripesReply:
+        await self._admission.admit(request.caller.session_id, context.connection)
+        content.ALLOCATE_STRIPES.check_real(request)
+        if not 1 <= request.count <= ALLOCATE_MAX:
+            raise InvalidError(f"between 1 and {ALLOCATE_MAX} stripes can be allocated at once")
+        if request.HasField("pack") and context.principal.grants is not None:
+            self.formats.require("packs")
+        if Permission.SERVE not in context.principal.permissions:  # upkeep goes on in read-only shares
+            self._unpaid.check(content.ALLOCATE_STRIPES, request)
+        outcome = self._machine.remembered(request)
+        if outcome is None:
+            self._check_allocated(request.caller.session_id, request.count)
+            number, policy, inode = self._placed_as(request)
+            placed = await place(self._nodes, policy, request, self._random, hosted=self._is_hosted(inode))
+            for stripe in placed:
+                stripe.policy = number
+            # A retry may have been served while this request waited for disks.
+            outcome = self._machine.remembered(request) or self._machine.allocate(request, placed)
+        reply = cast("metadata_pb2.AllocateStripesReply", outcome.reply)
+        settings = self._machine.read(lambda state: state.space_settings.own(request.inode))
+        reply.compress = settings.compression == "zstd"
+        return reply
+
+    def _placed_as(self, request: metadata_pb2.AllocateStripesRequest) -> tuple[int, Policy, int]:
+        """The number and the policy of new stripes, and an inode of their share."""
+        if not request.HasField("pack"):
+            return *self._machine.cluster.file_policy(request.inode), request.inode
+        policy = self._machine.cluster.policies.get(request.pack.policy)
+        if policy is None or not request.inode:
+            raise InvalidError("packs need a known policy, and an inode number to name their chunks")
+        share = self._machine.read(lambda state: state.shares.all.get(request.pack.share))
+        return request.pack.policy, policy, ROOT_INODE if share is None else share.inode
+
+    def _is_hosted(self, inode: int) -> bool:
+        """Whether hosted disks take new chunks of a file, or of the files in a directory."""
+        return bool(self._nodes.hosted) and self._machine.read(lambda state: is_encrypted(state, inode))
+
+    def _check_allocated(self, session: int, count: int) -> None:
+        """Refuse stripes to a session that has many, and does not write them: the metadata keep them all."""
+        notes = self._admission.notes.get(session)
+        if notes is None:
+            return
+        if notes.allocated + count > ALLOCATED_MAX:  # it may have committed most of them since
+            notes.allocated = self._machine.read(lambda state: state.allocations.count_of(session))
+            if notes.allocated + count > ALLOCATED_MAX:
+                raise NoSpaceError(f"session {session} has {notes.allocated} stripes that it has not written")
+        notes.allocated += count
+
+    async def _stat_fs(
+        self, _: RequestContext, request: filesystem_pb2.StatFsRequest, __: DataBuffer | None
+    ) -> filesystem_pb2.StatFsReply:
+        hosted = self._is_hosted(request.inode)
+        total, free = self._nodes.space_bytes(hosted=hosted)
+        policy = self._machine.read(lambda state: policy_for(state, request.inode or ROOT_INODE))
+        width = policy.k + policy.m
+        reply = filesystem_pb2.StatFsReply(
+            total_bytes=total * policy.k // width,
+            free_bytes=free * policy.k // width,
+            inode_count=self._machine.counts().inodes,
+            free_inodes=1 << 40,
+            room_bytes=0
+            if self._machine.keeper.short_of_space
+            else self._nodes.room_bytes(policy, hosted=hosted),
+        )
+        if not request.without_quotas:
+            await self.figures.narrow(request.inode or ROOT_INODE, reply)
+        return reply
+
+    async def _sync(
+        self, context: RequestContext, request: metadata_pb2.SyncRequest, _: DataBuffer | None
+    ) -> types_pb2.Empty:
+        if request.session_id:
+            # The session must have replayed its early answers before it may hear that its changes are
+            # durable.
+            self._admission.hear(request.session_id, context.connection)
+            self._admission.check(request.session_id, context.connection)
+        await self._machine.log.wait_durable(self._machine.sequence)
+        return types_pb2.Empty()
+
+    async def _close_files(
+        self, context: RequestContext, request: metadata_pb2.CloseFilesRequest, _: DataBuffer | None
+    ) -> types_pb2.Empty:
+        session = request.session_id
+        self._admission.check_own(session, context.connection)
+        notes = self._admission.notes.get(session)
+        if notes is not None and not 0 < request.number <= notes.closes:
+            notes.closes = request.number
+            for inode in self._gate.usable(
+                context.principal, request.opened, self.leases.exclusive.of(session)
+            ):
+                self.leases.opened(session, inode)
+            self.leases.closed(session, request.inodes)
+        return types_pb2.Empty()
+
+    async def replace_stripe(self, request: metadata_pb2.ReplaceStripeRequest) -> bool:
+        """Repair's command: replace a stripe by its new copy, under leases like any change of the file.
+
+        A session that buffers bytes of the file commits them first; file maps of other sessions are recalled.
+        Returns False when the file does not have the old stripe any more. Raises InvalidError.
+        """
+        request.caller.SetInParent()
+        await self._replace(_OURSELVES, request, None)
+        return not self._machine.content.is_allocated(request.new_stripe_id)
+
+    async def move_chunks(self, request: metadata_pb2.MoveChunksRequest) -> None:
+        """The mover's command: replace chunks by their copies; otherwise like `replace_stripe`."""
+        request.caller.SetInParent()
+        await self._move(_OURSELVES, request, None)
+
+    async def fold_patches(self, request: metadata_pb2.FoldPatchesRequest) -> None:
+        """Replace a stripe and its patches by a new stripe. Raises StaleError if the file has changed."""
+        request.caller.SetInParent()
+        await self._fold(_OURSELVES, request, None)
+
+    async def pack_files(self, request: metadata_pb2.PackFilesRequest) -> None:
+        """Let small files use a new pack, except those that have changed since they were read."""
+        request.caller.SetInParent()
+        await self._pack(_OURSELVES, request, None)
+
+    async def merge_stripes(self, request: metadata_pb2.MergeStripesRequest) -> None:
+        """Let the owners of a stripe use an equal one, unless one of the two has gone or moved."""
+        request.caller.SetInParent()
+        await self._merge(_OURSELVES, request, None)
+
+    async def recall_writer(self, inode: int) -> None:
+        """Have the session that writes a file save its bytes. It asks for new placements after that."""
+        if inode in self.leases.writers:
+            request = filesystem_pb2.GetAttrRequest(inode=inode)
+            request.caller.SetInParent()
+            await self._get_attr(_OURSELVES, request, None)

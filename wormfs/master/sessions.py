@@ -1,0 +1,384 @@
+"""Sessions: opened, resumed after a lost connection or a restart, and ended."""
+
+import logging
+import os
+from collections.abc import Callable
+from typing import NoReturn
+
+import trio
+
+from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.errors import InvalidError, NotSupportedError, UnavailableError, WormError
+from wormfs.core.leases.table import LeaseTable
+from wormfs.core.shares.membership import share_named
+from wormfs.core.wording import printable
+from wormfs.master.admission import Notes, SessionAdmission
+from wormfs.master.early_answers import EarlyAnswers
+from wormfs.master.locks import LockService
+from wormfs.master.number_grants import GrantedNumbers, NumberGrants
+from wormfs.master.own_queue import OwnQueues
+from wormfs.master.quotas import Quotas
+from wormfs.master.recalls import Recalls
+from wormfs.master.removed_inodes import RemovedInodes
+from wormfs.master.share_gate import ShareGate
+from wormfs.metadata.machine.machine import Machine
+from wormfs.rpc.lock_messages import to_held
+from wormfs.rpc.registry import Connection, DataBuffer, RequestContext
+from wormfs.rpc.v1 import metadata_pb2, types_pb2
+from wormfs.system import linux
+
+log = logging.getLogger(__name__)
+
+TICK_S = 0.25
+CACHE_S = 2.2
+"""Where another node can take over: about the time of an election, so the next master waits for no cache."""
+SESSIONS_MAX = 1000
+"""Of one client's identity: it must not use up the master's memory."""
+LABEL_MAX = 200
+ACTIVITY_MAX_BYTES = 8 << 10
+WATCHED_S = 30.0
+"""Mounts report every second for this long after somebody asked for their activity."""
+IGNORED_MAX = 3
+IGNORED_S = 600.0
+"""A client that is bound to shares gets no session after it ignored so many recalls in this time.
+
+For each, somebody who changes a file waits 20 s. The connection is not broken: the client goes on renewing.
+"""
+
+
+def _one_line(label: str) -> str:
+    """A label as logs and people may see it, whatever the client sent."""
+    return printable(label, LABEL_MAX)
+
+
+class SessionService:
+    """Serves requests about sessions. `run` must be running for sessions to end."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        leases: LeaseTable,
+        admission: SessionAdmission,
+        recalls: Recalls,
+        locks: LockService,
+        early: EarlyAnswers,
+        removed: RemovedInodes,
+        gate: ShareGate,
+        quotas: Quotas,
+        queues: OwnQueues,
+        numbers: NumberGrants,
+        disks_expected_s: Callable[[], float],
+    ) -> None:
+        self._machine = machine
+        self._leases = leases
+        self._admission = admission
+        self._recalls = recalls
+        self._locks = locks
+        self._early = early
+        self._removed = removed
+        self._gate = gate
+        self._quotas = quotas
+        self._queues = queues
+        self._numbers = numbers
+        self._disks_expected_s = disks_expected_s
+        self._unclosed: set[int] = set()  # ended, but not in the log yet
+        self._ignored: dict[str, list[float]] = {}  # by identity: when it ignored a recall
+        self._watched_until_s = float("-inf")
+        self._nursery: trio.Nursery | None = None
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """End sessions whose time is over, until cancelled."""
+        self._leases.restore([each.session_id for each in self._machine.sessions.all()], trio.current_time())
+        async with trio.open_nursery() as self._nursery:
+            task_status.started()
+            try:
+                await self._end_sessions()
+            finally:  # in the nursery: once it is closed, `open` must not use it
+                self._admission.has_ended = True
+                self._admission.grace_changed()
+                self._recalls.wake()
+
+    async def _end_sessions(self) -> NoReturn:
+        last_s = trio.current_time()
+        while True:
+            await trio.sleep(TICK_S)
+            now_s = trio.current_time()
+            if now_s - last_s > 4 * TICK_S:
+                self._leases.prolong(now_s - last_s)
+            last_s = now_s
+            self._queues.perform_overdue(now_s)
+            self._leases.age(now_s)
+            self._locks.table.age(now_s)
+            if self._leases.settle(now_s):
+                self._admission.grace_changed()
+            for session in self._leases.expired(now_s):
+                log.warning("session %d is silent: its leases are gone", session)
+                if self._leases.sessions[session].expires_s > now_s and session in self._admission.notes:
+                    identity = self._admission.notes[session].identity
+                    self._ignored.setdefault(identity, []).append(now_s)
+                self._queues.finish(session)
+                self._leases.lapse(session, now_s)
+                self._locks.table.lapse(session)
+                self._locks.wake()
+                self._recalls.wake()
+                self._admission.grace_changed()
+            for session in self._leases.given_up(now_s):
+                log.warning("session %d expired; its unfinished writes are gone", session)
+                self.end(session)
+            for session in tuple(self._unclosed):
+                self._close_in_log(session)
+
+    async def open(
+        self, context: RequestContext, request: metadata_pb2.OpenSessionRequest, _: DataBuffer | None
+    ) -> metadata_pb2.OpenSessionReply:
+        """Open a session, or resume one on a new connection."""
+        connection = context.connection
+        if connection is None:
+            raise InvalidError("a session needs a stream connection; over gRPC use the FileSystem service")
+        self._admission.check_running()
+        kept_count = len(request.kept_entries)
+        principal = self._gate.admit_session(context, request)
+        request.label = _one_line(request.label)
+        if principal.grants is not None:
+            self._check_answers(principal.short)
+        before = self._admission.notes.get(request.session_id)
+        if before is not None and 0 < request.attempt <= before.attempt:
+            raise UnavailableError(f"session {request.session_id} was resumed by a later attempt")
+        if not request.reads_sealed and self._machine.read(lambda state: bool(state.share_keys.all)):
+            raise NotSupportedError(
+                "this cluster has encrypted shares: upgrade the program, which is too old"
+            )
+        reply = metadata_pb2.OpenSessionReply(
+            lease_ms=round(self._leases.lease_s * 1000),
+            cache_ms=round(CACHE_S * 1000) if self._admission.confirmed else 0,
+            disks_expected_ms=round(self._disks_expected_s() * 1000),
+            cluster_id=self._machine.cluster.id,
+            time_ns=self._machine.now_ns(),
+        )
+        share = self._mount(principal, request, reply)
+        kept = request.kept_entries[:]
+        if principal.grants is not None:
+            kept = self._early.genuine(request.session_id, kept)
+        are_logged = not kept or self._admission.adopt(request.session_id, kept)
+        reply.entries_lost = not are_logged or len(kept) < kept_count
+        numbers = self._numbers.verified(request.session_id, request.number_grants)
+        reply.lost_locks.extend(self._gate.limit_claims(principal, request, numbers))
+        if request.session_id and self._resume(request, reply):
+            self._machine.sessions.identify(request.session_id, request.label, principal.short)
+        else:
+            self._check_number(principal)
+            self._begin(request, reply, principal.short)
+        number = reply.session_id
+        log.info(
+            "session %d %s (%s)",
+            number,
+            "resumed" if reply.resumed else f"opened by {request.label}",
+            principal,
+        )
+        watched = self._admission.connections.get(number) is connection
+        self._admission.connections[number] = connection
+        notes = self._note(number, request, principal)
+        notes.host, notes.share = context.principal.host, share
+        notes.numbers = numbers if reply.resumed else GrantedNumbers()
+        self._quotas.unsaved.opened(number, request, principal)
+        reply.has_quotas = self._quotas.exist
+        self._recalls.wake()
+        self._admission.grace_changed()
+        for recall in self._leases.sessions[number].recalls.values():
+            self._recalls.push(recall)
+        if self._nursery is not None and not watched:
+            self._nursery.start_soon(self._watch, number, connection, context.principal.pid)
+        return reply
+
+    def _mount(
+        self,
+        principal: Principal,
+        request: metadata_pb2.OpenSessionRequest,
+        reply: metadata_pb2.OpenSessionReply,
+    ) -> int:
+        """Choose the session's root, and whether it gets exclusive leases. Returns the share, or 0."""
+        mounted = self._gate.mounted(principal, request.share)
+        if mounted is None:
+            reply.grants_exclusive = request.answers_itself
+            return 0
+        reply.share.CopyFrom(mounted)
+        reply.grants_exclusive = request.answers_itself and request.answers_in_share and not mounted.read_only
+        request.gives_way &= request.answers_in_share
+        return self._machine.read(lambda state: share_named(state, mounted.name).number)
+
+    def _resume(self, request: metadata_pb2.OpenSessionRequest, reply: metadata_pb2.OpenSessionReply) -> bool:
+        """Resume a session with its client's leases, open files and locks; False when it has ended."""
+        number = request.session_id
+        known = number in self._leases.sessions and self._leases.sessions[number].resumed
+        exclusive = request.exclusive_leases if reply.grants_exclusive and not reply.entries_lost else ()
+        if not set(exclusive).issuperset(self._queues.inodes(number)):
+            self._queues.finish(number)
+        granted = self._leases.resume(
+            number,
+            trio.current_time(),
+            opens=request.open_inodes,
+            writes=request.write_leases,
+            cached_s=request.cached_ms / 1000,
+            exclusive=exclusive,
+        )
+        if granted is None:
+            return False
+        reply.session_id = number
+        reply.resumed = True
+        reply.granted_write_leases.extend(granted)
+        claims = [to_held(each, number) for each in request.locks]
+        reply.lost_locks.extend(self._locks.table.resume(number, claims, known=known))
+        self._locks.wake()
+        return True
+
+    def _begin(
+        self, request: metadata_pb2.OpenSessionRequest, reply: metadata_pb2.OpenSessionReply, identity: str
+    ) -> None:
+        number = reply.session_id = self._machine.sessions.open(request.label, identity)
+        self._leases.open_session(number, trio.current_time())
+        for inode in request.open_inodes:  # open in the session that expired, and still in the mount
+            self._leases.opened(number, inode)
+        reply.lost_locks.extend(each.inode for each in request.locks)
+
+    def _check_answers(self, identity: str) -> None:
+        since_s = trio.current_time() - IGNORED_S
+        ignored = [each for each in self._ignored.pop(identity, ()) if each > since_s]
+        if ignored:
+            self._ignored[identity] = ignored
+        if len(ignored) >= IGNORED_MAX:
+            raise UnavailableError(f"{identity} does not give leases back: it gets none for some minutes")
+
+    def _check_number(self, principal: Principal) -> None:
+        """Refuse a client that has too many sessions. Those that it left open end by themselves."""
+        if not principal.identity or Permission.SERVE in principal.permissions:
+            return
+        known = self._admission.notes.values()
+        if sum(notes.identity == principal.short for notes in known) >= SESSIONS_MAX:
+            raise UnavailableError(
+                f"{principal.short} has {SESSIONS_MAX} sessions: end programs there that use WormFS"
+            )
+
+    def _note(self, number: int, request: metadata_pb2.OpenSessionRequest, principal: Principal) -> Notes:
+        notes = self._admission.notes.setdefault(number, Notes())
+        notes.identity, notes.grants = principal.short, principal.grants
+        notes.attempt, notes.label = request.attempt, request.label
+        notes.reads_holes, notes.reads_shared = request.reads_holes, request.reads_shared
+        notes.reads_sealed, notes.reads_patches = request.reads_sealed, request.reads_patches
+        notes.gives_way = request.gives_way
+        notes.done = set()  # the request lists all open files: an open that is repeated now is a new one
+        self._early.end(number)
+        if request.keeps_entries:
+            self._early.begin(
+                number, keeps_others=request.keeps_others, is_bound=principal.grants is not None
+            )
+        if request.has_kernel:
+            self._removed.begin(number, principal.grants)
+        return notes
+
+    async def renew(
+        self, context: RequestContext, request: metadata_pb2.RenewSessionRequest, _: DataBuffer | None
+    ) -> metadata_pb2.RenewSessionReply:
+        """Prolong the session's lease."""
+        self._admission.check_own(request.session_id, context.connection)
+        known = self._leases.renew(request.session_id, trio.current_time(), request.forgotten)
+        notes = self._admission.notes.get(request.session_id)
+        if notes is not None and len(request.activity) <= ACTIVITY_MAX_BYTES:
+            notes.activity = request.activity
+        return metadata_pb2.RenewSessionReply(
+            known=known,
+            watched=trio.current_time() < self._watched_until_s,
+            settled_sequence=self._machine.log.settled_sequence,
+            time_ns=self._machine.now_ns(),
+        )
+
+    async def close(
+        self, context: RequestContext, request: metadata_pb2.CloseSessionRequest, _: DataBuffer | None
+    ) -> types_pb2.Empty:
+        """End a session at its client's wish; one that has ended is ignored."""
+        self._admission.check_own(request.session_id, context.connection)
+        if request.session_id in self._leases.sessions:
+            log.info("session %d closed", request.session_id)
+            self.end(request.session_id)
+        return types_pb2.Empty()
+
+    async def recall_done(
+        self, context: RequestContext, request: metadata_pb2.RecallDoneRequest, _: DataBuffer | None
+    ) -> types_pb2.Empty:
+        """Take a session's answer to one or more recalls."""
+        self._admission.check_own(request.session_id, context.connection)
+        session = request.session_id
+        for key in request.recall_ids[:] or (request.recall_id,):
+            recall = self._leases.answered(session, key, request.kept)
+            if recall is not None and recall.exclusive is not None:
+                held = self._leases.exclusive.of(session)
+                if any(each not in held for each in self._queues.inodes(session)):
+                    self._queues.finish(session)  # it answered before its commands were confirmed
+        self._recalls.wake()
+        return types_pb2.Empty()
+
+    async def tell_used(
+        self, context: RequestContext, request: metadata_pb2.TellUsedRequest, _: DataBuffer | None
+    ) -> types_pb2.Empty:
+        """A mount answers which removed inodes its kernel uses."""
+        self._admission.check_own(request.session_id, context.connection)
+        self._removed.told(request.session_id, request.question, request.inodes)
+        return types_pb2.Empty()
+
+    def watch_mounts(self) -> list[tuple[Notes, bool]]:
+        """The sessions that report their activity, and whether each is silent. They report faster then."""
+        self._watched_until_s = trio.current_time() + WATCHED_S
+        every = self._admission.notes.items()
+        return [(notes, session in self._leases.lapsed) for session, notes in every if notes.activity]
+
+    def label_at(self, host: str) -> str:
+        """Who has a session from this host, for people; empty: nobody."""
+        hosts = {session: notes.host for session, notes in self._admission.notes.items()}
+        rows = self._machine.sessions.all()
+        return next((row.label for row in rows if hosts.get(row.session_id) == host), "")
+
+    def end(self, session: int) -> None:
+        """End a session, with its leases, locks and unfinished writes."""
+        self._queues.finish(session)
+        self._leases.end_session(session)
+        self._locks.table.end_session(session)
+        self._locks.wake()
+        self._admission.connections.pop(session, None)
+        self._admission.notes.pop(session, None)
+        self._early.end(session)
+        self._removed.end(session)
+        self._close_in_log(session)
+        self._recalls.wake()
+        self._admission.grace_changed()
+
+    def _close_in_log(self, session: int) -> None:
+        """End the session in the log, too, because it holds stripes; if that fails, `run` tries again."""
+        try:
+            self._machine.sessions.close(session)
+        except WormError as error:
+            if session not in self._unclosed:
+                log.error("session %d cannot be closed in the log yet: %s", session, error.message)
+            self._unclosed.add(session)
+        else:
+            self._unclosed.discard(session)
+
+    async def _watch(self, session: int, connection: Connection, pid: int) -> None:
+        """End the session at once when its process, on this machine, is gone with its connection.
+
+        A process that lives on may serve from its caches until its lease runs out, so a lost
+        connection alone ends nothing. `pid`: see Principal.
+        """
+        if not pid:
+            return
+        try:
+            descriptor = linux.pidfd_open(pid)
+        except OSError:
+            return  # gone already, or in a namespace we do not see: the lease runs out
+        try:
+            await connection.closed.wait()
+            with trio.move_on_after(self._leases.lease_s):
+                await trio.lowlevel.wait_readable(descriptor)
+                if self._admission.connections.get(session) is connection:
+                    log.info("session %d ended: its process %d is gone", session, pid)
+                    self.end(session)
+        finally:
+            os.close(descriptor)

@@ -1,0 +1,160 @@
+"""The master's part in encrypted shares: makes keys, and gives them to clients that may use the share."""
+
+import logging
+import secrets
+from collections.abc import Callable, Iterable
+
+import trio
+
+from wormfs.core.errors import ConfigError, NoKeyError, NotSupportedError, UnavailableError
+from wormfs.core.events import ShareKeySet
+from wormfs.core.lasting import Lasting
+from wormfs.core.model.records import WrappedKey
+from wormfs.core.shares.share_keys import decide_encrypt, decide_new_key, decide_set_key
+from wormfs.core.state import Decision
+from wormfs.master.admission import SessionAdmission
+from wormfs.master.exclusive import Exclusive
+from wormfs.master.nodes import Nodes
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.registry import DataBuffer, RequestContext
+from wormfs.rpc.v1 import metadata_pb2
+from wormfs.security.cluster_keys import ClusterKeys, wrapped_by
+from wormfs.security.sealing import KEY_BYTES, ShareKey
+
+SPREAD_S = 20.0
+"""How long to wait until all nodes that may be master have a new cluster key."""
+log = logging.getLogger(__name__)
+
+
+class ShareKeyService:
+    """Handlers and decisions of one mastership."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        nodes: Nodes,
+        admission: SessionAdmission,
+        exclusive: Exclusive,
+        cluster_keys: ClusterKeys,
+    ) -> None:
+        self._machine = machine
+        self._nodes = nodes
+        self._admission = admission
+        self._exclusive = exclusive
+        self._cluster_keys = cluster_keys
+        self._held: dict[int, frozenset[int]] = {}  # by node that may be master: the cluster keys it has
+        self._heard = trio.Event()  # a node has reported its keys
+        self._unreadable = Lasting()
+
+    async def get(
+        self, context: RequestContext, request: metadata_pb2.GetShareKeysRequest, _: DataBuffer | None
+    ) -> metadata_pb2.GetShareKeysReply:
+        """GetShareKeys."""
+        await self._admission.admit(request.caller.session_id, context.connection)
+        reply = metadata_pb2.GetShareKeysReply()
+        grants = context.principal.grants
+        for number, share, wrapped in self._all():
+            if grants is not None and share not in grants:
+                continue
+            reply.keys.add(number=number, share=share, secret=self._cluster_keys.unwrap(number, wrapped))
+        return reply
+
+    def key(self, number: int) -> ShareKey:
+        """A share key, for the master's own checks of chunks. Raises NoKeyError, ConfigError."""
+        found = self._machine.read(lambda state: state.share_keys.all.get(number))
+        if found is None:
+            raise NoKeyError(f"there is no share key {number}")
+        return ShareKey(number, self._cluster_keys.unwrap(number, found.wrapped))
+
+    def _all(self) -> list[WrappedKey]:
+        return self._machine.read(lambda state: list(state.share_keys.all.values()))
+
+    def _set(self, key: WrappedKey) -> None:
+        self._machine.change(lambda _: decide_set_key(key))
+
+    async def make_share(self, decide: Callable[[SqliteState], Decision]) -> Decision:
+        """Log a decision that makes a share, with the share's first key: it is encrypted from its start.
+
+        Makes the first cluster key if need be. Raises InvalidError when the directory has entries;
+        ConfigError, NoKeyError, NotSupportedError, UnavailableError.
+        """
+        if not all(notes.reads_sealed for notes in self._admission.notes.values()):
+            raise NotSupportedError("a mount of an older program cannot read encrypted files: mount it anew")
+        if not self._cluster_keys.numbers:
+            if self._all():
+                raise NoKeyError("this node does not have the cluster key: import it first")
+            self._make_cluster_key()
+        await self._spread()
+        await self._exclusive.recall_all()  # a holder would go on with plain bytes
+        return self._machine.change(lambda view: decide_encrypt(view, decide(view), self._new_key))
+
+    def _new_key(self, number: int) -> bytes:
+        """A random share key with this number, wrapped."""
+        return self._cluster_keys.wrap(number, secrets.token_bytes(KEY_BYTES))
+
+    def _make_cluster_key(self) -> int:
+        return self._cluster_keys.make(self._machine.now_ns() // 10**9)
+
+    def rotate_share_key(self, name: str) -> int:
+        """Give an encrypted share a new key, for what is written from now on; returns the key's number.
+
+        Raises NotFoundError, InvalidError when the share is not encrypted; NoKeyError.
+        """
+        decision = self._machine.change(lambda view: decide_new_key(view, name, self._new_key))
+        (event,) = decision.events
+        assert isinstance(event, ShareKeySet)
+        return event.number
+
+    async def rotate_cluster_key(self) -> int:
+        """Make a new cluster key, and have it protect all share keys; returns its number.
+
+        Older backups of the metadata need the old keys, so these stay. Raises ConfigError, NoKeyError,
+        UnavailableError.
+        """
+        newest = self._make_cluster_key()
+        await self._spread()
+        for key in self._all():
+            secret = self._cluster_keys.unwrap(key.number, key.wrapped)
+            self._set(key._replace(wrapped=self._cluster_keys.wrap(key.number, secret)))
+        return newest
+
+    # Cluster keys on the other nodes that may be master
+
+    def missing_at(self, node: int, numbers: Iterable[int]) -> list[str]:
+        """A node that may be master reports its cluster keys. Returns those that it lacks."""
+        self._held[node] = frozenset(numbers)
+        self._heard.set()
+        self._heard = trio.Event()
+        if self._own_numbers() <= self._held[node]:
+            return []
+        return self._cluster_keys.printed()
+
+    def _own_numbers(self) -> frozenset[int]:
+        """The cluster keys here; none if their file cannot be read."""
+        try:
+            return self._cluster_keys.numbers
+        except ConfigError as error:
+            if self._unreadable.is_news(error.message):
+                log.error("%s", error.message)
+            return frozenset()
+
+    def missing(self) -> bool:
+        """Whether a cluster key is missing here, so that some encrypted files cannot be opened."""
+        keys = self._all()
+        return bool(keys) and not {wrapped_by(key.wrapped) for key in keys} <= self._own_numbers()
+
+    def lacking(self) -> list[int]:
+        """The nodes that are online and may be master, but do not have all cluster keys."""
+        numbers = self._own_numbers()
+        return [node for node, held in self._held.items() if self._nodes.is_up(node) and not numbers <= held]
+
+    async def _spread(self) -> None:
+        """Wait until the loss of this node would not lose a cluster key. Raises UnavailableError."""
+        with trio.move_on_after(SPREAD_S):
+            while self.lacking():
+                await self._heard.wait()
+            return
+        raise UnavailableError(
+            f"node {self.lacking()[0]} may be master, and does not take the cluster key: its log says why"
+        )

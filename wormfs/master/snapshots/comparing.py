@@ -1,0 +1,175 @@
+"""Compares trees and files of two snapshots. Snapshots never change, so the pages of a walk fit together."""
+
+from collections.abc import Iterator
+from heapq import merge
+from itertools import groupby
+from typing import NamedTuple
+
+import trio
+
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
+from wormfs.core.model.patches import overlay_index, overlays_in, page_of
+from wormfs.core.model.records import Inode, Span
+from wormfs.core.model.snapshot_inodes import real_inode
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.state.sqlite_state import SqliteState
+
+PAGE = 200
+WORK_S = 0.005
+"""After so much work the master serves others."""
+
+
+class Pair(NamedTuple):
+    """One path in both trees. If both have it, both are directories, or neither is."""
+
+    path: bytes  # below the tops, without a first slash
+    old: Inode | None
+    new: Inode | None
+    leaves: bool = False  # a directory comes a second time, after everything below it
+
+    @property
+    def is_dir(self) -> bool:
+        """Whether the path names a directory."""
+        return any(row is not None and row.is_dir for row in (self.old, self.new))
+
+    @property
+    def differs(self) -> bool:
+        """Whether the path names another inode, or a changed one. Access times do not count."""
+        old, new = self.old, self.new
+        return old is None or new is None or not is_unchanged(old, new)
+
+
+def is_unchanged(old: Inode, new: Inode) -> bool:
+    """Whether two rows are one version of one inode."""
+    return real_inode(old.inode) == real_inode(new.inode) and old.change == new.change
+
+
+def pairs(machine: Machine, old: Inode | None, new: Inode | None) -> Iterator[Pair]:
+    """Every path of two trees, depth first, in byte order. Raises StaleError if a snapshot is deleted."""
+    stack = [_pairs_at(b"", old, new)]
+    while stack:
+        pair = next(stack[-1], None)
+        if pair is None:
+            stack.pop()
+            continue
+        yield pair
+        if pair.is_dir and not pair.leaves:
+            stack.append(_pairs_below(machine, pair))
+
+
+def _pairs_at(path: bytes, old: Inode | None, new: Inode | None) -> Iterator[Pair]:
+    if old is not None and new is not None and old.is_dir != new.is_dir:
+        yield Pair(path, old, None)
+        yield Pair(path, None, new)
+    else:
+        yield Pair(path, old, new)
+
+
+def _pairs_below(machine: Machine, directory: Pair) -> Iterator[Pair]:
+    sides = merge(_entries(machine, directory.old, 0), _entries(machine, directory.new, 1))
+    for name, found in groupby(sides, key=lambda entry: entry[0]):
+        rows = {side: row for _, side, row in found}
+        path = directory.path + b"/" + name if directory.path else name
+        yield from _pairs_at(path, rows.get(0), rows.get(1))
+    yield directory._replace(leaves=True)
+
+
+def _entries(machine: Machine, directory: Inode | None, side: int) -> Iterator[tuple[bytes, int, Inode]]:
+    if directory is None:
+        return
+    after = b""
+
+    def read_page(state: SqliteState) -> list[tuple[bytes, Inode]]:
+        existing_inode(state, directory.inode)  # a deleted snapshot must not look like an empty one
+        return state.names.listing(directory.inode, after, PAGE)
+
+    while True:
+        page = machine.read(read_page)
+        for name, row in page:
+            yield name, side, row
+        if len(page) < PAGE:
+            return
+        after = page[-1][0]
+
+
+class Pacer:
+    """Lets the master serve users during a long walk: they get half of the time while they need it."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._rested_s = trio.current_time()
+
+    async def rest_if_due(self) -> bool:
+        """Call this after each step. True if it rested."""
+        worked_s = trio.current_time() - self._rested_s
+        if worked_s < WORK_S:
+            return False
+        requests = self._machine.request_count
+        await trio.sleep(WORK_S / 5)
+        if self._machine.request_count != requests:
+            await trio.sleep(min(worked_s, 10 * WORK_S))
+        await self._machine.log.confirm()
+        self._rested_s = trio.current_time()
+        return True
+
+
+async def has_same_content(machine: Machine, pacer: Pacer, old: Inode, new: Inode) -> bool:
+    """Whether two files in snapshots consist of the same stripes and extents. Raises StaleError.
+
+    False proves no difference: equal bytes may have been written again, folded or packed.
+    """
+    if (old.size_bytes, old.stripe_size_bytes) != (new.size_bytes, new.stripe_size_bytes):
+        return False
+
+    def compare(state: SqliteState) -> tuple[list[Span], int]:
+        return changed_ranges(
+            state, existing_inode(state, old.inode), existing_inode(state, new.inode), offset
+        )
+
+    offset = 0
+    while True:
+        ranges, offset = machine.read(compare)
+        if ranges or not offset:
+            return not ranges
+        await pacer.rest_if_due()
+
+
+def changed_ranges(
+    state: SqliteState, old: Inode | None, new: Inode, offset_bytes: int
+) -> tuple[list[Span], int]:
+    """Where `new` may differ from `old` on the next page of their maps, and where the page after it begins.
+
+    The files have stripes of one size. The last result is 0 at the end of `new`.
+    """
+    size = new.stripe_size_bytes
+    files = [new] if old is None else [new, old]
+    held = [state.content.next_held_stripe(row, offset_bytes // size) for row in files]
+    first = min([index for index in held if index is not None], default=None)
+    if first is None or first * size >= new.size_bytes:
+        return [], 0
+    end = first - first % FILE_MAP_PAGE_DEFAULT + FILE_MAP_PAGE_DEFAULT
+    parts = _parts(state, new, first, end) ^ (set() if old is None else _parts(state, old, first, end))
+    ranges: list[Span] = []
+    for start, length in sorted({span for span, _ in parts if span.offset_bytes < new.size_bytes}):
+        stop = min(start + length, new.size_bytes)
+        if ranges and start <= ranges[-1].end_bytes:
+            before = ranges.pop()
+            start, stop = before.offset_bytes, max(stop, before.end_bytes)  # noqa: PLW2901
+        ranges.append(Span(start, stop - start))
+    return ranges, end * size if end * size < new.size_bytes else 0
+
+
+def _parts(state: SqliteState, row: Inode, first: int, end: int) -> set[tuple[Span, object]]:
+    """Everything that gives bytes to the stripes [first, end) of a file, with the range that it may cover."""
+    content, size = state.content, row.stripe_size_bytes
+    parts: set[tuple[Span, object]] = {
+        (Span(stripe.index * size, stripe.valid_bytes), (stripe.stripe_id, stripe.holes))
+        for stripe in content.stripes_from(row.inode, first, end_index=end)
+    }
+    for index, packed in content.patches(row.inode, first, end).items():
+        overlays = [content.stripe(row.inode, overlay_index(page_of(index), n)) for n in overlays_in(packed)]
+        parts.add((Span(index * size, size), (packed, *[each.stripe_id for each in overlays if each])))
+    for offset, data in content.extents(row.inode, first * size, end * size):
+        parts.add((Span(offset, len(data)), data))
+    return parts

@@ -1,0 +1,170 @@
+"""Finds the pages of names that a session wants, and asks their readers to give up their leases.
+
+One recall names all the directories, where each change there would else need its own (docs/own-answers.md).
+"""
+
+from bisect import bisect_right
+from collections.abc import Collection, Sequence
+from operator import itemgetter
+from typing import NamedTuple
+
+import trio
+
+from wormfs.core.leases.table import LeaseTable
+from wormfs.core.limits import EXCLUSIVE_PAGE_MAX, NAMES_END, ROOT_INODE, SMALL_DIRECTORY_MAX
+from wormfs.core.shares.membership import share_with
+from wormfs.master.admission import SessionAdmission
+from wormfs.master.recalls import Recalls
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.v1 import metadata_pb2
+
+ANSWER_S = 0.6
+"""How long the grant waits for the readers. It leaves out what they have not given up by then."""
+TREE_DEPTH_MAX = 64
+_LINKS_OF_A_LEAF = 2
+
+
+class Wanted(NamedTuple):
+    """A directory with its names in (after, last], and their inodes."""
+
+    inode: int
+    page: Sequence[tuple[bytes, int]]
+    subdirectories: Collection[int]
+    share: int
+    after: bytes = b""
+    last: bytes = NAMES_END
+    is_large: bool = False  # as in TakeExclusiveReply
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether the page has all names."""
+        return not self.after and self.last == NAMES_END
+
+    @property
+    def inodes(self) -> set[int]:
+        """The read leases to give up. That of a subdirectory also covers its names, which are not listed."""
+        return {self.inode, *[inode for _, inode in self.page]}.difference(self.subdirectories)
+
+
+def wanted_by(state: SqliteState, request: metadata_pb2.TakeExclusiveRequest) -> list[Wanted]:
+    """The page of a request, then the directories of its tree, depth first. Empty if no page will do."""
+    first = _wanted_page(state, request)
+    if not first.is_whole:
+        return [first] if request.HasField("page") else []
+    found = [first]
+    left = min(request.tree_names_max, EXCLUSIVE_PAGE_MAX) if request.takes_over else 0
+    waiting = [request.tree] if _lies_below(state, request.inode, request.tree) else []
+    while waiting and left > 0:
+        inode = waiting.pop()
+        listing = state.names.listing(inode, b"", left + 1)
+        below = [row.inode for _, row in listing if row.is_dir]
+        if len(listing) <= left and inode != request.inode:
+            found.append(
+                Wanted(inode, [(name, row.inode) for name, row in listing], below, share_with(state, inode))
+            )
+        if len(listing) <= left or inode != request.tree:  # a long list of subdirectories ends no tree
+            left -= len(listing) + 1
+        waiting += reversed(below)
+    return found
+
+
+def _wanted_page(state: SqliteState, request: metadata_pb2.TakeExclusiveRequest) -> Wanted:
+    inode, asked, names = request.inode, request.page, state.names
+    is_large = bool(names.before(inode, NAMES_END, min(request.names_max, SMALL_DIRECTORY_MAX)))
+    limit = max(1, min(asked.names_max if is_large else request.names_max, EXCLUSIVE_PAGE_MAX))
+    after, last = max(asked.after, names.before(inode, asked.name)), asked.last or NAMES_END
+    page = names.page(inode, after, limit + 1)
+    del page[bisect_right(page, last, key=itemgetter(0)) :]
+    if len(page) > limit:
+        page.pop()
+        last = page[-1][0]
+    elif after > asked.after:  # there is room for earlier names
+        after = max(asked.after, names.before(inode, asked.name, limit - len(page)))
+        page = names.page(inode, after, limit)
+        del page[bisect_right(page, last, key=itemgetter(0)) :]
+    below = subdirectories_of(state, inode, after, len(page))
+    return Wanted(inode, page, below, share_with(state, inode), after, last, is_large)
+
+
+def subdirectories_of(state: SqliteState, inode: int, after: bytes, limit: int) -> set[int]:
+    """The directories among the `limit` entries of a directory that follow a name."""
+    row = state.inodes.get(inode)
+    if row is None or row.nlink <= _LINKS_OF_A_LEAF:  # no rows are needed
+        return set()
+    return {row.inode for _, row in state.names.listing(inode, after, limit) if row.is_dir}
+
+
+def _lies_below(state: SqliteState, inode: int, top: int) -> bool:
+    for _ in range(TREE_DEPTH_MAX if top else 0):
+        row = state.inodes.get(inode)
+        if row is None or inode == ROOT_INODE:
+            break
+        inode = row.parent
+        if inode == top:
+            return True
+    return False
+
+
+class Takeover:
+    """See the module."""
+
+    def __init__(self, leases: LeaseTable, admission: SessionAdmission, recalls: Recalls) -> None:
+        self._leases = leases
+        self._notes = admission.notes
+        self._recalls = recalls
+
+    async def clear_way(
+        self, request: metadata_pb2.TakeExclusiveRequest, wanted: Sequence[Wanted]
+    ) -> set[int]:
+        """Return when the readers have answered, or after ANSWER_S. Raises NotMasterError.
+
+        Returns the directories of which a name lease may still cover a wanted name. Read leases that stay
+        are in the lease table.
+        """
+        leases, session = self._leases, request.session_id
+        asked = self._ask_readers(session, wanted, insists=request.insists) if request.takes_over else {}
+        with trio.move_on_after(ANSWER_S):
+            await self._recalls.wait_answered(asked)
+        # A later recall may hide that the reader has looked at this page again.
+        return {
+            inode
+            for reader, named in leases.named_by_others(session, {each.inode for each in wanted}).items()
+            for inode in named.difference(asked.get(leases.sessions[reader].last_give_way, ()))
+        }
+
+    def _ask_readers(self, session: int, wanted: Sequence[Wanted], *, insists: bool) -> dict[int, list[int]]:
+        """Returns the directories that each recall lists, by its id."""
+        leases, directories = self._leases, {each.inode for each in wanted}
+        hopeless = leases.contested(session, directories, insists=insists)
+        for reader, inodes in leases.read_by_others(session, directories).items():
+            if not self._gives_way(reader):
+                hopeless |= inodes
+        if wanted[0].inode in hopeless:
+            return {}
+        asked = [(each, each.inodes) for each in wanted if each.inode not in hopeless]
+        readers = leases.read_by_others(session, set().union(*[each for _, each in asked]))
+        for reader, named in leases.named_by_others(session, directories).items():
+            readers.setdefault(reader, set()).update(named)
+        in_part = [each.inode for each in wanted if not each.is_whole]
+        listed = {}
+        for reader, read in readers.items():
+            shown = [
+                each for each in asked if not read.isdisjoint(each[1]) and self._is_shown(reader, each[0])
+            ]
+            leaving = read & set().union(*[inodes for _, inodes in shown])
+            if shown and (recall := leases.ask_to_give_way(reader, leaving, trio.current_time(), in_part)):
+                self._recalls.push(recall, directories=[_message(each) for each, _ in shown])
+                listed[recall.recall_id] = [each.inode for each, _ in shown]
+        return listed
+
+    def _is_shown(self, session: int, wanted: Wanted) -> bool:
+        """The mount of a share must see no names outside, where its root and its files may have some."""
+        return self._gives_way(session) and self._notes[session].share in (0, wanted.share)
+
+    def _gives_way(self, session: int) -> bool:
+        return session in self._notes and self._notes[session].gives_way
+
+
+def _message(wanted: Wanted) -> metadata_pb2.WantedDirectory:
+    names, inodes = [name for name, _ in wanted.page], [inode for _, inode in wanted.page]
+    return metadata_pb2.WantedDirectory(inode=wanted.inode, names=names, inodes=inodes)

@@ -1,0 +1,82 @@
+"""Keeps the shares read-only whose payers have run out of storage credits (docs/credits.md).
+
+A share becomes read-only in two steps, so that no byte is lost that a mount has taken from a program:
+
+1. The master refuses all that begins a change, and recalls the write leases and exclusive leases.
+2. When the mounts have saved their bytes, it refuses commits, too.
+
+Deleting stays allowed, and so do the changes of modes and flags that must come before it. So do upkeep,
+and an administrator's restores and clones.
+"""
+
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from typing import Any
+
+import trio
+
+from wormfs.core.errors import ReadOnlyError, UnavailableError
+from wormfs.core.shares.membership import share_with
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.operations import attributes, cloning, content, names
+from wormfs.metadata.operations.record import Operation
+
+RETRY_S = 1.0
+_ALLOWED = frozenset(
+    {
+        names.UNLINK,
+        names.UNLINK_IF,
+        names.REMOVE_DIR,
+        names.REMOVE_DIR_IF,
+        attributes.REMOVE_XATTR,
+        cloning.CLONE_STEP,
+    }
+)
+_SAVING = frozenset({content.COMMIT_WRITE, content.ALLOCATE_STRIPES})
+
+
+class UnpaidShares:
+    """See the module. Without hosting there are none, and `run` is not needed."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self.reasons: Mapping[int, str] = {}
+        """Why each read-only share is so, by its number."""
+        self._saved: set[int] = set()  # those after step 2
+        self._changed = trio.Event()
+
+    def set(self, reasons: Mapping[int, str]) -> None:
+        """Make these shares read-only, and no others."""
+        if reasons != self.reasons:
+            self.reasons = reasons
+            self._saved &= reasons.keys()
+            self._changed.set()
+
+    async def run(self, recall_all: Callable[[], Awaitable[None]]) -> None:
+        """Take new read-only shares to step 2, until cancelled. `recall_all`: ends the leases of step 1."""
+        while True:
+            await self._changed.wait()
+            self._changed = trio.Event()
+            while self.reasons.keys() - self._saved and not self._changed.is_set():
+                with suppress(UnavailableError):
+                    await recall_all()
+                    if not self._changed.is_set():
+                        self._saved = {*self.reasons}
+                    break
+                await trio.sleep(RETRY_S)
+
+    def check(self, operation: Operation[Any, Any], request: Any, *, is_answered: bool = False) -> None:
+        """Raise ReadOnlyError if a client's request would change a read-only share.
+
+        `is_answered`: it is an own command, which only step 2 refuses.
+        """
+        if not self.reasons or not operation.changes(request) or operation in _ALLOWED:
+            return
+        if operation is attributes.SET_ATTR and not request.HasField("size_bytes"):
+            return
+        refused = self._saved if is_answered or operation in _SAVING else self.reasons
+        inodes = [getattr(request, field) for field in operation.inodes if field not in operation.only_reads]
+        for share in self._machine.read(lambda state: [share_with(state, inode) for inode in inodes]):
+            # A command from before keeps its reply when the client repeats it.
+            if share in refused and not self._machine.remembered(request):
+                raise ReadOnlyError(self.reasons[share])

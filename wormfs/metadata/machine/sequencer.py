@@ -1,0 +1,134 @@
+"""The one way to change the metadata: a decision gets its place in the log, and is then applied.
+
+The order is: decide on the state, append to the log, apply, answer. So the log has every change that was
+answered, and the state can always be rebuilt from it.
+"""
+
+import sqlite3
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext, suppress
+
+from google.protobuf.message import Message
+
+from wormfs.core.errors import DataLossError, TooLargeError, UnavailableError, WormError
+from wormfs.core.leases.ordering import is_independent, is_upkeep
+from wormfs.core.state import At, Decision
+from wormfs.metadata.keeper import StateKeeper
+from wormfs.metadata.log.port import UPKEEP, EventLog
+from wormfs.metadata.state.entries import Done, Entry, apply_entry, pack_entry
+from wormfs.metadata.state.kept_entry import UnusableEntryError, can_replay, try_kept
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.v1 import types_pb2
+
+COMMIT_ENTRIES = 2_000
+
+
+class Sequencer:
+    """Appends to the log of one mastership, and applies what it appended."""
+
+    def __init__(self, keeper: StateKeeper, log: EventLog, epoch: int, clock: Callable[[], int]) -> None:
+        self._keeper = keeper
+        self._log = log
+        self._epoch = epoch
+        self._clock = clock
+        self._uncommitted = 0
+        self._first_served = (
+            0  # the first entry of this mastership that is not independent (core.leases.ordering)
+        )
+
+    @property
+    def sequence(self) -> int:
+        """The last entry applied."""
+        return self._keeper.state.head.applied
+
+    def next_place(self, now_ns: int | None = None) -> At:
+        """Place and time of the next entry. `now_ns`: instead of the clock's time."""
+        return At(self._keeper.state.head.applied + 1, self._clock() if now_ns is None else now_ns)
+
+    def change(self, decide: Callable[[SqliteState], Decision]) -> Decision:
+        """Log and apply a decision of the master's own; without events there is no entry.
+
+        Raises what `decide` raises, and as EventLog.append.
+        """
+        return self._keeper.read(lambda state: self._log_decision(decide(state)))
+
+    def _log_decision(self, decision: Decision) -> Decision:
+        if decision.events:
+            self.append(decision, self.next_place(), None, None)
+        return decision
+
+    def answers_early(self, session_id: int, *, with_upkeep: bool = True) -> bool:
+        """See EventLog."""
+        has_begun = 0 < self._first_served <= self._log.settled_sequence
+        return has_begun and self._log.answers_early(session_id, with_upkeep=with_upkeep)
+
+    def answers_with_others(self, kept: int) -> bool:
+        """See EventLog."""
+        return 0 < self._first_served <= self._log.settled_sequence and self._log.answers_with_others(kept)
+
+    def append(
+        self, decision: Decision, at: At, caller: types_pb2.Caller | None, reply: Message | None
+    ) -> None:
+        """Log and apply a decision; `reply` is remembered for the caller's next try."""
+        done = None
+        if caller is not None and reply is not None and caller.session_id and caller.operation:
+            done = Done(caller.session_id, caller.operation, caller.acknowledged, reply.SerializeToString())
+        entry = Entry(at.sequence, self._epoch, at.time_ns, decision.events, done)
+        if done is None:
+            session = UPKEEP if is_upkeep(decision.events) else 0
+        else:
+            session = done.session_id if can_replay(decision.events) else 0
+        self._log.append(entry.sequence, pack_entry(entry), session)
+        if not self._first_served and (caller is not None or not is_independent(decision.events)):
+            self._first_served = entry.sequence
+        state = self._keeper.state
+        try:
+            apply_entry(state, entry, decision.change)
+        except (sqlite3.Error, DataLossError) as error:
+            # The entry is in the log: the state is rebuilt with it.
+            self._keeper.rebuild_state(str(error))
+        self._uncommitted += 1
+        self._commit_if_due()
+
+    def _commit_if_due(self) -> None:
+        if self._uncommitted >= COMMIT_ENTRIES and self._log.settled_sequence == self.sequence:
+            self._uncommitted = 0
+            self._keeper.commit()
+
+    def together(self) -> AbstractContextManager[None]:
+        """See Machine.together."""
+        log = self._keeper.log
+        if log is not self._log or log.holding:  # the etcd engine sends entries together by itself
+            return nullcontext()
+        return self
+
+    def __enter__(self) -> None:
+        self._keeper.log.hold()
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        try:
+            self._keeper.log.release()
+        except WormError as error:
+            self._take_back_unlogged()
+            raise UnavailableError(f"changes were taken back: {error.message}") from error
+        if kind is None:
+            self._commit_if_due()
+
+    def _take_back_unlogged(self) -> None:
+        try:
+            self._keeper.reset_state()
+        except DataLossError as error:  # the state is behind the log now: nobody may read it
+            with suppress(WormError):
+                self._keeper.rebuild_state(error.message)
+
+    def order_anew(self, session_id: int, kept: Entry) -> None:
+        """Replay an entry that a session kept from an earlier mastership. Raises UnusableEntryError."""
+        entry = kept._replace(sequence=self.sequence + 1, epoch=self._epoch, origin=kept.place)
+        # The log may hold only entries that can be applied: every later master and replica must apply them.
+        with self._keeper.state.all_or_nothing():
+            try_kept(self._keeper.state, entry)
+            try:
+                self._log.append(entry.sequence, pack_entry(entry), session_id)
+            except TooLargeError as error:
+                raise UnusableEntryError(error.message) from error
+        self._uncommitted += 1

@@ -1,1 +1,0 @@
-"""Work in the background that keeps stripes whole."""

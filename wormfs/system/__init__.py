@@ -1,0 +1,1 @@
+"""The operating system: mount table, processes, clocks, durable writes and systemd."""

@@ -1,0 +1,69 @@
+"""Runs the admin process of a node. The node starts it itself, unless `admin.start` is false."""
+
+import argparse
+import pickle
+import signal
+import sys
+from pathlib import Path
+
+import trio
+
+from wormfs.core.errors import ConfigError, WormError
+from wormfs.node.logging import set_up_logging
+from wormfs.node.user import become_node_user
+from wormfs.rpc.local_identity import as_node
+from wormfs.rpc.memory import raise_mmap_threshold
+from wormfs.rpc.sockets import listen
+from wormfs.settings.node import NodeConfig, load_node_config
+from wormfs.web.app import make_app
+from wormfs.web.http.certificate import WebCertificate
+from wormfs.web.http.server import serve_https
+from wormfs.web.services import Services
+
+_REUSED_MAX_BYTES = 1 << 20
+"""Longer blocks, such as stripes and the 19 MiB of a password's hash, go back to the system when freed."""
+
+
+def main() -> int:
+    """Serve until SIGTERM, or until the node ends. Returns the exit code."""
+    parser = argparse.ArgumentParser(prog="python -m wormfs.web", description=__doc__)
+    parser.add_argument("--config", type=Path, metavar="FILE", help="node.yaml of the node on this server")
+    parser.add_argument("--from-node", action="store_true", help=argparse.SUPPRESS)
+    arguments = parser.parse_args()
+    try:
+        # See node/admin_process.py: only the parent process can write to this pipe.
+        config = pickle.load(sys.stdin.buffer) if arguments.from_node else load_node_config(arguments.config)
+        become_node_user(config, take_folders=False)
+        set_up_logging(config.log.level, as_json=config.log.json, node=config.name)
+        raise_mmap_threshold(_REUSED_MAX_BYTES)
+        with as_node(config.stream_addresses()):
+            trio.run(_run, config, arguments.from_node)
+    except WormError as error:
+        print(f"wormfs admin process: {error.message}", file=sys.stderr)
+        return error.exit_code
+    return 0
+
+
+async def _run(config: NodeConfig, from_node: bool) -> None:
+    if not config.admin.listen:
+        raise ConfigError("admin.listen is not set: give an address, such as 0.0.0.0:7443")
+    certificate = WebCertificate(config)
+    listener = await listen(config.admin.listen)
+    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
+        async with trio.open_nursery() as nursery:
+            app = make_app(Services(config, certificate, nursery))
+            nursery.start_soon(certificate.keep_fresh)
+            nursery.start_soon(serve_https, app, listener, certificate)
+            if from_node:
+                nursery.start_soon(_end_with_node, nursery.cancel_scope)
+            await anext(signals)
+            nursery.cancel_scope.cancel()
+
+
+async def _end_with_node(scope: trio.CancelScope) -> None:
+    await trio.lowlevel.wait_readable(sys.stdin.fileno())
+    scope.cancel()
+
+
+if __name__ == "__main__":
+    sys.exit(main())

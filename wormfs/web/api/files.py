@@ -1,0 +1,168 @@
+"""Names of files: list, look at, make, move, copy and remove them."""
+
+import os
+import stat
+from dataclasses import replace
+from typing import Annotated
+
+from fastapi import APIRouter, Query, Response
+from pydantic import BaseModel, Field
+
+from wormfs.core.auth.access import Permission
+from wormfs.core.errors import CrossShareError, NotEmptyError
+from wormfs.core.limits import LISTING_PAGE_DEFAULT
+from wormfs.core.namespace.conditions import Condition
+from wormfs.web.api.callers import Caller, Parts
+from wormfs.web.files.entries import FileEntry, entry_of
+from wormfs.web.files.places import Place, Places, split_path
+from wormfs.web.files.uploads import Upload, rename_flags
+from wormfs.web.http.entity_tags import Precondition, entity_tag
+from wormfs.web.models import Input, Text, name_bytes, name_text
+
+router = APIRouter(tags=["files"])
+PathQuery = Annotated[Text, Query(description="from the root", examples=["/photos/beach.jpg"])]
+DirectoryQuery = Annotated[Text, Query(description="of a directory, from the root", examples=["/photos"])]
+PathField = Annotated[Text, Field(description="from the root", examples=["/photos/beach.jpg"])]
+
+
+class Listing(BaseModel):
+    """A page of a directory, in the byte order of the names."""
+
+    entries: list[FileEntry]
+    next: str | None = Field(description="`after` for the next page; null: this is the last page")
+
+
+class FileDetails(FileEntry):
+    """A name with all its attributes."""
+
+    allocated_bytes: str = Field(description="stored data, without holes and parity", examples=["2483112"])
+    link_count: int = Field(description="how many names the file has")
+    target: str | None = Field(description="of a symbolic link")
+
+
+class NewDirectory(Input):
+    """A directory to make."""
+
+    path: Text = Field(examples=["/photos"])
+    parents: bool = Field(False, description="as `mkdir -p`: make those above, too; it may exist already")
+
+
+class FromTo(Input):
+    """Two paths in one share."""
+
+    path: PathField
+    to: Text = Field(description="the whole new path, with the name", examples=["/archive/beach.jpg"])
+    overwrite: bool = Field(False, description="replace a file that has the new path")
+
+
+@router.get("/files")
+async def list_directory(
+    caller: Caller,
+    services: Parts,
+    path: DirectoryQuery = "/",
+    after: Annotated[Text, Query(description="`next` of the page before")] = "",
+    limit: Annotated[int, Query(ge=1, le=2 * LISTING_PAGE_DEFAULT)] = LISTING_PAGE_DEFAULT,
+) -> Listing:
+    """One page of a directory."""
+    person = await caller.admit(Permission.READ, "list a directory")
+    found, end = await services.places.listing(person, path, name_bytes(after), limit)
+    entries = [entry_of(*each) for each in found]
+    return Listing(entries=entries, next=None if end or not entries else entries[-1].name)
+
+
+@router.get("/files/metadata")
+async def get_metadata(caller: Caller, services: Parts, path: PathQuery, response: Response) -> FileDetails:
+    """The attributes of a file or directory. Symbolic links are not followed."""
+    person = await caller.admit(Permission.READ, "look at a file")
+    found, target = await services.places.attributes(person, path), None
+    if stat.S_ISLNK(found.mode):
+        async with services.places.at(person, path) as place:
+            target = name_text(await place.checked.readlink((await place.attributes()).inode))
+    response.headers["ETag"] = entity_tag(found)
+    entry = dict(entry_of(b"".join(split_path(path)[-1:]), found))
+    return FileDetails(
+        **entry, allocated_bytes=str(found.allocated_bytes), link_count=found.nlink, target=target
+    )
+
+
+@router.post("/files/mkdir", status_code=204)
+async def make_directory(body: NewDirectory, caller: Caller, services: Parts) -> None:
+    """Make a directory, durably."""
+    person = await caller.admit(Permission.WRITE, "make a directory")
+    async with services.places.at(person, body.path) as place:
+        if body.parents:
+            await place.make_directories()
+        else:
+            await place.make(*await place.entry(), stat.S_IFDIR | 0o755)
+        await place.sync()
+
+
+@router.post("/files/move", status_code=204)
+async def move_file(body: FromTo, caller: Caller, services: Parts, condition: Precondition) -> None:
+    """Move or rename a file or directory, atomically and durably. A condition is on the file at `to`."""
+    person = await caller.admit(Permission.WRITE, "move a file")
+    async with services.places.at(person, body.path, about=f"cannot move {body.path} to {body.to}") as place:
+        target = await _target(services.places, place, body)
+        flags = rename_flags(overwrite=body.overwrite, condition=condition)
+        await place.checked.rename(*await place.entry(), *await target.entry(), flags, condition=condition)
+        await place.sync()
+
+
+@router.post("/files/copy", status_code=201)
+async def copy_file(
+    body: FromTo, caller: Caller, services: Parts, condition: Precondition, response: Response
+) -> FileEntry:
+    """Copy a file, as `wormfs cp`: under the same policy the copy shares the data. A condition is on `to`."""
+    person = await caller.admit(Permission.WRITE, "copy a file")
+    async with services.places.at(person, body.path, about=f"cannot copy {body.path} to {body.to}") as place:
+        target, found = await _target(services.places, place, body), await place.attributes()
+        _, name = await target.entry()
+        directory = replace(target, names=target.names[:-1])
+        async with (
+            place.opened(found.inode, os.O_RDONLY) as source,
+            Upload.at_once(
+                directory, name_text(name), 0, overwrite=body.overwrite, condition=condition
+            ) as upload,
+        ):
+            await upload.put_copy(source, found)
+            made = await upload.publish()
+    response.headers["ETag"] = entity_tag(made)
+    return entry_of(name, made)
+
+
+async def _target(places: Places, place: Place, body: FromTo) -> Place:
+    share, names = await places.divide(place.person, body.to)
+    if share != (await places.divide(place.person, body.path))[0]:
+        raise CrossShareError(f"{body.to} is in another share: use a download and an upload")
+    return replace(place, names=names)
+
+
+@router.delete("/files", status_code=204)
+async def delete_file(
+    caller: Caller,
+    services: Parts,
+    path: PathQuery,
+    condition: Precondition,
+    recursive: Annotated[bool, Query(description="also a directory with all that is in it")] = False,
+) -> None:
+    """Remove a file or directory, durably."""
+    person = await caller.admit(Permission.WRITE, "remove a file")
+    async with services.places.at(person, path) as place:
+        if condition is None:
+            await place.remove(*await place.entry(), recursive=recursive)
+        else:
+            await _remove_if(place, condition, recursive=recursive)
+        await place.sync()
+
+
+async def _remove_if(place: Place, condition: Condition, *, recursive: bool) -> None:
+    parent, name = await place.entry()
+    is_directory = stat.S_ISDIR((await place.checked.lookup(parent, name)).attributes.mode)
+    try:
+        await (place.checked.rmdir if is_directory else place.checked.unlink)(
+            parent, name, condition=condition
+        )
+    except NotEmptyError:  # the master has checked the condition first
+        if not recursive:
+            raise
+        await place.remove(parent, name, recursive=True)

@@ -1,0 +1,56 @@
+"""Entity tags of files, and the headers If-Match and If-None-Match (RFC 9110, sections 8.8.3 and 13.1)."""
+
+import re
+from typing import Annotated
+
+from fastapi import Depends, Header, Request
+
+from wormfs.core.errors import InvalidError
+from wormfs.core.limits import NUMBER_MAX
+from wormfs.core.namespace.conditions import VERSIONS_MAX, Condition, Version, Versioned, Versions
+
+_TAG = re.compile(r'(W/)?"([^"\x00-\x20\x7f]*)"')
+_LIST = re.compile(rf"[ \t,]*(?:{_TAG.pattern}[ \t]*(?:,[ \t,]*|\Z))+")
+_OURS = re.compile(r"([0-9a-f]{1,16})-(-?[0-9a-f]{1,16})-([0-9a-f]{1,16})")
+
+
+def entity_tag(found: Versioned) -> str:
+    """The ETag of a file or directory, with its quotes."""
+    return f'"{found.inode:x}-{found.ctime_ns:x}-{found.size_bytes:x}"'
+
+
+def versions_in(header: str, text: str, *, weak: bool) -> Versions:
+    """The versions in a header. `weak`: weak tags count, too. Raises InvalidError.
+
+    A tag that WormFS has not made matches no file.
+    """
+    if text.strip() == "*":
+        return Versions(every=True)
+    if not _LIST.fullmatch(text) or len(tags := _TAG.findall(text)) > VERSIONS_MAX:
+        raise InvalidError(f"{header}: send `*`, or up to {VERSIONS_MAX} ETags with their quotes")
+    ours = (_OURS.fullmatch(opaque) for prefix, opaque in tags if weak or not prefix)
+    versions = (Version(*(int(each, 16) for each in found.groups())) for found in ours if found)
+    return Versions(tuple(each for each in versions if max(map(abs, each)) <= NUMBER_MAX))
+
+
+async def _condition_of(
+    request: Request,
+    _match: Annotated[
+        str, Header(alias="If-Match", description="412 unless the file has one of these ETags; `*`: any")
+    ] = "",
+    _none_match: Annotated[
+        str, Header(alias="If-None-Match", description="412 if the file has one of these ETags; `*`: any")
+    ] = "",
+) -> Condition | None:
+    """The parameters only document the headers: a list may come in several lines."""
+
+    def read(header: str, *, weak: bool) -> Versions | None:
+        lines = request.headers.getlist(header)
+        return versions_in(header, ",".join(lines), weak=weak) if lines else None
+
+    condition = Condition(read("If-Match", weak=False), read("If-None-Match", weak=True))
+    return None if condition == Condition() else condition
+
+
+Precondition = Annotated[Condition | None, Depends(_condition_of)]
+"""What a request asks of the file that it replaces or removes; None: nothing."""

@@ -1,0 +1,28 @@
+"""The parts of the admin process that all requests share."""
+
+import trio
+
+from wormfs.settings.node import NodeConfig
+from wormfs.web.files.links import Links
+from wormfs.web.files.places import Places
+from wormfs.web.files.sessions import Sessions
+from wormfs.web.http.certificate import WebCertificate
+from wormfs.web.live.cluster_watch import ClusterWatch
+from wormfs.web.live.folder_watch import FolderWatches
+from wormfs.web.live.journal import Journal
+from wormfs.web.visitors import OwnNode
+
+
+class Services:
+    """Their tasks run in `nursery`."""
+
+    def __init__(self, config: NodeConfig, certificate: WebCertificate, nursery: trio.Nursery) -> None:
+        self.config = config
+        self.certificate = certificate
+        self.node = OwnNode(config.stream_addresses()[:1], nursery)
+        sessions = Sessions(self.node.addresses, f"web page of {config.name}", nursery)
+        self.places = Places(self.node, sessions)
+        self.links = Links(lambda: certificate.authority.secret_for("sharing links"))
+        self.journal = Journal()
+        self.cluster_watch = ClusterWatch(self.node, self.journal, nursery)
+        self.folder_watches = FolderWatches(self.places, self.journal, nursery)

@@ -1,0 +1,1 @@
+"""The master's background work: repair, scrub, rebalance, packing, garbage collection."""

@@ -1,0 +1,157 @@
+"""Collects garbage: deletes chunks that no file needs, and frees orphans that no client uses.
+
+A chunk is deleted only when the event that made it garbage is durable: else a crash could bring back a file
+that needs the chunk. It is deleted a little later still, so that running reads with the old file map can end.
+Then the deletion is logged; after a crash in between, the chunk is deleted again, which is harmless.
+"""
+
+import logging
+from collections.abc import Callable, Collection
+
+import trio
+
+from wormfs.core.errors import WormError
+from wormfs.core.leases.table import LeaseTable
+from wormfs.core.types import ChunkKey
+from wormfs.master.links import NodeLinks
+from wormfs.master.nodes import Nodes
+from wormfs.master.service import MasterService
+from wormfs.metadata.machine.machine import Machine
+from wormfs.rpc.chunk_ids import id_from
+from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS
+from wormfs.rpc.v1 import chunk_pb2
+from wormfs.workers.backup_retention import BackupRetention
+
+log = logging.getLogger(__name__)
+
+INTERVAL_S = 1.0
+DELAY_S = 1.0
+BATCH = 256
+ORPHANS = 4096
+"""How many inodes one question to the sessions may name."""
+FREED_TOGETHER = 64
+"""How many small orphans one entry frees. All requests wait for that."""
+DELETE_TIMEOUT_S = 20.0
+
+
+def opens_are_known(leases: LeaseTable) -> bool:
+    """True if every session that may come back has reported its open files.
+
+    Sessions from before a restart report them when they resume. A session that was silent for longer than its
+    lease ends the grace period, and may still resume until it is given up.
+    """
+    return not leases.in_grace and all(session.resumed for session in leases.sessions.values())
+
+
+async def free_orphans(machine: Machine, master: MasterService) -> None:
+    """Free every inode without a name that no client uses. Does nothing until all open files are known.
+
+    Raises UnavailableError, NoSpaceError, NotMasterError.
+    """
+    leases = master.leases
+    if not opens_are_known(leases):
+        return
+    after = 0
+    while page := machine.garbage.orphans(after, ORPHANS):
+        after = page[-1]
+        closed = [inode for inode in page if not leases.is_open(inode)]
+        await machine.log.confirm()  # replies that name them may still be held back
+        used = await master.removed.find_used(closed) if closed else ()
+        unused = [inode for inode in closed if inode not in used]
+        for start in range(0, len(unused), FREED_TOGETHER):
+            group = [inode for inode in unused[start : start + FREED_TOGETHER] if not leases.is_open(inode)]
+            for inode in machine.garbage.free_small_orphans(group):
+                # A long file is freed in steps, as long as no session opens it.
+                while not leases.is_open(inode) and not machine.garbage.free_orphan(inode):
+                    await trio.lowlevel.checkpoint()
+            await trio.lowlevel.checkpoint()
+        await trio.lowlevel.checkpoint()
+
+
+def drop_garbage_of_forgotten_disks(machine: Machine) -> None:
+    """Drop the garbage of forgotten disks. It appears when a writer ends after its disk was forgotten.
+
+    Raises UnavailableError, NoSpaceError, NotMasterError.
+    """
+    for disk in set(machine.garbage.disks()) - {each.number for each in machine.cluster.disks()}:
+        while page := machine.garbage.page(disk, limit=BATCH):
+            machine.garbage.collected(disk, [each.stripe_id for each in page])
+
+
+class Collector:
+    """Works in rounds, all disks side by side."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        nodes: Nodes,
+        links: NodeLinks,
+        master: MasterService,
+        *,
+        copies: Collection[tuple[int, int]],
+        is_held: Callable[[int], bool] = lambda _: False,
+        retention: BackupRetention | None = None,
+    ) -> None:
+        """`copies`: disk and stripe id of garbage that the mover is making, and may still use.
+
+        `is_held`: whether a disk still waits for its comparison with restored metadata (comparison.py).
+        `retention`: keeps what the newest backup needs.
+        """
+        self._retention = retention
+        self._is_held = is_held
+        self._copies = copies
+        self._machine = machine
+        self._nodes = nodes
+        self._links = links
+        self._master = master
+        self._busy: set[int] = set()  # disks
+
+    async def run(self) -> None:
+        """Collect until cancelled."""
+        if self._retention:
+            await self._retention.load()
+        async with trio.open_nursery() as nursery:
+            while True:
+                await trio.sleep(INTERVAL_S)
+                try:
+                    await free_orphans(self._machine, self._master)
+                    drop_garbage_of_forgotten_disks(self._machine)
+                except WormError as error:
+                    log.warning("orphans were not freed: %s", error.message)
+                for disk in self._machine.garbage.disks():
+                    if disk not in self._busy and self._nodes.is_online(disk) and not self._is_held(disk):
+                        self._busy.add(disk)
+                        nursery.start_soon(self._collect, disk)
+
+    async def _collect(self, disk: int) -> None:
+        try:
+            after, retention = 0, self._retention
+            deletable = retention.deletable if retention else self._machine.garbage.page
+            while found := deletable(disk, after, BATCH):
+                after = found[-1].stripe_id
+                page = [each for each in found if (disk, each.stripe_id) not in self._copies]
+                if not page:
+                    continue
+                await self._machine.log.wait_durable(self._machine.sequence)
+                await trio.sleep(DELAY_S if len(page) < BATCH else DELAY_S / 4)
+                if retention:
+                    await retention.before_deleting(disk, page)
+                # Another master may have moved a chunk back to this disk while this process was suspended.
+                await self._machine.log.confirm()
+                request = chunk_pb2.DeleteChunksRequest(
+                    disk=disk,
+                    chunks=[id_from(ChunkKey(each.file, each.stripe_id, each.index)) for each in page],
+                )
+                reply = await self._links.of_disk(disk).call(
+                    CHUNKS_DELETE_CHUNKS, request, timeout_s=DELETE_TIMEOUT_S
+                )
+                failed = {chunk.stripe_id for chunk in reply.message.failed}
+                done = [each.stripe_id for each in page if each.stripe_id not in failed]
+                if retention:
+                    retention.deleted(disk, done)
+                if done:
+                    self._machine.garbage.collected(disk, done)
+        except WormError as error:
+            log.info("garbage on disk %d stays for now: %s", disk, error.message)
+        finally:
+            self._busy.discard(disk)

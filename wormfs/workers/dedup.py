@@ -1,0 +1,207 @@
+"""Finds equal stripes, and lets their files share one of them (docs/dedup.md).
+
+The master reads each stripe once, and notes a hash of it in the metadata. No client supplies a hash, and a
+hash decides nothing: before a merge the master compares all bytes, and checks every chunk that stays.
+"""
+
+import hashlib
+import logging
+from collections.abc import AsyncIterable, Awaitable, Callable
+from functools import partial
+from typing import Self
+
+import xxhash
+
+from wormfs.client.content.stripe_content import whole_bytes
+from wormfs.client.filesystem import FileSystem
+from wormfs.core.content.dedup import decide_note_hash, find_stripe, is_as_safe, twins_of
+from wormfs.core.errors import DataLossError, NoKeyError
+from wormfs.core.layout.owners import is_in_snapshot
+from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
+from wormfs.core.model.jobs import Job
+from wormfs.core.model.records import FileStripe
+from wormfs.core.model.sealing import Seal
+from wormfs.master.nodes import Nodes
+from wormfs.master.service import MasterService
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.state.convert import stripe_message
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.v1 import metadata_pb2
+from wormfs.workers.space_work import FILES_AT_ONCE, Connect, FilesBelow, Shift, repeat, shift
+from wormfs.workers.stripe_copier import StripeCopier
+from wormfs.workers.tally import Tally
+
+log = logging.getLogger(__name__)
+
+STRIPES_AT_ONCE = 200
+
+
+class _FilesWithDedup:
+    """`async for inodes in _FilesWithDedup(machine)`: all files whose setting `dedup` is on."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._after = 0
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> list[int]:
+        found = self._machine.read(lambda state: state.space_settings.dedup_files(self._after, FILES_AT_ONCE))
+        if not found:
+            raise StopAsyncIteration
+        self._after = found[-1]
+        return found
+
+
+def _needing_work(state: SqliteState, inode: int, first: int, cold_ns: int) -> tuple[list[FileStripe], int]:
+    """Stripes of a file without a fingerprint, or with one that others have. Also the next index; 0: none."""
+    row, notes = state.inodes.get(inode), state.stripe_notes
+    if row is None or not row.nlink or row.ctime_ns > cold_ns or is_in_snapshot(inode):
+        return [], 0
+    stripes = list(state.content.stripes_from(inode, first, STRIPES_AT_ONCE))
+    found = [
+        FileStripe(inode, stripe)
+        for stripe in stripes
+        if (noted := notes.fingerprint(stripe.stripe_id)) is None
+        or len(notes.with_digest(noted.digest, 2)) > 1
+    ]
+    return found, stripes[-1].index + 1 if len(stripes) == STRIPES_AT_ONCE else 0
+
+
+async def _content(fs: FileSystem, each: FileStripe) -> bytearray:
+    """All bytes that were written into a stripe, also those that this owner has cut off. DataLossError."""
+    message = stripe_message(each.stripe)
+    data = bytearray(whole_bytes(message))
+    with memoryview(data) as out:
+        await fs.stripe_content.read_whole(each.inode, message, out)
+    return data[: message.length_bytes] if len(data) > message.length_bytes else data
+
+
+async def _digest(fs: FileSystem, each: FileStripe, data: bytearray) -> bytes:
+    """The hash of a stripe. If it is encrypted, the hash needs the key: else it would confirm guesses."""
+    digest = xxhash.xxh3_128_digest(data)
+    if not each.stripe.seal:
+        return digest
+    key = await fs.keys.key(Seal.unpack(each.stripe.seal).key)
+    return hashlib.blake2b(digest, key=key.secret, person=b"wormfs dedup", digest_size=len(digest)).digest()
+
+
+class Dedup:
+    """See the module."""
+
+    def __init__(
+        self, machine: Machine, nodes: Nodes, master: MasterService, copier: StripeCopier, connect: Connect
+    ) -> None:
+        self._machine = machine
+        self._nodes = nodes
+        self._master = master
+        self._copier = copier
+        self._connect = connect
+
+    async def work(self, job: Job, tally: Tally, goes_on: Callable[[], bool]) -> None:
+        """Do a job: look at all stripes below its path."""
+        top = job.inode or ROOT_INODE
+        counted: set[int] = set()
+
+        async def count(each: FileStripe, _: Shift) -> None:
+            if each.stripe.stripe_id not in counted:
+                tally.left_bytes += each.stripe.length_bytes
+                counted.update([each.stripe.stripe_id] if each.stripe.file else [])
+
+        async with shift(self._machine, self._connect, tally, goes_on) as work:
+            tally.left_bytes = 0
+            await self._go_through(FilesBelow(self._machine, top), NUMBER_MAX, work, count)
+            await self._go_through(FilesBelow(self._machine, top), NUMBER_MAX, work, self._dedup)
+
+    async def run(self, after_s: float) -> None:
+        """Look at files with `dedup: on` that have not changed for `after_s`, until no longer master."""
+        await repeat(after_s, partial(self.look, after_s), "dedup")
+
+    async def look(self, after_s: float) -> None:
+        """One pass of `run`."""
+        cold_ns = self._machine.now_ns() - int(after_s * 1e9)
+        async with shift(self._machine, self._connect, gently=True) as work:
+            await self._go_through(_FilesWithDedup(self._machine), cold_ns, work, self._dedup)
+
+    async def _go_through(
+        self,
+        files: AsyncIterable[list[int]],
+        cold_ns: int,
+        work: Shift,
+        do: Callable[[FileStripe, Shift], Awaitable[None]],
+    ) -> None:
+        async for inodes in files:
+            for inode in inodes:
+                first = 0
+                while inode not in self._master.leases.writers:
+                    found, first = self._machine.read(
+                        partial(_needing_work, inode=inode, first=first, cold_ns=cold_ns)
+                    )
+                    for each in found:
+                        await do(each, work)
+                    if not first:
+                        break
+                    await work.rest()
+            await work.rest()
+
+    def _now(self, each: FileStripe) -> FileStripe | None:
+        inode, stripe = each
+        return self._machine.read(lambda state: find_stripe(state, inode, stripe.index, stripe.stripe_id))
+
+    async def _dedup(self, seen: FileStripe, work: Shift) -> None:
+        """Take a stripe's fingerprint, and merge the stripe with an equal one if there is one."""
+        each = self._now(seen)
+        if each is None:
+            return
+        self._master.formats.require("shared equal stripes")
+        noted = self._machine.read(lambda state: state.stripe_notes.fingerprint(each.stripe.stripe_id))
+        data = None
+        if noted is not None:
+            digest = noted.digest
+        elif data := await self._read(each, work):
+            digest = await _digest(await work.client(), each, data)
+            self._machine.change(lambda state: decide_note_hash(state, each, digest))
+        else:
+            return
+        for twin in self._machine.read(lambda state: twins_of(state, each, digest)):
+            pairs = [pair for pair in ((twin, each), (each, twin)) if self._is_as_safe(*pair)]
+            pairs.sort(key=lambda pair: pair[0].stripe.chunk_length_bytes)  # one may be compressed
+            if (
+                pairs
+                and (data := data or await self._read(each, work))
+                and data == await self._read(twin, work)
+            ):
+                await self._merge(pairs)
+                break
+        work.advance(each.stripe.length_bytes)
+        await work.rest()
+
+    async def _read(self, each: FileStripe, work: Shift) -> bytearray | None:
+        try:
+            return await _content(await work.client(), each)
+        except (DataLossError, NoKeyError) as error:
+            if self._now(each) == each:  # else the collector has deleted old chunks
+                work.skip(each.inode, error.message)
+            return None
+
+    def _is_as_safe(self, kept: FileStripe, freed: FileStripe) -> bool:
+        disks = {*kept.stripe.disks, *freed.stripe.disks}
+        unsound = {disk for disk in disks if not self._nodes.is_online(disk)} | self._nodes.drained
+        return is_as_safe(kept.stripe, freed.stripe, unsound, self._nodes.node_of)
+
+    async def _merge(self, pairs: list[tuple[FileStripe, FileStripe]]) -> None:
+        """Merge two equal stripes. `pairs`: the choices (kept, freed), the better one first."""
+        for kept, freed in pairs:
+            problem = await self._copier.check(*kept)
+            if not problem:
+                await self._master.merge_stripes(
+                    metadata_pb2.MergeStripesRequest(
+                        inode=freed.inode,
+                        freed=stripe_message(freed.stripe),
+                        source=kept.inode,
+                        kept=stripe_message(kept.stripe),
+                    )
+                )
+                return
+            log.info("dedup does not keep stripe %d: %s", kept.stripe.stripe_id, problem)

@@ -1,0 +1,128 @@
+"""How near the stripes are to loss, counted in the background.
+
+The state's counts say how the stripes are spread over disks and servers. Where that does not suffice, the
+stripes on offline disks are read, one page at a time. This happens when a disk comes or goes. Stripes change,
+too, so it is repeated: every `AGAIN_S` while a disk is missing, else every `CALM_S`.
+While the stripes cannot be read, the counts stay as they were.
+"""
+
+import logging
+from collections import defaultdict
+from collections.abc import Mapping
+from contextlib import nullcontext
+
+import trio
+
+from wormfs.core.errors import WormError
+from wormfs.core.lasting import Lasting
+from wormfs.core.placement.danger import Danger, danger_from_counts, danger_while_online, total
+from wormfs.core.placement.stripe_counts import server_of
+from wormfs.master.nodes import Nodes
+from wormfs.metadata.machine.machine import Machine
+from wormfs.rpc.v1 import cluster_pb2
+from wormfs.workers.walk import LayoutWalk, count_stripes
+
+log = logging.getLogger(__name__)
+
+AGAIN_S = 5.0
+CALM_S = 60.0
+PAUSE_S = 0.5
+"""Pause after a failed count, however many disks come and go."""
+
+
+class Health:
+    """The newest counts: of each policy by its number in `by_policy`, and of all stripes in `danger`."""
+
+    def __init__(self, machine: Machine, nodes: Nodes) -> None:
+        self._machine = machine
+        self._nodes = nodes
+        self._changed = trio.Event()
+        self._counted = trio.Event()
+        self._urgent_count = trio.CancelScope()  # of the last count that began while a disk was offline
+        self.by_policy: Mapping[int, Danger] = {}
+        nodes.listen(self.note_change)
+
+    def note_change(self) -> None:
+        """Count anew: a disk came or went, or stripes moved."""
+        self._changed.set()
+        if not self._nodes.offline():
+            self._urgent_count.cancel()  # as after each start, when the nodes come one by one
+        if self._counted.is_set():
+            self._counted = trio.Event()
+
+    async def counted(self, patience_s: float) -> Danger:
+        """The counts as of the last change, or older ones when counting takes longer than that."""
+        with trio.move_on_after(patience_s):
+            await self._counted.wait()
+        return self.danger
+
+    @property
+    def danger(self) -> Danger:
+        """The counts of all stripes."""
+        return total(self.by_policy.values())
+
+    @property
+    def is_counted(self) -> bool:
+        """Whether `danger` includes the last change of disks."""
+        return self._counted.is_set()
+
+    async def run(self) -> None:
+        """Count whenever something changed, until cancelled."""
+        uncounted = Lasting()
+        while True:
+            self._changed = trio.Event()
+            offline = self._offline()
+            started_s = trio.current_time()
+            self._urgent_count = trio.CancelScope()
+            try:
+                with self._urgent_count if offline else nullcontext():
+                    self.by_policy = await self._count(offline)
+            except WormError as error:
+                if uncounted.is_news(error.message):
+                    log.warning("stripes in danger are not counted: %s", error.message)
+                with trio.move_on_after(AGAIN_S):
+                    await self._changed.wait()
+                await trio.sleep(PAUSE_S)
+                continue
+            uncounted.ends()
+            took_s = trio.current_time() - started_s
+            if not self._changed.is_set():
+                self._counted.set()
+            with trio.move_on_after(max(AGAIN_S, 8 * took_s) if offline else max(CALM_S, 80 * took_s)):
+                await self._changed.wait()
+                await trio.sleep(min(20 * took_s, AGAIN_S))  # disks that flap must not keep us counting
+
+    def _offline(self) -> frozenset[int]:
+        return frozenset(
+            disk.number for disk in self._nodes.map().disks if disk.state != cluster_pb2.DISK_STATE_ONLINE
+        )
+
+    async def _count(self, offline: frozenset[int]) -> dict[int, Danger]:
+        # A stripe may be committed after its disk was forgotten: such a disk is in no map.
+        online = {disk.number: disk.node for disk in self._nodes.map().disks if disk.number not in offline}
+        return await count_danger(self._machine, online, is_urgent=bool(offline))
+
+
+async def count_danger(
+    machine: Machine, node_of: Mapping[int, int], *, is_urgent: bool = True
+) -> dict[int, Danger]:
+    """Count all stripes, by policy. `node_of`: the server of each online disk. Raises UnavailableError."""
+    counts = await count_stripes(machine, is_urgent=is_urgent)
+    registered = {disk.number: disk.node for disk in machine.cluster.disks()}
+    missing = counts.used_bytes().keys() - node_of.keys()
+    if (found := danger_from_counts(counts, registered, missing)) is not None:
+        return found
+    found = danger_while_online(counts, registered)
+    servers = {disk: server_of(disk, registered) for disk in counts.used_bytes().keys() | registered.keys()}
+    before: defaultdict[int, Danger] = defaultdict(Danger)
+    now: defaultdict[int, Danger] = defaultdict(Danger)
+    async for page in LayoutWalk(machine, lists=missing, is_urgent=is_urgent):
+        for layout, count in page.items():
+            if not missing.isdisjoint(layout.disks):
+                before[layout.policy].add(layout, servers, count)
+                now[layout.policy].add(layout, node_of, count)
+    for policy, danger in now.items():
+        others = found.get(policy, Danger())
+        others.remove(before[policy])
+        found[policy] = total([others, danger])
+    return found

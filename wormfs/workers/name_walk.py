@@ -1,0 +1,54 @@
+"""The one way to go through all names below a directory, a page at a time, with other tasks in between.
+
+It holds no more than a page of names for each level of directories.
+"""
+
+import stat
+from collections.abc import Sequence
+from typing import NamedTuple, Self, cast
+
+import trio
+
+from wormfs.core.errors import NotDirectoryError, NotFoundError, StaleError
+from wormfs.core.limits import ROOT_INODE
+from wormfs.metadata.machine.machine import Machine
+from wormfs.rpc.v1 import filesystem_pb2
+
+PAGE = 1000
+
+
+class NamePage(NamedTuple):
+    """Some names of one directory."""
+
+    directory: int
+    path: bytes  # of the directory, without a slash at its end
+    entries: Sequence[filesystem_pb2.DirEntry]
+
+
+class NameWalk:
+    """`async for page in NameWalk(machine)`. The loop raises UnavailableError while there is no state."""
+
+    def __init__(self, machine: Machine, top: int = ROOT_INODE, path: bytes = b"") -> None:
+        """`path`: of the directory `top`."""
+        self._machine = machine
+        self._left = [(top, path, b"")]  # directory, its path, after this name
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> NamePage:
+        while self._left:
+            await trio.lowlevel.checkpoint()
+            directory, path, after = self._left.pop()
+            request = filesystem_pb2.ReadDirRequest(inode=directory, after=after, limit=PAGE)
+            try:
+                page = cast("filesystem_pb2.ReadDirReply", self._machine.execute(request).reply)
+            except (NotFoundError, NotDirectoryError, StaleError):
+                continue  # removed meanwhile
+            if not page.end and page.entries:
+                self._left.append((directory, path, page.entries[-1].name))
+            for entry in page.entries:
+                if stat.S_ISDIR(entry.mode):
+                    self._left.append((entry.inode, path + b"/" + entry.name, b""))
+            return NamePage(directory, path, page.entries)
+        raise StopAsyncIteration

@@ -1,0 +1,101 @@
+"""What each kind of job has to do about a stripe, and how to do it."""
+
+import stat
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import NamedTuple, TypeAlias
+
+from wormfs.core.events import PolicyGiven
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.model.jobs import Job, JobKind
+from wormfs.core.model.stripes import chunk_length_bytes
+from wormfs.core.placement.policies import must_convert, policy_below, wanted_policy
+from wormfs.core.placement.spreading import Levels, plan_moves
+from wormfs.core.state import Decision, StateView
+from wormfs.master.nodes import Nodes
+from wormfs.metadata.machine.machine import Machine
+from wormfs.workers.mover import Mover
+from wormfs.workers.name_walk import NamePage, NameWalk
+from wormfs.workers.walk import Page, Task, count_stripes
+
+EVEN_ROUNDS = 3
+"""Later rounds only spread chunks over servers: users write meanwhile, so disks are never quite even."""
+
+
+class Work(NamedTuple):
+    """What is to be done about a stripe."""
+
+    length_bytes: int  # of the chunks to be written
+    task: Task
+
+
+Planner: TypeAlias = Callable[[Page], list[Work]]
+
+
+class Plan(NamedTuple):
+    """A round of a job."""
+
+    planner: Callable[[], Planner]  # makes planners that all find the same work
+    used_bytes: Mapping[int, int]  # disk -> bytes of chunks on it; of moves only
+
+
+async def plan_round(job: Job, rounds: int, machine: Machine, nodes: Nodes, mover: Mover) -> Plan:
+    """Look at the cluster for a round of the job. `rounds`: done before."""
+    if job.kind == JobKind.CONVERT:
+        async for page in NameWalk(machine, job.inode or ROOT_INODE):
+            await mover.give_policy(partial(_give_policy, page=page))
+        return Plan(lambda: partial(_conversions, machine=machine, mover=mover), {})
+    used_bytes = (await count_stripes(machine)).used_bytes()
+
+    def make() -> Planner:
+        levels = Levels(
+            nodes.views(hosted=True),
+            used_bytes,
+            drained=job.disks,
+            chunk_size_bytes=machine.cluster.policy.chunk_size_bytes,
+        )
+        return partial(_moves, job=job, levels=levels, even=rounds < EVEN_ROUNDS, mover=mover)
+
+    return Plan(make, used_bytes)
+
+
+# Moves of single chunks
+
+
+def _moves(page: Page, *, job: Job, levels: Levels, even: bool, mover: Mover) -> list[Work]:
+    spread = job.kind == JobKind.REBALANCE
+    found = []
+    for each in page:
+        moves = plan_moves(each.stripe, levels, spread=spread, even=spread and even, target=job.target)
+        if moves:
+            length_bytes = len(moves) * each.stripe.chunk_length_bytes
+            found.append(Work(length_bytes, partial(mover.move_or_rewrite, each, moves)))
+    return found
+
+
+# Conversion to another policy
+
+
+def _give_policy(view: StateView, page: NamePage) -> Decision:
+    """Give files the policy that their directory hands down now."""
+    directory = view.inodes.get(page.directory)
+    if directory is None:
+        return Decision(())
+    number = policy_below(view, directory)
+    files = (view.inodes.get(entry.inode) for entry in page.entries if stat.S_ISREG(entry.mode))
+    return Decision(
+        tuple(PolicyGiven(row.inode, number) for row in files if row is not None and row.policy != number)
+    )
+
+
+def _conversions(page: Page, *, machine: Machine, mover: Mover) -> list[Work]:
+    """Stripes that were written for another policy than their file has now."""
+    wanted = machine.read(lambda view: [wanted_policy(view, *each) for each in page])
+    policies = machine.cluster.policies
+    found = []
+    for each, number in zip(page, wanted, strict=True):
+        if must_convert(each.stripe, number, policies):
+            policy = policies[number]
+            length_bytes = chunk_length_bytes(each.stripe.coded_bytes, policy.k) * (policy.k + policy.m)
+            found.append(Work(length_bytes, partial(mover.rewrite, each, number)))
+    return found

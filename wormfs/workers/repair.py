@@ -1,0 +1,494 @@
+"""Repair: rebuilds lost and damaged chunks, and widens narrow stripes, by itself.
+
+A disk that is offline for `after_s` is given up: its chunks count as lost. Work goes in rounds: a survey
+(survey.py) counts what there is to do, and one pass for each degree of urgency (the stripes with the fewest
+chunks left first) works at it, `AT_ONCE` tasks side by side. Passes do not wait for a long survey: they begin
+with what it has found, and give way if it finds something more urgent. Memory holds only the counts and the
+chunks reported damaged, so it is bounded for any number of stripes.
+Rounds end when a survey finds no work that can be done; they begin again when a disk comes or goes, or damage
+is reported.
+
+The rebuilder and the mover do the work. When the mastership ends, so does repair.
+"""
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from random import Random
+
+import trio
+
+from wormfs.core.batches import Limit, batches
+from wormfs.core.errors import NotMasterError, WormError
+from wormfs.core.model.records import FileStripe, Stripe
+from wormfs.core.pacing import REPAIR_SHARE, rest_s
+from wormfs.core.placement.moving import Move
+from wormfs.core.placement.new_stripes import disk_counts
+from wormfs.core.placement.repair import URGENCY, Need, Situation, need_of, spare_chunks, target_policy
+from wormfs.core.placement.spreading import Levels, plan_moves
+from wormfs.core.types import ChunkKey
+from wormfs.master.links import NodeLinks
+from wormfs.master.nodes import Nodes
+from wormfs.master.service import MasterService
+from wormfs.metadata.machine.machine import Machine
+from wormfs.rpc.v1 import cluster_pb2
+from wormfs.workers.comparison import Comparison
+from wormfs.workers.given_up import GivenUp
+from wormfs.workers.mover import Mover
+from wormfs.workers.rebuilder import Rebuilder, Replacement
+from wormfs.workers.survey import Damage, Survey
+from wormfs.workers.walk import Page, StripeWalk, Task, count_stripes, side_by_side, work_through
+
+log = logging.getLogger(__name__)
+
+AT_ONCE = 3
+REBUILT_TOGETHER = Limit(items=32, length_bytes=32 << 20)
+REWRITTEN_TOGETHER = Limit(items=8, length_bytes=2 << 20)
+"""Stripes of one task. The master holds the bytes of those that it writes anew."""
+DAMAGED_MAX = 100_000
+LOGGED_FAILURES = 5  # in each round
+SETTLE_S = 10.0  # after a change of disks, before stripes are widened (or `after_s`, if that is less)
+AGAIN_S = 600.0
+HEAD_START_S = 1.0
+"""Passes wait so long for the end of a survey."""
+RETRY_MIN_S = 2.0
+RETRY_MAX_S = 60.0
+
+
+@dataclass(slots=True)
+class Progress:
+    """Figures for GetStatus; bytes are file bytes, without parity."""
+
+    waiting: int = 0
+    waiting_bytes: int = 0
+    rebuilt: int = 0
+    rebuilt_bytes: int = 0
+    widened: int = 0
+    stuck: int = 0
+    stuck_reason: str = ""
+
+
+class Repair:
+    """See the module."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        nodes: Nodes,
+        master: MasterService,
+        links: NodeLinks,
+        *,
+        after_s: float,
+        rate_bytes: int,
+        random: Random,
+        round_ended: Callable[[], None],
+    ) -> None:
+        self.comparison = Comparison(machine, nodes, master, links)
+        """Repair and jobs wait for it."""
+        self._machine = machine
+        self._nodes = nodes
+        self._master = master
+        self.mover = Mover(machine, nodes, master, links, random)
+        self._rebuilder = Rebuilder(machine, nodes, links, self.mover)
+        self._after_s = after_s
+        self._given_up = GivenUp(nodes, after_s)
+        self._rate_bytes = rate_bytes
+        self._changed = trio.Event()
+        self._changed_s = trio.current_time()
+        self._next_start_s = 0.0
+        self._failed = 0  # stripes of this round
+        self._failure = ""  # why, the last of them
+        self._rested = trio.Event()  # not set before `run` has begun
+        self._rounds = 0  # that began
+        self._rounds_ended = 0
+        self._round_over = trio.Event()
+        self.progress = Progress()
+        self._counted = self._counted_bytes = 0  # stripes that passes have finished since the survey began
+        self._damage = Damage()
+        self.damaged = self._damage.chunks
+        """Chunks that are known to be missing or damaged: their indexes, by stripe id."""
+        self.doubted: set[int] = set()
+        """Ids of stripes that may have a wrong chunk with right checksums: a rebuild could spread it."""
+        self.bad_chunks = Counter[int]()
+        """By disk, how many chunks this master has found missing or damaged."""
+        self.on_damaged: Callable[[int, bool], None] = lambda _disk, _is_forged: None
+        """Called once for each such chunk."""
+        self.mover.copier.on_forged = partial(self.note_damaged, is_forged=True)
+        self.empty_disks: tuple[int, ...] = ()
+        self.surveyed_ns = 0
+        """When the last survey began."""
+        self.used_bytes: Mapping[int, int] = {}
+        """Bytes of chunks on each disk, as of the last survey."""
+        self.used_policies: Collection[int] = ()
+        """Numbers of the policies that stripes were written for."""
+        self.round_ended = round_ended
+        nodes.listen(self._note_change, by_host=self._note_hosted_change)
+
+    def _note_change(self) -> None:
+        self._changed_s = trio.current_time()
+        self._changed.set()
+
+    def _note_hosted_change(self) -> None:
+        """A host that flaps delays the widening of stripes half of the time at most."""
+        if trio.current_time() >= self._changed_s + 2 * self._settle_s():
+            self._changed_s = trio.current_time()
+        self._changed.set()
+
+    def note_damaged(self, disk: int, key: ChunkKey, index: int = -1, *, is_forged: bool = False) -> None:
+        """A chunk was found missing or damaged; ignored unless a file needs it.
+
+        `index`: the place of its stripe in the file, if that is known. `is_forged`: by a hosted node.
+        """
+        if key.stripe_id in self.doubted and disk not in self._nodes.hosted:  # the seal checks such a rebuild
+            return
+        known = self.damaged.get(key.stripe_id, set())
+        if key.index in known or (not known and len(self.damaged) >= DAMAGED_MAX):
+            return
+        stripe = self._machine.content.stripe_by_id(key.file, key.stripe_id, index)
+        if stripe is None or stripe.disks[key.index : key.index + 1] != (disk,):
+            return
+        self._damage.add(FileStripe(key.file, stripe), key.index)
+        self.bad_chunks[disk] += 1
+        self.on_damaged(disk, is_forged)
+        log.warning("chunk %d of stripe %d on disk %d is to be rebuilt", key.index, key.stripe_id, disk)
+        self._changed.set()
+
+    def status(self) -> cluster_pb2.RepairStatus:
+        """For GetStatus."""
+        now = self.progress
+        pending = self._given_up.pending()
+        return cluster_pb2.RepairStatus(
+            waiting_stripes=now.waiting,
+            waiting_bytes=now.waiting_bytes,
+            rebuilt_stripes=now.rebuilt,
+            rebuilt_bytes=now.rebuilt_bytes,
+            widened_stripes=now.widened,
+            stuck_stripes=now.stuck,
+            stuck_reason=now.stuck_reason,
+            pending_disks=len(pending),
+            pending=[
+                cluster_pb2.PendingRepair(disk=each.disk, starts_in_s=round(each.starts_in_s))
+                for each in pending
+            ],
+            empty_disks=self.empty_disks,
+        )
+
+    def start_now(self) -> list[int]:
+        """Rebuild the chunks of all offline disks now; returns the disks that were still waited for."""
+        disks = self._given_up.give_up_now()
+        if disks:
+            log.warning("given up now, as asked: disk %s", ", ".join(map(str, disks)))
+            self._changed.set()
+        return disks
+
+    async def mend(self, chunks: Iterable[tuple[int, ChunkKey, int]]) -> None:
+        """Rebuild missing or damaged chunks; return when that was tried.
+
+        Each is named with its disk, and the place of its stripe in the file.
+        """
+        stripes = set()
+        for disk, key, index in chunks:
+            self.note_damaged(disk, key, index)
+            stripes.add(key.stripe_id)
+        begun = self._rounds
+        while not stripes.isdisjoint(self.damaged) and self._rounds_ended <= begun:
+            await self._round_over.wait()
+
+    async def rested(self) -> None:
+        """Return when no stripe is being repaired: less urgent work may go on.
+
+        After an election it may not begin sooner than repair: it would come before the entries that sessions
+        kept of the master before, and they would be lost.
+        """
+        await self.comparison.settled()
+        await self._rested.wait()
+
+    async def run(self) -> None:
+        """Repair until cancelled, or until this node is no longer master."""
+        try:
+            await self._run()
+        except NotMasterError as error:
+            log.info("repair ends: %s", error.message)
+
+    async def _run(self) -> None:
+        self.mover.begin()
+        retry_s = RETRY_MIN_S
+        await self._master.wait_kept_entries()
+        self._rested.set()
+        while True:
+            await self.comparison.settled()
+            self._changed = trio.Event()
+            self._rounds += 1
+            self._failed, self._failure = 0, ""
+            began_s = trio.current_time()
+            try:
+                left = await self._round()
+            except NotMasterError:
+                raise
+            except WormError as error:
+                log.warning("repair pauses: %s", error.message)
+                left = True
+            self._rounds_ended = self._rounds
+            self.round_ended()
+            self._round_over.set()
+            self._round_over = trio.Event()
+            retry_s = min(2 * retry_s, RETRY_MAX_S) if left else RETRY_MIN_S
+            # Look again even when nothing is left: a late write may use a disk that was forgotten meanwhile.
+            pause_s = min(self._next_look_s(began_s), retry_s if left else AGAIN_S)
+            with trio.move_on_after(pause_s):
+                await self._changed.wait()
+                retry_s = RETRY_MIN_S
+
+    def _settle_s(self) -> float:
+        return min(SETTLE_S, self._after_s)
+
+    def _next_look_s(self, began_s: float) -> float:
+        """Seconds until time alone makes new work: a disk is given up, or the disks have settled.
+
+        Almost 0 if that happened after `began_s`: the round may have looked before.
+        """
+        now_s = trio.current_time()
+        times = [since_s + self._after_s for since_s in self._nodes.offline().values()] + [
+            self._changed_s + self._settle_s()
+        ]
+        return min((max(0.0, each - now_s) + 0.05 for each in times if each > began_s), default=float("inf"))
+
+    def _situation(self) -> Situation:
+        offline = frozenset(self._nodes.offline())
+        disks = self._nodes.views(hosted=True)
+        usable = [
+            disk for disk in disks if disk.online and disk.weight and disk.number not in self._nodes.drained
+        ]
+        trusted_count, owner_counts = disk_counts(usable)
+        return Situation(
+            self._machine.cluster.policies,
+            offline,
+            self._given_up.disks(),
+            trusted_count,
+            owner_counts=owner_counts,
+            widen=trio.current_time() >= self._changed_s + self._settle_s(),
+            registered=frozenset(info.number for info in self._machine.cluster.disks()),
+        )
+
+    # Rounds
+
+    async def _round(self) -> bool:
+        """Survey the stripes, and work at them; True if work is left that could be done."""
+        survey = await self._new_survey()
+        while not await self._work(survey):
+            survey = await self._new_survey()
+        if survey.degrees:
+            survey = await self._new_survey()
+            await survey.run()
+            self._report(survey)
+            log.info(
+                "repair: %d stripes rebuilt and %d widened so far, %d left, %d cannot be repaired now",
+                self.progress.rebuilt,
+                self.progress.widened,
+                self.progress.waiting,
+                self.progress.stuck,
+            )
+        return bool(survey.degrees)
+
+    async def _new_survey(self) -> Survey:
+        began_ns = self._machine.now_ns()
+        counts = await count_stripes(self._machine, is_urgent=bool(self.damaged or self._nodes.offline()))
+        survey = Survey(self._machine, self._situation(), counts, self._damage)
+        self.used_bytes, self.used_policies, self.surveyed_ns = survey.used_bytes, survey.policies, began_ns
+        self._counted = self._counted_bytes = 0
+        return survey
+
+    async def _work(self, survey: Survey) -> bool:
+        """Run the survey, and beside it the passes. False: another disk was given up, so both ended early."""
+        surveyed, report_s = trio.Event(), trio.current_time() + HEAD_START_S
+        failures: list[WormError] = []  # raised behind the nursery, which would wrap them in a group
+
+        def report_if_long() -> None:
+            if trio.current_time() >= report_s:
+                self._report(survey)
+
+        async def look() -> None:
+            try:
+                await survey.run(report_if_long)
+                self._report(survey)
+            except WormError as error:
+                failures.append(error)
+            surveyed.set()
+
+        is_done = False
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(look)
+            try:
+                is_done = await self._passes(survey, surveyed)
+            except WormError as error:
+                failures.insert(0, error)
+            finally:
+                self._rested.set()
+            nursery.cancel_scope.cancel()
+        if failures:
+            raise failures[0]
+        return is_done
+
+    async def _passes(self, survey: Survey, surveyed: trio.Event) -> bool:
+        """Make a pass for each degree of urgency that the survey finds. False: another disk was given up."""
+        done: set[tuple[Need, int]] = set()
+
+        def is_current() -> bool:
+            return self._given_up.disks() <= survey.gone
+
+        def is_next(degree: tuple[Need, int]) -> bool:
+            return is_current() and degree == min(survey.degrees - done)
+
+        while is_current():
+            with trio.move_on_after(HEAD_START_S):
+                await surveyed.wait()
+            if degree := min(survey.degrees - done, default=None):
+                if self._rested.is_set():
+                    self._rested = trio.Event()
+                walk = survey.walk(degree[0], partial(is_next, degree))
+                await self._pass(walk, *degree)
+                if walk.is_finished:
+                    done.add(degree)
+            elif surveyed.is_set():
+                return True
+        return False
+
+    def _report(self, survey: Survey) -> None:
+        now = self.progress
+        now.waiting = max(0, sum(survey.needs[need] for need in URGENCY) - self._counted)
+        now.waiting_bytes = max(0, survey.work_bytes - self._counted_bytes)
+        now.stuck = survey.needs[Need.CHUNKS] + survey.needs[Need.DISKS] + self._failed
+        now.stuck_reason = ""
+        if survey.needs[Need.CHUNKS]:
+            now.stuck_reason = "fewer than k of their chunks are on disks that are online"
+        elif survey.needs[Need.DISKS]:
+            now.stuck_reason = "too few disks are online to write to"
+        elif self._failed:
+            now.stuck_reason = self._failure
+        leaving = survey.gone | self._nodes.drained
+        empty = (disk for disk in leaving if disk not in survey.used_bytes)
+        self.empty_disks = tuple(sorted(disk for disk in empty if not self.comparison.may_need(disk)))
+
+    async def _pass(self, walk: StripeWalk, need: Need, spare: int) -> None:
+        """Work at every stripe of the walk that has this need, and may lose at most `spare` more chunks.
+
+        What fails waits for the next round. Raises NotMasterError, UnavailableError.
+        """
+
+        def tasks_of(page: Page) -> Iterator[Task]:
+            situation = self._situation()
+            levels = Levels(self._nodes.views(hosted=True), self.used_bytes, drained=situation.gone)
+            anew: list[FileStripe] = []
+
+            def replacements() -> Iterator[Replacement]:
+                for each in page:
+                    damaged = self.damaged.get(each.stripe.stripe_id, ())
+                    if (
+                        need_of(each.stripe, situation, damaged) == need
+                        and spare_chunks(each.stripe, situation, damaged) <= spare
+                    ):
+                        if moves := () if damaged else self._replacements(each.stripe, levels):
+                            yield Replacement(each, moves)
+                        else:
+                            anew.append(each)
+
+            for batch in batches(replacements(), lambda one: one.each.stripe.length_bytes, REBUILT_TOGETHER):
+                yield partial(self._replace, batch, need)
+            for stripes in batches(anew, _length_bytes, REWRITTEN_TOGETHER):
+                yield partial(self._rewrite_all, stripes, need)
+
+        await work_through(walk, tasks_of, at_once=AT_ONCE)
+
+    def _replacements(self, stripe: Stripe, levels: Levels) -> Sequence[Move]:
+        """Moves of the lost chunks alone to other disks; none when the stripe must be written anew.
+
+        It must when it is narrower than its policy says, or no disk is free for a chunk; and during an
+        upgrade, for the replicas of older nodes stop at the events of moves.
+        """
+        lost = len(levels.drained.intersection(stripe.disks))
+        k = target_policy(stripe, self._machine.cluster.policies).k
+        if not lost or stripe.k != k or self._nodes.is_upgrading:
+            return ()
+        moves = plan_moves(stripe, levels)
+        return moves if len(moves) == lost else ()
+
+    async def _replace(self, batch: Sequence[Replacement], need: Need) -> None:
+        """Rebuild the lost chunks alone. A stripe where this fails is written anew."""
+        await self._keep_rate(sum(each.stripe.length_bytes for each, _ in batch))
+        began_s = trio.current_time()
+        try:
+            problems = await self._rebuilder.rebuild(batch)
+        except NotMasterError:
+            raise
+        except WormError as error:
+            problems = {each.stripe.stripe_id: error.message for each, _ in batch}
+        worked_s = trio.current_time() - began_s
+        anew = []
+        for each, _ in batch:
+            if problem := problems.get(each.stripe.stripe_id):  # such as a disk that had this chunk before
+                log.info("stripe %d is written anew instead: %s", each.stripe.stripe_id, problem)
+                anew.append(each)
+            else:
+                self._count(each, need, done=True)
+        for stripes in batches(anew, _length_bytes, REWRITTEN_TOGETHER):
+            await self._rewrite_all(stripes, need)
+        if need is not Need.REBUILD_NOW and not problems:
+            await trio.sleep(rest_s(worked_s, self._rebuilder.users_bytes_s, REPAIR_SHARE))
+
+    async def _rewrite_all(self, stripes: Sequence[FileStripe], need: Need) -> None:
+        """Write stripes anew, side by side: short ones then share the syncs of log and disks."""
+        await side_by_side([partial(self._rewrite, each, need) for each in stripes])
+
+    async def _rewrite(self, each: FileStripe, need: Need) -> None:
+        stripe = each.stripe
+        try:
+            await self._keep_rate(stripe.length_bytes)
+            damaged = frozenset(self.damaged.get(stripe.stripe_id, ()))
+            done = await self.mover.rewrite(each, damaged=damaged, wider=need is Need.WIDEN)
+        except NotMasterError:
+            raise
+        except WormError as error:
+            if self._is_there(each):
+                self._failed += 1
+                self._failure = error.message
+                level = logging.WARNING if self._failed <= LOGGED_FAILURES else logging.DEBUG
+                log.log(level, "not repaired: %s", error.message)
+                return
+            done = False
+        self._count(each, need, done=done)
+
+    def _count(self, each: FileStripe, need: Need, *, done: bool) -> None:
+        now, stripe = self.progress, each.stripe
+        self._counted += 1
+        self._counted_bytes += stripe.length_bytes
+        now.waiting = max(0, now.waiting - 1)
+        now.waiting_bytes = max(0, now.waiting_bytes - stripe.length_bytes)
+        if stripe.stripe_id in self.damaged and not self._is_there(each):
+            # Else the damage was found while single chunks were moved, or other files share the stripe.
+            self._damage.forget(stripe.stripe_id)
+        if not done:
+            return  # the file was changed or removed meanwhile: new stripes are whole
+        if need is Need.WIDEN:
+            now.widened += 1
+        else:
+            now.rebuilt += 1
+            now.rebuilt_bytes += stripe.length_bytes
+
+    def _is_there(self, each: FileStripe) -> bool:
+        """True if a file still has the stripe, or if there is no state that could show it."""
+        try:
+            return self._machine.content.is_owned(each)
+        except WormError:
+            return True
+
+    async def _keep_rate(self, length_bytes: int) -> None:
+        if self._rate_bytes:
+            start_s = max(self._next_start_s, trio.current_time())
+            self._next_start_s = start_s + length_bytes / self._rate_bytes
+            await trio.sleep_until(start_s)
+
+
+def _length_bytes(each: FileStripe) -> int:
+    return each.stripe.length_bytes

@@ -1,0 +1,252 @@
+"""Scrub: finds rot before it is needed. All chunks that the metadata names must be on their disks, and sound.
+
+It goes through the stripes in order and asks each disk for its chunks of a page: their headers, or with a
+deep scrub every byte. A parity scrub fetches the chunks, and compares them (parity_check.py).
+Repair rebuilds what is missing or damaged; then the scrub reports it, with disk and
+file. At the end fsck looks for chunks that nobody needs. The next master goes on where the scrub stopped.
+"""
+
+import logging
+from collections.abc import Callable, Sequence
+from contextlib import aclosing
+from functools import partial
+from typing import NamedTuple
+
+import trio
+
+from wormfs.core.errors import WormError
+from wormfs.core.layout.owners import chunk_key
+from wormfs.core.model.jobs import Job, JobKind
+from wormfs.core.model.records import FileStripe
+from wormfs.core.pacing import rest_s
+from wormfs.core.types import ChunkKey
+from wormfs.master.links import NodeLinks
+from wormfs.master.nodes import Nodes
+from wormfs.metadata.machine.machine import Machine
+from wormfs.rpc.chunk_ids import id_from, key_from
+from wormfs.rpc.methods import CHUNKS_CHECK_CHUNKS
+from wormfs.rpc.v1 import chunk_pb2
+from wormfs.workers.fsck import Fsck
+from wormfs.workers.fsck_names import paths_of, shown, unnamed
+from wormfs.workers.name_walk import NameWalk
+from wormfs.workers.parity_check import ParityCheck
+from wormfs.workers.repair import Repair
+from wormfs.workers.tally import Tally
+from wormfs.workers.walk import PAGE, Page, StripeWalk
+
+log = logging.getLogger(__name__)
+
+BATCH = 1000
+DEEP_BATCH = 16
+"""Chunks that a disk is asked for at once; a deep scrub reads a few MiB each time."""
+TIMEOUT_S = 60.0
+FOUND_MAX = 100
+_CONTRADICT = (
+    "contradict each other, and none could be singled out and replaced: compare the file with its original"
+)
+_SEEN_BEFORE = {"missing-chunk", "damaged-chunk", "offline-disk"}
+"""Problems that fsck reports again: the scrub has them already, and fsck passes new damage to repair."""
+
+
+class _Wanted(NamedTuple):
+    """A chunk that must be there."""
+
+    length_bytes: int
+    inode: int  # of a file that needs it
+    stripe_index: int  # in this file
+
+
+class _Damage(NamedTuple):
+    disk: int
+    key: ChunkKey
+    wanted: _Wanted
+    problem: str
+
+
+class Scrub:
+    """Does scrubs for Jobs."""
+
+    def __init__(self, machine: Machine, nodes: Nodes, links: NodeLinks, repair: Repair) -> None:
+        self._machine = machine
+        self._nodes = nodes
+        self._links = links
+        self._repair = repair
+        self._parity = ParityCheck(machine, nodes, links, repair.mover.copier)
+
+    async def work(self, job: Job, tally: Tally, save: Callable[[], bool]) -> None:
+        """Check everything once. `save` is called after each page; False: the job was cancelled.
+
+        Raises UnavailableError, NotMasterError.
+        """
+        if job.inode:
+            async for stripes in _FilesBelow(self._machine, job.inode):
+                await self._check(stripes, job, tally)
+                if not save():
+                    return
+            return
+        total_bytes = sum(self._repair.used_bytes.values())
+        tally.left_bytes = max(0, total_bytes - tally.done_bytes)
+        async for page in StripeWalk(self._machine, after=tally.cursor):
+            await self._check(page, job, tally)
+            if page:
+                tally.cursor = page[-1].inode, page[-1].stripe.index
+            if not save():
+                return
+        await self._compare(tally)
+
+    async def _check(self, page: Page, job: Job, tally: Tally) -> None:
+        """Check a page of stripes, and have repair rebuild what is wrong with them."""
+        if job.kind == JobKind.PARITY:
+            await self._check_parity(page, job, tally)
+            return
+        wanted: dict[int, dict[ChunkKey, _Wanted]] = {}  # by disk
+        for inode, stripe in page:
+            for index, disk in enumerate(stripe.disks):
+                if not self._nodes.is_online(disk):
+                    self._skip(tally, disk, "it is offline")
+                    continue
+                chunk = _Wanted(stripe.chunk_length_bytes, inode, stripe.index)
+                wanted.setdefault(disk, {})[chunk_key(inode, stripe, index)] = chunk
+        damaged: list[_Damage] = []
+        async with trio.open_nursery() as nursery:
+            for disk, chunks in wanted.items():
+                check = partial(self._check_disk, deep=job.deep, at_once=len(wanted))
+                nursery.start_soon(check, disk, chunks, tally, damaged)
+        if damaged:
+            await self._report([each for each in damaged if self._is_needed(each)], tally)
+
+    async def _check_parity(self, page: Page, job: Job, tally: Tally) -> None:
+        """Stripe by stripe. A stripe whose chunks contradict each other is reported, and not rebuilt."""
+        damaged: list[_Damage] = []
+        contradicting: list[FileStripe] = []
+        for each in page:
+            if not any(other.number == job.number and other.runs for other in self._machine.jobs()):
+                break
+            inode, stripe = each
+            began_s = trio.current_time()
+            self._repair.doubted.add(stripe.stripe_id)  # nodes report each damaged chunk that is read
+            try:
+                checked = await self._parity.check(each)
+            finally:
+                self._repair.doubted.discard(stripe.stripe_id)
+            for index, why in checked.unchecked.items():
+                self._skip(tally, stripe.disks[index], why)
+            if checked.contradicts:
+                self._repair.doubted.add(stripe.stripe_id)
+                contradicting.append(each)
+            else:
+                wanted = _Wanted(stripe.chunk_length_bytes, inode, stripe.index)
+                for index, why in checked.bad.items():
+                    damage = _Damage(stripe.disks[index], chunk_key(inode, stripe, index), wanted, why)
+                    if self._is_needed(damage):
+                        self._repair.note_damaged(damage.disk, damage.key, stripe.index)
+                        damaged.append(damage)
+            now_s = trio.current_time()
+            tally.advance(now_s, stripe.chunk_length_bytes * len(stripe.disks))
+            await trio.sleep(rest_s(now_s - began_s, checked.users_bytes_s))
+        name_of = await self._names({each.inode for each in contradicting})
+        for inode, stripe in contradicting:
+            self._add(tally, f"the chunks of stripe {stripe.index} of {name_of(inode)} {_CONTRADICT}")
+        await self._report(damaged, tally)
+
+    async def _check_disk(
+        self,
+        disk: int,
+        chunks: dict[ChunkKey, _Wanted],
+        tally: Tally,
+        damaged: list[_Damage],
+        *,
+        deep: bool,
+        at_once: int,
+    ) -> None:
+        keys = list(chunks)
+        size = DEEP_BATCH if deep else BATCH
+        for first in range(0, len(keys), size):
+            batch = keys[first : first + size]
+            request = chunk_pb2.CheckChunksRequest(disk=disk, chunks=map(id_from, batch), verify=deep)
+            began_s = trio.current_time()
+            try:
+                peer = self._links.of_disk(disk)
+                reply = (await peer.call(CHUNKS_CHECK_CHUNKS, request, timeout_s=TIMEOUT_S)).message
+            except WormError as error:
+                self._skip(tally, disk, error.message)
+                return
+            for info in reply.damaged:
+                key = key_from(info.chunk)
+                damaged.append(_Damage(disk, key, chunks[key], info.problem))
+            now_s = trio.current_time()
+            tally.advance(now_s, sum(chunks[key].length_bytes for key in batch))
+            await trio.sleep(rest_s(at_once * (now_s - began_s), reply.users_bytes_s))
+
+    async def _report(self, damaged: Sequence[_Damage], tally: Tally) -> None:
+        """Have the chunks rebuilt, then add them to what the scrub found."""
+        await self._repair.mend([(each.disk, each.key, each.wanted.stripe_index) for each in damaged])
+        name_of = await self._names({each.wanted.inode for each in damaged})
+        for each in damaged:
+            name = name_of(each.wanted.inode)
+            end = "could not be rebuilt yet" if self._is_needed(each) else "is rebuilt"
+            self._add(tally, f"disk {each.disk}: a chunk of {name} was bad, and {end}: {each.problem}")
+
+    async def _names(self, files: set[int]) -> Callable[[int], str]:
+        """A function that names each of these files, for people."""
+        names: dict[int, bytes] = {}
+        if files:
+            async for inode, path in paths_of(self._machine, files.__contains__):
+                names.setdefault(inode, path)
+        return lambda inode: shown(names[inode]) if inode in names else unnamed(inode)
+
+    def _skip(self, tally: Tally, disk: int, why: str) -> None:
+        """Report once that a scrub could not check a disk, or not all of it."""
+        line = f"disk {disk} was not checked whole: "
+        if not any(found.startswith(line) for found in tally.found):
+            self._add(tally, line + why)
+
+    def _add(self, tally: Tally, line: str) -> None:
+        log.warning("scrub: %s", line)
+        if len(tally.found) < FOUND_MAX:
+            tally.found += (line,)
+
+    def _is_needed(self, each: _Damage) -> bool:
+        """Whether a file has this chunk on this disk."""
+        key, index = each.key, each.wanted.stripe_index
+        stripe = self._machine.content.stripe_by_id(key.file, key.stripe_id, index)
+        return stripe is not None and stripe.disks[key.index] == each.disk
+
+    async def _compare(self, tally: Tally) -> None:
+        """Let fsck find chunks that the metadata does not name."""
+        check = Fsck(
+            self._machine,
+            self._nodes,
+            self._links,
+            found_damaged=self._repair.note_damaged,
+            verify_data=False,
+        )
+        async with aclosing(check.run()) as replies:
+            async for reply in replies:
+                if reply.problem and reply.kind not in _SEEN_BEFORE:
+                    self._add(tally, f"{reply.kind}: {reply.problem}")
+
+
+class _FilesBelow:
+    """`async for page in _FilesBelow(machine, inode)`: stripes of a file, or of all below a directory."""
+
+    def __init__(self, machine: Machine, top: int) -> None:
+        self._machine = machine
+        self._names = NameWalk(machine, top)
+        self._files = [top]
+        self._next = 0  # stripe of the first of `_files`
+
+    def __aiter__(self) -> "_FilesBelow":
+        return self
+
+    async def __anext__(self) -> Page:
+        while not self._files:
+            page = await self._names.__anext__()
+            self._files = list(dict.fromkeys(entry.inode for entry in page.entries))
+        inode = self._files[0]
+        stripes = self._machine.content.file_stripes(inode, self._next, PAGE)
+        self._next = stripes[-1].index + 1 if stripes else 0
+        if not stripes:
+            del self._files[0]
+        await trio.lowlevel.checkpoint()
+        return [FileStripe(inode, stripe) for stripe in stripes]

@@ -1,0 +1,176 @@
+"""What packing and dedup share: the files below a directory, a client for their bytes, and rests."""
+
+import logging
+import stat
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from functools import partial
+from typing import Self, TypeAlias
+
+import trio
+
+from wormfs.client.filesystem import FileSystem, open_filesystem
+from wormfs.client.options import ClientOptions
+from wormfs.core.content.packs import FILE_MIN_BYTES
+from wormfs.core.errors import NotMasterError, WormError
+from wormfs.core.pacing import REST_MAX_S
+from wormfs.metadata.machine.machine import Machine
+from wormfs.workers.name_walk import NameWalk
+from wormfs.workers.tally import Tally
+
+log = logging.getLogger(__name__)
+
+SESSION_LABEL = "packing and dedup"
+FILES_AT_ONCE = 100
+"""Looking at so many files takes some milliseconds, in which the master answers nobody."""
+REST = 4.0
+"""While users are busy, the work rests so many times as long as it worked."""
+PROBE_REST = 0.1
+"""A job always rests so many times as long as it worked, to see whether requests of users arrive."""
+FOUND_MAX = 20
+_OPTIONS = ClientOptions(
+    cache_bytes=16 << 20,
+    block_cache_bytes=0,
+    pack_cache_bytes=16 << 20,
+    early_answers=False,
+    own_answers=False,
+)
+
+Connect: TypeAlias = Callable[[], AbstractAsyncContextManager[FileSystem]]
+
+
+def connector(addresses: Sequence[str]) -> Connect:
+    """Opens clients of the cluster at these addresses."""
+    return partial(open_filesystem, addresses, label=SESSION_LABEL, options=_OPTIONS)
+
+
+class EndedError(Exception):
+    """An administrator has ended the job."""
+
+
+class FilesBelow:
+    """`async for inodes in FilesBelow(machine, top)`: a file, or all files below a directory."""
+
+    def __init__(self, machine: Machine, top: int) -> None:
+        self._names = NameWalk(machine, top)
+        self._left = [top]
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> list[int]:
+        if not self._left:
+            page = await anext(self._names)
+            self._left = [entry.inode for entry in page.entries if stat.S_ISREG(entry.mode)]
+        found, self._left = self._left[:FILES_AT_ONCE], self._left[FILES_AT_ONCE:]
+        return found
+
+
+class InlineFiles:
+    """`async for inodes in InlineFiles(machine)`: files with extents that a pack may take, the oldest first.
+
+    It costs what the metadata holds of files, however many other files there are.
+    """
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._after: int | None = 0
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> list[int]:
+        after = self._after
+        if after is None:
+            raise StopAsyncIteration
+        found, self._after = self._machine.read(
+            lambda state: state.content.inline_files(after, FILE_MIN_BYTES, FILES_AT_ONCE)
+        )
+        return found
+
+
+class Shift:
+    """One pass of packing or dedup. Made by `shift`."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        connect: Connect,
+        stack: AsyncExitStack,
+        tally: Tally | None,
+        goes_on: Callable[[], bool],
+        gently: bool,
+    ) -> None:
+        self._gently = gently
+        self._machine = machine
+        self._connect = connect
+        self._stack = stack
+        self._tally = tally
+        self._goes_on = goes_on
+        self._client: FileSystem | None = None
+        self._began_s = trio.current_time()
+
+    async def client(self) -> FileSystem:
+        """A client, because stripes may be encrypted. The first call connects; it must be in no nursery."""
+        if self._client is None:
+            self._client = await self._stack.enter_async_context(self._connect())
+        return self._client
+
+    def advance(self, length_bytes: int) -> None:
+        """Count bytes as done."""
+        if self._tally is not None:
+            self._tally.advance(trio.current_time(), length_bytes)
+
+    def skip(self, inode: int, why: str) -> None:
+        """Report that a file stays as it is."""
+        line = f"inode {inode} is left as it is: {why}"
+        log.warning("%s", line)
+        tally = self._tally
+        if tally is not None and len(tally.found) < FOUND_MAX and line not in tally.found:
+            tally.found += (line,)
+
+    async def rest(self) -> None:
+        """Let users come first. Raises EndedError."""
+        worked_s = trio.current_time() - self._began_s
+        requests = self._machine.request_count
+        await trio.sleep(PROBE_REST * worked_s)
+        if self._gently or self._machine.request_count != requests:
+            await trio.sleep(min(REST * worked_s, REST_MAX_S))
+        if not self._goes_on():
+            raise EndedError
+        self._began_s = trio.current_time()
+
+
+@asynccontextmanager
+async def shift(
+    machine: Machine,
+    connect: Connect,
+    tally: Tally | None = None,
+    goes_on: Callable[[], bool] = lambda: True,
+    *,
+    gently: bool = False,
+) -> AsyncIterator[Shift]:
+    """A pass; for a job with its `tally`. The block ends early once `goes_on` returns False.
+
+    `gently`: nobody waits for the work, so it always rests as if users were busy.
+    """
+    try:
+        async with AsyncExitStack() as stack:
+            yield Shift(machine, connect, stack, tally, goes_on, gently)
+    except EndedError:
+        return
+
+
+async def repeat(every_s: float, look: Callable[[], Awaitable[None]], subject: str) -> None:
+    """Call `look` with pauses, until cancelled or no longer master. A long look makes the pause longer."""
+    took_s = 0.0
+    while True:
+        await trio.sleep(max(every_s, took_s))
+        began_s = trio.current_time()
+        try:
+            await look()
+        except NotMasterError:
+            return
+        except WormError as error:
+            log.info("%s pauses: %s", subject, error.message)
+        took_s = trio.current_time() - began_s
