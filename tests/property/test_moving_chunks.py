@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from tests.unit.node.one_node import CHUNK_BYTES, ROOMY, OneNode, one_node
-from tests.unit.node.test_jobs import beat, collected, until_ended
+from tests.unit.workers.test_jobs import beat, collected, until_ended
 from wormfs.core.errors import WormError
 from wormfs.core.model.jobs import JobKind
 from wormfs.rpc.v1 import cluster_pb2

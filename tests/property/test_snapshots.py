@@ -11,8 +11,8 @@ from random import Random
 import pytest
 
 from tests.sampling import rounds
+from tests.unit.core.content.test_writing import FileWorld
 from tests.unit.core.memory_state import STRIPE_BYTES
-from tests.unit.core.test_writing import FileWorld
 from wormfs.core.content import writing
 from wormfs.core.content.cloning import decide_clone
 from wormfs.core.content.copying import decide_copy

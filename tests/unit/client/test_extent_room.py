@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.core.test_writing import FileWorld
+from tests.unit.core.content.test_writing import FileWorld
 from wormfs.client.content.extent_room import ExtentRoom
 from wormfs.client.content.inode_state import InodeState, Storing
 from wormfs.client.content.pieces import DirtyStripe, Piece

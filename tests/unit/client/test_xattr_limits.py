@@ -5,7 +5,7 @@ import errno
 import pytest
 
 from tests.unit.client.masters import masters
-from tests.unit.node.test_share_gate import shared
+from tests.unit.master.test_share_gate import shared
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace.xattrs import check_xattr_room

@@ -2,8 +2,8 @@
 
 import pytest
 
+from tests.unit.core.layout.test_owners import SharingWorld
 from tests.unit.core.memory_state import STRIPE_BYTES
-from tests.unit.core.test_owners import SharingWorld
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.metadata.state.stripe_pages import stripes_page
 

@@ -1,6 +1,6 @@
 """Ending an account's sharing links changes its mark, and nothing else that the account has."""
 
-from tests.unit.node.test_share_gate import shared
+from tests.unit.master.test_share_gate import shared
 from wormfs.core.account_changes import decide_add_account, decide_log_in, decide_make_key
 from wormfs.core.auth.accounts import Account, Login, find_key, key_text
 from wormfs.core.auth.rights import ApiKey, Rights, Role

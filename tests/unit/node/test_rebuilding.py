@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from tests.unit.node.one_node import CHUNK_BYTES, OneNode, one_node
-from tests.unit.node.test_repair_limits import disk_state
+from tests.unit.workers.test_repair_limits import disk_state
 from wormfs.core.errors import InvalidError
 from wormfs.core.model.records import FileStripe
 from wormfs.core.placement.moving import Move

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.unit.master.test_share_gate import FOLDER, shared
 from tests.unit.node.serving import FILE
-from tests.unit.node.test_share_gate import FOLDER, shared
 from wormfs.cli import snapshot_receive
 from wormfs.cli.undelete import _copies
 from wormfs.core.errors import InvalidError

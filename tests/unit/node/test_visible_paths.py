@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 import trio
 
+from tests.unit.master.test_share_gate import FOLDER, shared
 from tests.unit.node.one_node import CHUNK_BYTES, one_node
 from tests.unit.node.serving import cluster_parts, join
-from tests.unit.node.test_share_gate import FOLDER, shared
 from wormfs.core.auth.access import Link, Principal, resolve, with_key
 from wormfs.core.auth.accounts import key_text
 from wormfs.core.auth.identities import Identity, Kind, user_uri

@@ -4,8 +4,8 @@ from random import Random
 
 import pytest
 
+from tests.unit.core.content.test_writing import FileWorld
 from tests.unit.core.memory_state import STRIPE_BYTES
-from tests.unit.core.test_writing import FileWorld
 from wormfs.core import errors as er
 from wormfs.core.content.writing import WrittenStripe, decide_punch, decide_replace_stripe
 from wormfs.core.events import HolePunched

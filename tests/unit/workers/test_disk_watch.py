@@ -11,7 +11,7 @@ import trio
 
 from tests.unit.node.chunk_damage import chunk_file
 from tests.unit.node.one_node import ROOMY, OneNode, one_node
-from tests.unit.node.test_jobs import CONTENT, until_ended, working
+from tests.unit.workers.test_jobs import CONTENT, until_ended, working
 from tests.waiting import until
 from wormfs.core.model.jobs import JobKind
 from wormfs.core.placement.disk_health import DAY_NS, Day

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.unit.node.test_share_gate import ADMIN, FOLDER, shared
-from tests.unit.node.test_share_keys import encrypt
+from tests.unit.master.test_share_gate import ADMIN, FOLDER, shared
+from tests.unit.master.test_share_keys import encrypt
 from wormfs.core.events import FileWritten
 from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE
 from wormfs.core.model.records import Extent

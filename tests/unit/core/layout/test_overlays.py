@@ -4,8 +4,8 @@ from random import Random
 
 import pytest
 
+from tests.unit.core.content.test_writing import FileWorld
 from tests.unit.core.memory_state import STRIPE_BYTES
-from tests.unit.core.test_writing import FileWorld
 from wormfs.core.content.writing import WrittenStripe, decide_commit_write, decide_fold
 from wormfs.core.errors import InvalidError, NotSupportedError, StaleError
 from wormfs.core.limits import RANGE_PATCHES_MAX

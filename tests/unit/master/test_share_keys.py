@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.unit.node.test_share_gate import ADMIN, FOLDER, World, shared
+from tests.unit.master.test_share_gate import ADMIN, FOLDER, World, shared
 from wormfs.core.errors import ConfigError, InvalidError, NotSupportedError, UnavailableError
 from wormfs.master import share_keys
 from wormfs.node.admin.shares import create_share, rotate_key

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.node.test_share_gate import ADMIN, FOLDER, World, shared
+from tests.unit.master.test_share_gate import ADMIN, FOLDER, World, shared
 from wormfs.core.auth.permissions import User, check_xattr
 from wormfs.core.errors import AccessDeniedError, InvalidError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT

@@ -5,8 +5,8 @@ import re
 
 import pytest
 
-from tests.admin.test_door import BODIES, OPEN, VALUES
 from tests.admin_site import get, mkdir, names, next_event, ok, put, refused
+from tests.rest.test_door import BODIES, OPEN, VALUES
 from tests.security.test_accounts import read
 from wormfs.cli.dev_layout import DevFolder
 from wormfs.core.errors import AccessDeniedError

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 import trio
 
-from tests.unit.node.test_share_gate import ADMIN, FOLDER, World, name_inodes, shared
+from tests.unit.master.test_share_gate import ADMIN, FOLDER, World, name_inodes, shared
 from wormfs.core.auth.access import Principal
 from wormfs.core.auth.permissions import User
 from wormfs.core.errors import NotFoundError, ReadOnlyError, RefusedError, StaleError, WormError

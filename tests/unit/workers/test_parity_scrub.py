@@ -7,7 +7,7 @@ import pytest
 
 from tests.unit.node.chunk_damage import chunk_file, flip
 from tests.unit.node.one_node import CHUNK_BYTES, ROOMY, OneNode, one_node
-from tests.unit.node.test_jobs import collected, until_ended, working
+from tests.unit.workers.test_jobs import collected, until_ended, working
 from wormfs.core.model.jobs import JobKind
 from wormfs.core.model.records import FileStripe
 from wormfs.core.placement.moving import Move
