@@ -33,8 +33,9 @@ def closure(roots: list[str]) -> dict[str, str]:
 def main() -> None:
     """Print the lock file."""
     path = Path(__file__).resolve().parent.parent / "pyproject.toml"
-    project = tomllib.loads(path.read_text(encoding="utf-8"))["project"]
-    roots = [*project["dependencies"], *project["optional-dependencies"]["dev"], "setuptools"]
+    settings = tomllib.loads(path.read_text(encoding="utf-8"))
+    extras = settings["project"]["optional-dependencies"]
+    roots = [*settings["dependency-groups"]["runtime"], *extras["mount"], *extras["dev"], "setuptools"]
     print("# Every dependency at its exact version, dev ones included. Written by scripts/lock.py.")
     for name, number in sorted(closure(roots).items()):
         print(f"{name}=={number}")

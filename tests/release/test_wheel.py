@@ -25,11 +25,12 @@ def test_the_wheel_has_every_file_of_the_packages_and_no_other() -> None:
         for path in (ROOT / package).rglob("*")
         if path.is_file() and "__pycache__" not in path.parts and path.suffix != ".c"
     }
-    assert packed_files() == sources
+    assert packed_files() == {name for name in sources if not name.startswith("wormfs/sim/")}
 
 
 def test_no_module_needs_a_library_that_only_developers_have() -> None:
     files = [name for name in packed_files() if name.endswith(".py") and "__" not in name]
+    files.remove("wormfs/fs/fsspec.py")  # only fsspec itself imports it
     modules = sorted(name.removesuffix(".py").replace("/", ".") for name in files)
     NEW.run("python", "-c", f"import {', '.join(modules)}")
 
@@ -49,10 +50,16 @@ def test_a_cluster_of_the_wheel_serves_mounts_and_the_page(short_folder: Callabl
             assert "<script" in client.get("/").text
             for script in (ROOT / "wormfs/web/static").rglob("*.js"):
                 assert (
-                    client.get(f"/{script.relative_to(ROOT / 'wormfs/web')}").content == script.read_bytes()
+                    client.get(f"/web/{script.relative_to(ROOT / 'wormfs/web/static')}").content
+                    == script.read_bytes()
                 )
             client.put("/api/v1/files/content?path=/upload", content=b"by HTTP").raise_for_status()
         assert (one / "upload").read_bytes() == b"by HTTP"
+        script = (
+            f"import wormfs; wormfs.connect(config='{cluster.config}').write_bytes('/upload', b'by Python')"
+        )
+        NEW.run("python", "-c", script)
+        assert (one / "upload").read_bytes() == b"by Python"
 
 
 def test_a_mount_imports_nothing_from_the_current_folder(tmp_path: Path) -> None:

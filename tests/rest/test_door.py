@@ -54,7 +54,7 @@ def test_every_route_refuses_strangers_and_users_without_rights(site: Site) -> N
 
 def test_a_key_has_its_limits_and_ends_at_once(site: Site) -> None:
     ok(put(site.admin, "/read"))
-    program = site.client(site.new_key("web/look", "viewer", read_only=True))
+    program = site.client(site.new_key("admin/look", "viewer", read_only=True))
     assert ok(program.get("/session"))["permissions"] == ["read", "view"]
     assert (ok(program.get("/status"))["health"], ok(get(program, "/read"))) == ("healthy", b"x")
     refused(put(program, "/written"), 403)

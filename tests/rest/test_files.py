@@ -130,7 +130,9 @@ def test_pages_have_every_name_and_large_numbers_are_exact(site: Site, mount: Pa
     assert {entry["mtime_ns"] for entry in entries} == {"1152921504606846977"}
 
 
-def test_names_are_moved_copied_and_removed_but_links_never_followed(site: Site, mount: Path) -> None:
+def test_names_are_moved_copied_and_removed_and_links_are_followed_as_by_the_commands(
+    site: Site, mount: Path
+) -> None:
     admin = site.admin
     mkdir(admin, "/tree/a/b")
     mkdir(admin, "/beside")
@@ -140,7 +142,11 @@ def test_names_are_moved_copied_and_removed_but_links_never_followed(site: Site,
     refused(admin.post("/files/move", json={"path": "/tree/f", "to": "/tree/a/b/g"}), 409)
     ok(admin.post("/files/move", json={"path": "/tree/a/b/g", "to": "/beside/g"}))
     assert ok(admin.get("/files/metadata", params={"path": "/tree/a/link"}))["target"] == "/beside"
-    refused(get(admin, "/tree/a/link/g"), 409)
+    for path in ("/tree/a/link/g", "/tree/a/link/../tree/f", "/../tree/f"):
+        assert ok(get(admin, path)) == DATA
+        assert site.cluster.wormfs("ls", "-l", path).split()[4] == str(len(DATA))
+    (mount / "tree/a/to-file").symlink_to("../f")
+    refused(admin.post("/links", json={"path": "/tree/a/to-file"}), 400)
     assert refused(admin.delete("/files", params={"path": "/tree"}), 409) == "/tree: directory not empty"
     for path in ("/", "", "/tree/..", "//."):
         refused(admin.delete("/files", params={"path": path, "recursive": True}), 400)
@@ -263,7 +269,7 @@ def test_the_example_of_the_documentation_works(site: Site, mount: Path, tmp_pat
     film = random.randbytes(9 << 20)
     (tmp_path / "film.mp4").write_bytes(film)
     (tmp_path / "copy.mp4").write_bytes(film[:1000])
-    key = site.new_key("web/scripts")
+    key = site.new_key("admin/scripts")
     environment = {"URL": site.url, "KEY": key, "CA": str(site.authority), "PATH": os.defpath}
     subprocess.run(["bash", "-ec", script], cwd=tmp_path, env=environment, check=True, timeout=100)
     assert (tmp_path / "copy.mp4").read_bytes() == (mount / "films/b.mp4").read_bytes() == film

@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+import wormfs
 from tests.admin_site import get, mkdir, names, next_event, ok, put, refused
 from tests.rest.test_door import BODIES, OPEN, VALUES
 from tests.security.test_accounts import read
@@ -40,14 +41,14 @@ def routes_not_refused(site, client):
 
 @pytest.mark.usefixtures("shares")
 def test_a_key_for_a_share_has_nothing_but_the_share(site):
-    program = site.client(site.new_key("web/share", share="mine"))
+    program = site.client(site.new_key("admin/share", share="mine"))
     assert ok(program.get("/session"))["permissions"] == ["read", "write"]
     assert routes_not_refused(site, program) == set()
     ok(put(program, "/mine/new"))
 
 
 def test_a_read_only_key_changes_nothing_and_gets_no_backup(site):
-    program = site.client(site.new_key("web/reader", read_only=True))
+    program = site.client(site.new_key("admin/reader", read_only=True))
     assert ok(program.get("/session"))["permissions"] == ["read", "view"]
     allowed = routes_not_refused(site, program)
     assert {each for each in allowed if not each.startswith("GET ")} == {
@@ -56,12 +57,12 @@ def test_a_read_only_key_changes_nothing_and_gets_no_backup(site):
     }
     assert not allowed & {"GET /metadata/backup", "GET /audit"}
     keys = {each["name"]: each["role"] for each in ok(site.admin.get("/api-keys"))["api_keys"]}
-    assert keys["web/reader"] == "viewer"
+    assert keys["admin/reader"] == "viewer"
 
 
 @pytest.mark.usefixtures("shares")
 def test_no_directory_takes_the_place_of_the_snapshots(site):
-    program = site.client(site.new_key("web/forger", share="mine"))
+    program = site.client(site.new_key("admin/forger", share="mine"))
     assert program.post("/files/mkdir", json={"path": "/mine/.snapshots"}).status_code in (400, 409)
     assert ".snapshots" not in names(site.admin, "/mine-dir")
 
@@ -148,3 +149,20 @@ def test_the_status_and_its_events_name_no_path_outside_the_callers_share(site):
     for route in ("/status", "/jobs", "/quotas", "/shares", "/alerts", "/activity"):
         assert "theirs-dir" not in json.dumps(ok(viewer.get(route))), route
     assert "mine-dir" in json.dumps(ok(viewer.get("/shares")))
+
+
+def test_neither_dots_nor_links_lead_out_of_a_share(site):
+    for path in ("/fenced/in", "/fenced/neighbour", "/neighbour"):
+        mkdir(site.admin, path)
+    ok(put(site.admin, "/fenced/in/f", b"inside"))
+    ok(put(site.admin, "/neighbour/f", b"outside"))
+    with wormfs.connect(config=site.cluster.config) as fs:
+        for name, target in {"near": "in", "up": "../neighbour", "absolute": "/neighbour"}.items():
+            fs.symlink(target, f"/fenced/{name}")
+    site.cluster.wormfs("share create", "/fenced")
+    program = site.client(site.new_key("admin/fenced", share="fenced"))
+    assert ok(get(program, "/fenced/near/../in/f")) == b"inside"
+    for path in ("/fenced/up/f", "/fenced/absolute/f", "/fenced/../neighbour/f"):
+        assert "out of the share" in refused(get(program, path), 400)
+    refused(program.delete("/files", params={"path": "/fenced/../neighbour", "recursive": True}), 400)
+    assert names(program, "/fenced") == ["absolute", "in", "near", "neighbour", "up"]

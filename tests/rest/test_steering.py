@@ -69,7 +69,7 @@ def test_snapshots_bring_a_file_back(site: Site) -> None:
     replies_of(site.admin.post("/clones", json={"source": "/kept", "target": "/twin"}))
     assert ok(get(site.admin, "/twin")) == DATA
     refused(site.admin.post("/clones", json={"source": "/kept", "target": "/twin"}), 409)
-    viewer = site.client(site.new_key("web/v", "viewer"))
+    viewer = site.client(site.new_key("admin/v", "viewer"))
     refused(viewer.delete("/snapshots/v1"), 403)
     refused(viewer.get("/snapshots/v1/diff"), 403)
     for each in ok(viewer.get("/snapshots"))["snapshots"]:
@@ -100,7 +100,7 @@ def test_uploads_are_compressed_where_the_settings_say_so(site: Site) -> None:
 def test_metrics_need_a_key_unless_they_are_public(first: Site, site: Site) -> None:
     assert b"# TYPE wormfs_" in ok(first.stranger.get(f"{first.url}/metrics"))
     refused(site.stranger.get(f"{site.url}/metrics"), 401)
-    assert b"# TYPE wormfs_" in ok(site.client(site.new_key("web/m", "viewer")).get(f"{site.url}/metrics"))
+    assert b"# TYPE wormfs_" in ok(site.client(site.new_key("admin/m", "viewer")).get(f"{site.url}/metrics"))
 
 
 def test_a_reader_resumes_with_the_events_that_it_missed(site: Site) -> None:

@@ -222,10 +222,10 @@ def test_a_folder_gets_a_policy_a_share_and_a_user(tab: Tab, browser: Browser) -
 @pytest.mark.unsampled
 def test_keys_and_tokens_work_until_they_are_revoked(tab: Tab, tmp_path: Path) -> None:
     tab.go("access/users")
-    tab.do("Create an API key", {"Name": "web/look"})
+    tab.do("Create an API key", {"Name": "admin/look"})
     program = tab.site.client(tab.copied())
     ok(program.get("/status"))
-    tab.do("Revoke web/look")
+    tab.do("Revoke admin/look")
     refused(program.get("/status"), 401)
     tab.go("nodes")
     tab.do("Add a server")

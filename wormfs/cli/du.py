@@ -15,12 +15,10 @@ from wormfs.core.model.records import Amount
 from wormfs.core.model.totals import XATTR_ALL, Totals, parse_figures, xattr_value
 from wormfs.core.times import pack_time
 from wormfs.core.wording import human_bytes
-from wormfs.fs.gateway import open_gateway
-from wormfs.fs.tree import Tree, is_directory
+from wormfs.fs.namespace import is_directory
+from wormfs.fs.tree import Tree, open_tree
 from wormfs.fs.trees.cluster import ClusterDirectory
 from wormfs.fs.trees.walk import Visit, walk
-from wormfs.rpc import methods
-from wormfs.rpc.v1 import filesystem_pb2
 
 DEPTH_MAX = 100
 Line = dict[str, Any]
@@ -43,8 +41,7 @@ def add_parsers(subparsers: Subparsers) -> None:
 
 def _du(arguments: argparse.Namespace) -> int:
     target, paths = places_of(arguments, arguments.path or ["/"])
-    with open_gateway(target) as gateway:
-        tree = Tree(gateway)
+    with open_tree(target) as tree:
         lines = [line for path in paths for line in _lines_of(tree, path, arguments.depth)]
     if arguments.by_size:
         lines.sort(key=lambda line: -line["bytes"])
@@ -79,15 +76,14 @@ def _lines_of(tree: Tree, path: str, depth: int) -> list[Line]:
 
 
 def _add_lines(tree: Tree, directory: ClusterDirectory, depth: int, lines: list[Line]) -> Visit:
-    request = filesystem_pb2.GetXattrRequest(inode=directory.inode, name=XATTR_ALL)
     try:
-        value = directory.call(b"", lambda: tree.gateway.call(methods.FILESYSTEM_GET_XATTR, request)).value
+        value = directory.call(b"", lambda: tree.run(tree.backend.getxattr, directory.inode, XATTR_ALL))
     except NoXattrError as error:
         raise NotSupportedError(
             f"{directory.shown()} has no totals: it is in a snapshot, or the master runs an older program"
         ) from error
     lines.append({"path": os.fsdecode(directory.path()), **parse_figures(value)})
-    for entry in directory.listing(attributes=False) if depth else ():
+    for entry in directory.entries() if depth else ():
         if stat.S_ISDIR(entry.mode):
             with suppress(StaleError, AccessDeniedError):  # the line above has its totals, if it still exists
                 yield _add_lines(tree, directory.below(entry.name, entry.inode), depth - 1, lines)

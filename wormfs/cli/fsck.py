@@ -4,13 +4,13 @@ import argparse
 import sys
 
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.gateway import open_gateway
 from wormfs.cli.output import print_json
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.progress import Progress
 from wormfs.core.errors import UnavailableError
 from wormfs.core.escaping import escaped
 from wormfs.core.wording import counted
-from wormfs.fs.gateway import open_gateway
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import cluster_pb2
 

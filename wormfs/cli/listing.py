@@ -14,8 +14,8 @@ from wormfs.cli.output import print_json, printable, time_text
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.core.wording import human_bytes
-from wormfs.fs.gateway import open_gateway
-from wormfs.fs.tree import Tree, is_directory
+from wormfs.fs.namespace import is_directory
+from wormfs.fs.tree import Tree, open_tree
 from wormfs.fs.trees.cluster import ClusterDirectory, entry_of
 from wormfs.fs.trees.walk import Visit, walk
 from wormfs.rpc.plain import to_plain
@@ -44,11 +44,10 @@ def add_parsers(subparsers: Subparsers) -> None:
 
 def _ls(arguments: argparse.Namespace) -> int:
     target, paths = places_of(arguments, arguments.path or ["/"])
-    with open_gateway(target) as gateway:
-        tree = Tree(gateway)
+    with open_tree(target) as tree:
         if arguments.json:
             listings = {
-                path: [_entry_json(entry) for entry in _listed(*_top(tree, path, arguments), arguments)]
+                path: [_entry_json(entry) for entry in _listed(*_top(tree, path, arguments))]
                 for path in paths
             }
             print_json(listings[paths[0]] if len(paths) == 1 else listings)
@@ -68,7 +67,7 @@ def _top(
     if is_directory(has) and not arguments.itself:
         return ClusterDirectory(None, os.fsencode(path), tree, has.inode), None
     name = os.fsencode(path.rstrip("/").rpartition("/")[2] or "/")
-    holder = ClusterDirectory.above(tree, tree.place(path, follow=False))
+    holder = ClusterDirectory.above(tree, tree.locate(path, follow=False))
     return holder, filesystem_pb2.DirEntry(name=name, inode=has.inode, mode=has.mode, attributes=has)
 
 
@@ -77,7 +76,7 @@ def _print_listing(
 ) -> Visit:
     """Print a directory's entries, sorted if the options ask for it; with -R also those below."""
     below = []
-    entries = _listed(directory, only, arguments)
+    entries = _listed(directory, only)
     if arguments.by_size or arguments.by_time or arguments.reverse:
         entries = _sorted(list(entries), arguments)
     for entry in entries:
@@ -100,10 +99,14 @@ def _sorted(
 
 
 def _listed(
-    directory: ClusterDirectory, only: filesystem_pb2.DirEntry | None, arguments: argparse.Namespace
+    directory: ClusterDirectory, only: filesystem_pb2.DirEntry | None
 ) -> Iterable[filesystem_pb2.DirEntry]:
-    full = arguments.json or arguments.long or arguments.by_size or arguments.by_time
-    return directory.listing(attributes=full) if only is None else [only]
+    if only is not None:
+        return [only]
+    return (
+        filesystem_pb2.DirEntry(name=name, inode=has.inode, mode=has.mode, attributes=has)
+        for name, has in directory.listing()
+    )
 
 
 def _entry_json(entry: filesystem_pb2.DirEntry) -> dict[str, Any]:

@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from importlib.util import find_spec
 from pathlib import Path
 
 from wormfs.cli.connection import add_cluster_options, target_of
@@ -27,6 +28,7 @@ from wormfs.core.errors import (
     InvalidError,
     NotDirectoryError,
     NotFoundError,
+    NotSupportedError,
     UnavailableError,
     WormError,
 )
@@ -241,6 +243,11 @@ def _alone_at(point: Path) -> Iterator[int | None]:
 
 
 def _process_command(arguments: argparse.Namespace, point: Path) -> list[str]:
+    if find_spec("pyfuse3") is None:
+        raise NotSupportedError(
+            "this installation has no mount: install a C compiler, pkg-config, fuse3 and libfuse3-dev, "
+            "and then WormFS again"
+        )
     # -P: without it, Python would import modules from the current folder, where anybody may put some.
     made = [sys.executable, "-P", "-m", "fuse_client", str(point), "--log-level", arguments.log_level]
     made += ["--cluster", arguments.cluster]

@@ -1,8 +1,9 @@
 """`wormfs stat|rm|mkdir|mv`: work on names and attributes without a mount."""
 
 import argparse
-import os
+import posixpath
 import stat
+from functools import partial
 from typing import Any
 
 from wormfs.cli.connection import add_cluster_options
@@ -20,11 +21,9 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.escaping import escaped
-from wormfs.core.limits import ROOT_INODE
-from wormfs.fs.gateway import open_gateway
-from wormfs.fs.tree import Place, Tree, clean_path, is_directory
-from wormfs.fs.trees.cluster import ClusterDirectory, entry_of
-from wormfs.fs.trees.removing import remove_tree
+from wormfs.fs.errors import reason_of
+from wormfs.fs.namespace import Location, is_directory
+from wormfs.fs.tree import Tree, absolute_path, open_tree
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import types_pb2
 
@@ -63,8 +62,7 @@ def _mode(text: str) -> int:
 def _stat(arguments: argparse.Namespace) -> int:
     found: list[dict[str, Any]] = []
     target, paths = places_of(arguments, arguments.path)
-    with open_gateway(target) as gateway:
-        tree = Tree(gateway)
+    with open_tree(target) as tree:
         for path in paths:
             attributes = tree.resolve(path, follow=False)
             if arguments.json:
@@ -95,12 +93,10 @@ def _stat_text(path: str, has: types_pb2.Attributes) -> str:
 
 def _rm(arguments: argparse.Namespace) -> int:
     target, paths = places_of(arguments, arguments.path)
-    with open_gateway(target) as gateway:
-        tree = Tree(gateway)
+    with open_tree(target) as tree:
         for path in paths:
             try:
-                place = tree.place(path, follow=False)
-                _remove(tree, place, path, recursive=arguments.recursive)
+                _remove(tree, path, recursive=arguments.recursive)
             except NotFoundError:
                 if not arguments.force:
                     raise
@@ -108,52 +104,25 @@ def _rm(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _remove(tree: Tree, place: Place, path: str, *, recursive: bool) -> None:
-    if place.attributes is None:
-        raise NotFoundError(f"{path}: no such file or directory")
-    holder, entry = ClusterDirectory.above(tree, place), entry_of(place.name, place.attributes)
-    if not entry.is_directory:
-        holder.remove(entry)
-        return
-    if not recursive:
+def _remove(tree: Tree, path: str, *, recursive: bool) -> None:
+    if not recursive and is_directory(tree.resolve(path, follow=False)):
         raise IsADirectoryWormError(f"{path} is a directory; remove it with -r")
-    if place.attributes.inode == ROOT_INODE:
-        raise InvalidError("/ cannot be removed; name what is in it")
-    remove_tree(holder, entry)
+    tree.run(tree.namespace.remove_tree, tree.entry(path))
 
 
 def _mkdir(arguments: argparse.Namespace) -> int:
     target, paths = places_of(arguments, arguments.path)
-    with open_gateway(target) as gateway:
-        tree = Tree(gateway)
+    with open_tree(target) as tree:
         for path in paths:
             if arguments.parents:
-                _make_parents(tree, path, arguments.mode)
+                tree.run(tree.namespace.make_directories, absolute_path(path), arguments.mode)
                 continue
-            place = tree.place(path, follow=False)
+            place = tree.locate(path, follow=False)
             if place.attributes is not None:
                 raise ExistsError(f"{path}: is there already")
-            _make_directory(tree, place, arguments.mode)
+            tree.run(tree.namespace.make, place, stat.S_IFDIR | arguments.mode)
         tree.sync()
     return 0
-
-
-def _make_directory(tree: Tree, place: Place, mode: int) -> None:
-    with ClusterDirectory.above(tree, place).naming(place.name):
-        tree.make_directory(place.parent, place.name, mode)
-
-
-def _make_parents(tree: Tree, path: str, mode: int) -> None:
-    built = b""
-    for part in clean_path(path).strip(b"/").split(b"/"):
-        if not part:
-            return
-        built += b"/" + part
-        place = tree.place(built)
-        if place.attributes is None:
-            _make_directory(tree, place, mode)
-        elif not is_directory(place.attributes):
-            raise NotDirectoryError(f"{os.fsdecode(built)}: is there already and no directory")
 
 
 def _named(error: WormError, source: str, target: str) -> WormError:
@@ -163,27 +132,25 @@ def _named(error: WormError, source: str, target: str) -> WormError:
     if isinstance(error, AccessDeniedError):
         return AccessDeniedError(f"{source} cannot become {target}: permission denied")
     if isinstance(error, InvalidError | NotEmptyError | NotDirectoryError | IsADirectoryWormError):
-        return type(error)(f"{source} cannot become {target}: {error.message}")
+        return type(error)(f"{source} cannot become {target}: {reason_of(error)}")
     return error
 
 
 def _mv(arguments: argparse.Namespace) -> int:
     cluster, (*sources, target) = places_of(arguments, [*arguments.source, arguments.target])
-    with open_gateway(cluster) as gateway:
-        tree = Tree(gateway)
-        into = tree.place(target)
+    with open_tree(cluster) as tree:
+        into = tree.locate(target)
         if len(sources) > 1 and (into.attributes is None or not is_directory(into.attributes)):
             raise NotDirectoryError(f"{target}: must be a directory to take several")
         for path in sources:
-            place = tree.place(path, follow=False)
-            if place.attributes is None:
+            source = tree.entry(path)
+            if source.attributes is None:
                 raise NotFoundError(f"{path}: no such file or directory")
-            if place.attributes.inode == ROOT_INODE:
-                raise InvalidError("/ cannot be moved")
+            to = into
+            if is_directory(into.attributes):
+                to = Location(into.existing.inode, source.name, posixpath.join(into.path, source.name), None)
             try:
-                tree.rename(
-                    place.parent, place.name, *into.inside(place.name), replace=not arguments.no_replace
-                )
+                tree.run(partial(tree.namespace.rename, source, to, overwrite=not arguments.no_replace))
             except WormError as error:
                 raise _named(error, path, target) from None
         tree.sync()

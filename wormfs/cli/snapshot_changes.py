@@ -6,10 +6,10 @@ import stat
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
+from wormfs.cli.gateway import Gateway
 from wormfs.cli.progress import Progress
 from wormfs.core.errors import UnavailableError
 from wormfs.core.model.snapshot_inodes import real_inode
-from wormfs.fs.gateway import Gateway
 from wormfs.fs.tree import Tree
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import snapshots_pb2 as pb

@@ -16,6 +16,7 @@ from dataclasses import asdict, dataclass
 import trio
 
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.gateway import Gateway, open_gateway
 from wormfs.cli.output import printable
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
@@ -35,8 +36,8 @@ from wormfs.core.errors import (
 )
 from wormfs.core.model.snapshot_inodes import LIST_NAME, is_snapshot_list
 from wormfs.core.namespace.snapshots import check_snapshot_name
-from wormfs.fs.gateway import Gateway, open_gateway
-from wormfs.fs.tree import Tree, clean_path, is_directory
+from wormfs.fs.namespace import is_directory
+from wormfs.fs.tree import Tree, clean_path, open_tree
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2, snapshots_pb2
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamPlace, StreamRecord
@@ -94,9 +95,9 @@ def add_parser(actions: Subparsers) -> None:
 
 def _receive(arguments: argparse.Namespace) -> int:
     target, paths = places_of(arguments, [arguments.path]) if arguments.path else (target_of(arguments), [])
-    with open_gateway(target) as gateway:
+    with open_gateway(target) as gateway, open_tree(target) as tree:
         if arguments.token:
-            last = _receipt(Tree(gateway), clean_path(paths[0] if paths else "/"))
+            last = _receipt(tree, clean_path(paths[0] if paths else "/"))
             if last is None or not last.is_cut_off(_snapshot_names(gateway)):
                 raise NotFoundError(f"no receive into {arguments.path or '/'} is interrupted")
             print(last.token)
@@ -106,10 +107,10 @@ def _receive(arguments: argparse.Namespace) -> int:
         reader = StreamReader(sys.stdin.buffer)
         head = reader.read().head
         path = clean_path(paths[0] if paths else head.path)
-        receipt = _prepare(gateway, head, path, arguments.name or head.snapshot.name)
+        receipt = _prepare(gateway, tree, head, path, arguments.name or head.snapshot.name)
         try:
             with Progress("receiving") as progress:
-                trio.run(_write_all, target, Tree(gateway).place(path).path, reader, receipt, progress)
+                trio.run(_write_all, target, tree.locate(path).path, reader, receipt, progress)
         except WormError as error:
             raise type(error)(
                 f"{error.message}; go on with `snapshot send --resume {receipt.token}`"
@@ -117,7 +118,7 @@ def _receive(arguments: argparse.Namespace) -> int:
         request = snapshots_pb2.CreateSnapshotRequest(name=receipt.name)
         gateway.call(methods.SNAPSHOTS_CREATE_SNAPSHOT, request, timeout_s=REPLY_TIMEOUT_S)
         value = json.dumps(asdict(receipt) | {"is_taken": True}).encode()
-        inode = Tree(gateway).resolve(path).inode
+        inode = tree.resolve(path).inode
         note = filesystem_pb2.SetXattrRequest(inode=inode, name=OWN_XATTR, value=value)
         gateway.call(methods.FILESYSTEM_SET_XATTR, note)
     print(f"received {head.snapshot.name} into {printable(path)}; the snapshot {receipt.name} keeps it")
@@ -131,15 +132,14 @@ def _snapshot_names(gateway: Gateway) -> set[str]:
 
 def _receipt(tree: Tree, path: bytes) -> Receipt | None:
     try:
-        request = filesystem_pb2.GetXattrRequest(inode=tree.resolve(path).inode, name=OWN_XATTR)
-        return Receipt(**json.loads(tree.gateway.call(methods.FILESYSTEM_GET_XATTR, request).value))
+        return Receipt(**json.loads(tree.run(tree.backend.getxattr, tree.resolve(path).inode, OWN_XATTR)))
     except (NotFoundError, NoXattrError, ValueError, TypeError):
         return None
 
 
-def _prepare(gateway: Gateway, head: StreamHead, path: bytes, name: str) -> Receipt:
+def _prepare(gateway: Gateway, tree: Tree, head: StreamHead, path: bytes, name: str) -> Receipt:
     """Check that the stream fits the directory, which is made if need be. Returns its receipt."""
-    tree, names, shown = Tree(gateway), _snapshot_names(gateway), printable(path)
+    names, shown = _snapshot_names(gateway), printable(path)
     check_snapshot_name(name)
     sender = head.cluster_id, os.fsdecode(head.path)
     new = Receipt(*sender, head.since.taken_ns, head.snapshot.taken_ns, "", name)
@@ -165,23 +165,23 @@ def _prepare(gateway: Gateway, head: StreamHead, path: bytes, name: str) -> Rece
         new.base_name = last.name
         if not is_snapshot_list(tree.resolve(b"/" + LIST_NAME).inode):
             raise InvalidError("a real entry /.snapshots hides the snapshots here: give it another name")
-        _check_unchanged(gateway, last.name, path)
+        _check_unchanged(gateway, tree, last.name, path)
     return new
 
 
 def _make_empty(tree: Tree, path: bytes) -> None:
-    place = tree.place(path)
+    place = tree.locate(path)
     if place.attributes is None:
         tree.make_directory(place.parent, place.name, stat.S_IRWXU)
-    elif not is_directory(place.attributes) or next(tree.entries(place.attributes.inode), None) is not None:
+    elif not is_directory(place.attributes) or tree.page(place.attributes.inode, b"").names:
         raise NotEmptyError(f"{printable(path)} is no empty directory, and the stream is a whole snapshot")
 
 
-def _check_unchanged(gateway: Gateway, name: str, path: bytes) -> None:
+def _check_unchanged(gateway: Gateway, tree: Tree, name: str, path: bytes) -> None:
     """Compare attributes and content, not inode numbers: a restore makes new inodes."""
     for change in changes_between(gateway, snapshots_pb2.DiffRequest(old=name, path=path)):
         is_alike = visible_attributes(change.old) == visible_attributes(change.new)
-        if not is_alike or not has_old_content(Tree(gateway), change):
+        if not is_alike or not has_old_content(tree, change):
             raise InvalidError(
                 f"{printable(posixpath.join(path, change.path))} was changed since the last receive: "
                 f"`wormfs snapshot restore {name} {printable(path)}` takes that back"

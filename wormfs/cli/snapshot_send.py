@@ -12,6 +12,7 @@ from typing import IO
 import trio
 
 from wormfs.cli.connection import add_cluster_options
+from wormfs.cli.gateway import Gateway, open_gateway
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import Progress
@@ -21,7 +22,6 @@ from wormfs.client.calls import Target, master_map
 from wormfs.client.filesystem import FileSystem, Handle, open_filesystem
 from wormfs.core.errors import DataLossError, InvalidError, NotDirectoryError, NotFoundError
 from wormfs.core.model.snapshot_inodes import real_inode
-from wormfs.fs.gateway import Gateway, open_gateway
 from wormfs.fs.tree import clean_path
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import snapshots_pb2 as pb

@@ -3,7 +3,6 @@
 import argparse
 import os
 import posixpath
-import stat
 import sys
 from contextlib import closing
 from pathlib import Path
@@ -12,14 +11,16 @@ from wormfs.cli.connection import add_cluster_options
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import CopyObserver, Progress
-from wormfs.core.errors import InvalidError, NotDirectoryError, NotFoundError
-from wormfs.fs.gateway import open_gateway
-from wormfs.fs.tree import Tree, check_target, clean_path, is_directory
-from wormfs.fs.trees.cluster import ClusterDirectory, entry_of
+from wormfs.core.errors import InvalidError, NotDirectoryError
+from wormfs.fs.namespace import is_directory
+from wormfs.fs.tree import check_target, clean_path, open_tree
+from wormfs.fs.trees.cluster import ClusterDirectory
 from wormfs.fs.trees.copying import TreeCopier
 from wormfs.fs.trees.directory import Content, Entry
 from wormfs.fs.trees.local import LocalDirectory, read_to_end, write_pieces
 from wormfs.fs.trees.targets import place_of_copy
+from wormfs.fs.trees.transfers import cluster_source, local_source
+from wormfs.system.processes import current_umask
 
 
 def add_parsers(subparsers: Subparsers) -> None:
@@ -62,10 +63,10 @@ def add_parsers(subparsers: Subparsers) -> None:
 
 def _put(arguments: argparse.Namespace) -> int:
     cluster, (target,) = places_of(arguments, [arguments.target])
-    with open_gateway(cluster) as gateway, Progress("put", total=0) as progress:
-        tree, observer = Tree(gateway), CopyObserver(progress)
+    with open_tree(cluster) as tree, Progress("put", total=0) as progress:
+        observer = CopyObserver(progress)
         copier = TreeCopier(observer, recursive=arguments.recursive)
-        into = tree.place(target)
+        into = tree.locate(target)
         check_target(into, arguments.target, len(arguments.source))
         for source in arguments.source:
             if source == "-" and into.attributes is not None and is_directory(into.attributes):
@@ -74,9 +75,9 @@ def _put(arguments: argparse.Namespace) -> int:
             place = place_of_copy(tree, target, name, recursive=arguments.recursive)
             holder = ClusterDirectory.above(tree, place)
             if source == "-":
-                copier.write(_standard_input(observer), 0o666 & ~_umask(), holder, place.name)
+                copier.write(_standard_input(observer), 0o666 & ~current_umask(), holder, place.name)
             else:
-                copier.copy(*_local_source(source), holder, place.name)
+                copier.copy(*local_source(source), holder, place.name)
         tree.sync()
     return 0
 
@@ -84,24 +85,7 @@ def _put(arguments: argparse.Namespace) -> int:
 def _standard_input(observer: CopyObserver) -> Content:
     if sys.stdin is None:
         raise InvalidError("standard input is closed: there is nothing to put")
-    # Unbuffered: a buffer's lock, held by a thread that still reads, would abort our exit.
     return Content(None, read_to_end(sys.stdin.fileno()), observer.advance)
-
-
-def _local_source(source: str) -> tuple[LocalDirectory, Entry]:
-    holder = LocalDirectory.of_arguments()
-    entry = holder.lookup(os.fsencode(source))
-    if entry is None:
-        raise NotFoundError(f"{source}: No such file or directory")
-    if stat.S_IFMT(entry.mode) not in (stat.S_IFDIR, stat.S_IFREG, stat.S_IFIFO):
-        raise InvalidError(f"{source}: no regular file")
-    return holder, entry
-
-
-def _umask() -> int:
-    mask = os.umask(0)
-    os.umask(mask)
-    return mask
 
 
 def _get(arguments: argparse.Namespace) -> int:
@@ -110,10 +94,10 @@ def _get(arguments: argparse.Namespace) -> int:
     if len(arguments.source) > 1 and not to_stdout and not target.is_dir():
         raise NotDirectoryError(f"{target}: must be a directory to take several files")
     cluster, sources = places_of(arguments, arguments.source)
-    with open_gateway(cluster) as gateway, Progress("get", total=0) as progress:
-        tree, observer = Tree(gateway), CopyObserver(progress)
+    with open_tree(cluster) as tree, Progress("get", total=0) as progress:
+        observer = CopyObserver(progress)
         for source in sources:
-            holder, entry = _cluster_source(tree, source)
+            holder, entry = cluster_source(tree, source)
             if to_stdout:
                 if entry.is_directory:
                     raise InvalidError(f"{source}: no regular file: it cannot go to standard output")
@@ -130,15 +114,6 @@ def _get(arguments: argparse.Namespace) -> int:
                 with LocalDirectory.at(os.fsencode(above)) as into:
                     TreeCopier(observer, recursive=arguments.recursive).copy(holder, entry, into, name)
     return 0
-
-
-def _cluster_source(tree: Tree, source: str) -> tuple[ClusterDirectory, Entry]:
-    place = tree.place(source)
-    if place.attributes is None:
-        raise NotFoundError(f"{source}: no such file or directory")
-    if stat.S_IFMT(place.attributes.mode) not in (stat.S_IFDIR, stat.S_IFREG):
-        raise InvalidError(f"{source}: no regular file")
-    return ClusterDirectory.above(tree, place), entry_of(place.name, place.attributes)
 
 
 def _stream(holder: ClusterDirectory, entry: Entry, descriptor: int, observer: CopyObserver) -> None:

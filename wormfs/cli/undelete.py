@@ -9,15 +9,18 @@ from typing import NamedTuple
 
 from wormfs.cli.clone import follow_copy
 from wormfs.cli.connection import add_cluster_options
-from wormfs.cli.copying import Copier
+from wormfs.cli.gateway import open_gateway
 from wormfs.cli.output import printable, table, time_text
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
-from wormfs.cli.progress import Progress
+from wormfs.cli.progress import CopyObserver, Progress
 from wormfs.core.errors import ExistsError, NotDirectoryError, NotFoundError, RefusedError
 from wormfs.core.model.snapshot_inodes import LIST_NAME, is_snapshot_list
-from wormfs.fs.gateway import open_gateway
-from wormfs.fs.tree import Tree, clean_path, is_directory
+from wormfs.fs.namespace import is_directory
+from wormfs.fs.tree import Tree, clean_path, open_tree
+from wormfs.fs.trees.cluster import ClusterDirectory
+from wormfs.fs.trees.copying import TreeCopier
+from wormfs.fs.trees.transfers import copy_to
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import snapshots_pb2, types_pb2
 
@@ -52,8 +55,7 @@ def add_parsers(subparsers: Subparsers) -> None:
 def _undelete(arguments: argparse.Namespace) -> int:
     cluster, given = places_of(arguments, [arguments.path, arguments.to or arguments.path])
     path, target = map(clean_path, given)
-    with open_gateway(cluster) as gateway:
-        tree = Tree(gateway)
+    with open_tree(cluster) as tree:
         copies = sorted(
             {each.snapshot: each for each in _copies(tree, path)}.values(), key=lambda c: -c.taken_ns
         )
@@ -68,7 +70,7 @@ def _undelete(arguments: argparse.Namespace) -> int:
             return 0
         newest = copies[0]
         try:
-            place = tree.place(target, follow=False)
+            place = tree.locate(target, follow=False)
         except NotFoundError:
             above = printable(posixpath.dirname(target))
             raise NotFoundError(
@@ -81,10 +83,10 @@ def _undelete(arguments: argparse.Namespace) -> int:
             flush=True,
         )
         request = snapshots_pb2.CloneRequest(source=newest.path, target=place.path)
-        with suppress(RefusedError):
+        with suppress(RefusedError), open_gateway(cluster) as gateway:
             return follow_copy(gateway, methods.SNAPSHOTS_CLONE, request, "brought back", as_json=False)
         with Progress("copying", total=0) as progress:  # who may not clone copies with the own permissions
-            Copier(tree, progress, recursive=True).copy(os.fsdecode(newest.path), place)
+            copy_to(TreeCopier(CopyObserver(progress), recursive=True), tree, os.fsdecode(newest.path), place)
         tree.sync()
     return 0
 
@@ -95,11 +97,15 @@ def _copies(tree: Tree, path: bytes) -> Iterator[Copy]:
     above, directory = b"/", tree.resolve(b"/")
     for depth, name in enumerate(names):
         listing = tree.lookup(directory.inode, LIST_NAME)
-        for top in tree.entries(listing.inode) if listing and is_snapshot_list(listing.inode) else ():
-            found = _below(tree, top.attributes, names[depth:])
+        is_real = listing is not None and is_snapshot_list(listing.inode)
+        snapshots = (
+            ClusterDirectory(None, above, tree, listing.inode).listing() if listing and is_real else ()
+        )
+        for snapshot, top in snapshots:
+            found = _below(tree, top, names[depth:])
             if found is not None:
-                whole = posixpath.join(above, LIST_NAME, top.name, *names[depth:])
-                yield Copy(top.attributes.birth_ns, top.name, whole, found)
+                whole = posixpath.join(above, LIST_NAME, snapshot, *names[depth:])
+                yield Copy(top.birth_ns, snapshot, whole, found)
         below = _below(tree, directory, [name])
         if below is None or not is_directory(below):
             return

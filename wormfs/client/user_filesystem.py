@@ -9,7 +9,9 @@ import stat
 from collections import OrderedDict
 
 from wormfs.client.content.entries import DirPage, Entry, Handle
+from wormfs.client.content.pieces import Buffer
 from wormfs.client.filesystem import FileSystem
+from wormfs.client.requests.names import resolve_entry
 from wormfs.core.auth import permissions as rules
 from wormfs.core.auth.permissions import READ, SEARCH, WRITE, User
 from wormfs.core.errors import (
@@ -24,6 +26,7 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace.conditions import Condition
 from wormfs.core.namespace.renaming import RENAME_EXCHANGE
 from wormfs.rpc.v1 import types_pb2
+from wormfs.rpc.v1.filesystem_pb2 import StatFsReply
 
 REACHED_MAX = 100_000
 """Inodes that are remembered for each user; a user with more of them must look old ones up again."""
@@ -52,13 +55,22 @@ class Reached:
         self._inodes.move_to_end(inode)
 
 
-class UserFileSystem:
-    """The methods of FileSystem that have rules about users. Those for open handles have none."""
+class _Unlimited(Reached):
+    def add(self, inode: int) -> None:
+        pass
 
-    def __init__(self, filesystem: FileSystem, user: User, reached: Reached) -> None:
+    def check(self, inode: int) -> None:
+        pass
+
+
+class UserFileSystem:
+    """The methods of FileSystem, with the rules about users. Those for open handles have none."""
+
+    def __init__(self, filesystem: FileSystem, user: User, reached: Reached | None) -> None:
+        """`reached`: None if the user gives only paths, and so cannot name an inode by its number."""
         self._all = filesystem
         self._user = user
-        self._reached = reached
+        self._reached = _Unlimited() if reached is None else reached
 
     async def _row(self, inode: int, wanted: int = 0) -> types_pb2.Attributes:
         """Attributes of an inode that the user has reached and may access as `wanted`."""
@@ -88,11 +100,7 @@ class UserFileSystem:
 
     async def resolve(self, path: bytes) -> Entry:
         """As FileSystem."""
-        entry = await self._all.getattr(ROOT_INODE)
-        for name in path.split(b"/"):
-            if name not in (b"", b"."):
-                entry = await self.lookup(entry.attributes.inode, name)
-        return entry
+        return await resolve_entry(path, await self._all.getattr(ROOT_INODE), self.lookup)
 
     async def readdir(self, inode: int, after: bytes, limit: int) -> DirPage:
         """As FileSystem. A listing shows attributes, so the user needs READ and SEARCH."""
@@ -304,3 +312,43 @@ class UserFileSystem:
         if (wanted & WRITE or flags & os.O_TRUNC) and mode != found.mode:
             await self._all.setattr(inode, mode=stat.S_IMODE(mode))
         return await self._all.open(inode, flags)
+
+    # --- open files -------------------------------------------------------------------------------
+
+    async def read(self, handle: Handle, offset_bytes: int, length_bytes: int) -> Buffer:
+        """As FileSystem."""
+        return await self._all.read(handle, offset_bytes, length_bytes)
+
+    async def write(self, handle: Handle, offset_bytes: int, data: Buffer) -> int:
+        """As FileSystem."""
+        return await self._all.write(handle, offset_bytes, data)
+
+    async def seek(self, handle: Handle, offset_bytes: int, *, hole: bool) -> int:
+        """As FileSystem."""
+        return await self._all.seek(handle, offset_bytes, hole=hole)
+
+    async def copy_range(
+        self, source: Handle, source_offset: int, target: Handle, target_offset: int, length_bytes: int
+    ) -> int:
+        """As FileSystem."""
+        return await self._all.copy_range(source, source_offset, target, target_offset, length_bytes)
+
+    async def flush(self, handle: Handle) -> None:
+        """As FileSystem."""
+        await self._all.flush(handle)
+
+    async def fsync(self, handle: Handle) -> None:
+        """As FileSystem."""
+        await self._all.fsync(handle)
+
+    async def release(self, handle: Handle) -> None:
+        """As FileSystem."""
+        await self._all.release(handle)
+
+    async def sync(self) -> None:
+        """As FileSystem."""
+        await self._all.sync()
+
+    async def statfs(self, inode: int) -> StatFsReply:
+        """As FileSystem."""
+        return await self._all.statfs(inode)

@@ -82,6 +82,12 @@ class InvalidError(WormError):
     exit_code = 2
 
 
+class SymlinkLoopError(InvalidError):
+    """A path leads through too many symbolic links."""
+
+    errno = errno.ELOOP
+
+
 class NotPermittedError(WormError):
     """The operation is not allowed on such an inode."""
 

@@ -1,6 +1,6 @@
 """The FileSystem service: every operation of a mount over gRPC, on any node.
 
-The gateway is a client like a mount: it opens a session at its first use and keeps it. Handles
+The gateway is a client like a mount: it opens a session at its first use. Handles
 are numbers of this node; one that is idle for five minutes, and in no call's use, is closed.
 """
 
@@ -10,21 +10,20 @@ import os
 import secrets
 import stat
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
 
 import trio
 
-from wormfs.client.filesystem import Entry, FileSystem, Handle, open_filesystem
-from wormfs.client.master.share_root import ShareRoot
-from wormfs.client.options import ClientOptions
+from wormfs.client.filesystem import Entry, FileSystem, Handle
 from wormfs.client.user_filesystem import Reached, UserFileSystem
 from wormfs.core.auth.access import Permission
 from wormfs.core.auth.permissions import User
 from wormfs.core.errors import BadHandleError, InvalidError, UnavailableError, WormError
 from wormfs.core.limits import LISTING_PAGE_DEFAULT, ROOT_INODE
+from wormfs.fs.sessions import SessionKey, SessionPool
 from wormfs.node.chunks.drain import Drain
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
@@ -39,8 +38,6 @@ READ_MAX_BYTES = 4 << 20
 LOST_SHOWN = 20
 _OPEN_WAIT_S = 10.0
 _READ, _WRITE = Permission.READ, Permission.WRITE
-# This process may be the master. Entries that only this client keeps would be lost with it.
-_OPTIONS = ClientOptions(early_answers=False, overlays=False)  # only mounts can close the way back to 0.3.0
 
 
 @dataclass(slots=True)
@@ -81,23 +78,12 @@ def _attributes(entry: Entry) -> pb.AttrReply:
 
 
 class Gateway:
-    """Handlers over one FileSystem. `run` must be running; `addresses` says where the cluster is."""
+    """Handlers over one session of a pool. `run` must be running."""
 
-    def __init__(
-        self, addresses: Callable[[], list[str]], label: str, identity: str = "", *, lasts: bool = True
-    ) -> None:
-        """`identity`: whom the session speaks for, such as `client/laptop`; empty: this node.
-
-        `lasts`: keep the session while nobody uses it.
-        """
-        self._identity = identity
-        self._lasts = lasts
-        self._used_s = 0.0
-        self._addresses = addresses
-        self._label = label
-        self._wanted = trio.Event()
-        self._tried = trio.Event()
-        self._filesystem: FileSystem | None = None
+    def __init__(self, pool: SessionPool, key: SessionKey) -> None:
+        self._pool = pool
+        self._key = key
+        self._filesystem: FileSystem | None = None  # the one that the handles belong to
         self._handles: dict[int, _Held] = {}
         self._reached: dict[int, Reached] = {}  # by user
         self._unsaved_why = "the session ended before they were committed"
@@ -139,28 +125,19 @@ class Gateway:
     # The session
 
     async def run(self) -> None:
-        """Open the session when a request first needs it, and keep it; open it again after a failure."""
-        while True:
-            await self._wanted.wait()
-            try:
-                async with open_filesystem(
-                    self._addresses(),
-                    label=self._label,
-                    options=_OPTIONS,
-                    root=ShareRoot(identity=self._identity),
-                ) as filesystem:
-                    self._filesystem = filesystem
-                    self._tried.set()
-                    await self._close_idle_handles(filesystem)
-            except WormError as error:
-                log.warning("the gateway's session ended: %s", error.message)
-            finally:
-                self._filesystem = None
-                self._tell_lost()
-                self._handles.clear()
-            self._wanted = trio.Event()
-            self._tried.set()
-            self._tried = trio.Event()
+        """Close idle handles, and keep the session open while there are others, until cancelled."""
+        try:
+            while True:
+                await trio.sleep(IDLE_S / 10)
+                if self._handles:
+                    with suppress(WormError):
+                        await self._close_idle_handles(await self._fs())
+        finally:
+            self._drop_handles()
+
+    def _drop_handles(self) -> None:
+        self._tell_lost()
+        self._handles.clear()
 
     async def finish(self, patience_s: float) -> None:
         """Refuse new writes, and commit what was written through the handles, within `patience_s`.
@@ -202,28 +179,25 @@ class Gateway:
             )
 
     async def _close_idle_handles(self, filesystem: FileSystem) -> None:
-        while True:
-            await trio.sleep(IDLE_S / 10)
-            limit_s = trio.current_time() - IDLE_S
-            if not self._lasts and not self._handles and self._used_s < limit_s:
-                return
-            for number in list(self._handles):
-                held = self._handles.get(number)  # it may have been closed or used while others were closed
-                if held is None or held.busy or held.used_s >= limit_s:
-                    continue
-                del self._handles[number]
-                log.info("handle %d was idle for %g s and is closed", number, IDLE_S)
-                await filesystem.release(held.handle)
+        limit_s = trio.current_time() - IDLE_S
+        for number in list(self._handles):
+            held = self._handles.get(number)  # it may have been closed or used while others were closed
+            if held is None or held.busy or held.used_s >= limit_s:
+                continue
+            del self._handles[number]
+            log.info("handle %d was idle for %g s and is closed", number, IDLE_S)
+            await filesystem.release(held.handle)
 
     async def _fs(self) -> FileSystem:
-        self._used_s = trio.current_time()
-        if self._filesystem is None:
-            self._wanted.set()
-            with trio.move_on_after(_OPEN_WAIT_S):
-                await self._tried.wait()
-            if self._filesystem is None:
-                raise UnavailableError("this node has no session with the metadata master now; try again")
-        return self._filesystem
+        opened = None
+        with trio.move_on_after(_OPEN_WAIT_S):
+            opened = (await self._pool.get(self._key)).opened
+        if opened is None:
+            raise UnavailableError("this node has no session with the metadata master now; try again")
+        if opened is not self._filesystem:
+            self._drop_handles()
+            self._filesystem = opened
+        return opened
 
     async def _as(self, context: RequestContext) -> FileSystem | UserFileSystem:
         """The file system, as the caller may see it."""

@@ -11,19 +11,24 @@ from typing import Any
 import trio
 
 from wormfs.audit.records import who_is
+from wormfs.client.options import ClientOptions
 from wormfs.core.auth.access import Principal
 from wormfs.core.errors import UnavailableError
-from wormfs.node.gateway import Gateway
+from wormfs.fs.sessions import SessionKey, SessionPool
+from wormfs.node.gateway import IDLE_S, Gateway
 from wormfs.rpc.registry import Registry, RequestContext
+
+# This process may be the master. Entries that only this client keeps would be lost with it.
+_OPTIONS = ClientOptions(early_answers=False, overlays=False)  # only mounts can close the way back to 0.3.0
 
 
 class Gateways:
     """`run` must be running; `addresses` says where the cluster is."""
 
     def __init__(self, addresses: Callable[[], list[str]], label: str) -> None:
-        self._addresses = addresses
+        self._pool = SessionPool(addresses, _OPTIONS, IDLE_S)
         self._label = label
-        self._whole = Gateway(addresses, label)
+        self._whole = Gateway(self._pool, SessionKey(label))
         self._handlers = self._handlers_of(self._whole)
         self._bound: dict[object, tuple[Gateway, Registry]] = {}  # by identity and its shares
         self._nursery: trio.Nursery | None = None
@@ -58,7 +63,9 @@ class Gateways:
         if found is None:
             if self._nursery is None:
                 raise UnavailableError("this node begins or ends; try again")
-            gateway = Gateway(self._addresses, f"{self._label} for {name}", principal.short, lasts=False)
+            gateway = Gateway(
+                self._pool, SessionKey(f"{self._label} for {name}", principal.short, rights=key)
+            )
             found = self._bound[key] = gateway, self._handlers_of(gateway)
             self._nursery.start_soon(gateway.run)
         return found[1]
@@ -67,6 +74,7 @@ class Gateways:
         """Keep the sessions of all gateways, until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
+            nursery.start_soon(self._pool.run)
             try:
                 await self._whole.run()
             finally:

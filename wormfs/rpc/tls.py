@@ -18,7 +18,8 @@ except ImportError:  # it is not built, or Python's ssl has no shared OpenSSL 3
 
 FIRST_BYTE = 0x16
 """Every TLS connection begins with this byte. Our frames begin with `W`."""
-_HANDSHAKES = trio.CapacityLimiter(2)
+_HANDSHAKES = trio.lowlevel.RunVar[trio.CapacityLimiter]("handshakes")
+"""One for each event loop: a program may use the library from several threads, and after a fork."""
 _LEAVING_S = 2.0
 _DISCARDED_BYTES = 16 * 1024
 _native: "WeakKeyDictionary[ssl.SSLSocket, native_records.Records]" = WeakKeyDictionary()
@@ -66,6 +67,14 @@ def wrap(sock: socket.socket, context: ssl.SSLContext, *, server: bool, name: st
     return secured
 
 
+def _handshakes() -> trio.CapacityLimiter:
+    try:
+        return _HANDSHAKES.get()
+    except LookupError:
+        _HANDSHAKES.set(trio.CapacityLimiter(2))
+        return _HANDSHAKES.get()
+
+
 async def shake_hands(
     sock: socket.socket, context: ssl.SSLContext, *, server: bool, name: str = ""
 ) -> ssl.SSLSocket:
@@ -85,7 +94,7 @@ async def shake_hands(
     try:
         while True:
             try:
-                await trio.to_thread.run_sync(secured.do_handshake, limiter=_HANDSHAKES)
+                await trio.to_thread.run_sync(secured.do_handshake, limiter=_handshakes())
             except ssl.SSLWantReadError:
                 await trio.lowlevel.wait_readable(secured)
             except ssl.SSLWantWriteError:

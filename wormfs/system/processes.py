@@ -123,3 +123,9 @@ def spawn_detached(command: Sequence[str], log: Path, environment: Mapping[str, 
         )
     child.returncode = 0  # detached on purpose: its end is watched by process id, not by this object
     return child.pid
+
+
+def current_umask() -> int:
+    """The umask of this process. os.umask would have to change it, which other threads could notice."""
+    lines = Path("/proc/self/status").read_bytes().splitlines()
+    return next(int(line.split()[1], 8) for line in lines if line.startswith(b"Umask:"))

@@ -4,7 +4,6 @@
 too. Enum values are small letters without their prefix. Names of files are text: see `name_text`.
 """
 
-import re
 from collections.abc import Iterable, Mapping
 from functools import cache
 from typing import Annotated, Any, Literal, TypeVar
@@ -21,6 +20,7 @@ from pydantic import (
     create_model,
 )
 
+from wormfs.core.escaping import name_bytes, name_text
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.rpc.plain import enum_name
 from wormfs.rpc.v1.comments import COMMENTS
@@ -67,32 +67,12 @@ _TYPED: dict[str, Any] = {
 }
 """Fields of requests that also take the forms of docs/values.md."""
 _HIDDEN = frozenset({"password_hash", "secret_hash", "marks", "capability", "seal"})
-_MARK = "\ufffd"
 
 
 class Input(BaseModel):
     """The base of all request bodies. A misspelled field is an error."""
 
     model_config = ConfigDict(extra="forbid")
-
-
-def name_text(name: bytes) -> str:
-    """A name or path as text. A byte that is no UTF-8 becomes U+FFFD and two hexadecimal digits.
-
-    U+FFFD itself is written as its three bytes, so `name_bytes` gives every name back.
-    """
-    return re.sub(
-        f"[{_MARK}\udc80-\udcff]",
-        lambda found: "".join(f"{_MARK}{byte:02x}" for byte in found[0].encode(errors="surrogateescape")),
-        name.decode(errors="surrogateescape"),
-    )
-
-
-def name_bytes(text: str) -> bytes:
-    """The reverse of `name_text`."""
-    return re.sub(
-        f"{_MARK}([89a-f][0-9a-f])".encode(), lambda found: bytes([int(found[1], 16)]), text.encode()
-    )
 
 
 # Descriptors have two unrelated classes, one of them private: so `Any`.

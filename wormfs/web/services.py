@@ -5,7 +5,6 @@ import trio
 from wormfs.settings.node import NodeConfig
 from wormfs.web.files.links import Links
 from wormfs.web.files.places import Places
-from wormfs.web.files.sessions import Sessions
 from wormfs.web.http.certificate import WebCertificate
 from wormfs.web.live.cluster_watch import ClusterWatch
 from wormfs.web.live.folder_watch import FolderWatches
@@ -20,8 +19,8 @@ class Services:
         self.config = config
         self.certificate = certificate
         self.node = OwnNode(config.stream_addresses()[:1], nursery)
-        sessions = Sessions(self.node.addresses, f"web page of {config.name}", nursery)
-        self.places = Places(self.node, sessions)
+        self.places = Places(self.node, f"web page of {config.name}")
+        nursery.start_soon(self.places.sessions.run)
         self.links = Links(lambda: certificate.authority.secret_for("sharing links"))
         self.journal = Journal()
         self.cluster_watch = ClusterWatch(self.node, self.journal, nursery)

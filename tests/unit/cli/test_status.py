@@ -26,7 +26,7 @@ BEGAN_MS = 1_795_280_412_345  # 2026-11-21 17:00:12 UTC
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(status_module, "ELECTION_S", 0.5)
+    monkeypatch.setattr("wormfs.client.status.ELECTION_S", 0.5)
 
 
 def cluster_map(addresses: Sequence[str], *, master: int, online: Sequence[int] = (1, 2, 3)) -> pb.ClusterMap:

@@ -5,21 +5,16 @@ import stat
 import sys
 
 import pytest
-import trio
 
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem
 from wormfs.client import user_filesystem
 from wormfs.client.user_filesystem import Reached, UserFileSystem
 from wormfs.core.auth.permissions import User
 from wormfs.core.errors import WormError
-from wormfs.fs.tree import Tree
-from wormfs.fs.trees.cluster import ClusterDirectory, entry_of
+from wormfs.fs.namespace import Namespace
 from wormfs.fs.trees.copying import TreeCopier
 from wormfs.fs.trees.local import OPEN_LEVELS, LocalDirectory
-from wormfs.fs.trees.removing import remove_tree
 from wormfs.fs.trees.walk import walk
-from wormfs.rpc import methods
-from wormfs.rpc.v1 import filesystem_pb2
 
 
 def test_a_walk_is_recursion_without_its_limit():
@@ -108,42 +103,19 @@ class Unconditional(MemoryFileSystem):
         await super().rmdir(parent, name)
 
 
-class UsersGateway:
-    """Answers as a node does for an ordinary user."""
-
-    def __init__(self, filesystem):
-        self.fs = UserFileSystem(filesystem, User(1000, 1000, frozenset({1000})), Reached())
-
-    def call(self, method, request):
-        return trio.run(self.answer, method, request)
-
-    async def answer(self, method, request):
-        if method is methods.FILESYSTEM_READ_DIR:
-            page = await self.fs.readdir(request.inode, request.after, 100)
-            entries = [{"name": name, "attributes": entry.attributes} for name, entry in page.entries]
-            return filesystem_pb2.ReadDirReply(entries=entries, end=page.end)
-        if method is methods.FILESYSTEM_GET_ATTR:
-            return await self.fs.getattr(request.inode)
-        if method is methods.FILESYSTEM_LOOKUP:
-            return await self.fs.lookup(request.parent, request.name)
-        remove = self.fs.unlink if method is methods.FILESYSTEM_UNLINK else self.fs.rmdir
-        return await remove(request.parent, request.name)
-
-
-def test_a_user_removes_a_tree_with_more_inodes_than_the_node_remembers(monkeypatch):
+async def test_a_user_removes_a_tree_with_more_inodes_than_the_node_remembers(monkeypatch):
     monkeypatch.setattr(user_filesystem, "REACHED_MAX", 8)
     filesystem = Unconditional()
 
-    def make(parent, name, kind):
-        return trio.run(filesystem.make_node, parent, name, kind | 0o700, 1000, 1000).attributes.inode
+    async def make(parent, name, kind):
+        return (await filesystem.make_node(parent, name, kind | 0o700, 1000, 1000)).attributes.inode
 
-    home = make(1, b"home", stat.S_IFDIR)
-    top = make(home, b"top", stat.S_IFDIR)
+    home = await make(1, b"home", stat.S_IFDIR)
+    top = await make(home, b"top", stat.S_IFDIR)
     for name in (b"a", b"b"):
-        directory = make(top, name, stat.S_IFDIR)
+        directory = await make(top, name, stat.S_IFDIR)
         for number in range(20):
-            make(directory, b"%d" % number, stat.S_IFREG)
-    tree = Tree(UsersGateway(filesystem))
-    place = tree.place("/home/top")
-    remove_tree(ClusterDirectory.above(tree, place), entry_of(place.name, place.attributes))
-    assert tree.lookup(home, b"top") is None
+            await make(directory, b"%d" % number, stat.S_IFREG)
+    files = Namespace(UserFileSystem(filesystem, User(1000, 1000, frozenset({1000})), Reached()))
+    await files.remove_tree(await files.entry(b"/home/top"))
+    assert await files.lookup(home, b"top") is None

@@ -11,6 +11,7 @@ import pytest
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 
 from wormfs.core.auth.access import Permission
+from wormfs.fs.sessions import SessionKey
 from wormfs.metadata.operations import cloning, content, own, saving_space
 from wormfs.metadata.operations.index import BY_REQUEST, OPERATIONS
 from wormfs.metadata.operations.record import Operation
@@ -61,7 +62,7 @@ def test_permission_of_an_open_depends_on_what_the_file_is_opened_for() -> None:
 
 def test_the_gateway_asks_for_the_permission_that_the_master_asks_for() -> None:
     registry = Registry()
-    Gateway(list, "test").register(registry)
+    Gateway(None, SessionKey("test")).register(registry)
     for served in registry.by_number.values():
         operation = BY_REQUEST.get(served.method.request)
         if operation is not None:  # both services have the request

@@ -12,9 +12,10 @@ from trio.testing import MockClock
 
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem, MemoryHandle
 from wormfs.client.filesystem import Entry
+from wormfs.client.options import ClientOptions
 from wormfs.core.auth.access import Principal
 from wormfs.core.errors import BadHandleError, NotFoundError, UnavailableError
-from wormfs.node import gateway as gateway_module
+from wormfs.fs.sessions import SessionKey, SessionPool
 from wormfs.node.gateway import IDLE_S, PIECE_BYTES, Gateway
 from wormfs.rpc import methods
 from wormfs.rpc.methods import Method, Reply, Request
@@ -130,11 +131,13 @@ async def running_node(
     async def opened(*_: object, **__: object) -> AsyncIterator[CountingFileSystem]:
         yield filesystem
 
-    monkeypatch.setattr(gateway_module, "open_filesystem", opened)
-    gateway = Gateway(lambda: [], "a test")
+    monkeypatch.setattr("wormfs.fs.sessions.open_filesystem", opened)
+    pool = SessionPool(list, ClientOptions(), IDLE_S)
+    gateway = Gateway(pool, SessionKey("a test"))
     registry = Registry()
     gateway.register(registry)
     async with trio.open_nursery() as nursery:
+        nursery.start_soon(pool.run)
         nursery.start_soon(gateway.run)
         yield Node(registry, gateway)
         nursery.cancel_scope.cancel()

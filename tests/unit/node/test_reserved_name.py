@@ -9,17 +9,39 @@ from tests.unit.master.test_share_gate import FOLDER, shared
 from tests.unit.node.serving import FILE
 from wormfs.cli import snapshot_receive
 from wormfs.cli.undelete import _copies
+from wormfs.client.content.entries import DirPage, Entry
 from wormfs.core.errors import InvalidError
 from wormfs.core.events import EntryRenamed, NumbersSkipped
 from wormfs.core.model.snapshot_inodes import LIST_NAME, Shown, slot_of
 from wormfs.core.namespace.renaming import RENAME_EXCHANGE
 from wormfs.core.state import Decision
+from wormfs.fs.namespace import Namespace
 from wormfs.fs.tree import Tree
-from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md
 from wormfs.rpc.v1 import snapshots_pb2
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead
+
+
+def tree_of(machine):
+    """A Tree that asks the machine itself, so its coroutines never wait."""
+
+    async def lookup(parent, name):
+        return machine.execute(fs.LookupRequest(parent=parent, name=name)).reply
+
+    async def getattr(inode):
+        return machine.execute(fs.GetAttrRequest(inode=inode)).reply
+
+    async def readdir(inode, after, _limit):
+        reply = machine.execute(fs.ReadDirRequest(inode=inode, after=after, want_attributes=True)).reply
+        return DirPage.of([(each.name, Entry(each.attributes, 0)) for each in reply.entries], reply.end)
+
+    def run(function, *arguments):
+        with pytest.raises(StopIteration) as ended:
+            function(*arguments).send(None)
+        return ended.value.value
+
+    return Tree(Namespace(SimpleNamespace(lookup=lookup, getattr=getattr, readdir=readdir)), run)
 
 
 def plant(machine, parent, name):
@@ -82,7 +104,7 @@ async def test_undelete_does_not_take_an_older_entry_for_the_snapshots(tmp_path)
         forged = world.make(world.make(world.photos, b"forged", FOLDER), b"newest", FOLDER)
         world.make(forged, b"inside")
         plant(machine, world.photos, b"forged")
-        tree = Tree(SimpleNamespace(call=lambda method, request, **_: answer(machine, method, request)))
+        tree = tree_of(machine)
         assert [each.path for each in _copies(tree, b"/photos/inside")] == [b"/.snapshots/real/photos/inside"]
 
 
@@ -95,15 +117,9 @@ async def test_receive_does_not_build_on_an_older_entry(tmp_path, monkeypatch):
     async with shared(tmp_path) as world:
         machine = world.served.machine
         await world.cluster.snapshots.take("first")
-        gateway = SimpleNamespace(call=lambda method, request, **_: answer(machine, method, request))
-        assert snapshot_receive._prepare(gateway, head, b"/photos", "second").base_name == "first"
+        tree = tree_of(machine)
+        assert snapshot_receive._prepare(None, tree, head, b"/photos", "second").base_name == "first"
         world.make(world.make(1, b"forged", FOLDER), b"first", FOLDER)
         plant(machine, 1, b"forged")
         with pytest.raises(InvalidError, match="hides the snapshots"):
-            snapshot_receive._prepare(gateway, head, b"/photos", "second")
-
-
-def answer(machine, method, request):
-    if method is m.FILESYSTEM_RESOLVE:
-        request = fs.GetAttrRequest(inode=1)
-    return machine.execute(request).reply
+            snapshot_receive._prepare(None, tree, head, b"/photos", "second")

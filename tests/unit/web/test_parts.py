@@ -9,16 +9,17 @@ from hypothesis import strategies as st
 from starlette.exceptions import HTTPException
 
 from wormfs.core.errors import NotFoundError
+from wormfs.core.escaping import name_bytes, name_text
+from wormfs.fs.spools import Spool
 from wormfs.node.admin.operations import is_operation
 from wormfs.rpc.methods import METHODS
 from wormfs.rpc.v1 import cluster_pb2, types_pb2
 from wormfs.web.api.operations import ROUTES
 from wormfs.web.files.links import Link, Links
-from wormfs.web.files.transfer import Spool
 from wormfs.web.http.problems import details_of
 from wormfs.web.http.ranges import wanted_range
 from wormfs.web.live.journal import Journal
-from wormfs.web.models import name_bytes, name_text, request_model, to_json, to_message
+from wormfs.web.models import request_model, to_json, to_message
 
 
 def test_every_admin_operation_has_a_route() -> None:

@@ -1,7 +1,7 @@
 """Names: looking them up, listing, making, moving and removing them."""
 
 import stat
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
@@ -20,11 +20,22 @@ from wormfs.core.errors import NotFoundError, WormError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import Inode
 from wormfs.core.namespace.conditions import Condition
+from wormfs.core.namespace.paths import PathWalk
 from wormfs.core.namespace.renaming import RENAME_EXCHANGE, RENAME_WHITEOUT
 from wormfs.rpc import methods
 from wormfs.rpc.condition_messages import from_condition
 from wormfs.rpc.stream_client import CallReply
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
+
+
+async def resolve_entry(path: bytes, root: Entry, lookup: Callable[[int, bytes], Awaitable[Entry]]) -> Entry:
+    """The entry at a path, without following symlinks. Raises as `lookup`."""
+    walk, entries = PathWalk(path, root.attributes), {root.attributes.inode: root}
+    while (name := walk.next_name()) is not None:
+        entry = await lookup(walk.current.inode, name)
+        entries[entry.attributes.inode] = entry
+        walk.found(entry.attributes)
+    return entries[walk.current.inode]
 
 
 class Names:
@@ -108,11 +119,7 @@ class Names:
 
     async def resolve(self, path: bytes) -> Entry:
         """Walk a path from the root, not following symlinks."""
-        entry = await self._getattr(ROOT_INODE)
-        for name in path.split(b"/"):
-            if name not in (b"", b"."):
-                entry = await self.lookup(entry.attributes.inode, name)
-        return entry
+        return await resolve_entry(path, await self._getattr(ROOT_INODE), self.lookup)
 
     async def readdir(self, inode: int, after: bytes, limit: int) -> DirPage:
         """List the names that follow `after`, with their attributes."""

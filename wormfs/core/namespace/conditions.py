@@ -4,9 +4,11 @@ The master checks a condition in the same step as the change. So of many writers
 exactly one succeeds.
 """
 
+import re
 from typing import NamedTuple, Protocol
 
 from wormfs.core.errors import ConditionError, InvalidError
+from wormfs.core.limits import NUMBER_MAX
 
 VERSIONS_MAX = 16
 """In each list of a condition."""
@@ -39,6 +41,18 @@ class Version(NamedTuple):
 def version_of(found: Versioned) -> Version:
     """The version that an inode has now."""
     return Version(found.inode, found.ctime_ns, found.size_bytes)
+
+
+def version_text(version: Version) -> str:
+    """A version as users see it. With quotes around it, this is the file's ETag."""
+    return "-".join(f"{each:x}" for each in version)
+
+
+def parse_version(text: str) -> Version | None:
+    """The reverse of `version_text`; None for any other text."""
+    found = re.fullmatch(r"([0-9a-f]{1,16})-(-?[0-9a-f]{1,16})-([0-9a-f]{1,16})", text)
+    version = Version(*(int(each, 16) for each in found.groups())) if found else None
+    return version if version is not None and max(map(abs, version)) <= NUMBER_MAX else None
 
 
 class Versions(NamedTuple):

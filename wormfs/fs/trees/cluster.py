@@ -1,18 +1,20 @@
-"""Directories of a cluster, by inode numbers, over the FileSystem service."""
+"""Directories of a cluster, by inode numbers."""
 
 import posixpath
-import secrets
 import stat
 from collections.abc import Callable, Generator, Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Self, TypeVar
 
 from wormfs.core.errors import AccessDeniedError, NotPermittedError, WormError
 from wormfs.core.times import unpack_time
-from wormfs.fs.tree import Piece, Place, Tree
+from wormfs.fs.namespace import Location
+from wormfs.fs.replacing import temporary_name
+from wormfs.fs.tree import Piece, Tree
 from wormfs.fs.trees.directory import Content, Directory, Entry, Inode
-from wormfs.rpc.v1 import filesystem_pb2, types_pb2
+from wormfs.rpc.v1 import types_pb2
 
 _T = TypeVar("_T")
 
@@ -33,7 +35,7 @@ class ClusterDirectory(Directory):
         self.inode = inode
 
     @classmethod
-    def above(cls, tree: Tree, place: Place) -> Self:
+    def above(cls, tree: Tree, place: Location) -> Self:
         """The directory that has `place.name`."""
         return cls(None, posixpath.dirname(place.path), tree, place.parent)
 
@@ -47,25 +49,22 @@ class ClusterDirectory(Directory):
             try:
                 return request()
             except AccessDeniedError:
-                self._tree.place(self.path(name), follow=False)
+                self._tree.locate(self.path(name), follow=False)
                 return request()
 
-    def listing(self, *, attributes: bool = True) -> Iterator[filesystem_pb2.DirEntry]:
-        """The entries as the cluster sends them, a page in memory at a time."""
+    def listing(self) -> Iterator[tuple[bytes, types_pb2.Attributes]]:
+        """The names and their attributes, a page in memory at a time."""
         after = b""
         while True:
-            page = self._page(after, attributes)
-            yield from page.entries
-            if page.end or not page.entries:
+            page = self.call(b"", partial(self._tree.page, self.inode, after))
+            yield from zip(page.names, page.attributes, strict=True)
+            if page.end or not page.names:
                 return
-            after = page.entries[-1].name
-
-    def _page(self, after: bytes, attributes: bool) -> filesystem_pb2.ReadDirReply:
-        return self.call(b"", lambda: self._tree.page(self.inode, after, attributes=attributes))
+            after = page.names[-1]
 
     def entries(self) -> Iterator[Entry]:
         """As Directory."""
-        return (entry_of(each.name, each.attributes) for each in self.listing())
+        return (entry_of(*each) for each in self.listing())
 
     def lookup(self, name: bytes) -> Entry | None:
         """As Directory."""
@@ -129,31 +128,24 @@ class ClusterDirectory(Directory):
     @contextmanager
     def replacing(self, name: bytes, content: Content) -> Iterator[Inode]:
         """As Directory. The file is durable before it gets its name."""
-        temporary, tree = b".wormfs-put-" + secrets.token_hex(8).encode(), self._tree
+        temporary, tree = temporary_name(), self._tree
         try:
             with self.naming(name):
                 made = self._write(temporary, content)
             yield _Numbered(tree, self, name, made.inode, (made.uid, made.gid))
-            self.call(name, lambda: tree.rename(self.inode, temporary, self.inode, name, replace=True))
+            self.call(name, lambda: tree.run(tree.backend.rename, self.inode, temporary, self.inode, name, 0))
         except BaseException:
             with suppress(WormError):  # the error that led here says more
-                tree.unlink(self.inode, temporary)
+                tree.run(tree.backend.unlink, self.inode, temporary)
             raise
 
     def _write(self, name: bytes, content: Content) -> types_pb2.Attributes:
         tree, source, holder = self._tree, content.entry, content.holder
         if source is None or not isinstance(holder, ClusterDirectory) or holder._tree is not tree:
-            return tree.write_file(self.inode, name, 0o600, _counted(content))
-        handle = holder.call(source.name, lambda: tree.open_file(source.inode))
-        try:
-            return tree.copy_file(handle, source.size_bytes, self.inode, name, 0o600, content.advance)
-        finally:
-            tree.release(handle)
-
-    def remove(self, entry: Entry) -> None:
-        """Remove a name; a directory must be empty."""
-        remove = self._tree.remove_directory if entry.is_directory else self._tree.unlink
-        self.call(entry.name, lambda: remove(self.inode, entry.name))
+            return tree.write_file(self.inode, name, _counted(content))
+        with ExitStack() as stack:
+            handle = holder.call(source.name, lambda: stack.enter_context(tree.opened(source.inode)))
+            return tree.copy_file(handle, source.size_bytes, self.inode, name, content.advance)
 
 
 def _counted(content: Content) -> Iterator[Piece]:

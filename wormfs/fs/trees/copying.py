@@ -37,13 +37,13 @@ class TreeCopier:
     def __init__(self, observer: Observer, *, recursive: bool) -> None:
         """`recursive`: also directories, and all with its modes, times and owners, as `cp -rp`."""
         self._observer = observer
-        self._recursive = recursive
+        self.recursive = recursive
         self._top: tuple[Directory, Entry] | None = None  # the top of the copy, and the directory that has it
 
     def copy(self, source: Directory, entry: Entry, target: Directory, name: bytes) -> None:
         """Copy one entry of `source` to `name` in `target`. A symlink of that name is not followed."""
         if entry.is_directory:
-            if not self._recursive:
+            if not self.recursive:
                 raise IsADirectoryWormError(f"{source.shown(entry.name)} is a directory; copy it with -r")
             self._top = None
             walk(self._copy_directory(source, entry, target, name))
@@ -60,7 +60,7 @@ class TreeCopier:
         if there is not None and not (stat.S_ISREG(there.mode) or stat.S_ISLNK(there.mode)):
             raise ExistsError(f"{target.shown(name)}: is a device, pipe or socket: remove it first")
         with target.replacing(name, content) as made:
-            if self._recursive and content.entry is not None:
+            if self.recursive and content.entry is not None:
                 _preserve(made, content.entry)
             elif there is not None and stat.S_ISREG(there.mode):
                 _inherit(made, there)

@@ -4,9 +4,7 @@ Every operation takes one name in one open directory and follows no symlink. So 
 and the length of a path does not matter. Paths appear only in errors.
 """
 
-import os
 import posixpath
-import re
 import stat
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
@@ -14,23 +12,8 @@ from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from typing import Protocol, Self
 
-from wormfs.core import errors
-from wormfs.core.escaping import escaped
+from wormfs.fs.errors import naming, shown
 from wormfs.fs.tree import Piece
-
-PATH_SHOWN_BYTES = 1000
-"""Messages leave out the middle of a longer path."""
-_NAMELESS = (
-    errors.AccessDeniedError,
-    errors.ExistsError,
-    errors.IsADirectoryWormError,
-    errors.NotDirectoryError,
-    errors.NotEmptyError,
-    errors.NotFoundError,
-    errors.StaleError,
-)
-"""The cluster's text for these has only inode numbers to add to the errno."""
-_INODE_AS_SUBJECT = re.compile(r"^(?:inode|directory) \d+(?= (?:is|has|was|belongs|ended) )")
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,25 +81,17 @@ class Directory(ABC):
 
     def shown(self, name: bytes = b"") -> str:
         """The path for a message: on one line, and without control characters."""
-        path, half = self.path(name), PATH_SHOWN_BYTES // 2
-        if len(path) > PATH_SHOWN_BYTES:
-            path = path[:half] + b"..." + path[-half:]
-        return escaped(os.fsdecode(path))
+        return shown(self.path(name))
 
     @contextmanager
     def naming(self, name: bytes = b"") -> Iterator[None]:
         """Put the entry's path into errors, unless the other side of a copy has put its own there."""
         try:
-            yield
-        except errors.UnavailableError:
-            raise  # no fault of this path
-        except (errors.WormError, OSError) as error:
+            with naming(lambda: self.path(name)):
+                yield
+        except OSError as error:
             if "path" not in vars(error):
-                vars(error)["path"] = shown = self.shown(name)
-                if isinstance(error, OSError):
-                    error.filename = shown
-                else:
-                    error.args = (f"{shown}: {_reason(error)}",)
+                vars(error)["path"] = error.filename = self.shown(name)
             raise
 
     @abstractmethod
@@ -159,9 +134,3 @@ class Directory(ABC):
 def _joinable(names: list[bytes]) -> list[bytes]:
     """The first name may be a path that ends with a slash."""
     return [posixpath.join(*names[:2]), *names[2:]] if names else []
-
-
-def _reason(error: errors.WormError) -> str:
-    if isinstance(error, _NAMELESS):
-        return os.strerror(error.errno).lower()
-    return _INODE_AS_SUBJECT.sub("it", error.message)

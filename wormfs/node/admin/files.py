@@ -12,11 +12,11 @@ from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.core.types import ChunkKey
 from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin.operations import Cluster, operation, stream_operation
-from wormfs.node.admin.paths import check_path, path_filter
+from wormfs.node.admin.paths import check_path, path_filter, row_at
 from wormfs.rpc import methods as m
 from wormfs.rpc.hidden_paths import HIDDEN_LINE
 from wormfs.rpc.v1 import cluster_pb2 as pb
-from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
+from wormfs.rpc.v1 import metadata_pb2
 from wormfs.store import layout
 from wormfs.workers.fsck import Fsck
 from wormfs.workers.moved_chunks import MovedChunks
@@ -93,16 +93,11 @@ def resolve(machine: Machine, path: bytes, *, in_snapshots: bool = False) -> int
 
     `in_snapshots`: allow such paths. The caller logs no event with the inode: no state could apply it.
     """
-    inode, shown = 1, path.decode(errors="replace")
-    for name in path.split(b"/"):
-        if name in (b"", b"."):
-            continue
-        lookup = filesystem_pb2.LookupRequest(parent=inode, name=name)
-        try:
-            reply = cast("filesystem_pb2.AttrReply", machine.execute(lookup).reply)
-        except NotFoundError as error:
-            raise NotFoundError(f"{shown}: no such file or directory") from error
-        inode = reply.attributes.inode
+    shown = path.decode(errors="replace")
+    row = machine.read(lambda state: row_at(state, path))
+    if row is None:
+        raise NotFoundError(f"{shown}: no such file or directory")
+    inode = row.inode
     if inode >= MADE_UP and not in_snapshots:
         raise ReadOnlyError(f"{shown} is in a snapshot: this command takes only paths outside of snapshots")
     return inode

@@ -14,6 +14,7 @@ from wormfs.core.errors import AccessDeniedError, NotDirectoryError, NotFoundErr
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import Inode
 from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.namespace.paths import PathWalk, resolve_plain, split_path
 from wormfs.core.shares.membership import share_of
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.names import resolve_child
@@ -22,6 +23,17 @@ from wormfs.rpc.hidden_paths import hide_in_jobs
 from wormfs.rpc.v1 import job_pb2
 
 _LIST = rules.READ | rules.SEARCH
+
+
+def _child(state: SqliteState, directory: Inode, name: bytes) -> Inode | None:
+    with suppress(NotFoundError):
+        return resolve_child(state, directory.inode, name)
+    return None
+
+
+def row_at(state: SqliteState, path: bytes, root: int = ROOT_INODE) -> Inode | None:
+    """The inode at a path, without following symlinks; None if there is none. Raises NotDirectoryError."""
+    return resolve_plain(path, existing_inode(state, root), partial(_child, state))
 
 
 def check_path(machine: Machine, principal: Principal, path: bytes, *, lists: bool = False) -> None:
@@ -46,24 +58,26 @@ def hide_job_paths(machine: Machine, principal: Principal, reports: Iterable[job
 
 def _may_follow(machine: Machine, principal: Principal, path: bytes, *, above: int, last: int) -> bool:
     """`above`, `last`: the permissions for the directories on the way, and for a directory at the end."""
-    names = [name for name in path.split(b"/") if name not in (b"", b".")]
+    names = split_path(path)
     if principal.sees_all_paths or not (names or last):
         return True
     if principal.grants is not None and b".." in names:  # it would show which directories outside exist
         return False
 
-    def walk(state: SqliteState) -> bool:
-        row = existing_inode(state, ROOT_INODE)
-        for name in names:
-            if _is_inside(state, principal, row) and not _may_enter(state, principal, row, above):
-                return False
-            try:
-                row = resolve_child(state, row.inode, name)
-            except (NotFoundError, NotDirectoryError):
-                return _is_inside(state, principal, row)
-        return _is_inside(state, principal, row) and _may_enter(state, principal, row, last)
+    def may_follow(state: SqliteState) -> bool:
+        walk = PathWalk(path, existing_inode(state, ROOT_INODE))
+        try:
+            while (name := walk.next_name()) is not None:
+                row = walk.current
+                if _is_inside(state, principal, row) and not _may_enter(state, principal, row, above):
+                    return False
+                walk.found(_child(state, row, name))
+        except (NotFoundError, NotDirectoryError):
+            return _is_inside(state, principal, walk.current)
+        is_inside = _is_inside(state, principal, walk.current)
+        return is_inside and (walk.is_missing or _may_enter(state, principal, walk.current, last))
 
-    return machine.read(walk)
+    return machine.read(may_follow)
 
 
 def _is_inside(state: SqliteState, principal: Principal, row: Inode) -> bool:

@@ -24,6 +24,7 @@ from wormfs.metadata.state.convert import fill_attributes
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import check_all_files, resolve
 from wormfs.node.admin.operations import Cluster, operation, stream_operation
+from wormfs.node.admin.paths import row_at
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import snapshots_pb2 as pb
 from wormfs.rpc.v1 import types_pb2
@@ -240,17 +241,11 @@ def _free_name(cluster: Cluster, prefix: str) -> str:
 
 def _row_at(cluster: Cluster, snapshot: Snapshot, path: bytes) -> Inode | None:
     """What a snapshot has at a path. Raises StaleError if the snapshot was deleted."""
-
-    def walk(state: SqliteState) -> Inode | None:
-        row = existing_inode(state, Shown(ROOT_INODE, slot_of(snapshot.number)).number)
-        for name in filter(None, _clean(path).split(b"/")):
-            found = state.names.get(row.inode, name)
-            if found is None:
-                return None
-            row = existing_inode(state, found)
-        return row
-
-    return cluster.machine.read(walk)
+    root = Shown(ROOT_INODE, slot_of(snapshot.number)).number
+    try:
+        return cluster.machine.read(lambda state: row_at(state, _clean(path), root))
+    except NotDirectoryError:
+        return None
 
 
 def _change(state: SqliteState, pair: Pair, request: pb.DiffRequest) -> pb.PathChange:

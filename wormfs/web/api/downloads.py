@@ -1,6 +1,7 @@
 """The bytes of files: for people who are logged in, and for anybody with a sharing link."""
 
 import os
+import stat
 from pathlib import PurePosixPath
 from typing import Annotated
 
@@ -10,6 +11,8 @@ from starlette.exceptions import HTTPException
 
 from wormfs.core import errors
 from wormfs.core.auth.access import Permission
+from wormfs.core.escaping import name_text
+from wormfs.fs.spools import fetch, new_spool, step_bytes
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import accounts_pb2, people_pb2
 from wormfs.rpc.v1.types_pb2 import Attributes
@@ -18,11 +21,10 @@ from wormfs.web.api.callers import OPEN, Caller, Parts, address_of
 from wormfs.web.api.files import PathField, PathQuery
 from wormfs.web.files.links import ENDED, Link
 from wormfs.web.files.places import Place
-from wormfs.web.files.transfer import fetch, new_spool, step_bytes
 from wormfs.web.http.entity_tags import entity_tag
 from wormfs.web.http.ranges import wanted_range
 from wormfs.web.http.streaming import BYTES, Writer, WrittenResponse, disposition
-from wormfs.web.models import Input, Int64, name_text
+from wormfs.web.models import Input, Int64
 from wormfs.web.typed_values import AS_SECONDS, NUMBER_OR_TEXT
 from wormfs.web.visitors import OwnNode, Person, Visitor
 
@@ -32,7 +34,13 @@ _PICTURES = {f".{kind}": f"image/{kind}" for kind in ("avif", "bmp", "gif", "jpe
 }
 """Only these files get their own media type. HTML and SVG could run scripts with the rights of a visitor."""
 _LINK_MAX_S = 366 * 86400
-_GONE = (errors.NotFoundError, errors.NotDirectoryError, errors.NotPermittedError, errors.AccessDeniedError)
+_GONE = (
+    errors.InvalidError,
+    errors.NotFoundError,
+    errors.NotDirectoryError,
+    errors.NotPermittedError,
+    errors.AccessDeniedError,
+)
 RangeHeader = Annotated[str, Header(alias="Range", description="one range", examples=["bytes=1024-"])]
 
 
@@ -78,8 +86,13 @@ async def create_link(body: NewLink, request: Request, caller: Caller, services:
     """Make a sharing link. It needs the file at its path, and ends for good when its maker loses a share."""
     person = await caller.admit(Permission.READ, "make a sharing link")
     async with services.places.at(person, body.path) as place:
-        inode = (await place.attributes()).inode
-        await place.content.release(await place.checked.open(inode, os.O_RDONLY))  # may the maker read it?
+        found = await place.attributes(follow=False)
+        if stat.S_ISLNK(found.mode):  # its owner would choose what the maker publishes
+            raise errors.InvalidError("this is a symbolic link: share the file that it leads to")
+        inode = found.inode
+        await place.content.release(
+            await place.files.backend.open(inode, os.O_RDONLY)
+        )  # may the maker read it?
     await caller.admit(what=f"make a sharing link path={body.path} valid_s={body.valid_s}", audited=True)
     link = Link(
         person.name,

@@ -10,14 +10,14 @@ from pydantic import BaseModel, Field
 
 from wormfs.core.auth.access import Permission
 from wormfs.core.errors import CrossShareError, NotEmptyError
+from wormfs.core.escaping import name_bytes, name_text
 from wormfs.core.limits import LISTING_PAGE_DEFAULT
-from wormfs.core.namespace.conditions import Condition
+from wormfs.fs.uploads import Upload
 from wormfs.web.api.callers import Caller, Parts
 from wormfs.web.files.entries import FileEntry, entry_of
 from wormfs.web.files.places import Place, Places, split_path
-from wormfs.web.files.uploads import Upload, rename_flags
 from wormfs.web.http.entity_tags import Precondition, entity_tag
-from wormfs.web.models import Input, Text, name_bytes, name_text
+from wormfs.web.models import Input, Text
 
 router = APIRouter(tags=["files"])
 PathQuery = Annotated[Text, Query(description="from the root", examples=["/photos/beach.jpg"])]
@@ -72,12 +72,12 @@ async def list_directory(
 
 @router.get("/files/metadata")
 async def get_metadata(caller: Caller, services: Parts, path: PathQuery, response: Response) -> FileDetails:
-    """The attributes of a file or directory. Symbolic links are not followed."""
+    """The attributes of a file or directory. A symbolic link at the end of the path is not followed."""
     person = await caller.admit(Permission.READ, "look at a file")
-    found, target = await services.places.attributes(person, path), None
+    found, target = await services.places.attributes(person, path, follow=False), None
     if stat.S_ISLNK(found.mode):
         async with services.places.at(person, path) as place:
-            target = name_text(await place.checked.readlink((await place.attributes()).inode))
+            target = name_text(await place.files.backend.readlink(found.inode))
     response.headers["ETag"] = entity_tag(found)
     entry = dict(entry_of(b"".join(split_path(path)[-1:]), found))
     return FileDetails(
@@ -91,9 +91,9 @@ async def make_directory(body: NewDirectory, caller: Caller, services: Parts) ->
     person = await caller.admit(Permission.WRITE, "make a directory")
     async with services.places.at(person, body.path) as place:
         if body.parents:
-            await place.make_directories()
+            await place.files.make_directories(place.path, 0o755)
         else:
-            await place.make(*await place.entry(), stat.S_IFDIR | 0o755)
+            await place.files.make(await place.entry(), stat.S_IFDIR | 0o755)
         await place.sync()
 
 
@@ -103,8 +103,8 @@ async def move_file(body: FromTo, caller: Caller, services: Parts, condition: Pr
     person = await caller.admit(Permission.WRITE, "move a file")
     async with services.places.at(person, body.path, about=f"cannot move {body.path} to {body.to}") as place:
         target = await _target(services.places, place, body)
-        flags = rename_flags(overwrite=body.overwrite, condition=condition)
-        await place.checked.rename(*await place.entry(), *await target.entry(), flags, condition=condition)
+        names = await place.entry(), await target.entry()
+        await place.files.rename(*names, overwrite=body.overwrite, condition=condition)
         await place.sync()
 
 
@@ -116,8 +116,8 @@ async def copy_file(
     person = await caller.admit(Permission.WRITE, "copy a file")
     async with services.places.at(person, body.path, about=f"cannot copy {body.path} to {body.to}") as place:
         target, found = await _target(services.places, place, body), await place.attributes()
-        _, name = await target.entry()
-        directory = replace(target, names=target.names[:-1])
+        name = (await target.entry()).name
+        directory = await replace(target, names=target.names[:-1]).uploads()
         async with (
             place.opened(found.inode, os.O_RDONLY) as source,
             Upload.at_once(
@@ -148,21 +148,11 @@ async def delete_file(
     """Remove a file or directory, durably."""
     person = await caller.admit(Permission.WRITE, "remove a file")
     async with services.places.at(person, path) as place:
-        if condition is None:
-            await place.remove(*await place.entry(), recursive=recursive)
-        else:
-            await _remove_if(place, condition, recursive=recursive)
+        at = await place.entry()
+        try:
+            await place.files.remove(at, condition)
+        except NotEmptyError:  # the master has checked the condition first
+            if not recursive:
+                raise
+            await place.files.remove_tree(at)
         await place.sync()
-
-
-async def _remove_if(place: Place, condition: Condition, *, recursive: bool) -> None:
-    parent, name = await place.entry()
-    is_directory = stat.S_ISDIR((await place.checked.lookup(parent, name)).attributes.mode)
-    try:
-        await (place.checked.rmdir if is_directory else place.checked.unlink)(
-            parent, name, condition=condition
-        )
-    except NotEmptyError:  # the master has checked the condition first
-        if not recursive:
-            raise
-        await place.remove(parent, name, recursive=True)

@@ -1,4 +1,4 @@
-"""Uploads: in one request, or in parts that can be sent again. files/uploads.py says how they are kept."""
+"""Uploads: in one request, or in parts that can be sent again. fs/uploads.py says how they are kept."""
 
 import base64
 import hashlib
@@ -11,18 +11,19 @@ from pydantic import BaseModel, Field
 
 from wormfs.core.auth.access import Permission
 from wormfs.core.errors import InvalidError, NotFoundError
+from wormfs.core.escaping import name_bytes, name_text
+from wormfs.fs.spools import Spool, new_spool
+from wormfs.fs.uploads import PART_MAX_BYTES, PARTS_PAGE, Upload
 from wormfs.web.api.callers import Caller, Parts
 from wormfs.web.api.files import DirectoryQuery, PathField, PathQuery
 from wormfs.web.files.entries import FileEntry, entry_of
 from wormfs.web.files.places import join_path, split_path
-from wormfs.web.files.transfer import Spool, new_spool
-from wormfs.web.files.uploads import PART_MAX_BYTES, PARTS_PAGE, Upload
 from wormfs.web.http.entity_tags import Precondition, entity_tag
 from wormfs.web.http.guard import allow_long_body
-from wormfs.web.models import Count, Input, Int64, Text, name_bytes, name_text
+from wormfs.web.models import Count, Input, Int64, Text
 from wormfs.web.services import Services
 from wormfs.web.typed_values import AS_CHUNK_SIZE, NUMBER_OR_TEXT
-from wormfs.web.visitors import Visitor
+from wormfs.web.visitors import Person, Visitor
 
 router = APIRouter(tags=["uploads"])
 _RAW_BODY = {
@@ -78,7 +79,7 @@ def _info(directory: str, upload: Upload) -> UploadInfo:
 def _divided(path: str) -> tuple[str, str]:
     """The directory of a file's path, and the file's name."""
     names = split_path(path)
-    if not names or path.endswith("/"):
+    if not names or path.endswith("/") or names[-1] == b"..":
         raise InvalidError(f"{path!r} is the path of a directory: add the name of the file")
     return join_path(names[:-1]), name_text(names[-1])
 
@@ -86,7 +87,7 @@ def _divided(path: str) -> tuple[str, str]:
 @asynccontextmanager
 async def _found(
     caller: Visitor, services: Services, upload_id: str
-) -> AsyncIterator[tuple[Upload, UploadInfo]]:
+) -> AsyncIterator[tuple[Person, Upload, UploadInfo]]:
     person = await caller.admit(Permission.WRITE, _WHAT)
     key, _, encoded = upload_id.partition(".")
     try:
@@ -94,12 +95,12 @@ async def _found(
     except ValueError:
         raise NotFoundError("no upload has this id: start the upload again") from None
     async with services.places.at(person, directory, about=f"the upload {key} in {directory}") as place:
-        upload = await Upload.find(place, key)
-        yield upload, _info(directory, upload)
+        upload = await Upload.find(await place.uploads(), key)
+        yield person, upload, _info(directory, upload)
 
 
-def _report(services: Services, upload: Upload, info: UploadInfo, state: str, **more: str) -> None:
-    services.journal.add(upload.place.person, "upload", info.model_dump() | {"state": state} | more)
+def _report(services: Services, person: Person, info: UploadInfo, state: str, **more: str) -> None:
+    services.journal.add(person, "upload", info.model_dump() | {"state": state} | more)
 
 
 class _Body:
@@ -146,7 +147,9 @@ async def upload_at_once(
     (directory, name), size_bytes = _divided(path), int(request.headers.get("content-length", 0))
     async with (
         services.places.at(person, directory, about=path) as place,
-        Upload.at_once(place, name, size_bytes, overwrite=overwrite, condition=condition) as upload,
+        Upload.at_once(
+            await place.uploads(), name, size_bytes, overwrite=overwrite, condition=condition
+        ) as upload,
     ):
         body, offset_bytes = _Body(request), 0
         while True:
@@ -160,7 +163,7 @@ async def upload_at_once(
         if sha256:
             body.checked_digest(sha256)
         made = await upload.publish()
-    _report(services, upload, _info(directory, upload), "complete")
+    _report(services, person, _info(directory, upload), "complete")
     response.headers["ETag"] = entity_tag(made)
     return entry_of(name_bytes(name), made)
 
@@ -174,9 +177,14 @@ async def initiate_upload(
     directory, name = _divided(body.path)
     async with services.places.at(person, directory, about=body.path) as place:
         upload = await Upload.begin(
-            place, name, body.size_bytes, body.part_size_bytes, overwrite=body.overwrite, condition=condition
+            await place.uploads(),
+            name,
+            body.size_bytes,
+            body.part_size_bytes,
+            overwrite=body.overwrite,
+            condition=condition,
         )
-    _report(services, upload, info := _info(directory, upload), "begun")
+    _report(services, person, info := _info(directory, upload), "begun")
     return info
 
 
@@ -184,7 +192,7 @@ async def initiate_upload(
 async def list_uploads(caller: Caller, services: Parts, path: DirectoryQuery) -> list[UploadInfo]:
     """The caller's unfinished uploads into a directory; 100 at most."""
     async with services.places.at(await caller.admit(Permission.WRITE, _WHAT), path) as place:
-        return [_info(path, upload) for upload in await Upload.unfinished(place)]
+        return [_info(path, upload) for upload in await Upload.unfinished(await place.uploads())]
 
 
 @router.get("/uploads/{upload_id}")
@@ -192,7 +200,7 @@ async def get_upload(
     upload_id: UploadId, caller: Caller, services: Parts, first_part: Count = 0
 ) -> UploadState:
     """Which parts have arrived. After an interruption, send the others."""
-    async with _found(caller, services, upload_id) as (upload, info):
+    async with _found(caller, services, upload_id) as (_, upload, info):
         parts = {str(number): digest.hex() for number, digest in (await upload.digests(first_part)).items()}
     behind = first_part + PARTS_PAGE
     return UploadState(**dict(info), parts=parts, next_part=behind if behind < info.part_count else None)
@@ -203,13 +211,13 @@ async def upload_part(
     upload_id: UploadId, number: Count, sha256: Digest, request: Request, caller: Caller, services: Parts
 ) -> None:
     """Store one part, durably. Parts may come in any order, at the same time, and more than once."""
-    async with _found(caller, services, upload_id) as (upload, info):
+    async with _found(caller, services, upload_id) as (person, upload, info):
         with new_spool() as spool:
             body = _Body(request)
             await body.fill(spool, upload.plan.length_bytes(number) + 1)  # 1: to see a longer body
-            await caller.check_still(upload.place.person)
+            await caller.check_still(person)
             await upload.put_part(number, spool, body.checked_digest(sha256))
-    _report(services, upload, info, "part", part=str(number))
+    _report(services, person, info, "part", part=str(number))
 
 
 @router.post("/uploads/{upload_id}/complete", status_code=201)
@@ -222,9 +230,9 @@ async def complete_upload(
     parts_sha256: Annotated[Text, Query(description="SHA-256 of the 32-byte digests of all parts")] = "",
 ) -> FileEntry:
     """Give the file its name, atomically and durably."""
-    async with _found(caller, services, upload_id) as (upload, info):
+    async with _found(caller, services, upload_id) as (person, upload, info):
         made = await upload.complete(parts_sha256.lower(), condition)
-    _report(services, upload, info, "complete")
+    _report(services, person, info, "complete")
     response.headers["ETag"] = entity_tag(made)
     return entry_of(name_bytes(upload.plan.name), made)
 
@@ -232,6 +240,6 @@ async def complete_upload(
 @router.delete("/uploads/{upload_id}", status_code=204)
 async def abort_upload(upload_id: UploadId, caller: Caller, services: Parts) -> None:
     """Remove an upload with all its parts."""
-    async with _found(caller, services, upload_id) as (upload, info):
+    async with _found(caller, services, upload_id) as (person, upload, info):
         await upload.abort()
-    _report(services, upload, info, "aborted")
+    _report(services, person, info, "aborted")

@@ -5,9 +5,10 @@ from typing import Literal
 
 from pydantic import BaseModel, Field
 
+from wormfs.core.escaping import name_text
 from wormfs.core.times import unpack_time
 from wormfs.rpc.v1.types_pb2 import Attributes
-from wormfs.web.models import Int64, name_text
+from wormfs.web.models import Int64
 
 Kind = Literal["file", "directory", "symlink", "special"]
 _KINDS: dict[int, Kind] = {stat.S_IFREG: "file", stat.S_IFDIR: "directory", stat.S_IFLNK: "symlink"}

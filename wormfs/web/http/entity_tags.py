@@ -6,17 +6,23 @@ from typing import Annotated
 from fastapi import Depends, Header, Request
 
 from wormfs.core.errors import InvalidError
-from wormfs.core.limits import NUMBER_MAX
-from wormfs.core.namespace.conditions import VERSIONS_MAX, Condition, Version, Versioned, Versions
+from wormfs.core.namespace.conditions import (
+    VERSIONS_MAX,
+    Condition,
+    Versioned,
+    Versions,
+    parse_version,
+    version_of,
+    version_text,
+)
 
 _TAG = re.compile(r'(W/)?"([^"\x00-\x20\x7f]*)"')
 _LIST = re.compile(rf"[ \t,]*(?:{_TAG.pattern}[ \t]*(?:,[ \t,]*|\Z))+")
-_OURS = re.compile(r"([0-9a-f]{1,16})-(-?[0-9a-f]{1,16})-([0-9a-f]{1,16})")
 
 
 def entity_tag(found: Versioned) -> str:
     """The ETag of a file or directory, with its quotes."""
-    return f'"{found.inode:x}-{found.ctime_ns:x}-{found.size_bytes:x}"'
+    return f'"{version_text(version_of(found))}"'
 
 
 def versions_in(header: str, text: str, *, weak: bool) -> Versions:
@@ -28,9 +34,8 @@ def versions_in(header: str, text: str, *, weak: bool) -> Versions:
         return Versions(every=True)
     if not _LIST.fullmatch(text) or len(tags := _TAG.findall(text)) > VERSIONS_MAX:
         raise InvalidError(f"{header}: send `*`, or up to {VERSIONS_MAX} ETags with their quotes")
-    ours = (_OURS.fullmatch(opaque) for prefix, opaque in tags if weak or not prefix)
-    versions = (Version(*(int(each, 16) for each in found.groups())) for found in ours if found)
-    return Versions(tuple(each for each in versions if max(map(abs, each)) <= NUMBER_MAX))
+    versions = (parse_version(opaque) for prefix, opaque in tags if weak or not prefix)
+    return Versions(tuple(each for each in versions if each is not None))
 
 
 async def _condition_of(

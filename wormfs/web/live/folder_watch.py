@@ -9,10 +9,10 @@ from typing import NamedTuple
 import trio
 
 from wormfs.core.errors import WormError
+from wormfs.core.escaping import name_text
 from wormfs.web.files.entries import entry_of
 from wormfs.web.files.places import Places
 from wormfs.web.live.journal import Journal
-from wormfs.web.models import name_text
 from wormfs.web.visitors import Person
 
 ENTRIES_MAX = 1000

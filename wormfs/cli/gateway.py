@@ -1,6 +1,6 @@
-"""gRPC calls to one node of the cluster, found by its map."""
+"""gRPC calls to the master's node, for the admin operations that answer with a stream."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 
 from wormfs.client.calls import Target, check_cluster, master_map, master_of
@@ -29,10 +29,6 @@ class Gateway:
     ) -> Iterator[Reply]:
         """One request, many replies."""
         return self._client.replies(method, request, timeout_s=timeout_s)
-
-    def send(self, method: Method[Request, Reply], requests: Iterable[Request], *, timeout_s: float) -> Reply:
-        """Many requests, one reply."""
-        return self._client.upload(method, requests, timeout_s=timeout_s)
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""Moves bytes between HTTP clients and the cluster, in bounded memory.
+"""Moves bytes between network clients and the cluster, in bounded memory.
 
 The cluster wants whole stripes at once; a client may be slow, and there may be hundreds of clients. So bytes
 wait in a spool, a temporary file, and only two in each direction have stripes in memory.

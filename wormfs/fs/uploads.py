@@ -27,17 +27,17 @@ from weakref import WeakValueDictionary
 import trio
 from pydantic import BaseModel, Field, ValidationError
 
-from wormfs.client.filesystem import Handle
+from wormfs.client.filesystem import FileSystem, Handle
 from wormfs.core import errors
+from wormfs.core.escaping import name_bytes
 from wormfs.core.leases.locks import LAST_BYTE, Lock, LockOwner
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES
-from wormfs.core.namespace.conditions import Condition, check_condition
-from wormfs.core.namespace.renaming import RENAME_NOREPLACE
+from wormfs.core.namespace.conditions import Condition
 from wormfs.core.wording import human_bytes
+from wormfs.fs.backend import Backend, released
+from wormfs.fs.replacing import check_replaceable, copy_content, publish
+from wormfs.fs.spools import Spool, step_bytes, store
 from wormfs.rpc.v1.types_pb2 import Attributes
-from wormfs.web.files.places import Place
-from wormfs.web.files.transfer import Spool, step_bytes, store
-from wormfs.web.models import name_bytes
 
 PREFIX = b".wormfs-upload-"
 PART_DEFAULT_BYTES = 8 << 20
@@ -78,10 +78,28 @@ class Plan(BaseModel):
 
 
 @dataclass(frozen=True, slots=True)
-class Upload:
-    """One upload into the directory `place`. Methods raise WormError."""
+class UploadDirectory:
+    """A directory, as the account that uploads into it sees it."""
 
-    place: Place
+    backend: Backend
+    """It checks modes and owners."""
+    client: FileSystem
+    """The one below `backend`, for locks."""
+    inode: int
+    account: str
+    owners: frozenset[int | None]
+    """The uids that the account's new files may have."""
+
+    async def make(self, parent: int, name: bytes, mode: int) -> Attributes:
+        """Make a directory or an empty file. The owner is the account's user, else root."""
+        return (await self.backend.make_node(parent, name, mode, 0, 0)).attributes
+
+
+@dataclass(frozen=True, slots=True)
+class Upload:
+    """One upload into a directory. Methods raise WormError."""
+
+    directory: UploadDirectory
     key: str
     inode: int
     """Of the hidden directory."""
@@ -90,7 +108,7 @@ class Upload:
     @classmethod
     async def begin(
         cls,
-        place: Place,
+        directory: UploadDirectory,
         name: str,
         size_bytes: int,
         part_size_bytes: int | None,
@@ -99,62 +117,72 @@ class Upload:
         condition: Condition | None = None,
     ) -> Self:
         """Begin an upload; refuse now what would fail at its end. Removes abandoned uploads beside it."""
-        parent = (await place.attributes()).inode
-        await _replaced(place, parent, name_bytes(name), overwrite=overwrite, condition=condition)
+        parent = directory.inode
+        await check_replaceable(
+            directory.backend, parent, name_bytes(name), overwrite=overwrite, condition=condition
+        )
         with suppress(*_NOT_MINE):
-            await _remove_abandoned(place)
-        free_bytes = (await place.content.statfs(parent)).free_bytes
+            await _remove_abandoned(directory)
+        free_bytes = (await directory.client.statfs(parent)).free_bytes
         if size_bytes > free_bytes:
             raise errors.TooLargeError(
                 f"the file has {human_bytes(size_bytes)}, and {human_bytes(free_bytes)} are free: "
                 "delete files, add disks, or raise the quota"
             )
         key = secrets.token_hex(12)
-        async with _removed_on_failure(place, key):
-            inode = (await place.make(parent, PREFIX + key.encode(), stat.S_IFDIR | 0o700)).inode
+        async with _removed_on_failure(directory, key):
+            inode = (await directory.make(parent, PREFIX + key.encode(), stat.S_IFDIR | 0o700)).inode
             for each in _FILES:
-                made = await place.make(inode, each, stat.S_IFREG | 0o644)
+                made = await directory.make(inode, each, stat.S_IFREG | 0o644)
             plan = Plan(
                 name=name,
                 size_bytes=size_bytes,
                 part_size_bytes=part_size_bytes or step_bytes(made.stripe_size_bytes, PART_DEFAULT_BYTES),
                 overwrite=overwrite,
-                account=place.person.account,
+                account=directory.account,
                 condition=condition,
             )
-            await _write(place, inode, b"plan", 0, plan.model_dump_json().encode())
-        return cls(place, key, inode, plan)
+            await _write(directory, inode, b"plan", 0, plan.model_dump_json().encode())
+        return cls(directory, key, inode, plan)
 
     @classmethod
     @asynccontextmanager
     async def at_once(
-        cls, place: Place, name: str, size_bytes: int, *, overwrite: bool, condition: Condition | None = None
+        cls,
+        directory: UploadDirectory,
+        name: str,
+        size_bytes: int,
+        *,
+        overwrite: bool,
+        condition: Condition | None = None,
     ) -> AsyncIterator[Self]:
         """An upload that nobody resumes: it is removed if the block fails."""
-        upload = await cls.begin(place, name, size_bytes, None, overwrite=overwrite, condition=condition)
-        async with _removed_on_failure(place, upload.key):
+        upload = await cls.begin(directory, name, size_bytes, None, overwrite=overwrite, condition=condition)
+        async with _removed_on_failure(directory, upload.key):
             yield upload
 
     @classmethod
-    async def find(cls, place: Place, key: str) -> Self:
+    async def find(cls, directory: UploadDirectory, key: str) -> Self:
         """An upload that the person's account has begun. Raises NotFoundError."""
-        parent, user = (await place.attributes()).inode, place.person.rights.user
-        found = (await place.checked.lookup(parent, PREFIX + key.encode())).attributes
-        owners = {user.uid if user else 0, *(grant.uid for grant in place.person.rights.shares)}
-        if found.uid in owners:  # another user could have made a directory that looks like an upload
+        found = (await directory.backend.lookup(directory.inode, PREFIX + key.encode())).attributes
+        if (
+            found.uid in directory.owners
+        ):  # another user could have made a directory that looks like an upload
             with suppress(ValidationError):
-                plan = Plan.model_validate_json(await _read(place, found.inode, b"plan", 0, _PLAN_MAX_BYTES))
-                if plan.account == place.person.account:
-                    return cls(place, key, found.inode, plan)
+                plan = Plan.model_validate_json(
+                    await _read(directory, found.inode, b"plan", 0, _PLAN_MAX_BYTES)
+                )
+                if plan.account == directory.account:
+                    return cls(directory, key, found.inode, plan)
         raise errors.NotFoundError
 
     @classmethod
-    async def unfinished(cls, place: Place) -> list[Self]:
+    async def unfinished(cls, directory: UploadDirectory) -> list[Self]:
         """The account's uploads in a directory."""
         found = []
-        for key in await _hidden_directories(place):
+        for key in await _hidden_directories(directory):
             with suppress(*_NOT_MINE):
-                found.append(await cls.find(place, key))
+                found.append(await cls.find(directory, key))
         return found
 
     @property
@@ -166,7 +194,7 @@ class Upload:
         count = min(count, self.plan.part_count - first)
         if count <= 0:
             return {}
-        data = await _read(self.place, self.inode, b"parts", first * _DIGEST_BYTES, count * _DIGEST_BYTES)
+        data = await _read(self.directory, self.inode, b"parts", first * _DIGEST_BYTES, count * _DIGEST_BYTES)
         found = [data[start : start + _DIGEST_BYTES] for start in range(0, len(data), _DIGEST_BYTES)]
         return {number: digest for number, digest in enumerate(found, first) if digest != _MISSING}
 
@@ -176,7 +204,7 @@ class Upload:
         if spool.size_bytes != length_bytes:
             raise errors.InvalidError(f"part {number} has another length: send {length_bytes} bytes")
         content, offset_bytes, slot = (
-            self.place.content,
+            self.directory.client,
             number * self.plan.part_size_bytes,
             number * _DIGEST_BYTES,
         )
@@ -196,32 +224,27 @@ class Upload:
     @asynccontextmanager
     async def _locked(self, name: bytes, first_byte: int, last_byte: int) -> AsyncIterator[Handle]:
         """One of the upload's files, open for writing, with these bytes locked until it is closed."""
-        async with _opened(self.place, self.inode, name, os.O_WRONLY) as handle:
+        async with _opened(self.directory, self.inode, name, os.O_WRONLY) as handle:
             lock = Lock(
                 LockOwner(0, secrets.randbits(62), flock=False), first_byte, last_byte, exclusive=True
             )
             with trio.move_on_after(_LOCK_S) as waiting:
-                await self.place.content.locks.lock(handle, lock, wait=True)
+                await self.directory.client.locks.lock(handle, lock, wait=True)
             if waiting.cancelled_caught:
                 raise errors.UnavailableError("another server is still writing this upload: try again")
             yield handle
 
     async def put_bytes(self, offset_bytes: int, spool: Spool) -> None:
         """Store bytes of the file durably, without a digest."""
-        async with _opened(self.place, self.inode, b"data", os.O_WRONLY) as handle:
-            await store(spool, self.place.content, handle, offset_bytes)
+        async with _opened(self.directory, self.inode, b"data", os.O_WRONLY) as handle:
+            await store(spool, self.directory.client, handle, offset_bytes)
 
     async def put_copy(self, source: Handle, found: Attributes) -> None:
         """Store the bytes and the mode of an open file, which has these attributes, durably."""
-        content, done_bytes = self.place.content, 0
-        async with _opened(self.place, self.inode, b"data", os.O_WRONLY) as handle:
-            while left_bytes := found.size_bytes - done_bytes:
-                copied_bytes = await content.copy_range(source, done_bytes, handle, done_bytes, left_bytes)
-                if not copied_bytes:
-                    raise errors.StaleError
-                done_bytes += copied_bytes
-            await content.fsync(handle)
-            await self.place.checked.setattr(handle.inode, mode=found.mode & 0o777)
+        async with _opened(self.directory, self.inode, b"data", os.O_WRONLY) as handle:
+            await copy_content(self.directory.client, source, handle, found.size_bytes)
+            await self.directory.client.fsync(handle)
+            await self.directory.backend.setattr(handle.inode, mode=found.mode & 0o777)
 
     async def complete(self, parts_sha256: str, condition: Condition | None = None) -> Attributes:
         """Give the file its name, durably. `parts_sha256`: of the digests of all parts; empty: not checked.
@@ -237,117 +260,87 @@ class Upload:
                 if missing := set(wanted).difference(arrived):
                     raise errors.BusyError(f"part {min(missing)} has not arrived: send all parts first")
                 digest.update(b"".join(arrived.values()))
-            data = (await self.place.checked.lookup(self.inode, b"data")).attributes
+            data = (await self.directory.backend.lookup(self.inode, b"data")).attributes
             if data.size_bytes != self.plan.size_bytes or parts_sha256 not in ("", digest.hexdigest()):
                 raise errors.InvalidError("the upload has bytes of another file: start it again")
-            self.place.content.locks.check(parts)
+            self.directory.client.locks.check(parts)
             return await self.publish(condition)
 
     async def publish(self, condition: Condition | None = None) -> Attributes:
         """As `complete`, without a look at the parts. The file gets mode and owner of a file it replaces."""
-        files, name, overwrite = self.place.checked, name_bytes(self.plan.name), self.plan.overwrite
-        parent = (await self.place.attributes()).inode
-        inode = (await files.lookup(self.inode, b"data")).attributes.inode
-        condition = self.plan.condition if condition is None else condition
-        old = await _replaced(self.place, parent, name, overwrite=overwrite, condition=condition)
-        if old is not None and stat.S_ISREG(old.mode):
-            await files.setattr(inode, mode=old.mode & 0o707)  # the rights of a group only with the group
-            with suppress(errors.NotPermittedError):
-                await files.setattr(inode, gid=old.gid, mode=old.mode & 0o777)
-                await files.setattr(inode, uid=old.uid)
-        made = (await files.getattr(inode)).attributes
-        flags = rename_flags(overwrite=overwrite, condition=condition)
-        await files.rename(self.inode, b"data", parent, name, flags, condition=condition)
-        with suppress(errors.StaleError):
-            # The rename has changed the version. Never report one with bytes that another writer added since.
-            named = (await files.getattr(inode)).attributes
-            if (named.mtime_ns, named.size_bytes) == (made.mtime_ns, made.size_bytes):
-                made = named
+        made = await publish(
+            self.directory.backend,
+            (self.inode, b"data"),
+            (self.directory.inode, name_bytes(self.plan.name)),
+            overwrite=self.plan.overwrite,
+            condition=self.plan.condition if condition is None else condition,
+        )
         await self.abort()
         return made
 
     async def abort(self) -> None:
         """Remove all that is left of the upload."""
-        await _remove(self.place, self.key)
+        await _remove(self.directory, self.key)
 
 
-def rename_flags(*, overwrite: bool, condition: Condition | None) -> int:
-    """For the rename that gives a file its name. If-Match names the file to replace, so it may overwrite."""
-    return 0 if overwrite or (condition is not None and condition.match is not None) else RENAME_NOREPLACE
-
-
-async def _hidden_directories(place: Place) -> dict[str, Attributes]:
+async def _hidden_directories(directory: UploadDirectory) -> dict[str, Attributes]:
     """Those of all uploads in a directory, by key."""
-    page = await place.checked.readdir((await place.attributes()).inode, PREFIX, _LISTED_MAX)
+    page = await directory.backend.readdir(directory.inode, PREFIX, _LISTED_MAX)
     named = [
         (re.fullmatch(re.escape(PREFIX) + b"([0-9a-f]{24})", name), entry) for name, entry in page.entries
     ]
     return {found[1].decode(): entry.attributes for found, entry in named if found}
 
 
-async def _remove_abandoned(place: Place) -> None:
+async def _remove_abandoned(directory: UploadDirectory) -> None:
     """Also those that a crash left without a plan."""
-    limit_ns = place.content.now_ns() - ABANDONED_NS
-    for key, found in (await _hidden_directories(place)).items():
+    limit_ns = directory.client.now_ns() - ABANDONED_NS
+    for key, found in (await _hidden_directories(directory)).items():
         if found.mtime_ns < limit_ns:
             with suppress(errors.WormError):
-                inside = (await place.checked.readdir(found.inode, b"", _LISTED_MAX)).entries
+                inside = (await directory.backend.readdir(found.inode, b"", _LISTED_MAX)).entries
                 if all(name in _FILES and entry.attributes.mtime_ns < limit_ns for name, entry in inside):
-                    await _remove(place, key)
+                    await _remove(directory, key)
 
 
-async def _remove(place: Place, key: str) -> None:
+async def _remove(directory: UploadDirectory, key: str) -> None:
     """Never recursive: another user could have given this name to any directory."""
-    parent, name = (await place.attributes()).inode, PREFIX + key.encode()
-    inode = (await place.checked.lookup(parent, name)).attributes.inode
+    parent, name = directory.inode, PREFIX + key.encode()
+    inode = (await directory.backend.lookup(parent, name)).attributes.inode
     for each in _FILES:
         with suppress(errors.NotFoundError):
-            await place.checked.unlink(inode, each)
-    await place.checked.rmdir(parent, name)
-    await place.sync()
+            await directory.backend.unlink(inode, each)
+    await directory.backend.rmdir(parent, name)
+    await directory.client.session.sync()
 
 
 @asynccontextmanager
-async def _removed_on_failure(place: Place, key: str) -> AsyncIterator[None]:
+async def _removed_on_failure(directory: UploadDirectory, key: str) -> AsyncIterator[None]:
     try:
         yield
     except BaseException:
         with trio.move_on_after(_ABORT_S, shield=True), suppress(errors.WormError):
-            await _remove(place, key)
+            await _remove(directory, key)
         raise
 
 
-async def _replaced(
-    place: Place, parent: int, name: bytes, *, overwrite: bool, condition: Condition | None
-) -> Attributes | None:
-    """What has the name now. Raises ExistsError, IsADirectoryWormError, ConditionError if it must stay.
-
-    This only spares a transfer that would fail: the master decides at the rename.
-    """
-    found = None
-    with suppress(errors.NotFoundError):
-        found = (await place.checked.lookup(parent, name)).attributes
-    if found is not None and stat.S_ISDIR(found.mode):
-        raise errors.IsADirectoryWormError
-    if condition is not None:
-        check_condition(condition, found)
-    if found is not None and rename_flags(overwrite=overwrite, condition=condition):
-        raise errors.ExistsError
-    return found
-
-
 @asynccontextmanager
-async def _opened(place: Place, parent: int, name: bytes, flags: int) -> AsyncIterator[Handle]:
-    async with place.opened((await place.checked.lookup(parent, name)).attributes.inode, flags) as handle:
+async def _opened(directory: UploadDirectory, parent: int, name: bytes, flags: int) -> AsyncIterator[Handle]:
+    inode = (await directory.backend.lookup(parent, name)).attributes.inode
+    async with released(directory.backend, await directory.backend.open(inode, flags)) as handle:
         yield handle
 
 
-async def _read(place: Place, parent: int, name: bytes, offset_bytes: int, length_bytes: int) -> bytes:
-    async with _opened(place, parent, name, os.O_RDONLY) as handle:
-        return bytes(await place.content.read(handle, offset_bytes, length_bytes))
+async def _read(
+    directory: UploadDirectory, parent: int, name: bytes, offset_bytes: int, length_bytes: int
+) -> bytes:
+    async with _opened(directory, parent, name, os.O_RDONLY) as handle:
+        return bytes(await directory.client.read(handle, offset_bytes, length_bytes))
 
 
-async def _write(place: Place, parent: int, name: bytes, offset_bytes: int, data: bytes) -> None:
-    async with _opened(place, parent, name, os.O_WRONLY) as handle:
-        await place.content.write(handle, offset_bytes, data)
-        await place.content.fsync(handle)
+async def _write(
+    directory: UploadDirectory, parent: int, name: bytes, offset_bytes: int, data: bytes
+) -> None:
+    async with _opened(directory, parent, name, os.O_WRONLY) as handle:
+        await directory.client.write(handle, offset_bytes, data)
+        await directory.client.fsync(handle)

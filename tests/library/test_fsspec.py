@@ -1,0 +1,97 @@
+"""fsspec's abstract tests, and the programs that use fsspec."""
+
+import posixpath
+
+import fsspec
+import pytest
+from fsspec.tests import abstract
+
+from wormfs.fs.fsspec import WormFileSystem
+
+pytestmark = pytest.mark.cluster
+
+
+@pytest.fixture(scope="module")
+def spec(served):
+    made = fsspec.filesystem("wormfs", config=served.config, skip_instance_cache=True)
+    yield made
+    made.client.close()
+
+
+class TestAbstract(
+    abstract.AbstractCopyTests,
+    abstract.AbstractGetTests,
+    abstract.AbstractPutTests,
+    abstract.AbstractOpenTests,
+    abstract.AbstractPipeTests,
+    abstract.AbstractFixtures,
+):
+    @pytest.fixture
+    def fs(self, spec):
+        return spec
+
+    @pytest.fixture
+    def fs_path(self, top):
+        return top
+
+    @pytest.fixture
+    def fs_join(self):
+        return posixpath.join
+
+
+@pytest.mark.parametrize(
+    ("url", "path", "options"),
+    [
+        ("wormfs:///data/t", "/data/t", {}),
+        ("wormfs://data/t/", "/data/t", {}),
+        ("wormfs://a:7400,[::1]:7400/t", "/t", {"cluster": "a:7400,[::1]:7400"}),
+        ("wormfs://", "/", {}),
+    ],
+)
+def test_a_url_may_name_the_cluster(url, path, options):
+    assert (WormFileSystem._strip_protocol(url), WormFileSystem._get_kwargs_from_urls(url)) == (path, options)
+
+
+def test_ranges_moves_and_links(spec, top):
+    spec.pipe_file(f"{top}/a/f", b"0123456789")
+    assert [spec.cat_file(f"{top}/a/f", *each) for each in ((2, 4), (-3, None), (1, -7), (5, 2))] == [
+        b"23",
+        b"789",
+        b"12",
+        b"",
+    ]
+    inode = spec.info(f"{top}/a/f")["ino"]
+    spec.mv(f"{top}/a", f"{top}/b", recursive=True)
+    assert spec.info(f"{top}/b/f")["ino"] == inode
+    spec.mkdir(f"{top}/c")
+    spec.client.symlink("../b", f"{top}/c/link")
+    assert spec.find(f"{top}/c") == [f"{top}/c/link"]
+    spec.rm(f"{top}/c", recursive=True)
+    assert spec.find(top) == [f"{top}/b/f"]
+
+
+def test_files_of_a_transaction_appear_at_its_end_or_never(spec, top):
+    with spec.transaction:
+        spec.pipe_file(f"{top}/kept", b"1")
+        assert not spec.exists(f"{top}/kept")
+    with pytest.raises(KeyError), spec.transaction:  # noqa: PT012
+        spec.pipe_file(f"{top}/dropped", b"2")
+        raise KeyError
+    assert spec.cat(top, recursive=True, on_error="omit") == {f"{top}/kept": b"1"}
+
+
+def test_pandas_and_pyarrow_read_and_write(program, other, top):
+    program("""
+        import fsspec, pandas, pyarrow, pyarrow.dataset, pyarrow.parquet
+        frame = pandas.DataFrame({"n": range(50_000), "part": [0, 1] * 25_000})
+        frame.to_parquet(f"wormfs://{top}/t.parquet")
+        frame.to_csv(f"wormfs://{top}/t.csv", index=False)
+        assert pandas.read_parquet(f"wormfs://{top}/t.parquet").equals(frame)
+        assert pandas.read_csv(f"wormfs://{top}/t.csv").equals(frame)
+        fs = fsspec.filesystem("wormfs")
+        pyarrow.parquet.write_to_dataset(pyarrow.table(frame), f"{top}/set", ["part"], filesystem=fs)
+        found = pyarrow.dataset.dataset(f"{top}/set", filesystem=fs, partitioning="hive").to_table()
+        assert sorted(found["n"].to_pylist()) == list(range(50_000))
+    """)
+    assert other.read_bytes(f"{top}/t.csv", 0, 11) == b"n,part\n0,0\n"
+    assert other.listdir(f"{top}/set") == ["part=0", "part=1"]

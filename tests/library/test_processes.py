@@ -1,0 +1,125 @@
+"""The library in whole programs: forks, signals, ends without `close`, and ordinary users."""
+
+import signal
+
+import pytest
+
+pytestmark = pytest.mark.cluster
+
+
+@pytest.mark.parametrize("method", ["fork", "spawn"])
+def test_the_workers_of_a_data_loader_use_their_parents_connection(program, method):
+    printed = program(f"""
+        import multiprocessing, threading
+
+        def work(fs, number):
+            fs.write_bytes(f"{{top}}/made-{{number}}", b"made")
+            return fs.read_bytes(f"{{top}}/{{number}}") == bytes([number]) * 150_000
+
+        def keep_busy():
+            while not done.is_set():
+                fs.stat(top)
+
+        if __name__ == "__main__":
+            fs, done = wormfs.connect(), threading.Event()
+            for number in range(12):
+                fs.write_bytes(f"{{top}}/{{number}}", bytes([number]) * 150_000)
+            (busy := threading.Thread(target=keep_busy)).start()
+            pool = multiprocessing.get_context("{method}").Pool(2)
+            print(sum(pool.starmap(work, [(fs, number) for number in range(12)])))
+            pool.close(), pool.join(), done.set(), busy.join()
+            print(len(fs.listdir(top)))
+    """)
+    assert printed.split() == ["12", "24"]
+
+
+def test_a_child_reads_inherited_files_and_cannot_disturb_its_parent(program, other, top):
+    printed = program("""
+        import sys
+        fs = wormfs.connect()
+        fs.write_bytes(f"{top}/read", b"0123456789")
+        read, written = fs.open(f"{top}/read", "rb", 0), fs.open(f"{top}/written", "wb")
+        read.seek(3), written.write(b"once")
+        if not os.fork():
+            print(read.read(2), fs.listdir(top))
+            try:
+                written.flush()
+            except OSError as error:
+                print(error.errno)
+            sys.exit()
+        os.wait()
+        print(read.read(4))
+        written.write(b" and more")
+    """)
+    assert printed.splitlines() == ["b'34' ['read', 'written']", "9", "b'3456'"]
+    assert other.read_bytes(f"{top}/written") == b"once and more"
+
+
+def test_a_killed_program_loses_no_closed_file(program, other, top):
+    script = """
+        fs = wormfs.connect()
+        for number in range(40):
+            fs.write_bytes(f"{top}/{number}", bytes([number]) * number * 5000)
+        os.kill(os.getpid(), 9)
+    """
+    program(script, code=-signal.SIGKILL)
+    for number in range(40):
+        assert other.read_bytes(f"{top}/{number}") == bytes([number]) * number * 5000
+
+
+def test_an_interrupt_cancels_a_call_and_leaves_the_connection_usable(program):
+    printed = program("""
+        import signal, trio
+        with wormfs.connect() as fs:
+            signal.signal(signal.SIGALRM, signal.default_int_handler)
+            signal.setitimer(signal.ITIMER_REAL, 0.2)
+            try:
+                fs._call(trio.sleep_forever)
+            except KeyboardInterrupt:
+                print(fs.listdir(top))
+    """)
+    assert printed == "[]\n"
+
+
+@pytest.mark.parametrize("way", ["network", "unix socket"])
+def test_an_ordinary_user_has_the_permissions_of_that_user(served, program, other, top, way):
+    other.chmod(top, 0o777)
+    other.mkdir(f"{top}/private", 0o700)
+    other.write_bytes(f"{top}/private/secret", b"x")
+    other.write_bytes(f"{top}/roots", b"x")
+    other.chmod(f"{top}/roots", 0o644)
+    for folder in (served.folder, served.folder.parent):
+        folder.chmod(0o755)
+    cluster = served.local(1) if way == "unix socket" else served.addresses
+    printed = program(f"""
+        wormfs.connect({cluster!r}).close()  # the user cannot read the modules that this imports
+        os.setgroups([]), os.setgid(1000), os.setuid(1000), os.umask(0o027)
+        os.environ["XDG_CONFIG_HOME"] = "/nonexistent"
+        fs = wormfs.connect({cluster!r})
+        fs.makedirs(f"{{top}}/own/below")
+        fs.write_bytes(f"{{top}}/own/below/f", fs.read_bytes(f"{{top}}/roots"))
+        fs.chmod(f"{{top}}/own", 0o600)
+        for call in (
+            lambda: fs.read_bytes(f"{{top}}/private/secret"),
+            lambda: fs.listdir(f"{{top}}/private"),
+            lambda: fs.write_bytes(f"{{top}}/roots", b""),
+            lambda: fs.chown(f"{{top}}/own", 0, 0),
+            lambda: fs.stat(f"{{top}}/own/below/f"),
+        ):
+            try:
+                call()
+            except PermissionError as error:
+                print(error.errno)
+    """)
+    assert printed.split() == ["13", "13", "13", "1", "13"]
+    made = other.stat(f"{top}/own/below/f")
+    assert (made.st_uid, made.st_gid, made.st_mode & 0o777, made.st_size) == (1000, 1000, 0o640, 1)
+
+
+def test_the_library_loads_neither_fuse_nor_grpc_nor_the_command_line(program):
+    printed = program("""
+        import sys
+        wormfs.connect().listdir(top)
+        print([name for name in ("pyfuse3", "fuse_client", "grpc", "wormfs.cli") if name in sys.modules])
+    """)
+    assert printed == "[]\n"

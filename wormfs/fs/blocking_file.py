@@ -1,0 +1,197 @@
+"""The library's open files as objects of Python's `io` module."""
+
+import errno
+import io
+import os
+import threading
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from wormfs.core.errors import UnavailableError
+from wormfs.fs.async_file import AsyncFile, os_errors
+from wormfs.fs.async_filesystem import AsyncFileSystem
+from wormfs.fs.event_loop import EventLoopThread
+
+if TYPE_CHECKING:
+    from _typeshed import ReadableBuffer, WriteableBuffer
+
+T = TypeVar("T")
+Loop = EventLoopThread[AsyncFileSystem]
+BUFFER_BYTES = 64 << 10
+
+
+class RawFile(io.RawIOBase):
+    """An unbuffered binary file. Safe in threads.
+
+    After a fork the child may go on reading, but not writing.
+    """
+
+    def __init__(self, file: AsyncFile, loop: Loop, current_loop: Callable[[], Loop], mode: str) -> None:
+        """`current_loop` gives the connection of the calling process."""
+        self._file, self._loop, self._pid = file, loop, os.getpid()
+        self._current_loop = current_loop
+        self._position_lock = threading.Lock()
+        self.name, self.mode = file.name, mode
+        self.outermost = id(self)
+        """The object that the program has. Only its finalizer closes the file, or buffers would be lost."""
+
+    def __repr__(self) -> str:
+        return f"<wormfs.RawFile name={self.name!r} mode={self.mode!r}>"
+
+    def _own_file(self) -> AsyncFile:
+        """The open file of this process."""
+        if self.closed:
+            raise ValueError("I/O operation on closed file")
+        if self._pid != os.getpid():
+            old = self._file
+            if old.writable():
+                raise OSError(
+                    errno.EBADF, "the parent process has it open for writing: open it again", old.name
+                )
+            loop = self._current_loop()
+            with os_errors(old.name):
+                self._file = loop.call(loop.value.open_inode, old.inode, old.name, old.flags)
+            self._file.position = old.position
+            self._loop, self._pid, self._position_lock = loop, os.getpid(), threading.Lock()
+        return self._file
+
+    def _call(self, method: Callable[..., Awaitable[T]], *arguments: Any) -> T:
+        file = self._own_file()
+        with os_errors(self.name):
+            return self._loop.call(method, file, *arguments)
+
+    def _call_at_position(self, method: Callable[..., Awaitable[T]], *arguments: Any) -> T:
+        self._own_file()
+        with self._position_lock:
+            return self._call(method, *arguments)
+
+    def readable(self) -> bool:
+        return self._file.readable()
+
+    def writable(self) -> bool:
+        return self._file.writable()
+
+    def seekable(self) -> bool:
+        return True
+
+    def read(self, size: int | None = -1) -> bytes:
+        return self._call_at_position(AsyncFile.read, -1 if size is None else size)
+
+    def readall(self) -> bytes:
+        return self.read()
+
+    def readinto(self, buffer: "WriteableBuffer") -> int:
+        return self._call_at_position(AsyncFile.readinto, buffer)
+
+    def write(self, data: "ReadableBuffer") -> int:
+        return self._call_at_position(AsyncFile.write, data)
+
+    def tell(self) -> int:
+        return self._own_file().tell()
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        file = self._own_file()
+        if whence not in (os.SEEK_SET, os.SEEK_CUR):
+            return self._call_at_position(AsyncFile.seek, offset, whence)
+        with self._position_lock:
+            return file.move(offset + (file.position if whence == os.SEEK_CUR else 0))
+
+    def truncate(self, size: int | None = None) -> int:
+        return self._call_at_position(AsyncFile.truncate, size)
+
+    def pread(self, size: int, offset: int) -> bytes:
+        """Read a range without using the position. Threads can do that side by side."""
+        return self._call(AsyncFile.pread, size, offset)
+
+    def pwrite(self, data: "ReadableBuffer", offset: int) -> int:
+        """Write at an offset without using the position."""
+        return self._call(AsyncFile.pwrite, data, offset)
+
+    def stat(self) -> os.stat_result:
+        """As os.fstat."""
+        return self._call(AsyncFile.stat)
+
+    def fsync(self) -> None:
+        """Return when all written data is durable."""
+        self._call(AsyncFile.fsync)
+
+    def close(self) -> None:
+        """Commit what was written, and close the file."""
+        try:
+            if not self.closed and self._pid == os.getpid() and not self._file.closed:
+                if self._file.writable():
+                    self._call(AsyncFile.aclose)
+                else:  # nothing can fail that the program needs to know
+                    with suppress(UnavailableError):
+                        self._loop.start(self._file.aclose)
+        finally:
+            super().close()
+
+    def finalize(self, outer: io.IOBase) -> None:
+        """Close a file that the program has forgotten. The garbage collector may run in the loop's thread."""
+        if self.closed or id(outer) != self.outermost:
+            return
+        if self._loop.is_current:
+            threading.Thread(target=outer.close, name="wormfs-close").start()
+        elif self._pid == os.getpid() or not self.writable():
+            outer.close()
+
+    def __del__(self) -> None:
+        self.finalize(self)
+
+
+class _Buffered:
+    """What the buffered classes add to those of `io`."""
+
+    raw: Any
+
+    def fsync(self) -> None:
+        """Flush the buffer, and return when all written data is durable."""
+        self.flush()  # type: ignore[attr-defined]
+        self.raw.fsync()
+
+    def __del__(self) -> None:
+        with suppress(ValueError):  # detached
+            if self.raw is not None:
+                self.raw.finalize(self)
+
+
+class BufferedReader(_Buffered, io.BufferedReader):
+    """A binary file that is open for reading."""
+
+
+class BufferedWriter(_Buffered, io.BufferedWriter):
+    """A binary file that is open for writing."""
+
+
+class BufferedRandom(_Buffered, io.BufferedRandom):
+    """A binary file that is open for reading and writing."""
+
+
+BinaryFile = BufferedReader | BufferedWriter | BufferedRandom
+
+
+class TextFile(io.TextIOWrapper):
+    """A text file."""
+
+    buffer: BinaryFile
+
+    def fsync(self) -> None:
+        """Flush the buffers, and return when all written data is durable."""
+        self.flush()
+        self.buffer.fsync()
+
+    def __del__(self) -> None:
+        with suppress(ValueError):  # detached, or never initialised
+            if self.buffer is not None:
+                self.buffer.raw.finalize(self)
+
+
+def buffered(raw: RawFile, buffering: int) -> BinaryFile:
+    """Put the fitting buffer over a file. `buffering`: as for Python's `open`, but not 0."""
+    size = buffering if buffering > 1 else BUFFER_BYTES
+    kind = BufferedReader if not raw.writable() else BufferedRandom if raw.readable() else BufferedWriter
+    file = kind(raw, size)
+    raw.outermost = id(file)
+    return file

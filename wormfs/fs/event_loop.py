@@ -1,0 +1,137 @@
+"""Runs trio in a thread of its own, so that blocking programs can call async functions.
+
+The loop also runs between calls: a session must renew its leases and answer recalls all the time.
+"""
+
+import threading
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, suppress
+from typing import Any, Generic, TypeVar, cast
+
+import trio
+
+from wormfs.core.errors import UnavailableError
+
+T = TypeVar("T")
+R = TypeVar("R")
+_CLOSED = "the connection to the cluster is closed"
+
+
+class _Call:
+    """One call on its way into the loop and back. `done` is held until it has ended."""
+
+    __slots__ = ("arguments", "done", "error", "function", "has_ended", "result", "scope")
+
+    def __init__(self, function: Callable[..., Awaitable[Any]], arguments: tuple[Any, ...]) -> None:
+        self.function, self.arguments = function, arguments
+        self.result: Any = None
+        self.error: BaseException | None = None
+        self.has_ended = False
+        self.scope = trio.CancelScope()
+        self.done = threading.Lock()
+        self.done.acquire()
+
+    async def run(self) -> None:
+        has_result = False
+        try:
+            with self.scope:
+                self.result = await self.function(*self.arguments)
+                has_result = True
+        except Exception as error:
+            self.error = error
+        finally:
+            self.end(has_result)
+
+    def end(self, has_result: bool) -> None:
+        if not has_result and self.error is None:
+            self.error = UnavailableError(_CLOSED)
+        self.has_ended = True
+        self.done.release()
+
+
+class EventLoopThread(Generic[T]):
+    """Enters an async context manager in a new thread, and stays inside until `close`. Safe in threads."""
+
+    def __init__(self, opener: Callable[[], AbstractAsyncContextManager[T]]) -> None:
+        """Returns when the context is entered, and `value` is set. Raises what entering raises."""
+        self.value: T
+        self._nursery: trio.Nursery | None = None
+        self._token: trio.lowlevel.TrioToken
+        self._closing = trio.Event()
+        self._error: BaseException | None = None
+        self._entered = threading.Event()
+        self._thread = threading.Thread(target=self._run, args=(opener,), name="wormfs", daemon=True)
+        self._thread.start()
+        try:
+            self._entered.wait()
+        except BaseException:  # such as Ctrl-C: nobody will close it
+            self._ask_to_close()
+            raise
+        if self._nursery is None:
+            self.close()
+
+    def _run(self, opener: Callable[[], AbstractAsyncContextManager[T]]) -> None:
+        try:
+            trio.run(self._serve, opener)
+        except BaseException as error:
+            self._error = error
+        finally:
+            self._entered.set()
+
+    async def _serve(self, opener: Callable[[], AbstractAsyncContextManager[T]]) -> None:
+        self._token = trio.lowlevel.current_trio_token()
+        async with opener() as self.value, trio.open_nursery() as nursery:
+            self._nursery = nursery
+            self._entered.set()
+            try:
+                await self._closing.wait()
+            finally:
+                self._nursery = None
+            nursery.cancel_scope.cancel()
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the caller runs in the loop's thread, and so must not wait for a call."""
+        return threading.current_thread() is self._thread
+
+    def start(self, function: Callable[..., Awaitable[Any]], *arguments: Any) -> _Call:
+        """Begin a call without waiting for it. Raises UnavailableError after `close`."""
+        call = _Call(function, arguments)
+        try:
+            self._token.run_sync_soon(self._begin, call)
+        except trio.RunFinishedError:
+            raise UnavailableError(_CLOSED) from None
+        return call
+
+    def _begin(self, call: _Call) -> None:
+        if self._nursery is None:
+            call.end(False)
+        else:
+            self._nursery.start_soon(call.run)
+
+    def call(self, function: Callable[..., Awaitable[R]], *arguments: Any) -> R:
+        """Call an async function, and wait for its result. An exception from a signal cancels the call."""
+        call = self.start(function, *arguments)
+        try:
+            call.done.acquire()
+        except BaseException:
+            with suppress(trio.RunFinishedError):
+                self._token.run_sync_soon(call.scope.cancel)
+            if not call.has_ended:
+                call.done.acquire()  # until then it may use the caller's buffers
+            raise
+        if call.error is not None:
+            raise call.error
+        return cast("R", call.result)
+
+    def _ask_to_close(self) -> None:
+        with suppress(trio.RunFinishedError, AttributeError):  # it has ended, or has not begun
+            self._token.run_sync_soon(self._closing.set)
+
+    def close(self) -> None:
+        """Cancel running calls, leave the context, and end the thread. Raises what leaving raises, once."""
+        self._ask_to_close()
+        self._thread.join()
+        error, self._error = self._error, None
+        if error is not None:
+            raise error

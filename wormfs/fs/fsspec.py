@@ -1,0 +1,187 @@
+"""WormFS for fsspec, and so for pandas, pyarrow, dask and others: `wormfs:///path`, `wormfs://host:port/path`."""
+
+import io
+import os
+import posixpath
+import stat
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from datetime import UTC, datetime
+from typing import Any
+
+from fsspec import AbstractFileSystem
+from fsspec.utils import stringify_path
+
+from wormfs.fs.blocking import FileSystem
+from wormfs.fs.connecting import ConnectOptions
+
+_SCHEME = "wormfs://"
+
+
+class WormFileSystem(AbstractFileSystem):  # type: ignore[misc]
+    """Takes the arguments of `wormfs.connect`, and connects at its first use.
+
+    As an object store does, it makes the missing directories above a new file, unless `auto_mkdir` is false.
+    """
+
+    protocol = "wormfs"
+    root_marker = "/"
+
+    def __init__(
+        self,
+        cluster: str | Sequence[str] | None = None,
+        config: str | os.PathLike[str] | None = None,
+        share: str = "",
+        direct: bool | None = None,
+        auto_mkdir: bool = True,
+        **options: Any,
+    ) -> None:
+        super().__init__(**options)
+        self.auto_mkdir = auto_mkdir
+        self.client = FileSystem(ConnectOptions.of(cluster, config, share, direct))
+
+    @classmethod
+    def _strip_protocol(cls, path: Any) -> Any:
+        if isinstance(path, list):
+            return [cls._strip_protocol(each) for each in path]
+        path = stringify_path(path)
+        if path.startswith(_SCHEME):
+            host = cls._get_kwargs_from_urls(path).get("cluster", "")
+            path = path.removeprefix(_SCHEME + host)
+        return "/" + path.strip("/")
+
+    @staticmethod
+    def _get_kwargs_from_urls(path: str) -> dict[str, str]:
+        """Only a first part with a port is an address: some programs write `wormfs://a/b` for `/a/b`."""
+        host = path.removeprefix(_SCHEME).partition("/")[0] if path.startswith(_SCHEME) else ""
+        return {"cluster": host} if ":" in host and host.rpartition(":")[2].isdigit() else {}
+
+    def _described(self, path: str, found: os.stat_result) -> dict[str, Any]:
+        is_link = stat.S_ISLNK(found.st_mode)
+        more = {"destination": self.client.readlink(path)} if is_link else {}
+        if is_link:
+            with suppress(FileNotFoundError, NotADirectoryError):
+                found = self.client.stat(path)
+        kind = {stat.S_IFDIR: "directory", stat.S_IFREG: "file"}.get(stat.S_IFMT(found.st_mode), "other")
+        fields = {
+            name: getattr(found, f"st_{name}") for name in ("size", "mode", "uid", "gid", "mtime", "ino")
+        }
+        return {"name": path, "type": kind, "islink": is_link, **fields, **more}
+
+    def info(self, path: str, **_: Any) -> dict[str, Any]:
+        path = self._strip_protocol(path)
+        return self._described(path, self.client.lstat(path))
+
+    def ls(self, path: str, detail: bool = True, **_: Any) -> list[Any]:
+        path = self._strip_protocol(path)
+        try:
+            entries = list(self.client.scandir(path))
+        except NotADirectoryError:
+            found = self.info(path)
+            return [found if detail else path]
+        if not detail:
+            return [entry.path for entry in entries]
+        described = [self._described(entry.path, entry.stat()) for entry in entries]
+        # fsspec's walks enter every directory, and would leave the tree or loop through a link.
+        return [
+            each | {"type": "link"} if each["islink"] and each["type"] == "directory" else each
+            for each in described
+        ]
+
+    def exists(self, path: str, **_: Any) -> bool:
+        return self.client.exists(self._strip_protocol(path))
+
+    def isdir(self, path: str) -> bool:
+        return self.client.isdir(self._strip_protocol(path))
+
+    def isfile(self, path: str) -> bool:
+        return self.client.isfile(self._strip_protocol(path))
+
+    def modified(self, path: str) -> datetime:
+        return datetime.fromtimestamp(self.client.stat(self._strip_protocol(path)).st_mtime, UTC)
+
+    def ukey(self, path: str) -> str:
+        return self.client.version(self._strip_protocol(path))
+
+    def mkdir(self, path: str, create_parents: bool = True, **_: Any) -> None:
+        (self.client.makedirs if create_parents else self.client.mkdir)(self._strip_protocol(path))
+
+    def makedirs(self, path: str, exist_ok: bool = False) -> None:
+        self.client.makedirs(self._strip_protocol(path), exist_ok=exist_ok)
+
+    def rmdir(self, path: str) -> None:
+        self.client.rmdir(self._strip_protocol(path))
+
+    def rm_file(self, path: str) -> None:
+        self.client.remove(self._strip_protocol(path))
+
+    def rm(self, path: str | list[str], recursive: bool = False, maxdepth: int | None = None) -> None:
+        whole_trees = recursive and maxdepth is None
+        paths = self.expand_path(path, recursive=recursive and not whole_trees, maxdepth=maxdepth)
+        for each in reversed(paths):
+            if not stat.S_ISDIR(self.client.lstat(each).st_mode):
+                self.client.remove(each)
+            elif whole_trees:
+                self.client.rmtree(each)
+            elif not recursive:
+                raise ValueError(f"{each} is a directory: pass recursive=True")
+            elif not self.client.listdir(each):
+                self.client.rmdir(each)
+
+    def _make_parent(self, path: str) -> None:
+        if self.auto_mkdir:
+            self.client.makedirs(posixpath.dirname(path), exist_ok=True)
+
+    def cp_file(self, path1: str, path2: str, **_: Any) -> None:
+        source, target = self._strip_protocol([path1, path2])
+        if stat.S_ISDIR(self.client.stat(source).st_mode):
+            self.client.makedirs(target, exist_ok=True)
+        else:
+            self._make_parent(target)
+            self.client.copyfile(source, target)
+
+    def mv(
+        self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **options: Any
+    ) -> None:
+        """One path is renamed atomically. Lists and patterns are copied, and then removed."""
+        is_one = not isinstance(path1, list) and not isinstance(path2, list) and maxdepth is None
+        if not is_one or not self.exists(path1) or stringify_path(path1).endswith("/"):
+            super().mv(path1, path2, recursive=recursive, maxdepth=maxdepth, **options)
+            return
+        source, target = self._strip_protocol([path1, path2])
+        if source != target and (stringify_path(path2).endswith("/") or self.client.isdir(target)):
+            target = posixpath.join(target, posixpath.basename(source))
+        self._make_parent(target)
+        self.client.rename(source, target)
+
+    def cat_file(self, path: str, start: int | None = None, end: int | None = None, **_: Any) -> bytes:
+        path, start = self._strip_protocol(path), start or 0
+        if start < 0 or (end is not None and end < 0):
+            start, end, _step = slice(start, end).indices(self.client.stat(path).st_size)
+        return self.client.read_bytes(path, start, -1 if end is None else max(0, end - start))
+
+    def _open(
+        self, path: str, mode: Any = "rb", block_size: int | None = None, autocommit: bool = True, **_: Any
+    ) -> io.IOBase:
+        path = self._strip_protocol(path)
+        if "r" not in mode:
+            self._make_parent(path)
+        file: Any
+        if autocommit or "r" in mode:
+            file = self.client.open(path, mode, block_size or -1)
+        elif "a" in mode:
+            raise NotImplementedError("a transaction cannot append to a file")
+        else:
+            file = self._open_in_transaction(path, overwrite="w" in mode)
+        file.path, file.fs = path, self
+        if not file.writable():
+            file.size = file.raw.stat().st_size
+        return file  # type: ignore[no-any-return]
+
+    def _open_in_transaction(self, path: str, *, overwrite: bool) -> Any:
+        """A file that gets its name when fsspec calls its `commit`."""
+        stack = ExitStack()
+        file: Any = stack.enter_context(self.client.replacing(path, overwrite=overwrite))
+        file.commit = stack.close
+        file.discard = lambda: stack.__exit__(InterruptedError, InterruptedError(), None)
+        return file
