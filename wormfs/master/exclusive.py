@@ -33,6 +33,8 @@ from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 BOUND_HELD_MAX = 250_000
 """An identity that is bound to shares gets no more exclusive leases. One mount holds 120,000 at most."""
 _NAMING_FIELDS = ("inode", "parent", "new_parent", "source")
+_NAMED_MAX = 2
+"""A lookup names a directory and an entry, which may be a directory, too."""
 _NO_INODES = (0,)
 """A recall of these takes no lease away. The holder only has its own commands confirmed."""
 
@@ -267,14 +269,17 @@ class Exclusive:
         return pending.recall_id if pending else self._recall(holder, self._with_entries(holder, inodes))
 
     def _with_entries(self, holder: int, inodes: list[int]) -> tuple[int, ...]:
-        """Add the files in the first inode: who looks at a directory soon looks at them, too."""
+        """Add the files in these inodes: who looks at a directory soon looks at them, too."""
         held = self._leases.exclusive.of(holder)
         limit = min(len(held), SMALL_DIRECTORY_MAX)  # a recall costs no more than the grants did
 
         def files(state: SqliteState) -> list[int]:
-            below = subdirectories_of(state, inodes[0], b"", limit)
-            page = state.names.page(inodes[0], b"", limit)
-            return [inode for _, inode in page if inode in held and inode not in below]
+            found = []
+            for directory in dict.fromkeys(inodes[:_NAMED_MAX]):
+                below = subdirectories_of(state, directory, b"", limit)
+                page = state.names.page(directory, b"", limit)
+                found += [inode for _, inode in page if inode in held and inode not in below]
+            return found[:limit]
 
         return (*inodes, *self._machine.read(files))
 

@@ -514,3 +514,15 @@ async def test_bytes_of_a_file_whose_create_was_lost_are_dropped_at_once(tmp_pat
         await site.fs.release(handle)
         with pytest.raises(DataLossError):  # the lost name
             await site.fs.sync()
+
+
+async def test_the_lookup_of_a_held_directory_in_a_held_one_recalls_its_files_too(tmp_path: Path) -> None:
+    """Otherwise a reader would wait for a recall at each file."""
+    async with holding(tmp_path) as site:
+        below = await mkdir(site.fs, site.folder, b"below")
+        files = {await write(site.fs, below, b"%d" % number, b"x") for number in range(5)}
+        await site.fs.session.confirm_own()
+        held = site.made.service.leases.exclusive.holders
+        assert {site.folder, below, *files} <= held.keys()
+        await site.other.lookup(site.folder, b"below")
+        assert files.isdisjoint(held)
