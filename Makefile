@@ -26,6 +26,7 @@ help:
 	@echo 'make bench     figures, beside GlusterFS: bench-results/*.json (root)'
 	@echo 'make bench-peers  three servers and two clients, beside GlusterFS, MooseFS and SeaweedFS (root)'
 	@echo 'make bench-costs  processor time, syncs, inodes and failover on three servers, beside MooseFS (root)'
+	@echo 'make bench-library  reads through the Python library, beside a mount (root)'
 	@echo 'make bench-page  how soon the web page of 30 nodes can be used (root)'
 	@echo 'make bench-heal  how fast a wiped disk heals under load, beside GlusterFS and MooseFS (root)'
 	@echo 'make bench-scale  costs as files, mounts, nodes and threads grow: JSON, tables, plots (root)'
@@ -89,7 +90,7 @@ sim-year: setup
 sim: setup
 	@$(python) -m wormfs.sim $(SIM)
 
-.PHONY: storm bench-heal bench-costs
+.PHONY: storm bench-heal bench-costs bench-library
 storm: setup
 	@$(python) -m tests.storm $(STORM)
 
@@ -104,6 +105,9 @@ bench-peers: setup
 
 bench-costs: setup
 	@$(python) -m benches.peers.costs
+
+bench-library: setup
+	@$(python) -m benches.peers.library
 
 bench-heal: setup
 	@$(python) -m benches.heal $(BENCH)

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 READ_STEP_BYTES = 4 << 20
 """Long reads go in aligned steps. With the default policy each is one stripe, which needs no extra copy."""
+QuickRead = Callable[[Handle, int, int], memoryview | None]
+"""Reads a range without a task switch, or returns None. It may block the event loop for milliseconds."""
 WRITE_STEP_BYTES = 1 << 20
 """Long writes go in steps. An append of up to this length is atomic."""
 
@@ -56,6 +58,7 @@ class AsyncFile:
         self._backend = backend
         self._handle = handle
         self._on_closed = closed
+        self.quick_read: QuickRead | None = None
         self.inode = inode
         self.name = name
         self.flags = flags
@@ -94,7 +97,8 @@ class AsyncFile:
         at, end = offset, offset + size
         with os_errors(self.name):
             while length := min(end - at, READ_STEP_BYTES - at % READ_STEP_BYTES):
-                data = await self._backend.read(self._handle, at, length)
+                quick = None if self.quick_read is None else self.quick_read(self._handle, at, length)
+                data = await self._backend.read(self._handle, at, length) if quick is None else quick
                 take(data)
                 at += len(data)
                 if len(data) < length:

@@ -14,7 +14,7 @@ from wormfs.core import errors
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES, LISTING_PAGE_DEFAULT, NUMBER_MAX
 from wormfs.core.namespace.conditions import Condition, Versions, parse_version, version_of, version_text
 from wormfs.core.times import pack_time
-from wormfs.fs.async_file import AsyncFile, os_errors
+from wormfs.fs.async_file import AsyncFile, QuickRead, os_errors
 from wormfs.fs.backend import CLEANUP_S, Handle, released
 from wormfs.fs.entries import DirEntry, DiskUsage, stat_of
 from wormfs.fs.namespace import Location, Namespace, is_directory
@@ -108,7 +108,8 @@ class AsyncFileSystem:
     durable after `sync`.
     """
 
-    def __init__(self, namespace: Namespace, umask: int) -> None:
+    def __init__(self, namespace: Namespace, umask: int, quick_read: QuickRead | None = None) -> None:
+        self._quick_read = quick_read
         self.namespace = namespace
         self._backend = namespace.backend
         self._umask = umask
@@ -163,6 +164,7 @@ class AsyncFileSystem:
 
     def _opened(self, handle: Handle, inode: int, name: str, flags: int) -> AsyncFile:
         file = AsyncFile(self._backend, handle, inode, name, flags, self._files.discard)
+        file.quick_read = self._quick_read
         self._files.add(file)
         return file
 

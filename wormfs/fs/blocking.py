@@ -18,7 +18,7 @@ from wormfs.fs.async_filesystem import AsyncFileSystem, Pages, PathLike, flags_o
 from wormfs.fs.blocking_file import BinaryFile, Loop, RawFile, TextFile, buffered
 from wormfs.fs.connecting import ConnectOptions, open_library
 from wormfs.fs.entries import DirEntry
-from wormfs.fs.event_loop import EventLoopThread
+from wormfs.fs.event_loop import EventLoopThread, has_other_calls
 from wormfs.fs.tree import Tree
 from wormfs.fs.trees.transfers import copy_in_cluster, download, upload
 
@@ -86,7 +86,7 @@ class FileSystem:
             if self.closed:
                 raise ValueError("I/O operation on a closed WormFS connection")
             if connection.loop is None:
-                connection.loop = EventLoopThread(partial(open_library, self._options))
+                connection.loop = EventLoopThread(partial(open_library, self._options, has_other_calls))
                 atexit.register(self.close)
                 if multiprocessing := sys.modules.get("multiprocessing.util"):  # its children skip atexit
                     multiprocessing.Finalize(self, self.close, exitpriority=0)

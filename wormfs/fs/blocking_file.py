@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from wormfs.core.errors import UnavailableError
 from wormfs.fs.async_file import AsyncFile, os_errors
 from wormfs.fs.async_filesystem import AsyncFileSystem
 from wormfs.fs.event_loop import EventLoopThread
@@ -123,8 +122,7 @@ class RawFile(io.RawIOBase):
                 if self._file.writable():
                     self._call(AsyncFile.aclose)
                 else:  # nothing can fail that the program needs to know
-                    with suppress(UnavailableError):
-                        self._loop.start(self._file.aclose)
+                    self._loop.defer(self._file.aclose)
         finally:
             super().close()
 

@@ -1,7 +1,7 @@
 """Connects the library to a cluster, with the configuration and the identity that commands would use."""
 
 import os
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
@@ -66,8 +66,14 @@ async def connect_async(
 
 
 @asynccontextmanager
-async def open_library(options: ConnectOptions) -> AsyncIterator[AsyncFileSystem]:
-    """As `connect_async`. Raises OSError."""
+async def open_library(
+    options: ConnectOptions, others_wait: Callable[[], bool] | None = None
+) -> AsyncIterator[AsyncFileSystem]:
+    """As `connect_async`. Raises OSError.
+
+    `others_wait`: whether several calls are under way. Only a caller who owns the event loop passes it: small
+    reads may then block the loop.
+    """
     with os_errors(None):
         load = partial(load_client_config, cluster=options.cluster, config=options.config)
         config = await trio.to_thread.run_sync(partial(load, find=partial(find_again, wait_s=0.0)))
@@ -76,7 +82,7 @@ async def open_library(options: ConnectOptions) -> AsyncIterator[AsyncFileSystem
         async with AsyncExitStack() as stack:
             _open_connections.add(stack)
             stack.callback(_open_connections.discard, stack)
-            filesystem = AsyncFileSystem(await _open_namespace(stack, config, options), current_umask())
+            filesystem = await _open(stack, config, options, others_wait)
             stack.push_async_callback(filesystem.sync)
             stack.push_async_callback(filesystem.close_files)
             yield filesystem
@@ -89,21 +95,28 @@ def _check_identity(config: ClientConfig) -> None:
         raise ConfigError("this process is connected with another identity: close that connection first")
 
 
-async def _open_namespace(stack: AsyncExitStack, config: ClientConfig, options: ConnectOptions) -> Namespace:
+async def _open(
+    stack: AsyncExitStack,
+    config: ClientConfig,
+    options: ConnectOptions,
+    others_wait: Callable[[], bool] | None,
+) -> AsyncFileSystem:
     share = options.share or config.share
     if options.direct is not False:
         try:
-            return await _open_direct(stack, config, share)
+            return await _open_direct(stack, config, share, others_wait)
         except RefusedError:
             if options.direct or share:
                 raise
     if share:
         raise ConfigError("only a direct connection can choose a share")
     backend = await stack.enter_async_context(open_remote(config.cluster, config.options.deadline_s))
-    return Namespace(backend, os.geteuid(), os.getegid())
+    return AsyncFileSystem(Namespace(backend, os.geteuid(), os.getegid()), current_umask())
 
 
-async def _open_direct(stack: AsyncExitStack, config: ClientConfig, share: str) -> Namespace:
+async def _open_direct(
+    stack: AsyncExitStack, config: ClientConfig, share: str, others_wait: Callable[[], bool] | None
+) -> AsyncFileSystem:
     """A session of this process, as a mount has. The permissions of its user are checked here."""
     cache = DirectoryCache()
     client = await stack.enter_async_context(
@@ -119,7 +132,8 @@ async def _open_direct(stack: AsyncExitStack, config: ClientConfig, share: str) 
     client.start_soon(follow_closing, client.peers, identity_folders(config))
     user = User(os.geteuid(), os.getegid(), frozenset((os.getegid(), *os.getgroups())))
     backend: Backend = client if user.is_root else UserFileSystem(client, user, None)
-    return Namespace(backend, user.uid, user.gid, cache=cache)
+    quick_read = None if others_wait is None else partial(client.read_now, others_wait=others_wait)
+    return AsyncFileSystem(Namespace(backend, user.uid, user.gid, cache=cache), current_umask(), quick_read)
 
 
 os.register_at_fork(after_in_child=_open_connections.clear)

@@ -4,6 +4,7 @@ The loop also runs between calls: a session must renew its leases and answer rec
 """
 
 import threading
+from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from typing import Any, Generic, TypeVar, cast
@@ -14,6 +15,7 @@ from wormfs.core.errors import UnavailableError
 
 T = TypeVar("T")
 R = TypeVar("R")
+DEFERRED_S = 0.02
 _CLOSED = "the connection to the cluster is closed"
 
 
@@ -49,6 +51,12 @@ class _Call:
         self.done.release()
 
 
+def has_other_calls() -> bool:
+    """For a function that `call` runs: whether other calls are under way in the same loop."""
+    nursery = trio.lowlevel.current_task().parent_nursery
+    return nursery is not None and len(nursery.child_tasks) > 1
+
+
 class EventLoopThread(Generic[T]):
     """Enters an async context manager in a new thread, and stays inside until `close`. Safe in threads."""
 
@@ -58,6 +66,8 @@ class EventLoopThread(Generic[T]):
         self._nursery: trio.Nursery | None = None
         self._token: trio.lowlevel.TrioToken
         self._closing = trio.Event()
+        self._deferred: deque[Callable[[], Awaitable[object]]] = deque()
+        self._is_deferring = False
         self._error: BaseException | None = None
         self._entered = threading.Event()
         self._thread = threading.Thread(target=self._run, args=(opener,), name="wormfs", daemon=True)
@@ -94,7 +104,7 @@ class EventLoopThread(Generic[T]):
         """Whether the caller runs in the loop's thread, and so must not wait for a call."""
         return threading.current_thread() is self._thread
 
-    def start(self, function: Callable[..., Awaitable[Any]], *arguments: Any) -> _Call:
+    def _start(self, function: Callable[..., Awaitable[Any]], *arguments: Any) -> _Call:
         """Begin a call without waiting for it. Raises UnavailableError after `close`."""
         call = _Call(function, arguments)
         try:
@@ -111,7 +121,7 @@ class EventLoopThread(Generic[T]):
 
     def call(self, function: Callable[..., Awaitable[R]], *arguments: Any) -> R:
         """Call an async function, and wait for its result. An exception from a signal cancels the call."""
-        call = self.start(function, *arguments)
+        call = self._start(function, *arguments)
         try:
             call.done.acquire()
         except BaseException:
@@ -123,6 +133,24 @@ class EventLoopThread(Generic[T]):
         if call.error is not None:
             raise call.error
         return cast("R", call.result)
+
+    def defer(self, function: Callable[[], Awaitable[object]]) -> None:
+        """Call a function soon, and ignore its result. Many share one wake-up. It is dropped at `close`."""
+        self._deferred.append(function)
+        if not self._is_deferring:
+            self._is_deferring = True
+            with suppress(trio.RunFinishedError):
+                self._token.run_sync_soon(trio.lowlevel.spawn_system_task, self._run_deferred)
+
+    async def _run_deferred(self) -> None:
+        await trio.sleep(DEFERRED_S)
+        self._is_deferring = False
+        self._begin(_Call(self._call_deferred, ()))
+
+    async def _call_deferred(self) -> None:
+        while self._deferred:
+            with suppress(Exception):
+                await self._deferred.popleft()()
 
     def _ask_to_close(self) -> None:
         with suppress(trio.RunFinishedError, AttributeError):  # it has ended, or has not begun
