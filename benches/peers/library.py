@@ -52,7 +52,7 @@ def _read_large(open_file: _Open, folder: Path) -> float:
     with open_file(folder / "large", "rb", 0) as file:
         while count := file.readinto(buffer):
             size_bytes += count
-    if (size_bytes, buffer) != (_LARGE_MIB * _MIB, _NOISE):
+    if size_bytes != _LARGE_MIB * _MIB or buffer != _NOISE:
         raise BenchError(f"{folder}/large has wrong bytes")
     return size_bytes / 1e6
 
