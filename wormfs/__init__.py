@@ -17,17 +17,19 @@ if TYPE_CHECKING:
     from wormfs.fs.connecting import connect_async
     from wormfs.fs.entries import DirEntry
     from wormfs.fs.errors import FileChangedError
+    from wormfs.fs.watching import Change
 
 __all__ = [
     "AsyncFile",
     "AsyncFileSystem",
+    "Change",
     "DirEntry",
     "FileChangedError",
     "FileSystem",
     "connect",
     "connect_async",
 ]
-_MODULES = ("errors", "entries", "async_file", "async_filesystem", "connecting", "blocking")
+_MODULES = ("errors", "entries", "watching", "async_file", "async_filesystem", "connecting", "blocking")
 
 sys.meta_path.insert(0, AliasFinder())
 

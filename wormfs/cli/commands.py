@@ -37,6 +37,7 @@ GROUPS = (
             "mkdir": ("names", "make directories"),
             "mv": ("names", "move or rename"),
             "rm": ("names", "remove files and directories"),
+            "watch": ("watch", "print the changes below a directory as they happen"),
         },
     ),
     Group(

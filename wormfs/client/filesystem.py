@@ -169,6 +169,7 @@ class FileSystem:
         self.setxattr = attributes.setxattr
         self.removexattr = attributes.removexattr
         self.statfs = attributes.statfs
+        self.read_changes = attributes.read_changes
         self.create = opening.create
         self.make_unnamed = opening.make_unnamed
         self.open = opening.open

@@ -21,12 +21,14 @@ from wormfs.core.errors import (
     NotDirectoryError,
     NotFoundError,
     NotPermittedError,
+    StaleError,
 )
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace.conditions import Condition
 from wormfs.core.namespace.renaming import RENAME_EXCHANGE
+from wormfs.rpc.changes import drop_hidden_side
 from wormfs.rpc.v1 import types_pb2
-from wormfs.rpc.v1.filesystem_pb2 import StatFsReply
+from wormfs.rpc.v1.filesystem_pb2 import ChangedPath, ReadChangesReply, StatFsReply
 
 REACHED_MAX = 100_000
 """Inodes that are remembered for each user; a user with more of them must look old ones up again."""
@@ -200,6 +202,32 @@ class UserFileSystem:
             if parent != new_parent and stat.S_ISDIR(moved.mode):
                 rules.check_access(user, moved, WRITE)  # its entry ".." changes
         await self._all.rename(parent, name, new_parent, new_name, flags, condition=condition)
+
+    async def read_changes(self, inode: int, cursor: str) -> ReadChangesReply:
+        """As FileSystem, with only the paths that the user could find by listing directories now."""
+        await self._directory(inode, READ | SEARCH)
+        reply, listable = await self._all.read_changes(inode, cursor), dict[int, bool]()
+
+        async def is_visible(place: ChangedPath) -> bool:
+            for directory in place.directories:
+                if directory not in listable:
+                    listable[directory] = await self._may_list(directory)
+            return all(listable[directory] for directory in place.directories)
+
+        shown = ReadChangesReply(cursor=reply.cursor, is_current=reply.is_current)
+        for change in reply.changes:
+            new, old = await is_visible(change.at), change.HasField("old") and await is_visible(change.old)
+            if new or old:
+                drop_hidden_side(change, new=new, old=old)
+                shown.changes.append(change)
+        return shown
+
+    async def _may_list(self, directory: int) -> bool:
+        try:
+            rules.check_access(self._user, (await self._all.getattr(directory)).attributes, READ | SEARCH)
+        except (AccessDeniedError, NotFoundError, NotPermittedError, StaleError):
+            return False
+        return True
 
     # --- attributes -------------------------------------------------------------------------------
 

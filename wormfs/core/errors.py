@@ -170,6 +170,12 @@ class StaleError(WormError):
     errno = errno.ESTALE
 
 
+class CursorExpiredError(WormError):
+    """The changes after a cursor are not known any more: the watcher must list its directory again."""
+
+    errno = errno.ESTALE
+
+
 class BadHandleError(WormError):
     """The handle is not open, or not open for this."""
 

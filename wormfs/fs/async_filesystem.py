@@ -19,6 +19,7 @@ from wormfs.fs.backend import CLEANUP_S, Handle, released
 from wormfs.fs.entries import DirEntry, DiskUsage, stat_of
 from wormfs.fs.namespace import Location, Namespace, is_directory
 from wormfs.fs.replacing import check_replaceable, copy_content, publish, temporary_name
+from wormfs.fs.watching import Change, Watcher
 from wormfs.rpc.v1.types_pb2 import Attributes
 from wormfs.system.clocks import wall_time_ns
 
@@ -98,6 +99,22 @@ class _Listing(Pages[DirEntry]):
         self.has_ended = page.end or not page.names
         self._after = page.names[-1] if page.names else b""
         return [DirEntry(self._path, *each) for each in zip(page.names, page.attributes, strict=True)]
+
+
+class Changes(Pages[Change]):
+    """The change feed of a directory. `since` is the cursor at which it began."""
+
+    def __init__(self, watcher: Watcher, path: str, *, follow: bool) -> None:
+        super().__init__()
+        self._watcher, self._path, self._follow = watcher, path, follow
+        self.since = watcher.cursor
+
+    async def next_page(self) -> list[Change]:
+        """As Pages."""
+        with os_errors(self._path):
+            page = await self._watcher.next_page()
+        self.has_ended = self._watcher.is_current and not self._follow
+        return page
 
 
 class AsyncFileSystem:
@@ -290,6 +307,20 @@ class AsyncFileSystem:
     def scandir(self, path: PathLike = "/") -> Pages[DirEntry]:
         """The entries of a directory in byte order, for `async for`. One page is in memory at a time."""
         return _Listing(self.namespace, path)
+
+    async def watch(self, path: PathLike = "/", since: str | None = None, *, follow: bool = True) -> Changes:
+        """The changes below a directory, at any depth and by any client, for `async for`.
+
+        `since`: the `cursor` of the last change that was handled; by default now. `follow=False`: end when
+        all changes so far are delivered. OSError with ESTALE: the changes after `since` are not kept any
+        more.
+        """
+        name = os.fsdecode(path)
+        with os_errors(name):
+            watcher = Watcher(self.namespace, _encoded(path), since)
+            if not since:
+                await watcher.next_page()
+        return Changes(watcher, name, follow=follow)
 
     async def listdir(self, path: PathLike = "/") -> list[str]:
         """The names in a directory, in byte order."""

@@ -13,7 +13,7 @@ import trio
 from wormfs.client.content.entries import DirPage, Entry
 from wormfs.client.content.pieces import Buffer
 from wormfs.core.namespace.conditions import Condition
-from wormfs.rpc.v1.filesystem_pb2 import StatFsReply
+from wormfs.rpc.v1.filesystem_pb2 import ReadChangesReply, StatFsReply
 
 Handle = Any
 """An open file. Only the backend that made it looks inside."""
@@ -29,6 +29,7 @@ class Backend(Protocol):
     async def readdir(self, inode: int, after: bytes, limit: int) -> DirPage: ...
     async def readlink(self, inode: int) -> bytes: ...
     async def statfs(self, inode: int) -> StatFsReply: ...
+    async def read_changes(self, inode: int, cursor: str) -> ReadChangesReply: ...
 
     async def make_node(
         self, parent: int, name: bytes, mode: int, uid: int, gid: int, *, target: bytes = b""

@@ -21,6 +21,7 @@ from wormfs.fs.entries import DirEntry
 from wormfs.fs.event_loop import EventLoopThread, has_other_calls
 from wormfs.fs.tree import Tree
 from wormfs.fs.trees.transfers import copy_in_cluster, download, upload
+from wormfs.fs.watching import Change
 
 if TYPE_CHECKING:
     from _typeshed import OpenBinaryMode, OpenTextMode
@@ -219,6 +220,18 @@ class FileSystem:
         """The entries of a directory, in byte order. One page is in memory at a time."""
         return Items(self._call, self._loop().value.scandir(path))
 
+    def watch(self, path: PathLike = "/", since: str | None = None, *, follow: bool = True) -> "Watch":
+        """The changes below a directory, at any depth and by any client. The iterator waits for the next one.
+
+        `since`: the `cursor` of the last change that was handled; by default now. `follow=False`: end when
+        all changes so far are delivered. OSError with ESTALE: the changes after `since` are not kept any
+        more.
+        """
+        changes = self._call(partial(self._loop().value.watch, path, since, follow=follow))
+        watch = Watch(self._call, changes)
+        watch.since = changes.since
+        return watch
+
     # --- trees ----------------------------------------------------------------------------------
 
     def walk(self, top: PathLike = "/") -> Iterator[tuple[str, list[str], list[str]]]:
@@ -274,6 +287,13 @@ class Items(Iterator[T]):
 
     def __exit__(self, *_: object) -> None:
         pass
+
+
+class Watch(Items[Change]):
+    """The change feed of a directory."""
+
+    since: str
+    """The cursor at which it began."""
 
 
 def _close(file: Any) -> None:

@@ -80,6 +80,9 @@ class RemoteBackend:
     async def statfs(self, inode: int) -> pb.StatFsReply:
         return await self.call(m.FILESYSTEM_STAT_FS, pb.StatFsRequest(inode=inode))
 
+    async def read_changes(self, inode: int, cursor: str) -> pb.ReadChangesReply:
+        return await self.call(m.FILESYSTEM_READ_CHANGES, pb.ReadChangesRequest(inode=inode, cursor=cursor))
+
     async def make_node(
         self, parent: int, name: bytes, mode: int, uid: int, gid: int, *, target: bytes = b""
     ) -> Entry:

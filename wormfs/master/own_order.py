@@ -24,6 +24,7 @@ _NEVER_WAIT = frozenset(
         content.CLOSE_FILES,
         content.GET_SHARE_KEYS,
         attributes.STAT_FS,
+        attributes.READ_CHANGES,
     )
 )
 """They depend on no waiting command, or the mount needs them to finish its pack."""

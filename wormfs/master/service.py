@@ -28,6 +28,7 @@ from wormfs.core.state import Touch
 from wormfs.core.types import Policy
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.capabilities import Capabilities
+from wormfs.master.change_feed import ChangeFeed
 from wormfs.master.early_answers import EarlyAnswer, EarlyAnswers, confirming
 from wormfs.master.exclusive import Exclusive
 from wormfs.master.figures import Figures
@@ -96,6 +97,7 @@ class MasterService:
         self._early = EarlyAnswers(machine, connections, lambda: nodes.is_upgrading, capability_keys)
         self.quotas = quotas = Quotas(machine, self.leases, self._admission)
         self.figures = Figures(machine, self._admission, quotas.unsaved)
+        self.changes = ChangeFeed(machine)
         self._unpaid = UnpaidShares(machine)
         self.formats = FormatGate(machine, nodes, self._admission)
         capabilities, numbers = Capabilities(machine, nodes, capability_keys), NumberGrants(capability_keys)
@@ -188,6 +190,7 @@ class MasterService:
             content.ALLOCATE_STRIPES: self._allocate,
             content.GET_SHARE_KEYS: self.share_keys.get,
             attributes.STAT_FS: self._stat_fs,
+            attributes.READ_CHANGES: self._read_changes,
             own.TAKE_EXCLUSIVE: self._exclusive.take,
             own.CONFIRM_OWN: self._own.confirm,
         }
@@ -367,6 +370,12 @@ class MasterService:
             if notes.allocated + count > ALLOCATED_MAX:
                 raise NoSpaceError(f"session {session} has {notes.allocated} stripes that it has not written")
         notes.allocated += count
+
+    async def _read_changes(
+        self, context: RequestContext, request: filesystem_pb2.ReadChangesRequest, _: DataBuffer | None
+    ) -> filesystem_pb2.ReadChangesReply:
+        await self._admission.admit(request.session_id, context.connection)
+        return await self.changes.read(request)
 
     async def _stat_fs(
         self, _: RequestContext, request: filesystem_pb2.StatFsRequest, __: DataBuffer | None

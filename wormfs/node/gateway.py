@@ -120,6 +120,7 @@ class Gateway:
         registry.add(m.FILESYSTEM_GET_XATTR, self._get_xattr, permission=_READ)
         registry.add(m.FILESYSTEM_LIST_XATTRS, self._list_xattrs, permission=_READ)
         registry.add(m.FILESYSTEM_REMOVE_XATTR, self._remove_xattr, permission=_WRITE)
+        registry.add(m.FILESYSTEM_READ_CHANGES, self._read_changes, permission=_READ)
         registry.add(m.FILESYSTEM_STAT_FS, self._statfs, permission=_READ)
 
     # The session
@@ -342,6 +343,11 @@ class Gateway:
         self, _: RequestContext, request: pb.StatFsRequest, __: DataBuffer | None
     ) -> pb.StatFsReply:
         return await (await self._fs()).statfs(request.inode or ROOT_INODE)
+
+    async def _read_changes(
+        self, context: RequestContext, request: pb.ReadChangesRequest, _: DataBuffer | None
+    ) -> pb.ReadChangesReply:
+        return await (await self._as(context)).read_changes(request.inode, request.cursor)
 
     # Content
 

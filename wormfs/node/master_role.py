@@ -20,6 +20,7 @@ from wormfs.master.service import MasterService
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin import witness
+from wormfs.node.admin.audit import fill_history
 from wormfs.node.admin.authorities import mind_authorities
 from wormfs.node.admin.enrollment import take_over
 from wormfs.node.admin.logins import LoginService
@@ -145,6 +146,9 @@ class MasterRole:
             LoginService(cluster).register(registry)
             SignUpService(cluster, parts.config.hosting).register(registry)
             nursery.start_soon(witness.run, cluster)
+            if cluster.past is not None:
+                master.changes.source = partial(cluster.past.feed, fill=partial(fill_history, cluster))
+                nursery.start_soon(master.changes.run)
             await nursery.start(master.run)
             task_status.started()
             self._start_upkeep(cluster, nursery)

@@ -187,3 +187,10 @@ class AttributeChanges:
         """Return total and free space, as far as the policy of this directory or file can use it."""
         request = filesystem_pb2.StatFsRequest(inode=inode)
         return (await self._session.query(methods.METADATA_STAT_FS, request)).message
+
+    async def read_changes(self, inode: int, cursor: str) -> filesystem_pb2.ReadChangesReply:
+        """Return the next page of a directory's change feed."""
+        if not cursor:  # "now" is after all that this client has done
+            await self._session.confirm_own()
+        request = filesystem_pb2.ReadChangesRequest(inode=inode, cursor=cursor)
+        return (await self._session.query(methods.METADATA_READ_CHANGES, request)).message

@@ -32,13 +32,13 @@ def main() -> int:
             history.update()
             for gap in history.gaps():
                 print(json.dumps({"gap": gap}))
-            if task.search is None:
+            if task.search is None and not task.feed:
                 return 0
             history.let_others_in()
             print("{}", flush=True)
             if not sys.stdin.readline():  # the node fills the gaps as far as it can
                 return 0
-            for record in history.search():
+            for record in history.feed() if task.feed else history.search():
                 print(json.dumps(record))
     except BrokenPipeError:
         sys.stderr.close()

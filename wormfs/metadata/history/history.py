@@ -10,11 +10,12 @@ from types import TracebackType
 from typing import Any, Self
 
 from wormfs.audit.search import Wanted
-from wormfs.core.errors import DataLossError, WormError
+from wormfs.core.errors import CursorExpiredError, DataLossError, WormError
 from wormfs.metadata.database import connect
 from wormfs.metadata.history import past
 from wormfs.metadata.history.changes import records
 from wormfs.metadata.history.condense import condense
+from wormfs.metadata.history.feed import changes_between
 from wormfs.metadata.history.past import LogSpan
 from wormfs.metadata.history.places import Places
 from wormfs.metadata.history.segments import Segments
@@ -26,7 +27,7 @@ SEARCH_S = 600
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Task:
-    """What to do. With `through`: print a part of the log. With `search`: print changes. Else: condense."""
+    """What to do. With `through`: print a part of the log. With `search` or `feed`: print changes."""
 
     disks: list[str]
     """Folders of the disks that hold the replica."""
@@ -39,6 +40,8 @@ class Task:
     """The last entry of the log that survives a power cut: later ones are read, but not kept here yet."""
     search: dict[str, Any] | None = None
     """Fields of Wanted."""
+    feed: bool = False
+    """The change feed after the entry `after`."""
     after: int = 0
     through: int = 0
     idle: bool = False
@@ -120,6 +123,8 @@ class History:
         """What is not condensed yet, up to the state's last entry."""
         firsts = self._segments.firsts[len(self._complete()) :]
         entries = [entry for first in firsts for entry in self._segments.read(first, self._applied)]
+        if self._task.feed:
+            return condense([each for each in entries if each.sequence > self._task.after], {})
         return condense(entries, self._sessions_before(firsts[0])) if firsts else audit_pb2.PastEntries()
 
     def gaps(self) -> list[LogSpan]:
@@ -166,6 +171,29 @@ class History:
             below = min(below, part.first_sequence)
             if part.entries and part.entries[0].time_ns < wanted.since_ns:
                 return
+
+    def feed(self) -> Iterator[Any]:
+        """The first changes after the task's entry, in order, and then the last entry that they cover."""
+        after, places = self._task.after, Places(self._state)
+        try:
+            places.learn(self._parts_after(after))
+            through = min(self._applied, self._task.durable)
+            changes, through = changes_between(self._parts_after(after), places, after, through)
+        except CursorExpiredError as error:
+            yield {"expired": error.message}
+        else:
+            yield from changes
+            yield {"through": through}
+
+    def _parts_after(self, after: int) -> Iterator[audit_pb2.PastEntries]:
+        """The parts that have all entries after this one, from new to old. Raises CursorExpiredError."""
+        below, parts = self._applied + 1, self._parts()
+        while below > after + 1:
+            part = next(parts, None)
+            if not isinstance(part, audit_pb2.PastEntries) or part.last_sequence < below - 1:
+                raise CursorExpiredError("the changes after this cursor are not kept any more")
+            below = min(below, part.first_sequence)
+            yield part
 
     def _older(self, below: int, since_ns: int) -> Iterator[audit_pb2.PastEntries]:
         """The parts with entries before `below`, from new to old, back to this time."""

@@ -4,9 +4,8 @@ The walk begins with the names that the metadata state has now, and goes back th
 event to the oldest. Each event that changed a name is undone. So the path of an inode is the one that it had
 when the event happened, also if the file is gone by now.
 
-The state leads from names to inodes, not back: an index for that would cost the master time with each new
-file. Instead `learn` takes the names from the log where it can, and looks through the state for the rest,
-once for many inodes. Of a file with several names, any of them may be shown.
+The state has no index from inodes to names. `learn` takes the names from the log where it can, and for the
+rest it searches the directories that the table `homes` gives. Of a file with several names, any may be shown.
 """
 
 import sqlite3
@@ -62,10 +61,16 @@ class Places:
             return
         self._execute("DELETE FROM wanted")
         self._executemany("INSERT INTO wanted VALUES (?)", [(inode,) for inode in wanted])
-        found = self._execute(
-            "SELECT inode, parent, name FROM entries WHERE inode IN (SELECT inode FROM wanted)"
-        )
-        self._known.update({row[0]: Place(row[1], row[2]) for row in found})
+        query = "SELECT inode, parent, name FROM entries WHERE +inode IN (SELECT inode FROM wanted)"
+        self._note(f"{query} AND parent IN (SELECT directory FROM wanted CROSS JOIN homes USING (inode))")
+        named = self._execute(
+            "SELECT inode FROM wanted CROSS JOIN inodes USING (inode) WHERE nlink"
+        ).fetchall()
+        if any(inode != ROOT_INODE and self.of(inode) is None for (inode,) in named):
+            self._note(query)  # the homes are being counted anew
+
+    def _note(self, query: str) -> None:
+        self._known.update({row[0]: Place(row[1], row[2]) for row in self._execute(query)})
 
     def of(self, inode: int) -> Place | None:
         """A name that the inode had; None if it is not known."""
@@ -86,6 +91,14 @@ class Places:
     def path_at(self, parent: int, name: bytes) -> bytes:
         """The path of a name in a directory."""
         return (b"" if parent == ROOT_INODE else self._directory(parent)) + b"/" + name
+
+    def way(self, parent: int, name: bytes) -> list[tuple[int, str]]:
+        """Each directory from the root down to a name, with the next name in Latin-1."""
+        found = [(parent, name.decode("latin-1"))]
+        while parent != ROOT_INODE and (place := self.of(parent)) is not None and len(found) < _DEPTH_MAX:
+            parent = place.parent
+            found.append((parent, place.name.decode("latin-1")))
+        return found[::-1]
 
     def _directory(self, inode: int) -> bytes:
         """The path of a directory below the root. All directories on the way to it are remembered."""

@@ -4,6 +4,7 @@ import json
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
+from functools import partial
 from typing import Any
 
 import trio
@@ -117,15 +118,12 @@ async def _changes(cluster: Cluster, wanted: Wanted) -> AsyncGenerator[Record, N
         yield {"problem": "changes of files are not kept: set audit.folder, or home, of the master's node"}
         return
 
-    async def fill(gap: LogSpan) -> None:
-        await _fill(cluster, gap)
-
-    async with aclosing(cluster.past.search(wanted, fill)) as found:
+    async with aclosing(cluster.past.search(wanted, partial(fill_history, cluster))) as found:
         async for record in found:
             yield record
 
 
-async def _fill(cluster: Cluster, gap: LogSpan) -> None:
+async def fill_history(cluster: Cluster, gap: LogSpan) -> None:
     """Take a part of the log that the master's replica never had from the other replicas."""
     assert cluster.past is not None
     after = gap.first - 1

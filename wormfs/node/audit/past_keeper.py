@@ -17,9 +17,10 @@ from typing import Any
 import trio
 
 from wormfs.audit.search import Wanted
-from wormfs.core.errors import UnavailableError
+from wormfs.core.errors import CursorExpiredError, UnavailableError
 from wormfs.core.lasting import Lasting
 from wormfs.metadata.history import past
+from wormfs.metadata.history.feed import LoggedChange
 from wormfs.metadata.history.history import SEARCH_S, Task
 from wormfs.metadata.history.past import LogSpan
 from wormfs.metadata.keeper import StateKeeper
@@ -92,13 +93,35 @@ class PastKeeper:
 
         `fill` is called for each part of the log that this replica never had, and may `take` it from others.
         """
-        task = await self._settled_task(search=asdict(wanted))
+        async with aclosing(self._results(await self._settled_task(search=asdict(wanted)), fill)) as results:
+            async for result in results:
+                yield result
+
+    async def feed(
+        self, after: int, fill: Callable[[LogSpan], Awaitable[None]]
+    ) -> tuple[list[LoggedChange], int]:
+        """A `Source` of the change feed. `fill`: as for `search`."""
+        changes = []
+        async with aclosing(self._results(await self._settled_task(feed=True, after=after), fill)) as results:
+            async for result in results:
+                if isinstance(result, list):
+                    changes.append(LoggedChange(*result))
+                elif "through" in result:
+                    return changes, result["through"]
+                elif "expired" in result:
+                    raise CursorExpiredError(result["expired"])
+        raise UnavailableError("the changes cannot be read now; the log of the master's node says why")
+
+    async def _results(
+        self, task: Task, fill: Callable[[LogSpan], Awaitable[None]]
+    ) -> AsyncGenerator[Any, None]:
         async with _program(task) as process, aclosing(_lines(process)) as lines:
             async for line in lines:
                 told = json.loads(line)
                 if not told:
                     break
-                await fill(LogSpan(*told["gap"]))
+                if (gap := LogSpan(*told["gap"])).last > task.after:
+                    await fill(gap)
             assert process.stdin is not None
             with suppress(trio.BrokenResourceError):  # it failed already
                 await process.stdin.send_all(b"\n")

@@ -446,3 +446,47 @@ class StatFsReply(_message.Message):
     free_inodes: int
     room_bytes: int
     def __init__(self, total_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., inode_count: _Optional[int] = ..., free_inodes: _Optional[int] = ..., room_bytes: _Optional[int] = ...) -> None: ...
+
+class ReadChangesRequest(_message.Message):
+    __slots__ = ("session_id", "inode", "cursor")
+    SESSION_ID_FIELD_NUMBER: _ClassVar[int]
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    session_id: int
+    inode: int
+    cursor: str
+    def __init__(self, session_id: _Optional[int] = ..., inode: _Optional[int] = ..., cursor: _Optional[str] = ...) -> None: ...
+
+class ReadChangesReply(_message.Message):
+    __slots__ = ("changes", "cursor", "is_current")
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    IS_CURRENT_FIELD_NUMBER: _ClassVar[int]
+    changes: _containers.RepeatedCompositeFieldContainer[Change]
+    cursor: str
+    is_current: bool
+    def __init__(self, changes: _Optional[_Iterable[_Union[Change, _Mapping]]] = ..., cursor: _Optional[str] = ..., is_current: _Optional[bool] = ...) -> None: ...
+
+class Change(_message.Message):
+    __slots__ = ("kind", "at", "old", "inode", "time_ns", "cursor")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    AT_FIELD_NUMBER: _ClassVar[int]
+    OLD_FIELD_NUMBER: _ClassVar[int]
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    TIME_NS_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    kind: str
+    at: ChangedPath
+    old: ChangedPath
+    inode: int
+    time_ns: int
+    cursor: str
+    def __init__(self, kind: _Optional[str] = ..., at: _Optional[_Union[ChangedPath, _Mapping]] = ..., old: _Optional[_Union[ChangedPath, _Mapping]] = ..., inode: _Optional[int] = ..., time_ns: _Optional[int] = ..., cursor: _Optional[str] = ...) -> None: ...
+
+class ChangedPath(_message.Message):
+    __slots__ = ("path", "directories")
+    PATH_FIELD_NUMBER: _ClassVar[int]
+    DIRECTORIES_FIELD_NUMBER: _ClassVar[int]
+    path: bytes
+    directories: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, path: _Optional[bytes] = ..., directories: _Optional[_Iterable[int]] = ...) -> None: ...

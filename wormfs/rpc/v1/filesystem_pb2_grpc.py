@@ -176,6 +176,11 @@ class FileSystemStub:
                 request_serializer=wormfs_dot_v1_dot_filesystem__pb2.StatFsRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_filesystem__pb2.StatFsReply.FromString,
                 _registered_method=True)
+        self.ReadChanges = channel.unary_unary(
+                '/wormfs.v1.FileSystem/ReadChanges',
+                request_serializer=wormfs_dot_v1_dot_filesystem__pb2.ReadChangesRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_filesystem__pb2.ReadChangesReply.FromString,
+                _registered_method=True)
 
 
 class FileSystemServicer:
@@ -378,6 +383,13 @@ class FileSystemServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReadChanges(self, request, context):
+        """the change feed of a directory
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_FileSystemServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -520,6 +532,11 @@ def add_FileSystemServicer_to_server(servicer, server):
                     servicer.StatFs,
                     request_deserializer=wormfs_dot_v1_dot_filesystem__pb2.StatFsRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_filesystem__pb2.StatFsReply.SerializeToString,
+            ),
+            'ReadChanges': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReadChanges,
+                    request_deserializer=wormfs_dot_v1_dot_filesystem__pb2.ReadChangesRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_filesystem__pb2.ReadChangesReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -1279,6 +1296,33 @@ class FileSystem:
             '/wormfs.v1.FileSystem/StatFs',
             wormfs_dot_v1_dot_filesystem__pb2.StatFsRequest.SerializeToString,
             wormfs_dot_v1_dot_filesystem__pb2.StatFsReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReadChanges(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.FileSystem/ReadChanges',
+            wormfs_dot_v1_dot_filesystem__pb2.ReadChangesRequest.SerializeToString,
+            wormfs_dot_v1_dot_filesystem__pb2.ReadChangesReply.FromString,
             options,
             channel_credentials,
             insecure,

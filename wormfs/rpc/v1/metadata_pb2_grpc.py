@@ -158,6 +158,11 @@ class MetadataStub:
                 request_serializer=wormfs_dot_v1_dot_filesystem__pb2.StatFsRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_filesystem__pb2.StatFsReply.FromString,
                 _registered_method=True)
+        self.ReadChanges = channel.unary_unary(
+                '/wormfs.v1.Metadata/ReadChanges',
+                request_serializer=wormfs_dot_v1_dot_filesystem__pb2.ReadChangesRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_filesystem__pb2.ReadChangesReply.FromString,
+                _registered_method=True)
         self.OpenFile = channel.unary_unary(
                 '/wormfs.v1.Metadata/OpenFile',
                 request_serializer=wormfs_dot_v1_dot_metadata__pb2.OpenFileRequest.SerializeToString,
@@ -428,6 +433,13 @@ class MetadataServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReadChanges(self, request, context):
+        """the change feed of a directory
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def OpenFile(self, request, context):
         """counts an open; a removed file lives as long
         """
@@ -686,6 +698,11 @@ def add_MetadataServicer_to_server(servicer, server):
                     servicer.StatFs,
                     request_deserializer=wormfs_dot_v1_dot_filesystem__pb2.StatFsRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_filesystem__pb2.StatFsReply.SerializeToString,
+            ),
+            'ReadChanges': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReadChanges,
+                    request_deserializer=wormfs_dot_v1_dot_filesystem__pb2.ReadChangesRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_filesystem__pb2.ReadChangesReply.SerializeToString,
             ),
             'OpenFile': grpc.unary_unary_rpc_method_handler(
                     servicer.OpenFile,
@@ -1433,6 +1450,33 @@ class Metadata:
             '/wormfs.v1.Metadata/StatFs',
             wormfs_dot_v1_dot_filesystem__pb2.StatFsRequest.SerializeToString,
             wormfs_dot_v1_dot_filesystem__pb2.StatFsReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReadChanges(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Metadata/ReadChanges',
+            wormfs_dot_v1_dot_filesystem__pb2.ReadChangesRequest.SerializeToString,
+            wormfs_dot_v1_dot_filesystem__pb2.ReadChangesReply.FromString,
             options,
             channel_credentials,
             insecure,

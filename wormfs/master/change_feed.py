@@ -1,0 +1,187 @@
+"""Serves the change feed (docs/python.md#watching). It is read from the log, so writers pay nothing for it.
+
+Another process turns log entries into batches of changes, for the whole cluster. All watchers share the
+batches, and each gets the changes below its directory. Only durable entries count, so none is taken back.
+"""
+
+import re
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterator
+from itertools import pairwise
+from typing import NamedTuple, NoReturn
+
+import trio
+
+from wormfs.core.errors import (
+    CursorExpiredError,
+    InvalidError,
+    NotDirectoryError,
+    NotFoundError,
+    NotSupportedError,
+    UnavailableError,
+    WormError,
+)
+from wormfs.metadata.history.feed import BATCH_CHANGES, LoggedChange, Way
+from wormfs.metadata.machine.machine import Machine
+from wormfs.rpc.changes import drop_hidden_side
+from wormfs.rpc.v1 import filesystem_pb2 as pb
+
+WAIT_S = 0.5
+"""A request waits this long for its batch. Then its reply is empty, and the client asks again."""
+REPLY_CHANGES = 1000
+REPLY_BYTES = 1 << 20
+CACHED_CHANGES = 3 * BATCH_CHANGES
+WANTED_MAX = 64
+IDLE_S = 60.0
+
+Source = Callable[[int], Awaitable[tuple[list[LoggedChange], int]]]
+"""Gives the first changes after a log entry, and the last entry that they cover. Raises WormError."""
+
+
+class _Batch(NamedTuple):
+    after: int
+    through: int
+    changes: list[LoggedChange]
+    error: WormError | None = None
+
+
+class ChangeFeed:
+    """`run` must be running. Without a `source` the master keeps no history, and refuses watchers."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self.source: Source | None = None
+        self._batches: deque[_Batch] = deque(maxlen=256)
+        self._wanted: dict[int, None] = {}  # the entries after which a batch should begin, in order
+        self._asked, self._arrived = trio.Event(), trio.Event()
+
+    def _cursor(self, sequence: int) -> str:
+        # A restore adds 2^32 to the epoch, and gives the numbers of lost entries out again.
+        return f"{self._machine.epoch >> 32}-{sequence}"
+
+    def _sequence_of(self, cursor: str) -> int:
+        if not re.fullmatch(r"[0-9]{1,10}-[0-9]{1,19}", cursor):
+            raise InvalidError("that is no cursor: pass the `cursor` of a change, such as 0-1234")
+        sequence = int(cursor.partition("-")[2])
+        if cursor != self._cursor(sequence) or sequence > self._machine.sequence:
+            raise CursorExpiredError("the cursor is from another cluster, or from before a restore")
+        return sequence
+
+    async def read(self, request: pb.ReadChangesRequest) -> pb.ReadChangesReply:
+        """One page of the changes below a directory. Raises WormError."""
+        if self.source is None:
+            raise NotSupportedError(
+                "the master keeps no changes: set `audit.keep_changes` and `home` of its node"
+            )
+        last = self._machine.sequence
+        after = self._sequence_of(request.cursor) if request.cursor else last
+        if after == last:
+            self._check_directory(request.inode)
+            await self._machine.log.wait_durable(last)
+            return pb.ReadChangesReply(cursor=self._cursor(last), is_current=True)
+        with trio.move_on_after(WAIT_S):
+            batch = await self._batch_after(after)
+            return self._page(batch, request.inode, after, last)
+        return pb.ReadChangesReply(cursor=request.cursor)
+
+    def _check_directory(self, inode: int) -> None:
+        row = self._machine.read(lambda state: state.inodes.get(inode))
+        if row is None or not row.nlink:
+            raise NotFoundError(f"directory {inode} was removed")
+        if not row.is_dir:
+            raise NotDirectoryError(f"inode {inode} is not a directory")
+
+    async def _batch_after(self, after: int) -> _Batch:
+        while (batch := self._cached(after)) is None:
+            if len(self._wanted) < WANTED_MAX:
+                self._wanted[after] = None
+            self._asked.set()
+            await self._arrived.wait()
+        if batch.error is not None:
+            self._batches.remove(batch)
+            raise batch.error
+        return batch
+
+    def _cached(self, after: int) -> _Batch | None:
+        return next((each for each in self._batches if each.after <= after < each.through), None)
+
+    def _page(self, batch: _Batch, top: int, after: int, last: int) -> pb.ReadChangesReply:
+        reply, through, size_bytes = pb.ReadChangesReply(), batch.through, 0
+        for logged, change, following in _below(batch.changes, top, after):
+            # An entry may have several changes. Resuming within it repeats them, and loses none.
+            is_whole = following != logged.sequence
+            change.cursor = self._cursor(logged.sequence - (not is_whole))
+            reply.changes.append(change)
+            size_bytes += change.ByteSize()
+            if is_whole and (len(reply.changes) >= REPLY_CHANGES or size_bytes >= REPLY_BYTES):
+                through = logged.sequence
+                break
+        reply.cursor, reply.is_current = self._cursor(through), through >= last
+        return reply
+
+    async def run(self) -> NoReturn:
+        """Read the batches that watchers wait for, one at a time and at most half of the time."""
+        while True:
+            with trio.move_on_after(IDLE_S) as idle:
+                await self._asked.wait()
+            if idle.cancelled_caught:
+                self._batches.clear()
+            self._asked = trio.Event()
+            while self._wanted:
+                after, began_s = next(iter(self._wanted)), trio.current_time()
+                if self._cached(after) is None:
+                    await self._fetch(after)
+                del self._wanted[after]
+                self._arrived.set()
+                self._arrived = trio.Event()
+                await trio.sleep(trio.current_time() - began_s)
+
+    async def _fetch(self, after: int) -> None:
+        assert self.source is not None
+        try:
+            await self._machine.log.wait_durable(self._machine.sequence)
+            changes, through = await self.source(after)
+        except OSError as error:
+            self._batches.append(
+                _Batch(after, after + 1, [], UnavailableError(f"the changes cannot be read: {error}"))
+            )
+        except WormError as error:
+            self._batches.append(_Batch(after, after + 1, [], error))
+        else:
+            self._batches.append(_Batch(after, through, changes))
+        while sum(len(each.changes) for each in self._batches) > CACHED_CHANGES:
+            self._batches.popleft()
+
+
+def _below(
+    changes: list[LoggedChange], top: int, after: int
+) -> Iterator[tuple[LoggedChange, pb.Change, int]]:
+    """The changes below a directory, each with the entry of the next one.
+
+    Of repeated writes only the last.
+    """
+    wanted = [
+        each
+        for each in changes
+        if each.sequence > after
+        and (
+            (each.inode == top and each.kind == "attributes")
+            or any(directory == top for directory, _ in (*each.way, *each.old_way))
+        )
+    ]
+    for logged, following in pairwise([*wanted, LoggedChange(0, 0, "", 0, ())]):
+        if logged.kind == following.kind == "modified" and logged.inode == following.inode:
+            continue
+        change = pb.Change(kind=logged.kind, inode=logged.inode, time_ns=logged.time_ns)
+        is_visible = _fill(change.at, logged.way, top) or logged.kind == "attributes"
+        drop_hidden_side(change, new=is_visible, old=_fill(change.old, logged.old_way, top))
+        yield logged, change, following.sequence
+
+
+def _fill(place: pb.ChangedPath, way: Way, top: int) -> bool:
+    """Set the part of a path below a directory. False if the path does not lead through it."""
+    start = next((at for at, (directory, _) in enumerate(way) if directory == top), None)
+    if start is not None:
+        place.path = "/".join(name for _, name in way[start:]).encode("latin-1")
+        place.directories.extend(directory for directory, _ in way[start + 1 :])
+    return start is not None

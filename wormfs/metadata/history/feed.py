@@ -1,0 +1,73 @@
+"""Changes of files with their paths at the time, from the log: the source of `wormfs watch`."""
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from wormfs.core.limits import ROOT_INODE
+from wormfs.metadata.history.places import OF_INODE, Places
+from wormfs.rpc.v1 import audit_pb2, event_pb2
+
+BATCH_CHANGES = 20_000
+_OF_CONTENT = frozenset(("file_written", "file_truncated", "hole_punched", "range_copied"))
+
+Way = Sequence[tuple[int, str]]
+"""A path from the root: each directory with the name in it. Names are Latin-1, so JSON keeps their bytes."""
+
+
+class LoggedChange(NamedTuple):
+    """`kind` is as in `Change` of filesystem.proto. Only a rename has an `old_way`."""
+
+    sequence: int
+    time_ns: int
+    kind: str
+    inode: int
+    way: Way
+    old_way: Way = ()
+
+
+def changes_between(
+    parts: Iterator[audit_pb2.PastEntries], places: Places, after: int, through: int
+) -> tuple[list[LoggedChange], int]:
+    """The first changes in the entries (after, through], in order, and the last entry that they cover.
+
+    `parts`: from new to old, beginning with the last entry that the state of `places` has.
+    """
+    found: deque[LoggedChange] = deque()  # the oldest first
+    below = float("inf")
+    for part in parts:
+        for entry in reversed(part.entries):
+            if not after < entry.sequence < below:
+                continue
+            for event in reversed(entry.events):
+                kind = event.WhichOneof("kind") or ""
+                if entry.sequence <= through:
+                    for told in _changes_of(kind, event, places):
+                        found.appendleft(LoggedChange(entry.sequence, entry.time_ns, *told))
+                places.undo(kind, event)
+            while len(found) > BATCH_CHANGES and found[-1].sequence > entry.sequence:
+                through = found[-1].sequence - 1
+                while found[-1].sequence > through:
+                    found.pop()
+        below = min(below, part.first_sequence)
+    return list(found), through
+
+
+def _changes_of(kind: str, event: event_pb2.Event, places: Places) -> Iterator[tuple[str, int, Way, Way]]:
+    if kind in OF_INODE:
+        inode = getattr(event, kind).inode
+        if (place := places.of(inode)) is not None or inode == ROOT_INODE:  # else the file has no name
+            way = places.way(*place) if place is not None else ()
+            yield "modified" if kind in _OF_CONTENT else "attributes", inode, way, ()
+    elif kind in ("inode_made", "entry_linked", "entry_removed"):
+        named = getattr(event, kind)
+        way = places.way(named.parent, named.name)
+        yield "removed" if kind == "entry_removed" else "created", named.inode, way, ()
+    elif kind == "entry_renamed":
+        moved = event.entry_renamed
+        old, new = places.way(moved.parent, moved.name), places.way(moved.new_parent, moved.new_name)
+        if moved.exchange:
+            yield "created", moved.inode, new, ()
+            yield "created", moved.replaced_inode, old, ()
+        else:
+            yield "renamed", moved.inode, new, old
