@@ -125,4 +125,18 @@ def test_the_command_prints_json_lines_and_can_resume(served, other, top):
     other.rename(f"{top}/one", f"{top}/two\n")
     other.sync()
     done = run("watch", top, "--since", first["cursor"], "--no-follow", "--cluster", served.addresses)
-    assert (done.returncode, done.stdout.split()[3:]) == (0, ["renamed", f"{top}/one", "->", f"{top}/two\\x0a"])
+    assert (done.returncode, done.stdout.split()[3:]) == (
+        0,
+        ["renamed", f"{top}/one", "->", f"{top}/two\\x0a"],
+    )
+
+
+def test_the_workers_are_listed_with_their_rounds(served, other, top):
+    since = other.watch(top).since
+    other.mkdir(f"{top}/new")
+    other.sync()
+    assert len(list(other.watch(top, since, follow=False))) == 1
+    workers = {each["name"]: each for each in json.loads(served.wormfs("workers", "--json"))["workers"]}
+    assert {"repair", "scrub", "collector", "packing", "health", "snapshot-schedule"} <= workers.keys()
+    assert workers["change-feed"]["round_count"] > 0 < workers["change-feed"]["busy_s"]
+    assert "rebuilds lost and damaged chunks" in served.wormfs("workers")

@@ -131,15 +131,7 @@ def watch(target: Target, number: int) -> job_pb2.JobReport:
 
 def _report(target: Target, number: int) -> job_pb2.JobReport:
     """How far the job is. While the master changes, the next one is waited for."""
-    until_s = time.monotonic() + MASTER_S
-    while True:
-        try:
-            reply = call_master(target, methods.CLUSTER_LIST_JOBS, cluster_pb2.ListJobsRequest())
-            break
-        except UnavailableError:
-            if time.monotonic() > until_s:
-                raise
-            time.sleep(LOOK_S)
+    reply = call_master(target, methods.CLUSTER_LIST_JOBS, cluster_pb2.ListJobsRequest(), patience_s=MASTER_S)
     for report in reply.jobs:
         if report.job.number == number:
             return report

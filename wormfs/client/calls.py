@@ -1,8 +1,8 @@
 """Single blocking calls to a cluster: each opens a connection, asks, and closes it."""
 
-import time
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 
 import trio
 
@@ -13,6 +13,7 @@ from wormfs.rpc import methods
 from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.rpc.stream_client import StreamConnection, open_connection
 from wormfs.rpc.v1 import cluster_pb2
+from wormfs.system.retry import retry
 
 SEARCH_S = 5.0
 """The time to look for a master while any node answers. An election takes less."""
@@ -37,12 +38,16 @@ def node_map(address: str, limit_s: float) -> cluster_pb2.ClusterMap:
     return trio.run(_node_map, address, limit_s)
 
 
-def call_master(target: Target, method: Method[Request, Reply], request: Request) -> Reply:
+def call_master(
+    target: Target, method: Method[Request, Reply], request: Request, *, patience_s: float = 0.0
+) -> Reply:
     """One unary call to the master, wherever it is now. Raises what the master does, UnavailableError.
 
     The request may be done twice: if a master fails before it answers, the next one is asked.
+    `patience_s`: keep asking for this long while the cluster has no master.
     """
-    return trio.run(_call_master, target, method, request)
+    ask = partial(_call_master, target, method, request)
+    return trio.run(partial(retry, ask, pause_s=_RETRY_PAUSE_S, limit_s=patience_s))
 
 
 def call_any_node(target: Target, method: Method[Request, Reply], request: Request) -> Reply:
@@ -50,21 +55,15 @@ def call_any_node(target: Target, method: Method[Request, Reply], request: Reque
 
     Raises what the node does, UnavailableError when none can answer within SEARCH_S.
     """
-    return trio.run(_call_any_node, target, method, request)
+    ask = partial(_call_any_node, target, method, request)
+    return trio.run(partial(retry, ask, pause_s=_RETRY_PAUSE_S, limit_s=SEARCH_S))
 
 
 def wait_for_master(target: Target, limit_s: float) -> None:
     """Return when the cluster's master answers. Raises UnavailableError when it does not within `limit_s`."""
-    until_s = time.monotonic() + limit_s
-    while True:
-        try:
-            master_map(target)
-        except UnavailableError:
-            if time.monotonic() > until_s:
-                raise
-            time.sleep(_RETRY_PAUSE_S)
-        else:
-            return
+    call_master(
+        target, methods.CLUSTER_GET_CLUSTER_MAP, cluster_pb2.GetClusterMapRequest(), patience_s=limit_s
+    )
 
 
 def master_of(found: cluster_pb2.ClusterMap) -> cluster_pb2.NodeInfo:
@@ -104,17 +103,13 @@ async def _node_map(address: str, limit_s: float) -> cluster_pb2.ClusterMap:
 
 
 async def _call_any_node(target: Target, method: Method[Request, Reply], request: Request) -> Reply:
-    until = trio.current_time() + SEARCH_S
-    while True:
-        for address in target.addresses:
-            try:
-                async with open_connection([address], timeout_s=SEARCH_S) as connection:
-                    return (await connection.call(method, request, timeout_s=target.deadline_s)).message
-            except UnavailableError as error:
-                failure = error
-        if trio.current_time() > until:
-            raise failure
-        await trio.sleep(_RETRY_PAUSE_S)
+    for address in target.addresses:
+        try:
+            async with open_connection([address], timeout_s=SEARCH_S) as connection:
+                return (await connection.call(method, request, timeout_s=target.deadline_s)).message
+        except UnavailableError as error:
+            failure = error
+    raise failure
 
 
 async def _call_master(target: Target, method: Method[Request, Reply], request: Request) -> Reply:

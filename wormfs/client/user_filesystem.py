@@ -6,7 +6,6 @@ directories that may be searched. Requests for other inodes raise AccessDeniedEr
 
 import os
 import stat
-from collections import OrderedDict
 
 from wormfs.client.content.entries import DirPage, Entry, Handle
 from wormfs.client.content.pieces import Buffer
@@ -24,6 +23,7 @@ from wormfs.core.errors import (
     StaleError,
 )
 from wormfs.core.limits import ROOT_INODE
+from wormfs.core.lru import LruDict
 from wormfs.core.namespace.conditions import Condition
 from wormfs.core.namespace.renaming import RENAME_EXCHANGE
 from wormfs.rpc.changes import drop_hidden_side
@@ -39,14 +39,11 @@ class Reached:
     """The inodes that one user has reached by name, those used last at the end."""
 
     def __init__(self) -> None:
-        self._inodes: OrderedDict[int, None] = OrderedDict()
+        self._inodes = LruDict[int, None](REACHED_MAX)
 
     def add(self, inode: int) -> None:
         """The user reached an inode."""
-        self._inodes[inode] = None
-        self._inodes.move_to_end(inode)
-        if len(self._inodes) > REACHED_MAX:
-            self._inodes.popitem(last=False)
+        self._inodes.put(inode, None)
 
     def check(self, inode: int) -> None:
         """Raise AccessDeniedError for an inode that the user has not reached."""

@@ -3,14 +3,16 @@
 import os
 import posixpath
 from dataclasses import dataclass
+from functools import partial
 from typing import Literal, cast
 
 import trio
 
-from wormfs.core.errors import NotDirectoryError, UnavailableError
+from wormfs.core.errors import NotDirectoryError
 from wormfs.fs.errors import naming
 from wormfs.fs.namespace import Namespace, is_directory
 from wormfs.rpc.v1 import filesystem_pb2 as pb
+from wormfs.system.retry import retry
 
 POLL_S = 0.2
 OUTAGE_S = 60.0
@@ -55,19 +57,10 @@ class Watcher:
                 self._inode = found.inode
             elif self.is_current:
                 await trio.sleep(POLL_S)
-            reply = await self._ask()
+            read = partial(self._namespace.backend.read_changes, self._inode, self.cursor)
+            reply = await retry(read, pause_s=POLL_S, limit_s=OUTAGE_S)
         self.cursor, self.is_current = reply.cursor, reply.is_current
         return [self._change(each) for each in reply.changes]
-
-    async def _ask(self) -> pb.ReadChangesReply:
-        until_s = trio.current_time() + OUTAGE_S
-        while True:
-            try:
-                return await self._namespace.backend.read_changes(self._inode, self.cursor)
-            except UnavailableError:
-                if trio.current_time() > until_s:
-                    raise
-            await trio.sleep(POLL_S)
 
     def _change(self, change: pb.Change) -> Change:
         def path_of(place: pb.ChangedPath) -> str:

@@ -13,7 +13,7 @@ from typing import Protocol
 
 import trio
 
-from wormfs.core.errors import NotSupportedError, UnavailableError, WormError
+from wormfs.core.errors import NotMasterError, NotSupportedError, UnavailableError
 from wormfs.core.model.bookings import PROVIDER, Balance, BookingKind, Payment
 from wormfs.core.state import Decision
 from wormfs.hosting import ledger
@@ -23,6 +23,7 @@ from wormfs.hosting.standing import REMEDY, Outlook, is_read_only, outlooks, utc
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.settings.hosting import HostingConfig
+from wormfs.system.worker import Worker
 
 COUNT_WAIT_S = 5.0
 """An hour waits no longer for the count of the shares' bytes. It is then booked with the figures before."""
@@ -58,6 +59,7 @@ class Bookkeeper:
         """`kept`: what each hosted disk keeps now."""
         self._machine = machine
         self._master = master
+        self._worker = Worker("bookkeeper", "books storage credits each hour", log)
         self._hour_s = config.hour_s
         self._hour_ns = round(config.hour_s * 1e9)
         self._kept = kept
@@ -157,21 +159,16 @@ class Bookkeeper:
 
     async def _insist(self, decide: Callable[[SqliteState], Decision]) -> None:
         """Log a decision, as soon as the log takes it."""
-        said, hours = "", self._machine.keeper.identity.ledger.settled_hours
+        hours = self._machine.keeper.identity.ledger.settled_hours
         while True:
-            try:
+            with suppress(NotMasterError), self._worker.round():
                 await self._master.admit_ledger()
                 # A failed try may have reached the log all the same.
                 self._log(
                     lambda state: decide(state) if state.ledger.settled_hours == hours else Decision(())
                 )
-            except WormError as error:
-                if error.message != said:
-                    said = error.message
-                    log.info("storage credits are not booked now: %s", said)
-                await trio.sleep(RETRY_S)
-            else:
                 return
+            await trio.sleep(RETRY_S)
 
     def _decide_hour(self, state: SqliteState) -> Decision:
         """A new master that has not counted the shares or disks yet books the bytes of the hour before."""

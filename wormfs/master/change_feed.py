@@ -4,6 +4,7 @@ Another process turns log entries into batches of changes, for the whole cluster
 batches, and each gets the changes below its directory. Only durable entries count, so none is taken back.
 """
 
+import logging
 import re
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
@@ -25,6 +26,7 @@ from wormfs.metadata.history.feed import BATCH_CHANGES, LoggedChange, Way
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.changes import drop_hidden_side
 from wormfs.rpc.v1 import filesystem_pb2 as pb
+from wormfs.system.worker import Worker
 
 WAIT_S = 0.5
 """A request waits this long for its batch. Then its reply is empty, and the client asks again."""
@@ -121,6 +123,7 @@ class ChangeFeed:
 
     async def run(self) -> NoReturn:
         """Read the batches that watchers wait for, one at a time and at most half of the time."""
+        worker = Worker("change-feed", "reads the log for watchers", logging.getLogger(__name__))
         while True:
             with trio.move_on_after(IDLE_S) as idle:
                 await self._asked.wait()
@@ -130,7 +133,8 @@ class ChangeFeed:
             while self._wanted:
                 after, began_s = next(iter(self._wanted)), trio.current_time()
                 if self._cached(after) is None:
-                    await self._fetch(after)
+                    with worker.round():
+                        await self._fetch(after)
                 del self._wanted[after]
                 self._arrived.set()
                 self._arrived = trio.Event()

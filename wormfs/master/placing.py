@@ -7,10 +7,11 @@ import trio
 
 from wormfs.codec.erasure import codec_for
 from wormfs.core.errors import TooFewDisksError
-from wormfs.core.placement.new_stripes import place_stripes
+from wormfs.core.placement.new_stripes import Placement, place_stripes
 from wormfs.core.types import Policy
 from wormfs.master.nodes import Nodes
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
+from wormfs.system.retry import retry
 
 PATIENCE_S = 8.0
 """How long to wait after the last disk went offline. Restarted servers are back sooner.
@@ -37,21 +38,21 @@ async def place(
 
     Raises NoSpaceError, and TooFewDisksError when there have been too few disks for PATIENCE_S.
     """
-    while True:
-        try:
-            disks = nodes.views(request.suspect_disks, hosted=hosted)
-            placements = place_stripes(disks, policy, request.count, random)
-        except TooFewDisksError:
-            if not disks_expected_s(nodes):
-                raise
-            await trio.sleep(_PAUSE_S)
-            continue
-        return [
-            types_pb2.Stripe(
-                codec=types_pb2.Codec.Name(codec_for(policy.codec, placement.k)),
-                k=placement.k,
-                m=placement.m,
-                disks=placement.disks,
-            )
-            for placement in placements
-        ]
+
+    async def attempt() -> list[Placement]:
+        return place_stripes(nodes.views(request.suspect_disks, hosted=hosted), policy, request.count, random)
+
+    def failed(error: TooFewDisksError) -> None:
+        if not disks_expected_s(nodes):
+            raise error
+
+    placements = await retry(attempt, on=TooFewDisksError, pause_s=_PAUSE_S, failed=failed)
+    return [
+        types_pb2.Stripe(
+            codec=types_pb2.Codec.Name(codec_for(policy.codec, placement.k)),
+            k=placement.k,
+            m=placement.m,
+            disks=placement.disks,
+        )
+        for placement in placements
+    ]

@@ -35,6 +35,7 @@ from wormfs.rpc.access_copy import changes_after_restore
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.security.cluster_keys import ClusterKeys
+from wormfs.system.worker import Worker, listing_workers
 from wormfs.workers import mover, space_work
 from wormfs.workers.backup_retention import BackupRetention
 from wormfs.workers.catalog import Catalog
@@ -76,6 +77,7 @@ class MasterRole:
         self._machine = machine
         self._replication = replication
         self._resign = resign
+        self._workers: dict[str, Worker] = {}
         self.nodes = Nodes(
             machine, silent_after_s=parts.config.silent_after_s, is_hosting=parts.config.hosting.enabled
         )
@@ -120,7 +122,7 @@ class MasterRole:
 
         `confirmed`: see MasterService.register.
         """
-        parts, machine, nodes = self._parts, self._machine, self.nodes
+        parts, machine = self._parts, self._machine
         for session in machine.sessions.all():
             if session.label == parts.gateway_label and not confirmed:
                 machine.sessions.close(session.session_id)  # of this node's earlier process
@@ -129,6 +131,11 @@ class MasterRole:
         if machine.cluster.access.version <= machine.cluster.restored.sequence:
             lacking = changes_after_restore(parts.access.table, machine.cluster.access)
             machine.change(lambda _: Decision(tuple(lacking)))
+        with listing_workers(self._workers):
+            await self._serve(registry, confirmed, task_status)
+
+    async def _serve(self, registry: Registry, confirmed: bool, task_status: trio.TaskStatus[None]) -> None:
+        parts, machine, nodes = self._parts, self._machine, self.nodes
         async with trio.open_nursery() as nursery:
             cluster = self._make_parts(nursery)
             assert cluster.catalog is not None
@@ -213,6 +220,7 @@ class MasterRole:
             complete_status=parts.monitoring.complete_status,
             form_authority=partial(form_authority, parts.config, machine.cluster.id),
             resign=self._resign,
+            workers=self._workers,
         )
 
     def _start_upkeep(self, cluster: Cluster, nursery: trio.Nursery) -> None:

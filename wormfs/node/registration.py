@@ -2,7 +2,6 @@
 
 import logging
 import os
-import random
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
@@ -43,6 +42,7 @@ from wormfs.rpc.v1.enrollment_pb2 import AddEnrolledRequest
 from wormfs.security.cluster_keys import ClusterKeys
 from wormfs.store.disk import Disk
 from wormfs.system.machine import kernel_id
+from wormfs.system.retry import retry
 
 log = logging.getLogger(__name__)
 
@@ -205,21 +205,23 @@ class Registration:
             self._peer = MasterContact(self._addresses, nursery)
         else:
             self._peer = Peer(self._addresses, nursery, ClientOptions())
-        pause_s = _PAUSE_MIN_S
         kept_out = Lasting()
-        while True:
-            try:
-                await self._register()
-            except (WrongClusterError, InvalidError):
-                raise
-            except WormError as error:
-                if kept_out.is_news(error.message):
-                    log.warning("waiting to join the cluster: %s", error.message)
-            else:
-                log.info("%s has joined cluster %s", self._own.name, self.cluster_id)
-                return
-            await trio.sleep(pause_s * (0.5 + random.random()))
-            pause_s = min(2 * pause_s, _PAUSE_MAX_S)
+
+        def failed(error: WormError) -> None:
+            if isinstance(error, WrongClusterError | InvalidError):
+                raise error
+            if kept_out.is_news(error.message):
+                log.warning("waiting to join the cluster: %s", error.message)
+
+        await retry(
+            self._register,
+            on=WormError,
+            pause_s=_PAUSE_MIN_S,
+            pause_max_s=_PAUSE_MAX_S,
+            jitter=True,
+            failed=failed,
+        )
+        log.info("%s has joined cluster %s", self._own.name, self.cluster_id)
 
     async def _register(self) -> None:
         assert self._peer is not None

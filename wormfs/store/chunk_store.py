@@ -8,7 +8,7 @@ chunk it is. The cache (open descriptors with parsed headers) can be dropped at 
 import logging
 import resource
 import threading
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -29,6 +29,7 @@ from wormfs.core.errors import (
     WrongClusterError,
 )
 from wormfs.core.limits import LISTING_PAGE_DEFAULT
+from wormfs.core.lru import LruDict
 from wormfs.core.types import ChunkKey
 from wormfs.store import chunk_listing, chunk_reader, chunk_writer, layout
 from wormfs.store.buffer_pool import BufferPool, ChunkBuffer
@@ -134,7 +135,7 @@ class ChunkStore:
         soft_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         self._opened_max = max(1, min(self._options.cached_chunks, soft_limit // _DESCRIPTOR_SHARE))
         self._lanes: dict[int, _Lane] = {}
-        self._opened: OrderedDict[_Name, OpenChunk] = OrderedDict()
+        self._opened = LruDict[_Name, OpenChunk](self._opened_max)
         self._nursery: trio.Nursery | None = None
         for disk in disks:
             self.add_disk(disk)
@@ -351,9 +352,7 @@ class ChunkStore:
         return lane
 
     def _remember(self, name: _Name, opened: OpenChunk) -> None:
-        self._opened[name] = opened
-        while len(self._opened) > self._opened_max:
-            self._opened.popitem(last=False)
+        self._opened.put(name, opened)
 
     def _forget_disk(self, disk: int) -> None:
         for name in [name for name in self._opened if name[0] == disk]:

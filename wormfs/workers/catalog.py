@@ -18,7 +18,6 @@ import trio
 
 from wormfs.codec.catalog_format import Head, Kind
 from wormfs.core.errors import NoSpaceError, NotMasterError, WormError
-from wormfs.core.lasting import Lasting
 from wormfs.core.placement.catalog import STRIPE_BYTES
 from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
@@ -28,6 +27,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.files import state_path
 from wormfs.rpc.v1.disk_care_pb2 import CatalogStatus
 from wormfs.store.layout import TEMPORARY_NAME
+from wormfs.system.worker import Worker
 from wormfs.workers.catalog_stripes import CatalogStripes, Written
 
 log = logging.getLogger(__name__)
@@ -87,29 +87,26 @@ class Catalog:
         self._log.tap = self._take
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._repeat, _RECORDS, self._store_records)
-                nursery.start_soon(self._repeat, _COPY, self._mind_copy)
+                nursery.start_soon(self._repeat, "catalog-log", _RECORDS, self._store_records)
+                nursery.start_soon(self._repeat, "catalog-copy", _COPY, self._mind_copy)
         except* NotMasterError as group:
             log.info("the catalog is left to the next master: %s", group.exceptions[0])
         finally:
             if self._log.tap == self._take:
                 self._log.tap = None
 
-    async def _repeat(self, what: str, duty: Callable[[], Awaitable[None]]) -> None:
-        failing = Lasting()
+    async def _repeat(self, name: str, what: str, duty: Callable[[], Awaitable[None]]) -> None:
+        worker = Worker(
+            name, f"stores {what} in the catalog", log, errors=(OSError, sqlite3.Error, WormError)
+        )
         while True:
-            try:
+            with worker.round():
                 await duty()
-            except NotMasterError:
-                raise
-            except (OSError, sqlite3.Error, WormError) as error:
-                self._problems[what] = str(error)
-                if failing.is_news(type(error).__name__):
-                    log.info("the catalog cannot take %s now: %s", what, error)
+            if worker.failures_in_a_row:
+                self._problems[what] = worker.last_error
                 await trio.sleep(self.every_s)
             else:
                 self._problems.pop(what, None)
-                failing.ends()
 
     @property
     def _is_whole(self) -> bool:

@@ -7,12 +7,14 @@ Then the deletion is logged; after a crash in between, the chunk is deleted agai
 
 import logging
 from collections.abc import Callable, Collection
+from functools import partial
 
 import trio
 
 from wormfs.core.errors import WormError
 from wormfs.core.leases.table import LeaseTable
 from wormfs.core.types import ChunkKey
+from wormfs.core.wording import counted
 from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
@@ -20,6 +22,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.chunk_ids import id_from
 from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2
+from wormfs.system.worker import Worker
 from wormfs.workers.backup_retention import BackupRetention
 
 log = logging.getLogger(__name__)
@@ -110,18 +113,28 @@ class Collector:
         """Collect until cancelled."""
         if self._retention:
             await self._retention.load()
+        worker = Worker(
+            "collector",
+            "frees removed files and deletes their chunks",
+            log,
+            progress=self._progress,
+            level=logging.WARNING,
+        )
         async with trio.open_nursery() as nursery:
-            while True:
-                await trio.sleep(INTERVAL_S)
-                try:
-                    await free_orphans(self._machine, self._master)
-                    drop_garbage_of_forgotten_disks(self._machine)
-                except WormError as error:
-                    log.warning("orphans were not freed: %s", error.message)
-                for disk in self._machine.garbage.disks():
-                    if disk not in self._busy and self._nodes.is_online(disk) and not self._is_held(disk):
-                        self._busy.add(disk)
-                        nursery.start_soon(self._collect, disk)
+            await worker.run(partial(self._round, nursery), INTERVAL_S)
+
+    def _progress(self) -> str:
+        return f"deleting on {counted(len(self._busy), 'disk')}" if self._busy else ""
+
+    async def _round(self, nursery: trio.Nursery) -> None:
+        try:
+            await free_orphans(self._machine, self._master)
+            drop_garbage_of_forgotten_disks(self._machine)
+        finally:  # deleting chunks may be what gives the metadata space again
+            for disk in self._machine.garbage.disks():
+                if disk not in self._busy and self._nodes.is_online(disk) and not self._is_held(disk):
+                    self._busy.add(disk)
+                    nursery.start_soon(self._collect, disk)
 
     async def _collect(self, disk: int) -> None:
         try:

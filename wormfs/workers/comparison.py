@@ -26,6 +26,7 @@ from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.restored import EPOCH_STEP
+from wormfs.system.worker import Worker
 from wormfs.workers.fsck import Fsck
 from wormfs.workers.moved_chunks import MovedChunks
 
@@ -112,23 +113,21 @@ class Comparison:
             return
         await self._master.wait_kept_entries()
         retry_s, retry_at_s = RETRY_MIN_S, 0.0
-        while not self.is_done:
-            try:
-                is_due = trio.current_time() >= retry_at_s
-                left = self._online() - (self._compared if is_due else self._tried)
-                if left or self._must_count:
-                    await self._pass()
-                    retry_s = (
-                        min(2 * retry_s, RETRY_MAX_S) if self._online() - self._compared else RETRY_MIN_S
-                    )
-                    retry_at_s = trio.current_time() + retry_s
-                await self._record()
-            except NotMasterError:
-                return
-            except WormError as error:
-                log.warning("the comparison with the disks pauses: %s", error.message)
-            with trio.move_on_after(RETRY_MIN_S):
-                await self._changed.wait()
+        worker = Worker("comparison", "compares restored metadata with the disks", log, level=logging.WARNING)
+        with suppress(NotMasterError):
+            while not self.is_done:
+                with worker.round():
+                    is_due = trio.current_time() >= retry_at_s
+                    left = self._online() - (self._compared if is_due else self._tried)
+                    if left or self._must_count:
+                        await self._pass()
+                        retry_s = (
+                            min(2 * retry_s, RETRY_MAX_S) if self._online() - self._compared else RETRY_MIN_S
+                        )
+                        retry_at_s = trio.current_time() + retry_s
+                    await self._record()
+                with trio.move_on_after(RETRY_MIN_S):
+                    await self._changed.wait()
 
     async def _pass(self) -> None:
         """List all online disks, also those compared before: a stripe's chunks may have changed places."""

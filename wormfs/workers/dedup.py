@@ -27,7 +27,8 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import stripe_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
-from wormfs.workers.space_work import FILES_AT_ONCE, Connect, FilesBelow, Shift, repeat, shift
+from wormfs.system.worker import Worker
+from wormfs.workers.space_work import FILES_AT_ONCE, Connect, FilesBelow, Shift, shift
 from wormfs.workers.stripe_copier import StripeCopier
 from wormfs.workers.tally import Tally
 
@@ -116,7 +117,8 @@ class Dedup:
 
     async def run(self, after_s: float) -> None:
         """Look at files with `dedup: on` that have not changed for `after_s`, until no longer master."""
-        await repeat(after_s, partial(self.look, after_s), "dedup")
+        worker = Worker("dedup", "stores equal stripes once", log)
+        await worker.run(partial(self.look, after_s), after_s, share=0.5)
 
     async def look(self, after_s: float) -> None:
         """One pass of `run`."""

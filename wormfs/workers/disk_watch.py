@@ -9,7 +9,7 @@ from collections import Counter
 
 import trio
 
-from wormfs.core.errors import DeadlineError, InvalidError, NoSpaceError, NotMasterError, WormError
+from wormfs.core.errors import DeadlineError, InvalidError, NoSpaceError, WormError
 from wormfs.core.model.jobs import Job, JobKind, JobState
 from wormfs.core.placement.disk_health import (
     DAY_NS,
@@ -26,6 +26,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.methods import DISKHEALTH_EXCHANGE_DISK_RECORDS
 from wormfs.rpc.v1 import disk_care_pb2 as pb
 from wormfs.settings.node import DiskHealthConfig
+from wormfs.system.worker import Worker
 from wormfs.workers.jobs import Jobs
 from wormfs.workers.repair import Repair
 
@@ -65,17 +66,8 @@ class DiskWatch:
     def start(self, nursery: trio.Nursery) -> None:
         """Watch in the background, if that is turned on."""
         if self._config.every_s:
-            nursery.start_soon(self._run)
-
-    async def _run(self) -> None:
-        while True:
-            await trio.sleep(self._config.every_s)
-            try:
-                await self.look()
-            except NotMasterError:
-                return
-            except WormError as error:
-                log.info("disks are not judged now: %s", error.message)
+            worker = Worker("disk-health", "judges disks, and drains those that fail", log)
+            nursery.start_soon(worker.run, self.look, self._config.every_s)
 
     def verdicts(self) -> list[pb.DiskVerdict]:
         """For GetStatus; by disk. Known faults of an offline disk still count, but it is never `good`."""

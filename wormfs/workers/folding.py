@@ -16,13 +16,14 @@ import trio
 from wormfs.client.content.pieces import DirtyStripe
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.options import ClientOptions
-from wormfs.core.errors import NotFoundError, NotMasterError, StaleError, WormError
+from wormfs.core.errors import NotFoundError, StaleError, WormError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.patches import overlay_index, page_of
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
+from wormfs.system.worker import Worker
 
 log = logging.getLogger(__name__)
 
@@ -71,14 +72,9 @@ class Folding:
 
     async def run(self, after_s: float) -> None:
         """Fold files that have not changed for `after_s`, until cancelled or no longer master."""
-        while True:
-            await trio.sleep(after_s)
-            try:
-                await self.look()
-            except NotMasterError:
-                return
-            except WormError as error:
-                log.info("no patches are folded now: %s", error.message)
+        await Worker("compaction", "merges the overlays of cold files into their stripes", log).run(
+            self.look, after_s
+        )
 
     async def look(self) -> None:
         """Fold the files that have not changed since the last look. Raises UnavailableError."""

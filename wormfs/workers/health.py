@@ -13,13 +13,13 @@ from contextlib import nullcontext
 
 import trio
 
-from wormfs.core.errors import WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.errors import NotMasterError
 from wormfs.core.placement.danger import Danger, danger_from_counts, danger_while_online, total
 from wormfs.core.placement.stripe_counts import server_of
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import cluster_pb2
+from wormfs.system.worker import Worker
 from wormfs.workers.walk import LayoutWalk, count_stripes
 
 log = logging.getLogger(__name__)
@@ -68,23 +68,22 @@ class Health:
 
     async def run(self) -> None:
         """Count whenever something changed, until cancelled."""
-        uncounted = Lasting()
+        worker = Worker("health", "counts the stripes that are in danger", log, level=logging.WARNING)
         while True:
             self._changed = trio.Event()
             offline = self._offline()
             started_s = trio.current_time()
             self._urgent_count = trio.CancelScope()
             try:
-                with self._urgent_count if offline else nullcontext():
+                with worker.round(), self._urgent_count if offline else nullcontext():
                     self.by_policy = await self._count(offline)
-            except WormError as error:
-                if uncounted.is_news(error.message):
-                    log.warning("stripes in danger are not counted: %s", error.message)
+            except NotMasterError:
+                return
+            if worker.failures_in_a_row:
                 with trio.move_on_after(AGAIN_S):
                     await self._changed.wait()
                 await trio.sleep(PAUSE_S)
                 continue
-            uncounted.ends()
             took_s = trio.current_time() - started_s
             if not self._changed.is_set():
                 self._counted.set()

@@ -18,10 +18,11 @@ from wormfs.core.model.jobs import SCRUBS, Job, JobKind, JobState, drained_disks
 from wormfs.core.pacing import rest_s
 from wormfs.core.placement.draining import check_drain
 from wormfs.core.state import Decision
-from wormfs.core.wording import human_bytes
+from wormfs.core.wording import counted, human_bytes
 from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
+from wormfs.system.worker import Worker
 from wormfs.workers.planners import Plan, Planner, Work, plan_round
 from wormfs.workers.repair import Repair
 from wormfs.workers.scrub import Scrub
@@ -168,17 +169,24 @@ class Jobs:
         await self._repair.rested()
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._run, _MOVING)
-                nursery.start_soon(self._run, SAVING)
-                nursery.start_soon(self._run, SCRUBS)
+                nursery.start_soon(self._run, _MOVING, "moving-jobs", "drains, converts and rebalances")
+                nursery.start_soon(self._run, SAVING, "saving-jobs", "packs and deduplicates on request")
+                nursery.start_soon(self._run, SCRUBS, "scrub", "verifies chunks")
         except* NotMasterError as group:
             log.info("jobs end: %s", group.exceptions[0])
 
-    async def _run(self, kinds: Collection[int]) -> None:
+    async def _run(self, kinds: Collection[int], name: str, purpose: str) -> None:
         """Do the jobs of these kinds, the most urgent first."""
+
+        def progress() -> str:
+            jobs = [each.job for each in self.shown() if each.job.kind in kinds and each.job.runs]
+            left_bytes = sum(job.left_bytes for job in jobs)
+            return f"{counted(len(jobs), 'job')}, {human_bytes(left_bytes)} left" if jobs else ""
+
+        worker = Worker(name, purpose, log, progress=progress, level=logging.WARNING)
         while True:
             changed = self._changed
-            try:
+            with worker.round():
                 self._drop_drains_of_forgotten_disks()
                 for job in sorted(map(self._current, self._machine.jobs()), key=_urgency):
                     if job.kind not in kinds or not job.runs:
@@ -188,10 +196,6 @@ class Jobs:
                         self._paused.add(job.number)
                     if changed.is_set():
                         break  # there may be a more urgent one
-            except NotMasterError:
-                raise
-            except WormError as error:
-                log.warning("jobs pause: %s", error.message)
             with trio.move_on_after(RETRY_S if self._paused else AGAIN_S):
                 await changed.wait()
 

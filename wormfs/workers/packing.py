@@ -41,8 +41,9 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.replies import map_reply
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
+from wormfs.system.worker import Worker
 from wormfs.workers.folding import fold_stripes
-from wormfs.workers.space_work import Connect, FilesBelow, InlineFiles, Shift, repeat, shift
+from wormfs.workers.space_work import Connect, FilesBelow, InlineFiles, Shift, shift
 from wormfs.workers.tally import Tally
 
 log = logging.getLogger(__name__)
@@ -278,8 +279,12 @@ class Packing:
             nursery.start_soon(self._serve, foreign.files, self._separate_files)
             nursery.start_soon(self._serve, foreign.directories, self._separate_share)
             if 0 < inline_after_s < after_s:
-                nursery.start_soon(repeat, EARLY_LOOK_S, partial(self.look_early, inline_after_s), "packing")
-            await repeat(min(after_s or LOOK_MAX_S, LOOK_MAX_S), partial(self.look, after_s), "packing")
+                worker = Worker("inline-packing", "moves small files out of the metadata", log)
+                nursery.start_soon(
+                    partial(worker.run, share=0.5), partial(self.look_early, inline_after_s), EARLY_LOOK_S
+                )
+            worker = Worker("packing", "packs cold files, and rewrites packs that are mostly garbage", log)
+            await worker.run(partial(self.look, after_s), min(after_s or LOOK_MAX_S, LOOK_MAX_S), share=0.5)
 
     async def look(self, after_s: float) -> None:
         """Pack cold files, and those of worn packs. Does nothing while release 0.3.0 could take over."""

@@ -34,6 +34,7 @@ from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import cluster_pb2
+from wormfs.system.worker import Worker
 from wormfs.workers.comparison import Comparison
 from wormfs.workers.given_up import GivenUp
 from wormfs.workers.mover import Mover
@@ -212,7 +213,18 @@ class Repair:
         except NotMasterError as error:
             log.info("repair ends: %s", error.message)
 
+    def _progress_text(self) -> str:
+        now = self.progress
+        return f"{now.rebuilt:,} stripes rebuilt, {now.waiting:,} left" if now.rebuilt or now.waiting else ""
+
     async def _run(self) -> None:
+        worker = Worker(
+            "repair",
+            "rebuilds lost and damaged chunks",
+            log,
+            progress=self._progress_text,
+            level=logging.WARNING,
+        )
         self.mover.begin()
         retry_s = RETRY_MIN_S
         await self._master.wait_kept_entries()
@@ -223,13 +235,9 @@ class Repair:
             self._rounds += 1
             self._failed, self._failure = 0, ""
             began_s = trio.current_time()
-            try:
+            left = True
+            with worker.round():
                 left = await self._round()
-            except NotMasterError:
-                raise
-            except WormError as error:
-                log.warning("repair pauses: %s", error.message)
-                left = True
             self._rounds_ended = self._rounds
             self.round_ended()
             self._round_over.set()

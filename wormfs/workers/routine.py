@@ -4,10 +4,10 @@ import logging
 
 import trio
 
-from wormfs.core.errors import NotMasterError, WormError
 from wormfs.core.model.jobs import JobKind
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
+from wormfs.system.worker import Worker
 from wormfs.workers.jobs import Jobs
 
 log = logging.getLogger(__name__)
@@ -40,17 +40,14 @@ class Routine:
 
     async def run(self) -> None:
         """Look once a minute, until cancelled or until this node is no longer master."""
-        while True:
-            await trio.sleep(LOOK_S)
-            if self._nodes.is_upgrading:
-                continue
-            try:
-                await self._rebalance()
-                self._scrub()
-            except NotMasterError:
-                return
-            except WormError as error:
-                log.info("no job is started now: %s", error.message)
+        await Worker("job-schedule", "starts routine scrubs, and a rebalance for new disks", log).run(
+            self._look, LOOK_S
+        )
+
+    async def _look(self) -> None:
+        if not self._nodes.is_upgrading:
+            await self._rebalance()
+            self._scrub()
 
     async def _rebalance(self) -> None:
         """Start a rebalance if disks are uneven; looks once after each change of disks that lasts."""

@@ -5,12 +5,14 @@ when somebody asks and something has changed.
 """
 
 import logging
+from contextlib import suppress
 
 import trio
 
-from wormfs.core.errors import WormError
+from wormfs.core.errors import NotMasterError
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import space_pb2
+from wormfs.system.worker import Worker
 from wormfs.workers.usage import Tally, UsageCount
 
 log = logging.getLogger(__name__)
@@ -62,14 +64,13 @@ class ClusterSavings:
 
     async def run(self) -> None:
         """Count when somebody asks, until cancelled."""
+        worker = Worker("savings", "counts the space that shared stripes save", log, level=logging.DEBUG)
         while True:
             await self._wanted.wait()
             began_s, sequence = trio.current_time(), self._machine.sequence
-            try:
+            with suppress(NotMasterError), worker.round():
                 self._shared = await UsageCount(self._machine).of_shared_stripes()
                 self._counted_ns, self._counted_sequence = self._machine.now_ns(), sequence
-            except WormError as error:
-                log.debug("shared stripes are not counted: %s", error.message)
             self._ended.set()
             if (took_s := trio.current_time() - began_s) > QUICK_S:
                 await trio.sleep(PAUSE * took_s)

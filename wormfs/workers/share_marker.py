@@ -1,15 +1,15 @@
 """Marks the inodes of new shares, page by page, while the filesystem goes on (core/shares/membership.py)."""
 
 import logging
-from typing import NoReturn
+from contextlib import suppress
 
 import trio
 
-from wormfs.core.errors import WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.errors import NotMasterError
 from wormfs.core.shares.membership import decide_mark_page
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
+from wormfs.system.worker import Worker
 
 PAGE = 200
 """Entries marked at once. Other requests wait for 3 ms then, and sometimes for 30."""
@@ -31,22 +31,20 @@ class ShareMarker:
         """There is a new share."""
         self._wanted.set()
 
-    async def run(self) -> NoReturn:
+    async def run(self) -> None:
         """Mark what is left, then wait for the next share, until cancelled."""
-        failing = Lasting()
+        worker = Worker("share-marker", "marks the files of new shares", log, level=logging.WARNING)
         await self._master.wait_kept_entries()
-        while True:
-            self._wanted = trio.Event()
-            try:
-                await self._mark_all()
-            except WormError as error:
-                self.problem = error.message
-                if failing.is_news(error.message):
-                    log.warning("a share cannot be prepared: %s", error.message)
-                await trio.sleep(RETRY_S)
-            else:
-                failing.ends()
-                await self._wanted.wait()
+        with suppress(NotMasterError):
+            while True:
+                self._wanted = trio.Event()
+                with worker.round():
+                    await self._mark_all()
+                if worker.failures_in_a_row:
+                    self.problem = worker.last_error
+                    await trio.sleep(RETRY_S)
+                else:
+                    await self._wanted.wait()
 
     async def _mark_all(self) -> None:
         while True:

@@ -2,7 +2,7 @@
 
 import logging
 import stat
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Self, TypeAlias
@@ -12,7 +12,6 @@ import trio
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.options import ClientOptions
 from wormfs.core.content.packs import FILE_MIN_BYTES
-from wormfs.core.errors import NotMasterError, WormError
 from wormfs.core.pacing import REST_MAX_S
 from wormfs.metadata.machine.machine import Machine
 from wormfs.workers.name_walk import NameWalk
@@ -159,18 +158,3 @@ async def shift(
             yield Shift(machine, connect, stack, tally, goes_on, gently)
     except EndedError:
         return
-
-
-async def repeat(every_s: float, look: Callable[[], Awaitable[None]], subject: str) -> None:
-    """Call `look` with pauses, until cancelled or no longer master. A long look makes the pause longer."""
-    took_s = 0.0
-    while True:
-        await trio.sleep(max(every_s, took_s))
-        began_s = trio.current_time()
-        try:
-            await look()
-        except NotMasterError:
-            return
-        except WormError as error:
-            log.info("%s pauses: %s", subject, error.message)
-        took_s = trio.current_time() - began_s

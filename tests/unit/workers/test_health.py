@@ -38,7 +38,7 @@ async def test_a_count_that_fails_is_tried_again(
             assert await health.counted(60.0) == Danger()  # not counted yet
         told = [record.message for record in caplog.records if record.name == "wormfs.workers.health"]
         assert len(told) == 1
-        assert told[0].startswith("stripes in danger are not counted: no disk takes the metadata state")
+        assert told[0].startswith("health pauses: no disk takes the metadata state")
         for disk in disks:
             unbar(disk)
         machine.keeper.rebuild_state("there is room again")

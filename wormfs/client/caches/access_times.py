@@ -7,13 +7,13 @@ before the report, the access time noted here is dropped.
 """
 
 import logging
-from collections import OrderedDict
 from itertools import islice
 
 import trio
 
 from wormfs.client.master.session import Session
 from wormfs.core.errors import WormError
+from wormfs.core.lru import LruDict
 from wormfs.core.model.inode_flags import NO_ATIME
 from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.core.namespace.access_times import counts_as_read
@@ -34,7 +34,7 @@ class AccessTimes:
         self._session = session
         self._kept = kept
         # By inode, in ns since 1970 UTC. Reported times stay here, because a late reply may hold older ones.
-        self.noted: OrderedDict[int, int] = OrderedDict()
+        self.noted = LruDict[int, int](NOTED_MAX)
         self._unreported: dict[int, int] = {}
         self._due = trio.Event()
 
@@ -54,10 +54,8 @@ class AccessTimes:
             self._note(inode, self._session.clock.now_ns())
 
     def _note(self, inode: int, now_ns: int) -> None:
-        self.noted[inode] = self._unreported[inode] = now_ns
-        self.noted.move_to_end(inode)
-        if len(self.noted) > NOTED_MAX:
-            self.noted.popitem(last=False)
+        self._unreported[inode] = now_ns
+        self.noted.put(inode, now_ns)
         self._due.set()
 
     def of(self, has: types_pb2.Attributes) -> int:

@@ -23,6 +23,7 @@ from dataclasses import dataclass, field
 from types import TracebackType
 
 from wormfs.client.content.entries import Entry
+from wormfs.core.lru import LruDict
 from wormfs.rpc.v1 import types_pb2
 
 KEPT_MAX = 1024
@@ -53,12 +54,12 @@ class KnownDirectories:
         """`names=False`: cache no names. Names need a kernel that sends one change at a time."""
         self._clock_s = clock_s
         self._keeps_names = names
-        self._attributes: OrderedDict[int, tuple[types_pb2.Attributes, float]] = OrderedDict()  # and the end
+        self._attributes = LruDict[int, tuple[types_pb2.Attributes, float]](KEPT_MAX)  # and the end
         self._names: OrderedDict[int, _Names] = OrderedDict()
         self._name_bytes = 0
         self._busy: dict[int, list[int]] = {}  # directory -> requests under way, requests since it was idle
         self._listings: list[Listing] = []  # under way
-        self._not_found: OrderedDict[int, int] = OrderedDict()  # by directory, since its names were known
+        self._not_found = LruDict[int, int](KEPT_MAX)  # by directory, since its names were known
 
     # --- asking -------------------------------------------------------------------------------
 
@@ -100,9 +101,8 @@ class KnownDirectories:
 
     def not_found(self, inode: int) -> int:
         """Count a missing name that the master was asked for. Returns how many names to list now, or 0."""
-        count = self._not_found[inode] = self._not_found.pop(inode, 0) + 1
-        if len(self._not_found) > KEPT_MAX:
-            self._not_found.popitem(last=False)
+        count = self._not_found.pop(inode, 0) + 1
+        self._not_found.put(inode, count)
         is_due = count >= LIST_AT and count.bit_count() == 1 and count * NAMES_PER_LOOKUP <= LISTED_MAX
         return count * NAMES_PER_LOOKUP if is_due and self._keeps_names and inode not in self._names else 0
 
@@ -156,10 +156,8 @@ class KnownDirectories:
         return counts[1] == 1
 
     def _keep_attributes(self, attributes: types_pb2.Attributes, trusted_s: float) -> None:
-        self._attributes[attributes.inode] = (attributes, self._clock_s() + trusted_s)
+        self._attributes.put(attributes.inode, (attributes, self._clock_s() + trusted_s))
         self._attributes.move_to_end(attributes.inode)
-        if len(self._attributes) > KEPT_MAX:
-            self._attributes.popitem(last=False)
 
     def _keep_names(self, inode: int, names: Iterable[bytes], trusted_s: float) -> None:
         self._drop_names(inode)

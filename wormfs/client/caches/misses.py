@@ -4,11 +4,11 @@ A *miss* is such a change, and a *hit* is an own answer. Hits earn their directo
 names, which pays for its pages. So pages grow while they are used, and are small and rare while they are not.
 """
 
-from collections import OrderedDict
 from dataclasses import dataclass
 from math import inf
 
 from wormfs.core.limits import EXCLUSIVE_PAGE_MAX, SMALL_DIRECTORY_MAX
+from wormfs.core.lru import LruDict
 from wormfs.rpc.v1 import metadata_pb2
 
 ASK_AT = (2, 8, 32, 128, 256, 512, 1024)
@@ -51,7 +51,7 @@ class Misses:
     """See the module. Times are in seconds of the caller's clock."""
 
     def __init__(self) -> None:
-        self._counts: OrderedDict[int, _Count] = OrderedDict()  # by directory
+        self._counts = LruDict[int, _Count](COUNTED_MAX)  # by directory
         self._tree = 0  # the directory of the last rmdir
         self._removed_s = -inf
         self._tree_names = TREE_NAMES_FIRST
@@ -84,9 +84,8 @@ class Misses:
             count.allowance += NAMES_PER_HIT
 
     def _count_of(self, directory: int) -> _Count:
-        count = self._counts[directory] = self._counts.pop(directory, _Count())
-        if len(self._counts) > COUNTED_MAX:
-            self._counts.popitem(last=False)
+        count = self._counts.pop(directory, _Count())
+        self._counts.put(directory, count)
         return count
 
     def listed(self, directory: int, names: int, now_s: float) -> None:

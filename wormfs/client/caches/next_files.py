@@ -1,11 +1,11 @@
 """Fetches the stripes of a directory's next files while a program reads its files in order."""
 
 from bisect import bisect_right
-from collections import OrderedDict
 from dataclasses import dataclass
 
 from wormfs.client.caches.fetched_ahead import Fetched, Page
 from wormfs.client.content.stripes_ahead import StripesAhead, coded_bytes
+from wormfs.core.lru import LruDict
 from wormfs.rpc.v1 import filesystem_pb2
 
 IN_ORDER_MIN = 3
@@ -31,7 +31,7 @@ class NextFiles:
 
     def __init__(self, stripes: StripesAhead) -> None:
         self._stripes = stripes
-        self._walks: OrderedDict[Page, _Walk] = OrderedDict()
+        self._walks = LruDict[Page, _Walk](_PAGES_MAX)
         self._in_order = 0
 
     def opened(self, found: Fetched) -> None:
@@ -58,7 +58,6 @@ class NextFiles:
             for each in page.entries
             if each.has_content and each.stripes and each.attributes.size_bytes <= FILE_MAX_BYTES
         ]
-        walk = self._walks[page] = _Walk(files, [each.name for each in files])
-        if len(self._walks) > _PAGES_MAX:
-            self._walks.popitem(last=False)
+        walk = _Walk(files, [each.name for each in files])
+        self._walks.put(page, walk)
         return walk

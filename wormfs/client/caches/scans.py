@@ -6,8 +6,9 @@ are needed and the page is larger. So little is fetched in vain for programs tha
 sweeps.py serves those.
 """
 
-from collections import OrderedDict
 from dataclasses import dataclass, field
+
+from wormfs.core.lru import LruDict
 
 TREES = 0
 """Used in place of a directory's inode to count listings of directories."""
@@ -61,12 +62,12 @@ class Scans:
     """See the module."""
 
     def __init__(self) -> None:
-        self._directories: OrderedDict[int, _Directory] = OrderedDict()
+        self._directories = LruDict[int, _Directory](DIRECTORIES_MAX)
         self._misses_needed = MISSES_FIRST  # in a directory seen for the first time
         self._last = Use(0, judged=True)  # of the page fetched last, of any directory
         self._opened = 0  # files of listed directories, opened since the last request for a listing
-        self._listed: OrderedDict[int, None] = OrderedDict()  # directories of the walk under way
-        self._places: OrderedDict[int, tuple[int, bytes]] = OrderedDict()
+        self._listed = LruDict[int, None](LISTED_MAX)  # directories of the walk under way
+        self._places = LruDict[int, tuple[int, bytes]](PLACES_MAX)
         self._lookups_with_content = 0
 
     @property
@@ -77,9 +78,7 @@ class Scans:
     def looked_up(self, inode: int, directory: int, name: bytes) -> None:
         """The master was asked for a name, and answered with this inode."""
         self._lookups_with_content -= self.files_are_read
-        self._places[inode] = (directory, name)
-        if len(self._places) > PLACES_MAX:
-            self._places.popitem(last=False)
+        self._places.put(inode, (directory, name))
 
     def place(self, inode: int) -> tuple[int, bytes] | None:
         """Directory and name of an inode looked up lately."""
@@ -89,9 +88,8 @@ class Scans:
         seen = self._directories.get(directory)
         if seen is None:
             needed = MISSES_FIRST if directory == TREES else self._misses_needed
-            seen = self._directories[directory] = _Directory(needed)
-            if len(self._directories) > DIRECTORIES_MAX:
-                self._directories.popitem(last=False)
+            seen = _Directory(needed)
+            self._directories.put(directory, seen)
         return seen
 
     def missed(self, directory: int, *, opening: bool = False) -> Plan | None:
@@ -148,9 +146,7 @@ class Scans:
         if directory in self._listed:
             self._listed.clear()
             self._opened = 0
-        self._listed[directory] = None
-        if len(self._listed) > LISTED_MAX:
-            self._listed.popitem(last=False)
+        self._listed.put(directory, None)
         seen = self._seen(directory)  # programs often use the names of a listing in order
         self._judge(seen.last)
         seen.misses_needed = min(seen.misses_needed, MISSES_FIRST)

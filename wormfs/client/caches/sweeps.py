@@ -5,11 +5,11 @@ costs about as much as these requests did. So a sweep that turns out useless dou
 later sweeps then need more misses.
 """
 
-from collections import OrderedDict
 from dataclasses import dataclass
 
 from wormfs.client.caches.fetched_ahead import ENTRIES_MAX, Page
 from wormfs.client.caches.scans import DIRECTORIES_MAX, Use
+from wormfs.core.lru import LruDict
 
 MISSES_FIRST = 8
 MISSES_MAX = 128
@@ -36,7 +36,7 @@ class Sweeps:
     def __init__(self, limit_bytes: int) -> None:
         """`limit_bytes`: the memory for all pages. A directory that needs half of it is not swept again."""
         self._limit_bytes = limit_bytes
-        self._sweeps: OrderedDict[int, _Sweep] = OrderedDict()  # by directory
+        self._sweeps = LruDict[int, _Sweep](DIRECTORIES_MAX)  # by directory
         self._misses_needed = MISSES_FIRST
 
     def missed(self, directory: int, now_s: float) -> bytes | None:
@@ -46,9 +46,8 @@ class Sweeps:
             if sweep is not None and sweep.use.count:
                 has_paid = sweep.use.used * NAMES_PER_HIT >= sweep.use.count
                 self._misses_needed = MISSES_FIRST if has_paid else min(2 * self._misses_needed, MISSES_MAX)
-            sweep = self._sweeps[directory] = _Sweep(now_s + PERIOD_S, Use(directory, judged=True))
-            if len(self._sweeps) > DIRECTORIES_MAX:
-                self._sweeps.popitem(last=False)
+            sweep = _Sweep(now_s + PERIOD_S, Use(directory, judged=True))
+            self._sweeps.put(directory, sweep)
         sweep.misses += 1
         if sweep.misses < self._misses_needed:
             return None

@@ -9,7 +9,6 @@ import ctypes
 import errno
 import os
 import struct
-from collections import OrderedDict
 from typing import NamedTuple
 
 from wormfs.client.content.local_folders import LocalFolders
@@ -18,6 +17,7 @@ from wormfs.codec.chunk_format import check_identity, header_bytes_for, parse_he
 from wormfs.core.backoff import Backoff
 from wormfs.core.errors import WormError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
+from wormfs.core.lru import LruDict
 from wormfs.core.types import ChunkKey
 from wormfs.rpc.v1 import types_pb2
 from wormfs.store import layout
@@ -45,7 +45,7 @@ class LocalBlocks:
     """See the module. No descriptor stays open: it would keep the space of a deleted chunk."""
 
     def __init__(self) -> None:
-        self._chunks: OrderedDict[tuple[str, int, int], _Chunk] = OrderedDict()  # by disk, stripe id, index
+        self._chunks = LruDict[tuple[str, int, int], _Chunk](HEADERS_MAX)  # by disk, stripe id, index
         self._backoff = Backoff()
         self._folders = LocalFolders()
         self._count = 0
@@ -90,7 +90,5 @@ class LocalBlocks:
         return data
 
     def _remember(self, name: tuple[str, int, int], chunk: _Chunk) -> _Chunk:
-        self._chunks[name] = chunk
-        if len(self._chunks) > HEADERS_MAX:
-            self._chunks.popitem(last=False)
+        self._chunks.put(name, chunk)
         return chunk

@@ -27,11 +27,12 @@ import trio
 from google.protobuf.message import Message
 
 from wormfs.client.leases.lock_reports import LockReports, LockSession
-from wormfs.core.errors import LockCircleError, LockedError, LockLostError, UnavailableError, WormError
+from wormfs.core.errors import LockCircleError, LockedError, LockLostError, WormError
 from wormfs.core.leases.locks import LAST_BYTE, InodeLocks, Lock, LockOwner
 from wormfs.rpc import methods
 from wormfs.rpc.lock_messages import from_held, from_lock, to_lock
 from wormfs.rpc.v1 import metadata_pb2
+from wormfs.system.retry import retry
 
 log = logging.getLogger(__name__)
 Req = TypeVar("Req", bound=Message)
@@ -312,15 +313,12 @@ class FileLocks:
 
     async def _ask_master(self, method: methods.Method[Any, Rep], make: Callable[[], Any]) -> Rep | None:
         """Ask until there is a reply, or `make` returns None. UnavailableError: no master for too long."""
-        give_up_s = trio.current_time() + self._deadline_s
-        while True:
-            try:
-                await self._reports.send()
-                return await self._session.ask_now(method, make)
-            except UnavailableError:
-                if trio.current_time() >= give_up_s:
-                    raise
-                await trio.sleep(RETRY_S)
+
+        async def ask() -> Rep | None:
+            await self._reports.send()
+            return await self._session.ask_now(method, make)
+
+        return await retry(ask, pause_s=RETRY_S, limit_s=self._deadline_s)
 
     def _put(self, inode: int, lock: Lock) -> None:
         self._held.setdefault(inode, InodeLocks()).put(lock)

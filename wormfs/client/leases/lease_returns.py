@@ -1,8 +1,8 @@
 """Tracks write leases that are being returned to the master, also those of closed files."""
 
-from collections import OrderedDict
-
 import trio
+
+from wormfs.core.lru import LruDict
 
 REMEMBERED_MAX = 100_000
 
@@ -18,7 +18,7 @@ class LeaseReturns:
         self.count = 0
         """Recalls that have ended."""
         self._returning: dict[int, trio.Event] = {}  # of inodes that had no state at the recall
-        self._ended: OrderedDict[int, int] = OrderedDict()  # inode -> `count` at the end of its last recall
+        self._ended = LruDict[int, int](REMEMBERED_MAX)  # inode -> `count` at the end of its last recall
 
     def __contains__(self, inode: int) -> bool:
         return inode in self._returning
@@ -34,10 +34,7 @@ class LeaseReturns:
     def ended(self, inode: int) -> None:
         """The master knows that a write lease was returned."""
         self.count += 1
-        self._ended[inode] = self.count
-        self._ended.move_to_end(inode)
-        if len(self._ended) > REMEMBERED_MAX:
-            self._ended.popitem(last=False)
+        self._ended.put(inode, self.count)
         event = self._returning.pop(inode, None)
         if event is not None:
             event.set()

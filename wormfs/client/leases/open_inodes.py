@@ -1,6 +1,5 @@
 """The inodes that are open or have unsaved bytes: their states, from the first open to the last close."""
 
-from collections import OrderedDict
 from collections.abc import Sequence
 
 from wormfs.client.content.entries import Entry, Handle
@@ -13,6 +12,7 @@ from wormfs.client.leases.lease_returns import LeaseReturns
 from wormfs.client.leases.open_reports import OpenReports
 from wormfs.client.leases.resizes import Resizes
 from wormfs.client.master.session import Session
+from wormfs.core.lru import LruDict
 from wormfs.rpc.stream_client import CallReply
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
@@ -39,7 +39,7 @@ class OpenInodes:
         self.returns = LeaseReturns()
         self.reports = OpenReports(session)
         self.resizes = Resizes(self.states, reader)
-        self.page_changes: OrderedDict[int, int] = OrderedDict()
+        self.page_changes = LruDict[int, int](REMEMBERED_CHANGES)
         """The `change` of closed files whose pages the kernel may still have."""
 
     def entry(self, attributes: types_pb2.Attributes, pushes_seen: int, *directories: int) -> Entry:
@@ -97,10 +97,7 @@ class OpenInodes:
     def _let_go(self, state: InodeState) -> None:
         inode = state.inode
         if self._maps.trusted(state):
-            self.page_changes[inode] = state.attributes.change
-            self.page_changes.move_to_end(inode)
-            if len(self.page_changes) > REMEMBERED_CHANGES:
-                self.page_changes.popitem(last=False)
+            self.page_changes.put(inode, state.attributes.change)
         else:
             self.page_changes.pop(inode, None)
         self._stripe_writer.done_with(inode)

@@ -3,8 +3,7 @@
 Pushes of the master are numbered, and a reply says how many of them came before it.
 """
 
-from collections import OrderedDict
-
+from wormfs.core.lru import LruDict
 from wormfs.rpc.v1 import metadata_pb2
 
 REMEMBERED_MAX = 100_000
@@ -22,16 +21,14 @@ class RecallOrder:
     def __init__(self) -> None:
         self.last = 0
         """The number of the last push."""
-        self._recalled: OrderedDict[int, int] = OrderedDict()  # inode -> number of its last recall
+        self._recalled = LruDict[int, int](REMEMBERED_MAX)  # inode -> number of its last recall
         self._complete_from = 0  # of older pushes some are not in `_recalled`
 
     def recalled(self, inode: int, push: int) -> None:
         """This push has recalled an inode."""
         self.last = push
-        self._recalled[inode] = push
-        self._recalled.move_to_end(inode)
-        if len(self._recalled) > REMEMBERED_MAX:
-            self._complete_from = self._recalled.popitem(last=False)[1]
+        if (forgotten := self._recalled.put(inode, push)) is not None:
+            self._complete_from = forgotten
 
     def connection_lost(self) -> None:
         """Pushes after the last one may be lost."""

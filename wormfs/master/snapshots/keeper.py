@@ -2,14 +2,12 @@
 
 import logging
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from functools import partial
-from typing import NoReturn
 
 import trio
 
-from wormfs.core.errors import NoSpaceError, WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.errors import NoSpaceError
 from wormfs.core.model.records import Snapshot
 from wormfs.core.model.snapshot_inodes import parts_of, slot_of
 from wormfs.core.namespace.snapshot_schedule import due, parse_schedule
@@ -23,6 +21,7 @@ from wormfs.core.namespace.snapshots import (
 from wormfs.core.state import Touch
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
+from wormfs.system.worker import Worker
 
 log = logging.getLogger(__name__)
 
@@ -91,22 +90,16 @@ class SnapshotKeeper:
         finally:
             self._in_use.discard(name)
 
-    async def run(self) -> NoReturn:
+    async def run(self) -> None:
         """Follow the schedule, and purge, until cancelled."""
         await self._master.wait_kept_entries()
+        schedule = Worker(
+            "snapshot-schedule", "takes and deletes snapshots by the schedule", log, level=logging.WARNING
+        )
+        purge = Worker("snapshot-purge", "frees what deleted snapshots held", log, level=logging.DEBUG)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._purge)
-            failing = Lasting()
-            while True:
-                await trio.sleep(LOOK_S)
-                try:
-                    await self._follow_schedule()
-                except WormError as error:
-                    if failing.is_news(error.message):
-                        log.warning("the schedule of snapshots cannot be followed: %s", error.message)
-                else:
-                    failing.ends()
-        raise AssertionError  # the nursery never ends by itself
+            nursery.start_soon(purge.run, self._purge, LOOK_S)
+            await schedule.run(self._follow_schedule, LOOK_S)
 
     async def _follow_schedule(self) -> None:
         snapshots = self._machine.keeper.identity.snapshots
@@ -120,12 +113,9 @@ class SnapshotKeeper:
         for name, period in take:
             await self.take(name, period)
 
-    async def _purge(self) -> NoReturn:
-        while True:
-            await trio.sleep(LOOK_S)
-            with suppress(WormError):  # the metadata cannot be written now, and `status` says why
-                while self._machine.keeper.identity.snapshots.deleted:
-                    began_s = trio.current_time()
-                    self._machine.change(lambda state: decide_purge(state, PURGED_ROWS))
-                    await trio.sleep(2 * (trio.current_time() - began_s))  # users get two thirds of the time
-                    await self._machine.log.confirm()
+    async def _purge(self) -> None:
+        while self._machine.keeper.identity.snapshots.deleted:
+            began_s = trio.current_time()
+            self._machine.change(lambda state: decide_purge(state, PURGED_ROWS))
+            await trio.sleep(2 * (trio.current_time() - began_s))  # users get two thirds of the time
+            await self._machine.log.confirm()

@@ -18,7 +18,7 @@ operation could report that something is missing which exists a moment later.
 import importlib
 import logging
 import pkgutil
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
@@ -45,6 +45,7 @@ from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.summary import summary_of
 from wormfs.rpc.v1.cluster_pb2 import StatusReply
+from wormfs.system.worker import Worker
 from wormfs.workers.backup_retention import BackupRetention
 from wormfs.workers.catalog import Catalog
 from wormfs.workers.disk_watch import DiskWatch
@@ -102,6 +103,7 @@ class Cluster:
     """Gives an older cluster an authority, and the master's node an identity. Blocks."""
     resign: Callable[[str], None] | None = None
     """Ends the mastership, for the reason given. None: no other node can be master."""
+    workers: Mapping[str, Worker] = field(default_factory=dict)
 
 
 Function = Callable[[Cluster, Principal, Request], Coroutine[Any, Any, Reply]]

@@ -5,10 +5,10 @@ hash of each node's newest record in its own trail from time to time, and a chec
 """
 
 import json
+import logging
+from functools import partial
 from hashlib import sha256
 from typing import Any
-
-import trio
 
 from wormfs.audit.records import Record, RecordKind
 from wormfs.core.errors import WormError
@@ -17,6 +17,7 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import audit_pb2 as pb
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.system.clocks import wall_time_ns
+from wormfs.system.worker import Worker
 
 INTERVAL_S = 600.0
 _ASK_S = 30.0
@@ -25,10 +26,10 @@ _COMPARED_MAX = 50
 
 async def run(cluster: Cluster) -> None:
     """Note the newest records of all other nodes, every ten minutes until cancelled."""
-    noted: dict[str, int] = {}
-    while True:
-        await trio.sleep(INTERVAL_S)
-        await note_newest(cluster, noted)
+    worker = Worker(
+        "audit-witness", "notes the newest audit records of other nodes", logging.getLogger(__name__)
+    )
+    await worker.run(partial(note_newest, cluster, {}), INTERVAL_S)
 
 
 async def note_newest(cluster: Cluster, noted: dict[str, int]) -> None:

@@ -6,18 +6,21 @@ A node forms a new cluster only on disks that never belonged to one. Its records
 
 import logging
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
 import trio
 
 from wormfs.core.errors import DiskError, WormError, WrongClusterError
+from wormfs.core.lasting import Lasting
 from wormfs.metadata.log.disks import read_copy_list
 from wormfs.node.chunks.home import Home, KnownDisk
 from wormfs.settings.node import NodeConfig
 from wormfs.store.chunk_store import ChunkStore
 from wormfs.store.disk import Disk, Identity, forget_cluster, read_identity
 from wormfs.store.mounting import is_mount_point, refuse_unmounted
+from wormfs.system.retry import retry
 from wormfs.system.service_manager import tell_status
 
 WAIT_S = 30.0
@@ -47,19 +50,17 @@ class NodeDisks:
 
         Raises DiskError when too few can be used, WrongClusterError when they belong to several clusters.
         """
-        until_s = trio.current_time() + WAIT_S
-        told = ""
-        while True:
-            try:
-                return await trio.to_thread.run_sync(self._open)
-            except DiskError as error:
-                if not self._known or trio.current_time() > until_s:
-                    raise
-                if error.message != told:
-                    log.warning("waiting for disks: %s", error.message)
-                    tell_status(f"waiting for disks: {error.message}")
-                told = error.message
-            await trio.sleep(SOON_S)
+        causes = Lasting()
+
+        def failed(error: DiskError) -> None:
+            if not self._known:
+                raise error
+            if causes.is_news(error.message):
+                log.warning("waiting for disks: %s", error.message)
+                tell_status(f"waiting for disks: {error.message}")
+
+        attempt = partial(trio.to_thread.run_sync, self._open)
+        await retry(attempt, on=DiskError, pause_s=SOON_S, limit_s=WAIT_S, failed=failed)
 
     def _open(self) -> None:
         found, problems = self._look(self._paths)

@@ -1,6 +1,5 @@
 """The Chunks service: this node's disks, over streams and gRPC."""
 
-from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, field
@@ -21,6 +20,7 @@ from wormfs.core.errors import (
     WormError,
     WrongClusterError,
 )
+from wormfs.core.lru import LruDict
 from wormfs.core.pacing import BUSY_BYTES_S
 from wormfs.core.types import ChunkKey
 from wormfs.node.chunks.drain import Drain
@@ -103,7 +103,7 @@ class ChunkService:
         self._users = Meter()
         self._beside_users = trio.CapacityLimiter(_REBUILT_BESIDE_USERS)
         self.counts = ChunkCounts()
-        self._deleted: OrderedDict[tuple[int, ChunkKey], None] = OrderedDict()
+        self._deleted = LruDict[tuple[int, ChunkKey], None](_REMEMBERED_DELETES)
 
     def register(self, registry: Registry, *, rebuilds: bool = True) -> None:
         """Add the handlers. `rebuilds=False`: for a hosted node, which may not read from other nodes."""
@@ -246,9 +246,7 @@ class ChunkService:
             raise InvalidError(f"at most {_DELETE_MAX} chunks can be deleted at once")
         keys = [key_from(chunk) for chunk in request.chunks]
         for key in keys:
-            self._deleted[request.disk, key] = None
-        while len(self._deleted) > _REMEMBERED_DELETES:
-            self._deleted.popitem(last=False)
+            self._deleted.put((request.disk, key), None)
         await self._store().let_writers_pass(request.disk)
         failed = await self._store().delete(request.disk, keys)
         self.counts.deleted += len(keys) - len(failed)

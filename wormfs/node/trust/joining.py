@@ -1,19 +1,18 @@
 """A server gets its identity with a join token, before it does anything else."""
 
 import logging
-import random
+from functools import partial
 from pathlib import Path
-
-import trio
 
 from wormfs.client.joining import Joiner, join
 from wormfs.core.auth.identities import Kind, proper_name
 from wormfs.core.auth.tokens import NO_TOKEN, parse_token
-from wormfs.core.errors import ConfigError, NotPermittedError, UnavailableError
+from wormfs.core.errors import ConfigError, NotPermittedError
 from wormfs.node.trust.waiting import WaitForServers
 from wormfs.security.credentials import Credentials, has_identity
 from wormfs.settings.node import NodeConfig, host_of
 from wormfs.system.durable import write_file
+from wormfs.system.retry import retry
 
 _JOINED_WITH = "joined-with"
 """This file has the number of the token that was used last: the configuration may name the token for ever."""
@@ -89,9 +88,7 @@ async def join_with_token(config: NodeConfig, cluster_id: str) -> None:
 async def _join_patiently(joiner: Joiner, addresses: list[str], folder: Path) -> Credentials:
     """Try until a node answers: the servers of a new cluster may start in any order."""
     waiting = WaitForServers("to join the cluster")
-    while True:
-        try:
-            return await join(joiner, addresses, folder)
-        except UnavailableError as error:
-            waiting.note_failure(error.message)
-        await trio.sleep(_PAUSE_S * (0.5 + random.random()))
+    attempt = partial(join, joiner, addresses, folder)
+    return await retry(
+        attempt, pause_s=_PAUSE_S, jitter=True, failed=lambda error: waiting.note_failure(error.message)
+    )

@@ -609,3 +609,37 @@ class FsckReply(_message.Message):
     total: int
     end: bool
     def __init__(self, problem: _Optional[str] = ..., kind: _Optional[str] = ..., checked: _Optional[int] = ..., total: _Optional[int] = ..., end: _Optional[bool] = ...) -> None: ...
+
+class ListWorkersRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ListWorkersReply(_message.Message):
+    __slots__ = ("workers",)
+    WORKERS_FIELD_NUMBER: _ClassVar[int]
+    workers: _containers.RepeatedCompositeFieldContainer[WorkerStatus]
+    def __init__(self, workers: _Optional[_Iterable[_Union[WorkerStatus, _Mapping]]] = ...) -> None: ...
+
+class WorkerStatus(_message.Message):
+    __slots__ = ("name", "purpose", "state", "progress", "round_count", "busy_s", "last_round_ago_s", "failures_in_a_row", "last_error", "last_error_ago_s")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PURPOSE_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    ROUND_COUNT_FIELD_NUMBER: _ClassVar[int]
+    BUSY_S_FIELD_NUMBER: _ClassVar[int]
+    LAST_ROUND_AGO_S_FIELD_NUMBER: _ClassVar[int]
+    FAILURES_IN_A_ROW_FIELD_NUMBER: _ClassVar[int]
+    LAST_ERROR_FIELD_NUMBER: _ClassVar[int]
+    LAST_ERROR_AGO_S_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    purpose: str
+    state: str
+    progress: str
+    round_count: int
+    busy_s: float
+    last_round_ago_s: float
+    failures_in_a_row: int
+    last_error: str
+    last_error_ago_s: float
+    def __init__(self, name: _Optional[str] = ..., purpose: _Optional[str] = ..., state: _Optional[str] = ..., progress: _Optional[str] = ..., round_count: _Optional[int] = ..., busy_s: _Optional[float] = ..., last_round_ago_s: _Optional[float] = ..., failures_in_a_row: _Optional[int] = ..., last_error: _Optional[str] = ..., last_error_ago_s: _Optional[float] = ...) -> None: ...

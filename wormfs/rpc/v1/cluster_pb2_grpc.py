@@ -103,6 +103,11 @@ class ClusterStub:
                 request_serializer=wormfs_dot_v1_dot_cluster__pb2.ListLocksRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_cluster__pb2.ListLocksReply.FromString,
                 _registered_method=True)
+        self.ListWorkers = channel.unary_unary(
+                '/wormfs.v1.Cluster/ListWorkers',
+                request_serializer=wormfs_dot_v1_dot_cluster__pb2.ListWorkersRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_cluster__pb2.ListWorkersReply.FromString,
+                _registered_method=True)
         self.ForgetDisk = channel.unary_unary(
                 '/wormfs.v1.Cluster/ForgetDisk',
                 request_serializer=wormfs_dot_v1_dot_cluster__pb2.ForgetDiskRequest.SerializeToString,
@@ -260,6 +265,13 @@ class ClusterServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListWorkers(self, request, context):
+        """the master's background tasks
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ForgetDisk(self, request, context):
         """refused while any file needs a chunk on it
         """
@@ -411,6 +423,11 @@ def add_ClusterServicer_to_server(servicer, server):
                     servicer.ListLocks,
                     request_deserializer=wormfs_dot_v1_dot_cluster__pb2.ListLocksRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_cluster__pb2.ListLocksReply.SerializeToString,
+            ),
+            'ListWorkers': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListWorkers,
+                    request_deserializer=wormfs_dot_v1_dot_cluster__pb2.ListWorkersRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_cluster__pb2.ListWorkersReply.SerializeToString,
             ),
             'ForgetDisk': grpc.unary_unary_rpc_method_handler(
                     servicer.ForgetDisk,
@@ -825,6 +842,33 @@ class Cluster:
             '/wormfs.v1.Cluster/ListLocks',
             wormfs_dot_v1_dot_cluster__pb2.ListLocksRequest.SerializeToString,
             wormfs_dot_v1_dot_cluster__pb2.ListLocksReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListWorkers(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Cluster/ListWorkers',
+            wormfs_dot_v1_dot_cluster__pb2.ListWorkersRequest.SerializeToString,
+            wormfs_dot_v1_dot_cluster__pb2.ListWorkersReply.FromString,
             options,
             channel_credentials,
             insecure,

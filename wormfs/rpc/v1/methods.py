@@ -63,6 +63,7 @@ CLUSTER_GET_LOG_MEMBERS = Method("wormfs.v1.Cluster/GetLogMembers", cluster_pb2.
 CLUSTER_ADD_LOG_MEMBER = Method("wormfs.v1.Cluster/AddLogMember", cluster_pb2.LogMemberRequest, types_pb2.Empty)
 CLUSTER_REMOVE_LOG_MEMBER = Method("wormfs.v1.Cluster/RemoveLogMember", cluster_pb2.LogMemberRequest, types_pb2.Empty)
 CLUSTER_LIST_LOCKS = Method("wormfs.v1.Cluster/ListLocks", cluster_pb2.ListLocksRequest, cluster_pb2.ListLocksReply)
+CLUSTER_LIST_WORKERS = Method("wormfs.v1.Cluster/ListWorkers", cluster_pb2.ListWorkersRequest, cluster_pb2.ListWorkersReply)
 CLUSTER_FORGET_DISK = Method("wormfs.v1.Cluster/ForgetDisk", cluster_pb2.ForgetDiskRequest, types_pb2.Empty)
 CLUSTER_VERIFY_METADATA = Method("wormfs.v1.Cluster/VerifyMetadata", cluster_pb2.VerifyMetadataRequest, cluster_pb2.VerifyMetadataReply)
 CLUSTER_REPAIR_NOW = Method("wormfs.v1.Cluster/RepairNow", cluster_pb2.RepairNowRequest, cluster_pb2.RepairNowReply)

@@ -23,6 +23,7 @@ ROUTES = {
     ),
     "integrity": (
         Route("POST /repair", m.CLUSTER_REPAIR_NOW, "Rebuild offline disks now"),
+        Route("GET /workers", m.CLUSTER_LIST_WORKERS, "List the master's background workers"),
         Route("GET /jobs", m.CLUSTER_LIST_JOBS, "List jobs"),
         Route("POST /jobs/{kind}", m.CLUSTER_START_JOB, "Start a scrub, rebalance, drain or conversion"),
         Route("DELETE /jobs/{kind}", m.CLUSTER_CANCEL_JOBS, "Cancel jobs"),

@@ -10,6 +10,7 @@ import resource
 import socket
 from collections import Counter
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import anycorn
@@ -23,6 +24,7 @@ from anyio.streams.tls import TLSStream
 from wormfs.rpc.sockets import Listener
 from wormfs.rpc.tls import FIRST_BYTE, let_leave, receive_some
 from wormfs.system import linux
+from wormfs.system.retry import retry
 from wormfs.web.http.certificate import WebCertificate
 
 CONNECTIONS_MAX = 500
@@ -135,12 +137,8 @@ def _make_room(clients: dict[Client, None]) -> None:
 
 
 async def _accept(listener: Listener) -> Client:
-    while True:
-        try:
-            return Client(await listener.accept())
-        except OSError as error:
-            log.debug("cannot accept a connection: %s", error)
-            await trio.sleep(_ACCEPT_PAUSE_S)
+    failed = partial(log.debug, "cannot accept a connection: %s")
+    return Client(await retry(listener.accept, on=OSError, pause_s=_ACCEPT_PAUSE_S, failed=failed))
 
 
 async def _secured(sock: socket.socket, certificate: WebCertificate) -> _Stream | None:

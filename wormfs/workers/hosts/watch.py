@@ -7,7 +7,8 @@
 
 import logging
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from functools import partial
 from random import Random
 
@@ -23,6 +24,7 @@ from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.settings.hosting import HostingConfig
+from wormfs.system.worker import Worker
 from wormfs.workers.hosts.history import History
 from wormfs.workers.hosts.prover import Prover
 from wormfs.workers.repair import Repair
@@ -79,18 +81,17 @@ class HostWatch:
     async def run(self) -> None:
         """Work until cancelled, or until this node is no longer master."""
         await self._repair.rested()
-        try:
-            await self._logged(self._count_chunks)
-            async with trio.open_nursery() as nursery:
-                for duty in (self._watch_an_hour, self._prove_all, self._leave_shunned):
-                    nursery.start_soon(self._repeat, duty)
-        except* NotMasterError as group:
-            log.info("proofs end: %s", group.exceptions[0])
-
-    async def _repeat(self, duty: Callable[[], Awaitable[None]]) -> None:
-        while True:
-            if not await self._logged(duty):
-                await trio.sleep(self._config.hour_s / LOOKS_AN_HOUR)
+        duties = (
+            ("host-history", "records the uptime of hosted disks", self._watch_an_hour),
+            ("host-proofs", "asks hosted nodes to prove that they keep their chunks", self._prove_all),
+            ("host-evacuation", "moves chunks off hosted disks with a bad reputation", self._leave_shunned),
+        )
+        workers = [Worker(name, purpose, log, level=logging.WARNING) for name, purpose, _ in duties]
+        with suppress(NotMasterError), workers[0].round():
+            await self._count_chunks()
+        async with trio.open_nursery() as nursery:
+            for worker, (*_, duty) in zip(workers, duties, strict=True):
+                nursery.start_soon(worker.run, duty, 0.0, self._config.hour_s / LOOKS_AN_HOUR)
 
     async def _logged(self, task: Task) -> bool:
         """Whether the task has succeeded. Raises NotMasterError."""
