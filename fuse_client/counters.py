@@ -10,7 +10,7 @@ from wormfs.rpc import hops
 
 
 @dataclass(slots=True)
-class Traffic:
+class KernelTraffic:
     """Bytes of files that the kernel got and gave. Reads from its page cache do not reach the mount."""
 
     read_bytes: int = 0
@@ -18,7 +18,7 @@ class Traffic:
 
 
 timings: defaultdict[str, Timing] = defaultdict(Timing)
-traffic = Traffic()
+traffic = KernelTraffic()
 profile = Profile()
 """Is fed while `hops.listener` is set."""
 

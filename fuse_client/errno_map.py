@@ -16,7 +16,7 @@ from pyfuse3 import FUSEError
 
 from fuse_client import counters, interrupts
 from wormfs.core.errors import WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.rpc import hops
 
 _Args = ParamSpec("_Args")
@@ -29,7 +29,7 @@ class _Recent:
     """Limits the log to about one line a minute for each cause of EIO: programs retry again and again."""
 
     def __init__(self) -> None:
-        self._causes = Lasting()
+        self._causes = RepeatFilter()
         self._begun_s = time.monotonic()
 
     def is_news(self, cause: str) -> bool:

@@ -26,7 +26,7 @@ from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import flags_of_read, flags_of_write, times_set_to_now
 from fuse_client.reads import Reads
 from fuse_client.set_id import mode_after_setattr, take_set_id
-from fuse_client.tables import Listing, OpenFile
+from fuse_client.tables import OpenDirectory, OpenFile
 from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.limits import LISTING_PAGE_DEFAULT, ROOT_INODE
 from wormfs.core.times import pack_time
@@ -368,7 +368,7 @@ class MountOperations(pyfuse3.Operations):
     @answers_errno
     async def opendir(self, inode: int, ctx: RequestContext) -> int:
         """Start a listing; nothing is fetched yet."""
-        return self._listings.add(Listing(inode))
+        return self._listings.add(OpenDirectory(inode))
 
     @answers_errno
     async def readdir(self, fh: int, start_id: int, token: ReaddirToken) -> None:
@@ -388,7 +388,7 @@ class MountOperations(pyfuse3.Operations):
                 if not interrupts.is_heard():
                     self._lookups.subtract([(inode, 1) for inode in given])
 
-    async def _give_entries(self, listing: Listing, token: ReaddirToken, given: list[int]) -> None:
+    async def _give_entries(self, listing: OpenDirectory, token: ReaddirToken, given: list[int]) -> None:
         now_s = trio.current_time()
         fetched_anew = 0
         while len(given) < self.entries_at_once:

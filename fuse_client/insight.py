@@ -11,8 +11,8 @@ import trio
 from fuse_client import counters
 from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import ConfigError
-from wormfs.core.lasting import Lasting
-from wormfs.metrics.endpoint import JSON_TYPE, METRICS_TYPE, Endpoint, Route
+from wormfs.core.lasting import RepeatFilter
+from wormfs.metrics.endpoint import JSON_TYPE, METRICS_TYPE, Endpoint, EndpointRoute
 from wormfs.metrics.page import new_page
 from wormfs.metrics.process import ProcessFigures
 from wormfs.metrics.report import process_report
@@ -42,10 +42,10 @@ class Insight:
     async def run(self) -> None:
         """Serve until cancelled."""
         self._filesystem.session.report_activity = self._activity
-        public = {"/metrics": Route(METRICS_TYPE, self._metrics)}
+        public = {"/metrics": EndpointRoute(METRICS_TYPE, self._metrics)}
         local = public | {
-            "/profile": Route(JSON_TYPE, self._profile),
-            "/report": Route(JSON_TYPE, self._report),
+            "/profile": EndpointRoute(JSON_TYPE, self._profile),
+            "/report": EndpointRoute(JSON_TYPE, self._report),
         }
         with suppress(OSError):  # the endpoint reports it
             socket_path(self._point).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -96,7 +96,7 @@ class Insight:
 
 async def _serve(endpoint: Endpoint, address: str) -> NoReturn:
     """The mount works without its endpoint. Another mount may have the address for a while."""
-    trouble = Lasting()
+    trouble = RepeatFilter()
     while True:
         try:
             await endpoint.serve(address, task_status=trio.TASK_STATUS_IGNORED)

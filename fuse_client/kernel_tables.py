@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
 from fuse_client.stale_names import StaleNames
-from fuse_client.tables import HeldInodes, Listing, LookupCounts, OpenFile, OpenTable, RecentLookups
+from fuse_client.tables import HeldInodes, LookupCounts, OpenDirectory, OpenFile, OpenTable, RecentLookups
 
 
 class KernelTables:
@@ -14,7 +14,7 @@ class KernelTables:
         self.lookups = LookupCounts()
         self.recent_lookups = RecentLookups()
         self.files: OpenTable[OpenFile] = OpenTable()
-        self.listings: OpenTable[Listing] = OpenTable()
+        self.listings: OpenTable[OpenDirectory] = OpenTable()
         self.directories = HeldInodes()
         self.pages = HeldInodes()
         self.stale_names = StaleNames(self.directories)

@@ -14,7 +14,7 @@ from fuse_client.handlers import CAPABILITY, MountOperations
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import Opcode, answers_at_once, flags_of_write
 from fuse_client.set_id import mode_after_write
-from fuse_client.tables import Listing, OpenFile
+from fuse_client.tables import OpenDirectory, OpenFile
 from fuse_client.turns import others_wait
 from wormfs.core.errors import WormError
 
@@ -139,7 +139,7 @@ class QuickAnswers:
     @answers_at_once(Opcode.OPENDIR)
     def opendir(self, inode: int, body: bytes) -> Answer:
         """Start a listing."""
-        return OPEN_OUT.pack(self._listings.add(Listing(inode)), 0, 0)
+        return OPEN_OUT.pack(self._listings.add(OpenDirectory(inode)), 0, 0)
 
     @answers_at_once(Opcode.RELEASEDIR)
     def releasedir(self, inode: int, body: bytes) -> Answer:

@@ -13,7 +13,7 @@ from fuse_client.attributes import Packer
 from fuse_client.handlers import DOTS, UNKNOWN_INODE, MountOperations
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import Opcode, answers_at_once
-from fuse_client.tables import Listing
+from fuse_client.tables import OpenDirectory
 
 if TYPE_CHECKING:
     from wormfs.client.filesystem import FileSystem
@@ -75,7 +75,7 @@ class QuickListings:
             found.append(packed)
         return b"".join(found)
 
-    def _has_entries(self, listing: Listing) -> bool:
+    def _has_entries(self, listing: OpenDirectory) -> bool:
         """Whether the next entries are in memory, or there are no more."""
         if listing.fetching:
             return False

@@ -135,7 +135,7 @@ class OpenFile:
 
 
 @dataclass(slots=True)
-class Listing:
+class OpenDirectory:
     """One open directory: a cursor by name, and the current page.
 
     While the directory is open, offset i + 1 always means "after `names[i]`", even if names are added or

@@ -13,7 +13,7 @@ from wormfs.aliases import AliasFinder
 if TYPE_CHECKING:
     from wormfs.fs.async_file import AsyncFile
     from wormfs.fs.async_filesystem import AsyncFileSystem
-    from wormfs.fs.blocking import FileSystem, connect
+    from wormfs.fs.blocking import BlockingFileSystem, connect
     from wormfs.fs.connecting import connect_async
     from wormfs.fs.entries import DirEntry
     from wormfs.fs.errors import FileChangedError
@@ -22,10 +22,10 @@ if TYPE_CHECKING:
 __all__ = [
     "AsyncFile",
     "AsyncFileSystem",
+    "BlockingFileSystem",
     "Change",
     "DirEntry",
     "FileChangedError",
-    "FileSystem",
     "connect",
     "connect_async",
 ]

@@ -81,7 +81,25 @@ MODULES = {
 }
 """The current name of each old module. The entry of a package also covers the modules in it."""
 
-NAMES: dict[str, dict[str, str]] = {}
+NAMES: dict[str, dict[str, str]] = {
+    "wormfs.client.caches.fetched_ahead": {"Tree": "FetchedTree"},
+    "wormfs.client.caches.held_state": {"Directory": "HeldDirectory"},
+    "wormfs.client.caches.known_directories": {"Change": "PendingChange", "Listing": "PendingListing"},
+    "wormfs.client.caches.scans": {"Plan": "FetchPlan"},
+    "wormfs.client.content.inode_state": {"Storing": "StripeInFlight"},
+    "wormfs.client.leases.credits": {"Credits": "Reservations"},
+    "wormfs.client.leases.recalls": {"Recalls": "RecallHandler"},
+    "wormfs.client.master.own_commands": {"OwnCommands": "DelegatedCommands"},
+    "wormfs.client.own.answers": {"OwnAnswers": "DelegatedOperations"},
+    "wormfs.client.requests.copying": {"Copying": "CopyRequests"},
+    "wormfs.client.requests.names": {"Names": "NameRequests"},
+    "wormfs.client.requests.opening": {"Opening": "OpenRequests"},
+    "wormfs.client.requests.quick_reading": {"QuickReading": "QuickReader"},
+    "wormfs.client.requests.reading": {"Reading": "ReadRequests"},
+    "wormfs.client.requests.saving": {"Saving": "FlushRequests"},
+    "wormfs.client.requests.sharing": {"Sharing": "StripeSharer"},
+    "wormfs.client.requests.writing": {"Writing": "WriteRequests"},
+}
 """For a current module: the current name of each class or function that it once had under another name."""
 
 

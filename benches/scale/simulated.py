@@ -28,9 +28,9 @@ from wormfs.sim.disk import SimDisk
 from wormfs.sim.etcd import SimEtcd
 from wormfs.sim.network import Network, Weather
 from wormfs.sim.node import CHUNK_BYTES, SimNode, faked_surroundings
-from wormfs.sim.processes import Process, owned_by, stoppable
+from wormfs.sim.processes import SimulatedProcess, owned_by, stoppable
 from wormfs.sim.sockets import SimSockets, faked_sockets
-from wormfs.sim.trace import Trace
+from wormfs.sim.trace import RunTrace
 from wormfs.sim.world import HERE
 
 STRIPES_PER_GIB = 256
@@ -59,7 +59,7 @@ async def _run_cluster(timeline: Timeline, stripes: int) -> Figures:
     def failed(node: SimNode, error: Exception) -> None:
         raise BenchError(f"{node.name} ended: {error}")
 
-    random, trace = Random(1), Trace(trio.current_time, keep=False)
+    random, trace = Random(1), RunTrace(trio.current_time, keep=False)
     clock = MachineClock(trio.current_time, 1.0)
     network = Network(random, trace, timeline.later)
     network.weather = Weather(slow_share=0, doubled_share=0, stuck_share=0)
@@ -73,7 +73,7 @@ async def _run_cluster(timeline: Timeline, stripes: int) -> Figures:
                 nodes.append(SimNode(number, etcd, sockets, disk, clock, nursery=nursery, failed=failed))
                 await nodes[-1].start()
             await trio.sleep(_FORMING_S)
-            with owned_by(Process("writer", clock)):
+            with owned_by(SimulatedProcess("writer", clock)):
                 async with open_filesystem([node.address for node in nodes], label="writer") as client:
                     figures = await _write_and_read(client, stripes) | await _fail_over(client, nodes)
             for node in nodes:

@@ -13,7 +13,7 @@ from wormfs.core.errors import DiskError, NoSpaceError, UnavailableError
 from wormfs.core.types import ChunkKey, Policy
 from wormfs.metadata.log.checkpoints import take
 from wormfs.metadata.machine.machine import Machine
-from wormfs.metadata.space import Places
+from wormfs.metadata.space import NodeFolders
 from wormfs.metadata.state.files import state_path
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.store.chunk_store import ChunkStore
@@ -38,7 +38,7 @@ def make_disk(tmp_path):
 
 
 def opened(disks, spill=None):
-    machine = Machine.open(disks, copies=2, segment_bytes=SEGMENT, places=Places(spill))
+    machine = Machine.open(disks, copies=2, segment_bytes=SEGMENT, places=NodeFolders(spill))
     if not machine.cluster.id:
         machine.cluster.form("cluster", "test", Policy(2, 1, 65536))
         machine.execute(fs.MakeNodeRequest(parent=1, name=b"file", mode=0o100644))

@@ -19,7 +19,7 @@ from tests.etcd_members import free_ports
 from tests.harness import Cluster, run, run_well, wait_until
 from tests.hosting.hosted_site import INVITATION, HostedSite, hosted_site
 from wormfs.core.errors import TooManyAttemptsError
-from wormfs.hosting.sign_up import Limit
+from wormfs.hosting.sign_up import RateLimit
 from wormfs.node.admin.sign_up import TRIES_MAX
 
 pytestmark = pytest.mark.cluster
@@ -170,7 +170,7 @@ def test_of_many_at_once_one_gets_a_name_and_an_address_gets_its_limit(site: Hos
 
 
 def test_a_limit_counts_a_network_and_ends() -> None:
-    limit = Limit(2, 100)
+    limit = RateLimit(2, 100)
     limit.add("2001:db8::1", 0)
     limit.add("2001:db8::2", 50)
     with pytest.raises(TooManyAttemptsError, match="in 40 s"):

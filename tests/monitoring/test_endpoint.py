@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from wormfs.core.errors import ConfigError
-from wormfs.metrics.endpoint import CONNECTIONS_MAX, Endpoint, Route
+from wormfs.metrics.endpoint import CONNECTIONS_MAX, Endpoint, EndpointRoute
 from wormfs.settings.metrics import MetricsConfig
 
 GET = b"GET /metrics HTTP/1.1\r\nHost: a\r\n%b\r\n"
@@ -23,7 +23,9 @@ async def _page() -> bytes:
 
 
 async def _started(nursery: trio.Nursery, config: MetricsConfig, address: str = "127.0.0.1:0") -> str:
-    return str(await nursery.start(Endpoint({"/metrics": Route("text/plain", _page)}, config).serve, address))
+    return str(
+        await nursery.start(Endpoint({"/metrics": EndpointRoute("text/plain", _page)}, config).serve, address)
+    )
 
 
 async def _dial(address: str) -> trio.abc.Stream:

@@ -28,7 +28,7 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.v1.monitoring_pb2 import Ledger
 from wormfs.security.authority import AUTHORITY_VALID_DAYS, Authority
 from wormfs.security.offline import give_identity
-from wormfs.store.disk_history import History
+from wormfs.store.disk_history import DiskHistory
 from wormfs.store.layout import HEALTH_NAME
 
 pytestmark = [pytest.mark.unsampled, pytest.mark.cluster, pytest.mark.fuse]
@@ -237,7 +237,7 @@ def _age(cluster: Cluster) -> None:
     identity = Identity(cluster_id, Kind.NODE, "node-1")
     give_identity(cluster.folder / "node-1/security", old, identity, now, may_be_master=True)
     for count, disk in enumerate(status.map.disks[:2], 1):
-        history = History(disk.uuid)
+        history = DiskHistory(disk.uuid)
         history.add(Day(int(now_s // DAY_S), io_errors=count))
         (Path(disk.path) / HEALTH_NAME).write_bytes(history.packed())
     cluster.start(1)

@@ -9,7 +9,7 @@ from tests.sampling import rounds
 from wormfs.core import events as ev
 from wormfs.core.leases.table import LeaseTable
 from wormfs.core.model.records import Amount
-from wormfs.core.quotas.reservations import Ledger
+from wormfs.core.quotas.reservations import ReservationTable
 from wormfs.core.quotas.subjects import uid_of, user_subject
 
 SEEDS = range(rounds(10, 400))
@@ -23,7 +23,7 @@ class Limited(RandomTree):
         super().__init__(seed)
         self.leases = LeaseTable(lease_s=6, recall_limit_s=20)
         self.opens = self.leases.open_session(SESSION, 0).opens
-        self.ledger = Ledger(self.leases)
+        self.ledger = ReservationTable(self.leases)
         self.given: dict[int, int] = {}
 
     def subjects(self) -> list[int]:

@@ -13,7 +13,7 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from wormfs.rpc.frames import HEADER_BYTES, KIND_REQUEST, MAGIC, VERSION, Kind, pack_frame
+from wormfs.rpc.frames import HEADER_BYTES, KIND_REQUEST, MAGIC, VERSION, FrameKind, pack_frame
 from wormfs.rpc.methods import ENROLLMENT_GET_TRUSTED, ENROLLMENT_JOIN, ENROLLMENT_RENEW, METHODS, Method
 from wormfs.security.authority import Authority, new_key, signing_request
 
@@ -114,7 +114,7 @@ def frame(random: Random, methods: Sequence[Method[Any, Any]] = METHODS) -> byte
         "!2sBBIQIII",
         MAGIC,
         VERSION,
-        random.choice((Kind.REQUEST, Kind.REQUEST, Kind.REQUEST, *Kind, 0, 77)),
+        random.choice((FrameKind.REQUEST, FrameKind.REQUEST, FrameKind.REQUEST, *FrameKind, 0, 77)),
         random.choice((method.number, method.number, method.number, random.getrandbits(32))),
         random.choice((1, 2, 3, random.getrandbits(64))),
         random.choice((0, 1, 1000, (1 << 32) - 1)),

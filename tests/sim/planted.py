@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 import trio
 
 from tests.sim import schedules as faults
-from wormfs.client.caches.held_state import Directory
+from wormfs.client.caches.held_state import HeldDirectory
 from wormfs.client.caches.holdings import Holdings
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_leases import InodeLeases
@@ -27,10 +27,10 @@ from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master import lease as session_lease
 from wormfs.client.master.kept_entries import KeptEntries
 from wormfs.client.master.lease import SessionLease
-from wormfs.client.master.own_commands import OwnCommands
+from wormfs.client.master.own_commands import DelegatedCommands
 from wormfs.client.master.session import Session
-from wormfs.client.own.answers import OwnAnswers
-from wormfs.client.requests.saving import Saving
+from wormfs.client.own.answers import DelegatedOperations
+from wormfs.client.requests.saving import FlushRequests
 from wormfs.core import events as ev
 from wormfs.core.errors import NotMasterError
 from wormfs.core.layout import holes, overlays, owners
@@ -40,10 +40,10 @@ from wormfs.core.leases.table import LeaseTable
 from wormfs.etcd.types import Compare, compare_absent, compare_value
 from wormfs.master import admission, exclusive, own_queue
 from wormfs.master.admission import SessionAdmission
-from wormfs.master.early_answers import EarlyAnswers
+from wormfs.master.early_answers import SpeculativeReplies
 from wormfs.master.exclusive import Exclusive
-from wormfs.master.own_commands import OwnCommandService
-from wormfs.master.own_order import OwnOrder
+from wormfs.master.own_commands import DelegatedCommandService
+from wormfs.master.own_order import DelegatedOrder
 from wormfs.master.requests import Requests
 from wormfs.master.takeover import Takeover
 from wormfs.metadata import replica
@@ -57,10 +57,10 @@ from wormfs.metadata.replica import Replica
 from wormfs.metadata.state.entries import read_entry
 from wormfs.metadata.state.files import apply_record
 from wormfs.metadata.state.kept_entry import read_kept
-from wormfs.metadata.state.sessions import Sessions
+from wormfs.metadata.state.sessions import SqliteSessions
 from wormfs.sim.__main__ import guarded
 from wormfs.sim.faults import LEASE_S, Fault
-from wormfs.sim.runs import LOCKING_FROM, OWNING_FROM, Report, Size
+from wormfs.sim.runs import LOCKING_FROM, OWNING_FROM, RunReport, Size
 from wormfs.sim.seams import replaced
 
 
@@ -110,7 +110,7 @@ def _follows_always(_: object, __: object) -> bool:
     return True
 
 
-_ENTRIES = EarlyAnswers._entries
+_ENTRIES = SpeculativeReplies._entries
 
 
 def _push_only_new(answers, keeper):
@@ -193,7 +193,7 @@ async def _perform_nothing(_: object, __: object, request: Any, reply: Any) -> N
 
 
 def _send_no_commit(
-    answers: OwnAnswers, touched: list[int], time_ns: int, commands: list[dict[str, Any]], file=None
+    answers: DelegatedOperations, touched: list[int], time_ns: int, commands: list[dict[str, Any]], file=None
 ) -> bool:
     return "commit_write" in commands[0] or SEND(answers, touched, time_ns, commands, file)
 
@@ -216,7 +216,7 @@ async def _end_read_leases(takeover, request, wanted):
     return set()
 
 
-def _ask_again_without_bytes(commands: OwnCommands) -> Any:
+def _ask_again_without_bytes(commands: DelegatedCommands) -> Any:
     request = QUESTION(commands)
     for command in request.again.commands if request else ():
         if command.HasField("commit_write"):
@@ -226,8 +226,8 @@ def _ask_again_without_bytes(commands: OwnCommands) -> Any:
 
 GIVE_PLACES = own_queue.give_places
 KEEP = KeptEntries.keep
-QUESTION = OwnCommands._question
-SEND = OwnAnswers._send
+QUESTION = DelegatedCommands._question
+SEND = DelegatedOperations._send
 PERFORM = Requests._perform
 RESUME = LeaseTable.resume
 RESUME_LOCKS = LockTable.resume
@@ -272,7 +272,7 @@ PLANTED: dict[str, Bug] = {
         Mastership, "is_sure", lambda mastership: not mastership.ended, ONE_WRITER, faults.MASTER_FROZEN
     ),
     "answers do not wait at all": Bug(EtcdLog, "confirm", _at_once, NAMES, faults.MASTER_DEPOSED),
-    "replies forgotten": Bug(Sessions, "put_reply", _forget, NAMES, faults.FAILOVERS),
+    "replies forgotten": Bug(SqliteSessions, "put_reply", _forget, NAMES, faults.FAILOVERS),
     "replicas apply a change twice": Bug(
         replica, "apply_record", _apply_attributes_twice, NAMES, faults.MODES_CHANGED
     ),
@@ -294,7 +294,7 @@ PLANTED: dict[str, Bug] = {
         handover, "may_follow", _follows_always, ONE_WRITER, faults.MOUNT_MISSES_A_MASTER
     ),
     "early answers over others' entries": Bug(
-        EarlyAnswers, "_entries", _push_only_new, NAMES, faults.MASTER_DIES_WITH_ANSWERS
+        SpeculativeReplies, "_entries", _push_only_new, NAMES, faults.MASTER_DIES_WITH_ANSWERS
     ),
     "entries are not handed over": Bug(
         KeptEntries, "all", lambda _: [], ONE_WRITER, faults.MASTER_DIES_WITH_ANSWERS
@@ -365,14 +365,14 @@ PLANTED: dict[str, Bug] = {
     "a recall is answered before the bytes are saved": Bug(
         WriteLeases, "give_back", _at_once, CONTENT, faults.NO_FAULT
     ),
-    "what is recalled is trusted on": Bug(recalls.Recalls, "arrived", _forget, NAMES, faults.NO_FAULT),
+    "what is recalled is trusted on": Bug(recalls.RecallHandler, "arrived", _forget, NAMES, faults.NO_FAULT),
     "what was cached before a lapse is trusted on": Bug(
         SessionEvents, "_distrust", _forget, SCRIPTED, faults.WRITTEN_WHILE_A_READER_IS_AWAY
     ),
     "bytes are saved over others' changes": Bug(
         InodeLeases, "may_commit_over", lambda *_: True, SCRIPTED, faults.WRITTEN_WHILE_A_WRITER_IS_AWAY
     ),
-    "fsync saves nothing": Bug(Saving, "_commit_dirty", _at_once, SCRIPTED, faults.KILLED_AFTER_FSYNC),
+    "fsync saves nothing": Bug(FlushRequests, "_commit_dirty", _at_once, SCRIPTED, faults.KILLED_AFTER_FSYNC),
     "exclusive leases are not recalled": Bug(
         exclusive.Exclusive, "recall_for", lambda *_: [], OWN, faults.NO_FAULT
     ),
@@ -389,7 +389,7 @@ PLANTED: dict[str, Bug] = {
         Session, "_waited_for_own", _no_wait, OWN, faults.OWN_COMMANDS_LOST
     ),
     "own commands are not performed again": Bug(
-        OwnCommandService, "_perform_again", _perform_nothing, OWN, faults.OWN_COMMANDS_LOST
+        DelegatedCommandService, "_perform_again", _perform_nothing, OWN, faults.OWN_COMMANDS_LOST
     ),
     "own answers pass ordinary commands": Bug(
         Holdings, "is_busy", lambda *_: False, OWN, faults.OWNERS_REPLIES_ARE_LATE
@@ -398,22 +398,22 @@ PLANTED: dict[str, Bug] = {
     "granted numbers are given out again": Bug(
         exclusive, "NumbersSkipped", lambda last: ev.NumbersSkipped(last - 60), OWN, faults.FAILOVERS
     ),
-    "an own commit is not sent": Bug(OwnAnswers, "_send", _send_no_commit, OWN, faults.NO_FAULT),
+    "an own commit is not sent": Bug(DelegatedOperations, "_send", _send_no_commit, OWN, faults.NO_FAULT),
     "an own commit comes again without its bytes": Bug(
-        OwnCommands, "_question", _ask_again_without_bytes, OWN, faults.OWN_COMMANDS_LOST
+        DelegatedCommands, "_question", _ask_again_without_bytes, OWN, faults.OWN_COMMANDS_LOST
     ),
     "a file gets another's place in its pack": Bug(
         own_queue, "give_places", _give_first_place, OWN, faults.NO_FAULT
     ),
-    "a truncation is not sent": Bug(OwnAnswers, "_send", _send_no_truncation, OWN, faults.NO_FAULT),
+    "a truncation is not sent": Bug(DelegatedOperations, "_send", _send_no_truncation, OWN, faults.NO_FAULT),
     "requests pass commands that wait for a pack": Bug(
-        OwnOrder, "_must_wait", lambda *_: False, OWN, faults.NO_FAULT
+        DelegatedOrder, "_must_wait", lambda *_: False, OWN, faults.NO_FAULT
     ),
     "a takeover waits for no reader": Bug(
         Takeover, "clear_way", _end_read_leases, replace(OWN, reads=20), faults.OWN_COMMANDS_LOST
     ),
     "a page is taken for the whole directory": Bug(
-        Directory, "knows", lambda *_: True, PAGES, faults.NO_FAULT
+        HeldDirectory, "knows", lambda *_: True, PAGES, faults.NO_FAULT
     ),
     "holes leave patches": Bug(
         overlays, "without", lambda packed, *_: packed, OVERLAYS, faults.PATCHED_AND_PUNCHED
@@ -438,7 +438,7 @@ def planted(name: str) -> Iterator[None]:
         yield
 
 
-def _wrong_result(report: Report) -> str:
+def _wrong_result(report: RunReport) -> str:
     """The first problem that is more than a run that hangs or dies; empty if there is none."""
     no_results = ("no progress", "the run ended")
     return next((each for each in report.problems if not each.startswith(no_results)), "")

@@ -6,27 +6,27 @@ from wormfs.sim import content_model
 from wormfs.sim.checks import LogWatcher
 from wormfs.sim.content_model import Block
 from wormfs.sim.etcd_store import EtcdStore
-from wormfs.sim.history import Call, History, Operation
+from wormfs.sim.history import CallHistory, SimulatedCall, SimulatedOperation
 from wormfs.sim.linearizable import linearizable
-from wormfs.sim.names_model import Names, initial, step
+from wormfs.sim.names_model import ModelNames, initial, step
 from wormfs.sim.promises import broken_promises
 
-CREATE = Operation("create", (1, b"a", False, True, 0o600))
-LOOKUP = Operation("lookup", (1, b"a"))
-UNLINK = Operation("unlink", (1, b"a"))
+CREATE = SimulatedOperation("create", (1, b"a", False, True, 0o600))
+LOOKUP = SimulatedOperation("lookup", (1, b"a"))
+UNLINK = SimulatedOperation("unlink", (1, b"a"))
 MISSING = ("error", "NotFoundError")
 
 
-def holds(history: History) -> bool:
+def holds(history: CallHistory) -> bool:
     return linearizable(history.calls, initial((1,))).holds
 
 
-def done(history: History, operation: Operation, *result: object, client: str = "c") -> None:
+def done(history: CallHistory, operation: SimulatedOperation, *result: object, client: str = "c") -> None:
     history.end(history.begin(client, operation), result)
 
 
 def test_an_answered_command_must_be_seen_by_what_follows() -> None:
-    history = History()
+    history = CallHistory()
     done(history, CREATE, 7)
     done(history, LOOKUP, 7, 0o600, 1)
     assert holds(history)
@@ -39,7 +39,7 @@ def test_an_answered_command_must_be_seen_by_what_follows() -> None:
 
 def test_calls_at_the_same_time_may_have_any_order() -> None:
     for read in (MISSING, (7, 0o600, 1)):
-        history = History()
+        history = CallHistory()
         create = history.begin("one", CREATE)
         lookup = history.begin("two", LOOKUP)
         history.end(create, (7,))
@@ -48,7 +48,7 @@ def test_calls_at_the_same_time_may_have_any_order() -> None:
 
 
 def test_an_order_seen_by_one_holds_for_the_next() -> None:
-    history = History()
+    history = CallHistory()
     create = history.begin("one", CREATE)
     done(history, LOOKUP, 7, 0o600, 1)
     done(history, LOOKUP, *MISSING)
@@ -57,7 +57,7 @@ def test_an_order_seen_by_one_holds_for_the_next() -> None:
 
 
 def test_a_call_without_an_answer_was_done_or_not_but_once() -> None:
-    history = History()
+    history = CallHistory()
     history.begin("gone", CREATE)
     done(history, LOOKUP, *MISSING)
     assert holds(history)
@@ -70,28 +70,28 @@ def test_a_call_without_an_answer_was_done_or_not_but_once() -> None:
 
 
 def test_a_command_done_twice_is_seen() -> None:
-    history = History()
+    history = CallHistory()
     done(history, CREATE, 7)
     done(history, UNLINK)
     done(history, LOOKUP, 7, 0o600, 1)
     assert not holds(history)
 
 
-def lost(history: History, *calls: Call, loss: int = 1) -> None:
+def lost(history: CallHistory, *calls: SimulatedCall, loss: int = 1) -> None:
     for call in calls:
         call.loss = loss
 
 
 def test_what_is_lost_with_a_client_was_done_or_not_but_in_order() -> None:
-    rename = Operation("rename", (1, b"a", 1, b"b", 0))
-    moved = Operation("lookup", (1, b"b"))
+    rename = SimulatedOperation("rename", (1, b"a", 1, b"b", 0))
+    moved = SimulatedOperation("lookup", (1, b"b"))
     for create_seen, rename_seen, sound in (
         ((7, 0o600, 1), MISSING, True),
         (MISSING, (7, 0o600, 1), True),
         (MISSING, MISSING, True),
         ((7, 0o600, 1), (7, 0o600, 1), False),
     ):
-        history = History()
+        history = CallHistory()
         done(history, CREATE, 7)
         done(history, rename)
         done(history, moved, 7, 0o600, 1)  # its own look at it may be as lost
@@ -102,25 +102,25 @@ def test_what_is_lost_with_a_client_was_done_or_not_but_in_order() -> None:
 
 
 def test_of_what_is_lost_only_the_last_may_be_missing() -> None:
-    other = Operation("create", (1, b"b", False, True, 0o600))
-    history = History()
+    other = SimulatedOperation("create", (1, b"b", False, True, 0o600))
+    history = CallHistory()
     done(history, CREATE, 7)
     done(history, other, 8)
     lost(history, *history.calls)
-    done(history, Operation("lookup", (1, b"b")), 8, 0o600, 1, client="other")
+    done(history, SimulatedOperation("lookup", (1, b"b")), 8, 0o600, 1, client="other")
     assert holds(history)
     done(history, LOOKUP, *MISSING, client="other")
     assert not holds(history)
 
 
 def test_nobody_sees_what_is_lost_later() -> None:
-    history = History()
+    history = CallHistory()
     done(history, CREATE, 7)
     lost(history, *history.calls)
     done(history, LOOKUP, 7, 0o600, 1, client="other")
     done(history, LOOKUP, *MISSING, client="other")
     assert not holds(history)
-    history = History()
+    history = CallHistory()
     done(history, CREATE, 7)
     lost(history, *history.calls)
     done(history, LOOKUP, *MISSING, client="other")
@@ -129,7 +129,7 @@ def test_nobody_sees_what_is_lost_later() -> None:
 
 
 def test_what_was_synced_is_never_lost() -> None:
-    history = History()
+    history = CallHistory()
     done(history, CREATE, 7)
     begun = history.begin_sync()
     done(history, UNLINK)
@@ -143,7 +143,7 @@ def test_what_was_synced_is_never_lost() -> None:
 
 
 def test_an_answer_that_is_not_in_the_log_is_a_broken_promise() -> None:
-    history = History()
+    history = CallHistory()
     for number, operation in enumerate((CREATE, UNLINK, CREATE), 1):
         done(history, operation, *((number,) if operation is CREATE else ()))
         history.calls[-1].key = (5, number)
@@ -162,7 +162,7 @@ def test_an_answer_that_is_not_in_the_log_is_a_broken_promise() -> None:
 
 
 def test_an_inode_number_is_given_once() -> None:
-    history = History()
+    history = CallHistory()
     done(history, CREATE, 7)
     done(history, UNLINK)
     done(history, CREATE, 7)
@@ -170,14 +170,14 @@ def test_an_inode_number_is_given_once() -> None:
 
 
 def test_a_full_disk_does_nothing() -> None:
-    history = History()
+    history = CallHistory()
     done(history, CREATE, "error", "NoSpaceError")
     done(history, LOOKUP, *MISSING)
     assert holds(history)
 
 
-def after(state: Names, kind: str, arguments: tuple[object, ...], *told: object) -> Names:
-    result = step(state, Operation(kind, arguments), told, "?")
+def after(state: ModelNames, kind: str, arguments: tuple[object, ...], *told: object) -> ModelNames:
+    result = step(state, SimulatedOperation(kind, arguments), told, "?")
     assert result is not None, (kind, arguments, told)
     return result
 
@@ -204,7 +204,7 @@ def test_names_as_a_file_system_has_them() -> None:
     state = after(state, "lookup", (2, b"g"), 3, 0o400, 1)
     state = after(state, "unlink", (2, b"g"))
     after(state, "link", (3, 1, b"h"), "error", "NotFoundError")
-    assert step(state, Operation("getattr", (3,)), (0o400, 1), "?") is None
+    assert step(state, SimulatedOperation("getattr", (3,)), (0o400, 1), "?") is None
 
 
 def watched() -> tuple[LogWatcher, EtcdStore]:
@@ -263,17 +263,17 @@ def test_the_watcher_sees_each_broken_promise() -> None:
     ]
 
 
-def block(history: History) -> bool:
+def block(history: CallHistory) -> bool:
     return linearizable(history.calls, Block(), content_model.step, lost_in_order=False).holds
 
 
 def test_a_hole_that_was_punched_must_stay() -> None:
-    read, punch = Operation("read", (2,)), Operation("write", (2, 0))
-    history = History()
-    done(history, Operation("write", (2, 5)))
+    read, punch = SimulatedOperation("read", (2,)), SimulatedOperation("write", (2, 0))
+    history = CallHistory()
+    done(history, SimulatedOperation("write", (2, 5)))
     done(history, read, 5)
     done(history, punch)
-    done(history, Operation("write", (2, 6)), "error", "NoSpaceError")
+    done(history, SimulatedOperation("write", (2, 6)), "error", "NoSpaceError")
     done(history, read, 0)
     assert block(history)
     done(history, read, 5)
@@ -281,10 +281,10 @@ def test_a_hole_that_was_punched_must_stay() -> None:
 
 
 def test_bytes_unsaved_at_a_lapse_may_come_later_and_others_must_not() -> None:
-    read = Operation("read", (0,))
+    read = SimulatedOperation("read", (0,))
     for lapses in (True, False):
-        history = History()
-        done(history, Operation("write", (0, 5)))
+        history = CallHistory()
+        done(history, SimulatedOperation("write", (0, 5)))
         if lapses:
             history.doubt("c")
         done(history, read, 0, client="other")
@@ -293,12 +293,12 @@ def test_bytes_unsaved_at_a_lapse_may_come_later_and_others_must_not() -> None:
 
 
 def test_bytes_in_doubt_must_not_undo_what_others_wrote_since() -> None:
-    read = Operation("read", (0,))
+    read = SimulatedOperation("read", (0,))
     for writer, sound in (("c", True), ("other", False)):
-        history = History()
-        done(history, Operation("write", (0, 5)))
+        history = CallHistory()
+        done(history, SimulatedOperation("write", (0, 5)))
         history.doubt("c")
-        done(history, Operation("write", (0, 6)), client=writer)
+        done(history, SimulatedOperation("write", (0, 6)), client=writer)
         done(history, read, 6, client="other")
         assert block(history)
         done(history, read, 5, client="other")
@@ -306,11 +306,11 @@ def test_bytes_in_doubt_must_not_undo_what_others_wrote_since() -> None:
 
 
 def test_any_of_the_unsaved_writes_may_be_lost() -> None:
-    history = History()
-    done(history, Operation("write", (0, 5)))
-    done(history, Operation("write", (0, 6)))
+    history = CallHistory()
+    done(history, SimulatedOperation("write", (0, 5)))
+    done(history, SimulatedOperation("write", (0, 6)))
     history.lose("c")
-    done(history, Operation("read", (0,)), 6, client="other")
+    done(history, SimulatedOperation("read", (0,)), 6, client="other")
     assert block(history)
-    done(history, Operation("read", (0,)), 5, client="other")
+    done(history, SimulatedOperation("read", (0,)), 5, client="other")
     assert not block(history)

@@ -13,10 +13,10 @@ from wormfs.sim.disk import SimDisk
 from wormfs.sim.etcd import SimEtcd
 from wormfs.sim.network import Network, Weather
 from wormfs.sim.node import SimNode, faked_surroundings
-from wormfs.sim.processes import Process, owned_by
+from wormfs.sim.processes import SimulatedProcess, owned_by
 from wormfs.sim.reader import SimKernel
 from wormfs.sim.sockets import SimSockets, faked_sockets
-from wormfs.sim.trace import Trace
+from wormfs.sim.trace import RunTrace
 from wormfs.sim.world import HERE, simulation
 
 MOUNTS = 8
@@ -32,7 +32,7 @@ async def synced_write(fs, name):
 
 async def mounted(addresses, number, *, task_status):
     """Half of the mounts are idle. The others let their kernels cache something all the time."""
-    with owned_by(Process(f"mount-{number}", MachineClock(trio.current_time, 1.0))):
+    with owned_by(SimulatedProcess(f"mount-{number}", MachineClock(trio.current_time, 1.0))):
         async with open_filesystem(addresses, label=str(number), kernel=SimKernel()) as fs:
             task_status.started(fs)
             while number % 2:
@@ -46,7 +46,7 @@ def failover_s(seed):
     random, took_s = Random(seed), []
 
     async def run(disks, time):
-        trace = Trace(trio.current_time, keep=False)
+        trace = RunTrace(trio.current_time, keep=False)
         network = Network(random, trace, time.later)
         network.weather = GOOD_NETWORK
         etcd, sockets = SimEtcd(network, random, trace, 1.0), SimSockets(network)
@@ -67,7 +67,7 @@ def failover_s(seed):
                     await trio.sleep(random.random() / 2)
                 next(node for node in nodes if node.is_elected).crash(power=True)
                 cut_s = trio.current_time()
-                with owned_by(Process(f"mount-{MOUNTS - 1}", clock)):
+                with owned_by(SimulatedProcess(f"mount-{MOUNTS - 1}", clock)):
                     await synced_write(fs, b"after")
                 took_s.append(trio.current_time() - cut_s)
                 nursery.cancel_scope.cancel()

@@ -19,9 +19,9 @@ from wormfs.sim.etcd import NAME, SimEtcd, SimEtcdClient
 from wormfs.sim.etcd_store import EtcdStore
 from wormfs.sim.faults import KINDS, Faults, plan
 from wormfs.sim.network import Network, Weather
-from wormfs.sim.processes import Process, owned_by, stoppable
+from wormfs.sim.processes import SimulatedProcess, owned_by, stoppable
 from wormfs.sim.sockets import SimSockets, faked_sockets
-from wormfs.sim.trace import Trace
+from wormfs.sim.trace import RunTrace
 
 
 class Etcd:
@@ -79,23 +79,23 @@ def test_what_was_compacted_cannot_be_watched() -> None:
     assert store.range(b"a").kvs == ()
 
 
-def process(name: str) -> Process:
-    return Process(name, MachineClock(trio.current_time, 1.0))
+def process(name: str) -> SimulatedProcess:
+    return SimulatedProcess(name, MachineClock(trio.current_time, 1.0))
 
 
-def simulated(test: Callable[[Network, Trace], Awaitable[None]]) -> Callable[[], None]:
+def simulated(test: Callable[[Network, RunTrace], Awaitable[None]]) -> Callable[[], None]:
     """Run a test with a network, on simulated time."""
 
     def run() -> None:
         timeline = Timeline()
-        trace = Trace(timeline.clock.current_time)
+        trace = RunTrace(timeline.clock.current_time)
         trio.run(test, Network(Random(1), trace, timeline.later), trace, clock=timeline.clock)
 
     return run
 
 
 @simulated
-async def test_a_transaction_without_an_answer_may_still_be_done(network: Network, trace: Trace) -> None:
+async def test_a_transaction_without_an_answer_may_still_be_done(network: Network, trace: RunTrace) -> None:
     etcd = SimEtcd(network, Random(3), trace, 1.0)
     client = SimEtcdClient(etcd, process("node"))
     network.cut(NAME, "node")
@@ -109,7 +109,7 @@ async def test_a_transaction_without_an_answer_may_still_be_done(network: Networ
 
 
 @simulated
-async def test_packets_of_a_cut_link_are_lost_or_late(network: Network, trace: Trace) -> None:
+async def test_packets_of_a_cut_link_are_lost_or_late(network: Network, trace: RunTrace) -> None:
     network.weather = Weather(doubled_share=0.0)
     came: list[int] = []
     network.cut("a", "b")
@@ -129,7 +129,7 @@ async def test_packets_of_a_cut_link_are_lost_or_late(network: Network, trace: T
 
 @simulated
 async def test_a_connection_keeps_the_order_of_bytes_and_ends_with_its_process(
-    network: Network, trace: Trace
+    network: Network, trace: RunTrace
 ) -> None:
     network.weather = Weather(slow_share=0.3, lost_share=0.2)
     sockets = SimSockets(network)

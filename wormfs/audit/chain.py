@@ -75,7 +75,7 @@ def read_line(line: bytes) -> dict[str, Any] | None:
     return fields if sound else None
 
 
-class Checked(NamedTuple):
+class TrailCheck(NamedTuple):
     """What a check of a trail found."""
 
     line_count: int
@@ -86,7 +86,7 @@ class Checked(NamedTuple):
     """A line each; none if no line was changed, removed or inserted."""
 
 
-def check(lines: Iterable[bytes]) -> Checked:
+def check(lines: Iterable[bytes]) -> TrailCheck:
     """Check a trail. `lines`: all that are kept, the oldest first, without newlines."""
     problems = []
     last = START
@@ -113,4 +113,4 @@ def check(lines: Iterable[bytes]) -> Checked:
         problems.append(
             f"the first record is {first}, but only those up to {removed} were removed for their age"
         )
-    return Checked(count, last, problems)
+    return TrailCheck(count, last, problems)

@@ -11,7 +11,7 @@ from wormfs.audit.chain import read_line, record_time_text
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class AuditQuery:
     """Which records somebody asks for. What is empty does not matter."""
 
     path: str = ""
@@ -33,13 +33,13 @@ class Wanted:
         return not self.identity or who == self.identity or who.startswith(f"{self.identity}/")
 
 
-def newest_first(folder: Path, wanted: Wanted, before: int = 0) -> Iterator[str]:
+def newest_first(folder: Path, wanted: AuditQuery, before: int = 0) -> Iterator[str]:
     """The wanted records of a trail, as JSON, from new to old. `before`: only older ones than this number."""
     since = record_time_text(wanted.since_ns)
     return islice(_wanted(folder, wanted, since, before), wanted.limit or None)
 
 
-def _wanted(folder: Path, wanted: Wanted, since: str, before: int) -> Iterator[str]:
+def _wanted(folder: Path, wanted: AuditQuery, since: str, before: int) -> Iterator[str]:
     for path in reversed(files.trail_files(folder)):
         if before and files.first_number(path) >= before:
             continue

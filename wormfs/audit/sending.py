@@ -23,7 +23,7 @@ from pathlib import Path
 
 from wormfs.audit import files
 from wormfs.audit.chain import read_line
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.core.wording import counted
 from wormfs.system.durable import write_file
 
@@ -48,7 +48,7 @@ class Sender:
         self._news = threading.Event()
         self._over = threading.Event()
         self._socket: socket.socket | None = None
-        self._failing = Lasting()
+        self._failing = RepeatFilter()
         self._thread = threading.Thread(target=self._run, name="audit sender", daemon=True)
         self._thread.start()
 

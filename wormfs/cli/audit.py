@@ -18,7 +18,7 @@ from wormfs.core.values.dates import parse_time_ns
 from wormfs.rpc import methods
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import audit_pb2
-from wormfs.settings.kinds import Kind
+from wormfs.settings.kinds import ValueKind
 
 LIMIT_DEFAULT = 100
 TIMEOUT_S = 3600.0
@@ -59,7 +59,7 @@ def add_parsers(subparsers: Subparsers) -> None:
 def since_ns(text: str) -> int:
     """An argument type: nanoseconds since 1970 UTC. A date is one of this machine's time zone."""
     expected = "a time such as 2h, 3d or 2026-01-31T12:00"
-    return int(argument(Kind(expected, lambda value: parse_time_ns(value, time.time_ns(), None)))(text))
+    return int(argument(ValueKind(expected, lambda value: parse_time_ns(value, time.time_ns(), None)))(text))
 
 
 def _audit(arguments: argparse.Namespace) -> int:

@@ -7,7 +7,7 @@ import tempfile
 from dataclasses import asdict
 from pathlib import Path
 
-from wormfs.cli.bench_work import BLOCK_BYTES, SMALL_BYTES, WORKLOADS, Result, Worker, Workload, measure
+from wormfs.cli.bench_work import BLOCK_BYTES, SMALL_BYTES, WORKLOADS, BenchThread, Result, Workload, measure
 from wormfs.cli.output import print_json
 from wormfs.cli.parsing import Subparsers, command, positive_int, size_bytes
 from wormfs.core.errors import NoSpaceError, NotDirectoryError
@@ -63,7 +63,9 @@ def _bench(arguments: argparse.Namespace) -> int:
         sizes = f"{human_bytes(size_bytes)}, {counted(files, 'small file')}, {counted(threads, 'thread')}"
         say(f"{place}{'' if is_ours else ' (NOT on WormFS)'}: {sizes}\n")
         say(_ROW.format("WORKLOAD", "RATE", "P50", "P99"))
-        workers = [Worker(Path(folder, str(number)), block_count, file_count) for number in range(threads)]
+        workers = [
+            BenchThread(Path(folder, str(number)), block_count, file_count) for number in range(threads)
+        ]
         for workload in WORKLOADS:
             results.append(measure(workload, workers))
             say(_row(workload, results[-1]))

@@ -32,7 +32,7 @@ class Result:
     p99_s: float
 
 
-class Worker:
+class BenchThread:
     """One thread's files: a large one of `block_count` MiB, and `file_count` small ones."""
 
     def __init__(self, folder: Path, block_count: int, file_count: int) -> None:
@@ -141,29 +141,29 @@ class Workload:
     """`moved_bytes`: by each operation."""
 
     title: str
-    steps: Callable[[Worker], Steps]
+    steps: Callable[[BenchThread], Steps]
     moved_bytes: int = 0
 
 
 WORKLOADS = (
-    Workload("write a large file, then fsync", Worker.write_large, BLOCK_BYTES),
-    Workload("read the large file", Worker.read_large, BLOCK_BYTES),
-    Workload("read 4 KiB at random", Worker.read_random, SMALL_BYTES),
-    Workload("write 4 KiB at random, with fsync", Worker.write_random, SMALL_BYTES),
-    Workload("create files of 4 KiB", Worker.create_small, SMALL_BYTES),
-    Workload("read these files", Worker.read_small, SMALL_BYTES),
-    Workload("list and stat them", Worker.stat),
-    Workload("rename them", Worker.rename),
-    Workload("remove them", Worker.unlink),
+    Workload("write a large file, then fsync", BenchThread.write_large, BLOCK_BYTES),
+    Workload("read the large file", BenchThread.read_large, BLOCK_BYTES),
+    Workload("read 4 KiB at random", BenchThread.read_random, SMALL_BYTES),
+    Workload("write 4 KiB at random, with fsync", BenchThread.write_random, SMALL_BYTES),
+    Workload("create files of 4 KiB", BenchThread.create_small, SMALL_BYTES),
+    Workload("read these files", BenchThread.read_small, SMALL_BYTES),
+    Workload("list and stat them", BenchThread.stat),
+    Workload("rename them", BenchThread.rename),
+    Workload("remove them", BenchThread.unlink),
 )
 """In this order: each uses the files of those before."""
 
 
-def measure(workload: Workload, workers: list[Worker]) -> Result:
+def measure(workload: Workload, workers: list[BenchThread]) -> Result:
     """Run a workload in one thread for each worker. Raises OSError, DataLossError."""
     ended = threading.Event()
 
-    def work(worker: Worker) -> list[float]:
+    def work(worker: BenchThread) -> list[float]:
         times_s, last_s = [], time.perf_counter()
         with closing(workload.steps(worker)) as steps:
             for _ in steps:

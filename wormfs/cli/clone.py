@@ -5,7 +5,7 @@ import os
 import sys
 
 from wormfs.cli.connection import add_cluster_options
-from wormfs.cli.gateway import Gateway, open_gateway
+from wormfs.cli.gateway import GrpcConnection, open_gateway
 from wormfs.cli.output import print_json, printable
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
@@ -40,7 +40,12 @@ def _clone(arguments: argparse.Namespace) -> int:
 
 
 def follow_copy(
-    gateway: Gateway, method: Method[Request, pb.CopyProgress], request: Request, done: str, *, as_json: bool
+    gateway: GrpcConnection,
+    method: Method[Request, pb.CopyProgress],
+    request: Request,
+    done: str,
+    *,
+    as_json: bool,
 ) -> int:
     """Run a clone or a restore, show how it goes, and return the exit code. `done`: the verb for the end."""
     last = pb.CopyProgress()

@@ -9,7 +9,7 @@ from types import ModuleType
 
 
 @dataclass(frozen=True, slots=True)
-class Group:
+class CommandGroup:
     """Commands that the help lists under one heading."""
 
     title: str
@@ -18,14 +18,14 @@ class Group:
 
 
 GROUPS = (
-    Group(
+    CommandGroup(
         "a mount",
         {
             "mount": ("mount", "mount the file system; returns when it is usable"),
             "umount": ("mount", "unmount; returns when everything is written"),
         },
     ),
-    Group(
+    CommandGroup(
         "files without a mount",
         {
             "ls": ("listing", "list directories"),
@@ -40,7 +40,7 @@ GROUPS = (
             "watch": ("watch", "print the changes below a directory as they happen"),
         },
     ),
-    Group(
+    CommandGroup(
         "snapshots",
         {
             "snapshot": ("snapshot", "keep all files as they are now; compare, restore and back up"),
@@ -48,7 +48,7 @@ GROUPS = (
             "clone": ("clone", "make a writable copy of a tree that shares its data"),
         },
     ),
-    Group(
+    CommandGroup(
         "the cluster",
         {
             "status": (
@@ -82,7 +82,7 @@ GROUPS = (
             "rescue": ("rescue", "copy all files out of the disks of a cluster that has lost its metadata"),
         },
     ),
-    Group(
+    CommandGroup(
         "watching and measuring",
         {
             "alerts": ("alerts", "show the alerts that fire, and test who is told of them"),
@@ -93,7 +93,7 @@ GROUPS = (
             "debug": ("debug", "write one archive for a bug report, without secrets"),
         },
     ),
-    Group(
+    CommandGroup(
         "more",
         {
             "dev": ("dev", "run a whole cluster on this machine, to try it"),

@@ -11,7 +11,7 @@ from wormfs.rpc.methods import CLUSTER_GET_CLUSTER_MAP, Method, Reply, Request
 from wormfs.rpc.v1 import cluster_pb2
 
 
-class Gateway:
+class GrpcConnection:
     """Calls with the user's deadline where none is given. Raises what GrpcClient does."""
 
     def __init__(self, client: GrpcClient, deadline_s: float) -> None:
@@ -32,7 +32,7 @@ class Gateway:
 
 
 @contextmanager
-def open_gateway(target: Target) -> Iterator[Gateway]:
+def open_gateway(target: Target) -> Iterator[GrpcConnection]:
     """A connection to the master's gateway: other nodes would only forward requests to the master.
 
     Raises UnavailableError, WrongClusterError.
@@ -42,7 +42,7 @@ def open_gateway(target: Target) -> Iterator[Gateway]:
     if not master.grpc_address:
         raise UnavailableError(f"{master.name} serves no gRPC; set grpc_listen in its configuration")
     with _connect(master, target.deadline_s, known.cluster_id) as client:
-        yield Gateway(client, target.deadline_s)
+        yield GrpcConnection(client, target.deadline_s)
 
 
 def _connect(master: cluster_pb2.NodeInfo, timeout_s: float, cluster_id: str) -> GrpcClient:

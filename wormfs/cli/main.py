@@ -13,7 +13,7 @@ try:  # Ctrl-C may come before main() is there to answer it
     from typing import NoReturn
 
     from wormfs.cli.commands import COMMANDS, GROUPS, module_of
-    from wormfs.cli.parsing import Parser, Subparsers, Version
+    from wormfs.cli.parsing import Parser, Subparsers, VersionAction
     from wormfs.core.errors import WormError
     from wormfs.core.escaping import escaped
     from wormfs.system.importing import importing
@@ -56,7 +56,7 @@ class _TopParser(Parser):
 def build_parser(called: str = "") -> argparse.ArgumentParser:
     """The parser with all options of command `called`, and only the names of the others. "": all options."""
     parser: argparse.ArgumentParser = _TopParser(prog="wormfs", epilog=_EXAMPLES, allow_abbrev=False)
-    parser.add_argument("--version", action=Version, nargs=0)
+    parser.add_argument("--version", action=VersionAction, nargs=0)
     subparsers: Subparsers = parser.add_subparsers(metavar="COMMAND", required=True, parser_class=Parser)
     wanted = [called] if called in COMMANDS else [] if called else list(COMMANDS)
     for module in dict.fromkeys(module_of(name) for name in wanted):

@@ -7,7 +7,7 @@ try:  # Ctrl-C may come before main() is there to answer it
     from collections.abc import Sequence
     from pathlib import Path
 
-    from wormfs.cli.parsing import Parser, Version
+    from wormfs.cli.parsing import Parser, VersionAction
     from wormfs.system.importing import importing
 except KeyboardInterrupt:
     sys.exit(130)
@@ -72,7 +72,7 @@ def build_parser() -> argparse.ArgumentParser:
         action="store_true",
         help="make a new authority for a closed cluster that lost the key of the old one, and end",
     )
-    parser.add_argument("--version", action=Version, nargs=0, help="show the version")
+    parser.add_argument("--version", action=VersionAction, nargs=0, help="show the version")
     return parser
 
 

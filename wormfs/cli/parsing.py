@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from wormfs.cli.commands import summary_of
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.values.amounts import parse_duration_s, parse_size_bytes
-from wormfs.settings.kinds import LOG_LEVEL, Kind
+from wormfs.settings.kinds import LOG_LEVEL, ValueKind
 
 if TYPE_CHECKING:
     Subparsers = argparse._SubParsersAction[argparse.ArgumentParser]
@@ -35,7 +35,7 @@ class Parser(argparse.ArgumentParser):
         raise argparse.ArgumentError(None if action.metavar else action, f"no {what} {value}; {meant}")
 
 
-class Version(argparse.Action):
+class VersionAction(argparse.Action):
     """An option that prints the program's version, and exits."""
 
     def __call__(self, parser: argparse.ArgumentParser, *_: object, **__: object) -> NoReturn:
@@ -95,7 +95,7 @@ def positive_int(most: int) -> Callable[[str], int]:
     return parse
 
 
-def argument(kind: Kind) -> Callable[[str], Any]:
+def argument(kind: ValueKind) -> Callable[[str], Any]:
     """An argument type that reads a value as settings do."""
 
     def parse(text: str) -> Any:
@@ -116,7 +116,7 @@ def whole_seconds(most: int) -> Callable[[str], int]:
             raise ValueError(f"it must be 1 to {most} whole seconds")
         return int(time_s)
 
-    return argument(Kind("a duration such as 10s or 2m", parse))
+    return argument(ValueKind("a duration such as 10s or 2m", parse))
 
 
 def log_level(text: str) -> str:
@@ -138,9 +138,9 @@ def _validity(value: object) -> int:
     return time_s
 
 
-size_bytes = argument(Kind("a size such as 1MiB", parse_size_bytes))
+size_bytes = argument(ValueKind("a size such as 1MiB", parse_size_bytes))
 """An argument type: bytes."""
-seconds = argument(Kind("a duration such as 30s or 2m", _seconds))
+seconds = argument(ValueKind("a duration such as 30s or 2m", _seconds))
 """An argument type: how long to wait; `inf`: without end."""
-validity = argument(Kind("a time such as 1h or 7d", _validity))
+validity = argument(ValueKind("a time such as 1h or 7d", _validity))
 """An argument type: whole seconds."""

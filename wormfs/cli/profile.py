@@ -28,7 +28,7 @@ The calls of one operation may run side by side."""
 
 
 @dataclass(frozen=True, slots=True)
-class Call:
+class CallProfile:
     """The calls of one method that an operation makes. Times are means for one call."""
 
     method: str
@@ -39,14 +39,14 @@ class Call:
 
 
 @dataclass(frozen=True, slots=True)
-class Operation:
+class OperationProfile:
     """One kind of operation. Times are means for one operation."""
 
     operation: str
     count: int
     mean_us: float
     mount_us: float
-    calls: list[Call]
+    calls: list[CallProfile]
 
 
 def add_parsers(subparsers: Subparsers) -> None:
@@ -108,7 +108,7 @@ def _sums(point: Path) -> Sums:
     }
 
 
-def difference(before: Sums, after: Sums) -> list[Operation]:
+def difference(before: Sums, after: Sums) -> list[OperationProfile]:
     """What happened between two copies of the sums; what took most time comes first."""
     means = {}
     for key, sums in after.items():
@@ -117,20 +117,20 @@ def difference(before: Sums, after: Sums) -> list[Operation]:
         )
         if count > 0:
             means[key] = round(count), 1e6 * total_s / count, 1e6 * remote_s / count
-    found: dict[str, Operation] = {}
+    found: dict[str, OperationProfile] = {}
     for (name, method), (count, mean_us, remote_us) in sorted(
         means.items(), key=lambda item: (bool(item[0][1]), -item[1][0] * item[1][1])
     ):
         rest_us = max(0.0, mean_us - remote_us)
         if method:
-            operation = found.setdefault(name, Operation(name, 0, 0.0, 0.0, []))
-            operation.calls.append(Call(method, count, mean_us, remote_us, rest_us))
+            operation = found.setdefault(name, OperationProfile(name, 0, 0.0, 0.0, []))
+            operation.calls.append(CallProfile(method, count, mean_us, remote_us, rest_us))
         else:
-            found[name] = Operation(name, count, mean_us, rest_us, [])
+            found[name] = OperationProfile(name, count, mean_us, rest_us, [])
     return list(found.values())
 
 
-def profile_text(operations: Sequence[Operation]) -> str:
+def profile_text(operations: Sequence[OperationProfile]) -> str:
     """A table with each operation, and its calls below it."""
     if all(each.operation == BACKGROUND for each in operations):
         return "No request reached the mount: no program used it, or the kernel answered from its caches."

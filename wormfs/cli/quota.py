@@ -18,7 +18,7 @@ from wormfs.core.wording import human_bytes
 from wormfs.rpc import methods
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import quotas_pb2 as pb
-from wormfs.settings.kinds import Kind
+from wormfs.settings.kinds import ValueKind
 
 _NO_LIMIT = "none"
 
@@ -63,7 +63,7 @@ def _parse_limit(value: object) -> int:
     return limit
 
 
-_limit = argument(Kind(f"an amount such as 500GiB or 20000, or {_NO_LIMIT}", _parse_limit))
+_limit = argument(ValueKind(f"an amount such as 500GiB or 20000, or {_NO_LIMIT}", _parse_limit))
 
 
 def _uid(text: str) -> int:

@@ -11,7 +11,7 @@ from wormfs.core.errors import NotFoundError
 from wormfs.core.wording import counted, human_bytes
 from wormfs.rescue import target
 from wormfs.rescue.disks import Disks
-from wormfs.rescue.report import Finding, Report
+from wormfs.rescue.report import Finding, RescueReport
 from wormfs.rescue.rescue import rescue
 from wormfs.security.cluster_keys import ClusterKeys
 
@@ -60,7 +60,7 @@ def _rescue(arguments: argparse.Namespace) -> int:
     """The exit code is 1 unless all files of a whole catalog are back."""
     keys = _keys(arguments.keys)
     disks = Disks(arguments.disks, arguments.cluster_id)
-    report = Report()
+    report = RescueReport()
     with ExitStack() as bars:
 
         def begin(what: str, total: int, unit: str) -> None:
@@ -87,7 +87,7 @@ def _finding_text(finding: Finding) -> str:
     return f"{text}; saved as {printable(finding.saved_as)}" if finding.saved_as else text
 
 
-def _summary(report: Report, arguments: argparse.Namespace) -> list[str]:
+def _summary(report: RescueReport, arguments: argparse.Namespace) -> list[str]:
     lines = [f"read {counted(len(report.disks), 'disk')}"]
     if report.catalog_sequence:
         lines[0] += (

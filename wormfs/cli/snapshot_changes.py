@@ -6,7 +6,7 @@ import stat
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from wormfs.cli.gateway import Gateway
+from wormfs.cli.gateway import GrpcConnection
 from wormfs.cli.progress import Progress
 from wormfs.core.errors import UnavailableError
 from wormfs.core.model.snapshot_inodes import real_inode
@@ -28,7 +28,7 @@ class Line(NamedTuple):
     old_path: bytes = b""  # of a renamed one
 
 
-def changes_between(gateway: Gateway, request: pb.DiffRequest) -> Iterator[pb.PathChange]:
+def changes_between(gateway: GrpcConnection, request: pb.DiffRequest) -> Iterator[pb.PathChange]:
     """All changes, in the master's order. Raises what the master does, UnavailableError."""
     with Progress("comparing", unit="paths") as progress:
         for reply in gateway.stream(methods.SNAPSHOTS_DIFF, request, timeout_s=REPLY_TIMEOUT_S):

@@ -16,7 +16,7 @@ from dataclasses import asdict, dataclass
 import trio
 
 from wormfs.cli.connection import add_cluster_options, target_of
-from wormfs.cli.gateway import Gateway, open_gateway
+from wormfs.cli.gateway import GrpcConnection, open_gateway
 from wormfs.cli.output import printable
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
@@ -125,7 +125,7 @@ def _receive(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _snapshot_names(gateway: Gateway) -> set[str]:
+def _snapshot_names(gateway: GrpcConnection) -> set[str]:
     reply = gateway.call(methods.SNAPSHOTS_LIST_SNAPSHOTS, snapshots_pb2.ListSnapshotsRequest())
     return {each.name for each in reply.snapshots}
 
@@ -137,7 +137,7 @@ def _receipt(tree: Tree, path: bytes) -> Receipt | None:
         return None
 
 
-def _prepare(gateway: Gateway, tree: Tree, head: StreamHead, path: bytes, name: str) -> Receipt:
+def _prepare(gateway: GrpcConnection, tree: Tree, head: StreamHead, path: bytes, name: str) -> Receipt:
     """Check that the stream fits the directory, which is made if need be. Returns its receipt."""
     names, shown = _snapshot_names(gateway), printable(path)
     check_snapshot_name(name)
@@ -177,7 +177,7 @@ def _make_empty(tree: Tree, path: bytes) -> None:
         raise NotEmptyError(f"{printable(path)} is no empty directory, and the stream is a whole snapshot")
 
 
-def _check_unchanged(gateway: Gateway, tree: Tree, name: str, path: bytes) -> None:
+def _check_unchanged(gateway: GrpcConnection, tree: Tree, name: str, path: bytes) -> None:
     """Compare attributes and content, not inode numbers: a restore makes new inodes."""
     for change in changes_between(gateway, snapshots_pb2.DiffRequest(old=name, path=path)):
         is_alike = visible_attributes(change.old) == visible_attributes(change.new)

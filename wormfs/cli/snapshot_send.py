@@ -12,7 +12,7 @@ from typing import IO
 import trio
 
 from wormfs.cli.connection import add_cluster_options
-from wormfs.cli.gateway import Gateway, open_gateway
+from wormfs.cli.gateway import GrpcConnection, open_gateway
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import Progress
@@ -74,14 +74,16 @@ def _send(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _named(gateway: Gateway, name: str) -> pb.Snapshot:
+def _named(gateway: GrpcConnection, name: str) -> pb.Snapshot:
     for snapshot in gateway.call(methods.SNAPSHOTS_LIST_SNAPSHOTS, pb.ListSnapshotsRequest()).snapshots:
         if snapshot.name == name:
             return snapshot
     raise NotFoundError(f"there is no snapshot {name!r}: `wormfs snapshot list` shows all")
 
 
-def _spool_changes(gateway: Gateway, head: StreamHead, spool: IO[bytes]) -> tuple[_Bases, dict[int, bytes]]:
+def _spool_changes(
+    gateway: GrpcConnection, head: StreamHead, spool: IO[bytes]
+) -> tuple[_Bases, dict[int, bytes]]:
     """Write all changes to a file. Also returns, by inode, an unchanged name of files with several."""
     bases: _Bases = {}
     names = {}
@@ -119,7 +121,7 @@ def _for_stream(change: pb.PathChange) -> pb.PathChange:
 
 
 class _Sender:
-    def __init__(self, gateway: Gateway, head: StreamHead, bases: _Bases, progress: Progress) -> None:
+    def __init__(self, gateway: GrpcConnection, head: StreamHead, bases: _Bases, progress: Progress) -> None:
         self._gateway = gateway
         self._head = head
         self._bases = bases

@@ -16,7 +16,7 @@ from wormfs.fs.namespace import is_directory
 from wormfs.fs.tree import check_target, clean_path, open_tree
 from wormfs.fs.trees.cluster import ClusterDirectory
 from wormfs.fs.trees.copying import TreeCopier
-from wormfs.fs.trees.directory import Content, Entry
+from wormfs.fs.trees.directory import FileContent, TreeEntry
 from wormfs.fs.trees.local import LocalDirectory, read_to_end, write_pieces
 from wormfs.fs.trees.targets import place_of_copy
 from wormfs.fs.trees.transfers import cluster_source, local_source
@@ -82,10 +82,10 @@ def _put(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _standard_input(observer: CopyObserver) -> Content:
+def _standard_input(observer: CopyObserver) -> FileContent:
     if sys.stdin is None:
         raise InvalidError("standard input is closed: there is nothing to put")
-    return Content(None, read_to_end(sys.stdin.fileno()), observer.advance)
+    return FileContent(None, read_to_end(sys.stdin.fileno()), observer.advance)
 
 
 def _get(arguments: argparse.Namespace) -> int:
@@ -116,7 +116,7 @@ def _get(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _stream(holder: ClusterDirectory, entry: Entry, descriptor: int, observer: CopyObserver) -> None:
+def _stream(holder: ClusterDirectory, entry: TreeEntry, descriptor: int, observer: CopyObserver) -> None:
     observer.begin_file(entry.name, entry.size_bytes)
     with closing(holder.pieces(entry, holes=False)) as pieces:
         write_pieces(descriptor, pieces, observer.advance)

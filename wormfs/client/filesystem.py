@@ -26,12 +26,12 @@ from wormfs.client.content.stripe_merger import StripeMerger
 from wormfs.client.content.stripe_reader import StripeReader
 from wormfs.client.content.stripe_writer import StripeWriter
 from wormfs.client.content.stripes_ahead import StripesAhead
-from wormfs.client.leases.credits import Credits
+from wormfs.client.leases.credits import Reservations
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.leases.page_leases import PageLeases
-from wormfs.client.leases.recalls import Recalls
+from wormfs.client.leases.recalls import RecallHandler
 from wormfs.client.leases.session_events import SessionEvents
 from wormfs.client.leases.write_back import WriteBack
 from wormfs.client.leases.write_leases import WriteLeases
@@ -39,22 +39,22 @@ from wormfs.client.master.peers import PeerTable
 from wormfs.client.master.session import Session
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.options import ClientOptions
-from wormfs.client.own.answers import OwnAnswers
+from wormfs.client.own.answers import DelegatedOperations
 from wormfs.client.own.grants import Grants
-from wormfs.client.own.packs import OwnPacks
+from wormfs.client.own.packs import PackStore
 from wormfs.client.requests.attributes import AttributeChanges
-from wormfs.client.requests.copying import Copying
+from wormfs.client.requests.copying import CopyRequests
 from wormfs.client.requests.data_search import DataSearch
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.client.requests.known_listings import KnownListings
-from wormfs.client.requests.names import Names
-from wormfs.client.requests.opening import Opening
-from wormfs.client.requests.quick_reading import QuickReading
-from wormfs.client.requests.reading import Reading
-from wormfs.client.requests.saving import Saving
-from wormfs.client.requests.sharing import Sharing
+from wormfs.client.requests.names import NameRequests
+from wormfs.client.requests.opening import OpenRequests
+from wormfs.client.requests.quick_reading import QuickReader
+from wormfs.client.requests.reading import ReadRequests
+from wormfs.client.requests.saving import FlushRequests
+from wormfs.client.requests.sharing import StripeSharer
 from wormfs.client.requests.sparse_files import SparseFiles
-from wormfs.client.requests.writing import Writing
+from wormfs.client.requests.writing import WriteRequests
 from wormfs.core.errors import WormError
 
 __all__ = ["DirPage", "Entry", "FileSystem", "Handle", "KernelCache", "NoKernelCache", "open_filesystem"]
@@ -112,13 +112,15 @@ class FileSystem:
         self.locks = locks = FileLocks(session, nursery, deadline_s=options.deadline_s)
         self._losses = losses = LostChanges()
         self.pages = pages = PageLeases(leases, locks, kernel, nursery, deadline_s=options.deadline_s)
-        recalls = Recalls(inodes, pages, caches, reader, locks, kernel)
-        self.credits = credits = Credits(session, inodes, nursery)
-        session.own.packs = packs = OwnPacks(
+        recalls = RecallHandler(inodes, pages, caches, reader, locks, kernel)
+        self.credits = credits = Reservations(session, inodes, nursery)
+        session.own.packs = packs = PackStore(
             self.stripe_writer, keys, pool, wanted=options.packs and options.overlays
         )
         self._grants = grants = Grants(session, caches.holdings, caches.misses, packs, nursery)
-        self.own = OwnAnswers(session, grants, caches, inodes.states, writer, keys, packs, losses, credits)
+        self.own = DelegatedOperations(
+            session, grants, caches, inodes.states, writer, keys, packs, losses, credits
+        )
         session.owner = SessionEvents(
             session, inodes, leases, recalls, caches, locks, losses, credits, kernel, nursery
         )
@@ -138,8 +140,8 @@ class FileSystem:
         writer, locks, losses, nursery = self.writer, self.locks, self._losses, self._nursery
         listings = KnownListings(session, inodes.states, caches, known, nursery)
         attributes = AttributeChanges(session, inodes, caches, known, leases, writer, self.own)
-        names = Names(session, inodes, caches, known, listings, attributes, losses, self.own)
-        opening = Opening(
+        names = NameRequests(session, inodes, caches, known, listings, attributes, losses, self.own)
+        opening = OpenRequests(
             session,
             inodes,
             names,
@@ -185,19 +187,19 @@ class FileSystem:
         """Operations on the content of open files."""
         session, inodes, maps, leases = self.session, self.inodes, self.maps, self.leases
         writer, locks, options = self.writer, self.locks, self._options
-        reading = Reading(session, self.peers, maps, self.reader, locks, known)
-        writing = Writing(
+        reading = ReadRequests(session, self.peers, maps, self.reader, locks, known)
+        writing = WriteRequests(
             session, maps, leases, writer, self.write_back, locks, self.credits, self._kernel, options
         )
-        saving = Saving(session, inodes, leases, locks, self._losses, self.own, options)
+        saving = FlushRequests(session, inodes, leases, locks, self._losses, self.own, options)
         sparse = SparseFiles(session, inodes, self.caches, leases, writer, writing, locks, options)
         search = DataSearch(session, maps)
-        sharing = Sharing(session, leases, sparse, locks)
-        copying = Copying(maps, search, reading, writing, sparse, sharing)
+        sharing = StripeSharer(session, leases, sparse, locks)
+        copying = CopyRequests(maps, search, reading, writing, sparse, sharing)
         self.read = reading.read
         local = LocalBlocks() if options.local_reads else None
         packs = self.stripe_content.packs
-        self.read_now = QuickReading(self.peers, maps, self.reader, self._cache, locks, local, packs).read_now
+        self.read_now = QuickReader(self.peers, maps, self.reader, self._cache, locks, local, packs).read_now
         self.write = writing.write
         self.known_write = writing.known_write
         self.flush = saving.flush

@@ -18,7 +18,7 @@ from wormfs.client.master.peers import PeerTable
 from wormfs.core.auth.identities import Kind, proper_name
 from wormfs.core.auth.tokens import parse_token
 from wormfs.core.errors import WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.rpc import methods as m
 from wormfs.rpc.enrollment_messages import kind_number
 from wormfs.rpc.stream_client import renew_plain_connections
@@ -57,7 +57,7 @@ async def follow_closing(peers: PeerTable, folders: Sequence[Path]) -> NoReturn:
 
     `folders`: where this machine's identity may be; a new one goes into the first.
     """
-    failed = Lasting()
+    failed = RepeatFilter()
     while True:
         await trio.sleep(CHECK_S * (0.5 + random.random()))
         credentials = own()

@@ -15,7 +15,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from wormfs.core.errors import UnavailableError, WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import enrollment_pb2 as pb
@@ -112,7 +112,7 @@ async def keep_renewed(addresses: Callable[[], Sequence[str]]) -> NoReturn:
 
     `addresses`: of nodes. It is also due when the cluster trusts other authorities than this machine.
     """
-    failing = Lasting()
+    failing = RepeatFilter()
     asked_for: Sequence[bytes] = ()
     while True:
         await trio.sleep(CHECK_S * (0.5 + random.random()))

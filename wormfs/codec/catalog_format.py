@@ -19,14 +19,14 @@ _CHECKSUM = struct.Struct(">Q")
 HEAD_BYTES: Final = _HEAD.size + _CHECKSUM.size
 
 
-class Kind(IntEnum):
+class CatalogKind(IntEnum):
     """What follows the head."""
 
     STATE = 1  # bytes of an SQLite database
     LOG = 2  # whole records, as in a segment of the log
 
 
-class Head(NamedTuple):
+class CatalogHead(NamedTuple):
     """The first bytes of a stripe. The three values in the middle are 0 for records of the log."""
 
     kind: int
@@ -36,17 +36,17 @@ class Head(NamedTuple):
     time_ns: int  # the master's time when it took the content
 
 
-def pack_head(head: Head, content: Buffer) -> bytes:
+def pack_head(head: CatalogHead, content: Buffer) -> bytes:
     """The bytes that go before `content`."""
     packed = _HEAD.pack(_MAGIC, *head)
     digest = xxh3_64(content, seed=xxh3_64_intdigest(packed))
     return packed + _CHECKSUM.pack(digest.intdigest())
 
 
-def unpack(stripe: memoryview) -> tuple[Head, memoryview]:
+def unpack(stripe: memoryview) -> tuple[CatalogHead, memoryview]:
     """Head and content of a stripe without its padding. Raises DataLossError."""
     if len(stripe) >= HEAD_BYTES:
-        head, content = Head(*_HEAD.unpack_from(stripe)[1:]), stripe[HEAD_BYTES:]
+        head, content = CatalogHead(*_HEAD.unpack_from(stripe)[1:]), stripe[HEAD_BYTES:]
         if pack_head(head, content) == stripe[:HEAD_BYTES]:
             return head, content
     raise DataLossError("a stripe of the catalog is damaged, or a newer program wrote it")

@@ -6,14 +6,16 @@ from typing import NamedTuple, TypeVar
 _Item = TypeVar("_Item")
 
 
-class Limit(NamedTuple):
+class BatchLimit(NamedTuple):
     """A batch is full when it has so many items, or so many bytes."""
 
     items: int
     length_bytes: int
 
 
-def batches(items: Iterable[_Item], bytes_of: Callable[[_Item], int], limit: Limit) -> Iterator[list[_Item]]:
+def batches(
+    items: Iterable[_Item], bytes_of: Callable[[_Item], int], limit: BatchLimit
+) -> Iterator[list[_Item]]:
     """The items in their order, in batches."""
     batch: list[_Item] = []
     length_bytes = 0

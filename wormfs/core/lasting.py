@@ -7,7 +7,7 @@ _MEASURES = re.compile(r"\d+(\.\d+)?(e-?\d+)? ?(s|ms|bytes|KiB|MiB|GiB)\b")
 _CAUSES_MAX = 16
 
 
-class Lasting:
+class RepeatFilter:
     """One lasting problem, such as a server that does not answer."""
 
     def __init__(self) -> None:

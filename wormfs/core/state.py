@@ -112,7 +112,7 @@ class NamesView(Protocol):
         """Names behind `after` in byte order, with their inodes."""
 
 
-class Names(NamesView, Protocol):
+class NameTable(NamesView, Protocol):
     """Entries of directories, as `apply` may change them."""
 
     def put(self, parent: int, name: bytes, inode: int) -> None:
@@ -168,7 +168,7 @@ class ContentView(Protocol):
         """The lowest file offset after which at most `rows` stripes and `rows` extents begin."""
 
 
-class Content(ContentView, Protocol):
+class ContentTable(ContentView, Protocol):
     """What files hold, as `apply` may change it."""
 
     def put_stripe(self, inode: int, stripe: Stripe) -> None:
@@ -319,7 +319,7 @@ class QuotasView(Protocol):
         """The limits, by subject. Another object after each change, and after changes were taken back."""
 
 
-class Quotas(QuotasView, Protocol):
+class QuotaTable(QuotasView, Protocol):
     """Quotas, as `apply` may change them."""
 
     def put(self, subject: int, limits: Amount) -> None:
@@ -380,7 +380,7 @@ class Snapshots(SnapshotsView, Protocol):
         """Replace the schedule."""
 
 
-class KeptRows(Protocol):
+class UndoRecords(Protocol):
     """Rows that only snapshots need. The other parts of the state keep them when they change."""
 
     def purge(self, number: int, row_count: int) -> list[FileStripe]:
@@ -556,7 +556,7 @@ class ClusterView(Protocol):
         """The owner of each hosted disk."""
 
 
-class Cluster(ClusterView, Protocol):
+class ClusterTable(ClusterView, Protocol):
     """The cluster, as `apply` may change it."""
 
     def set_identity(self, cluster_id: str, name: str) -> None:
@@ -670,11 +670,11 @@ class State(StateView, Protocol):
         """Attributes of inodes, extended ones too."""
 
     @property
-    def names(self) -> Names:
+    def names(self) -> NameTable:
         """Entries of directories."""
 
     @property
-    def content(self) -> Content:
+    def content(self) -> ContentTable:
         """Stripes and extents of files."""
 
     @property
@@ -714,7 +714,7 @@ class State(StateView, Protocol):
         """Snapshots of all files."""
 
     @property
-    def kept(self) -> KeptRows:
+    def kept(self) -> UndoRecords:
         """Rows that only snapshots need."""
 
     @property
@@ -722,7 +722,7 @@ class State(StateView, Protocol):
         """The history of hosted disks."""
 
     @property
-    def quotas(self) -> Quotas:
+    def quotas(self) -> QuotaTable:
         """Limits for directories and users."""
 
     @property
@@ -742,7 +742,7 @@ class State(StateView, Protocol):
         """Keys of encrypted shares."""
 
     @property
-    def cluster(self) -> Cluster:
+    def cluster(self) -> ClusterTable:
         """Identity, nodes and disks."""
 
 

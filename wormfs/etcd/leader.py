@@ -11,7 +11,7 @@ from typing import NoReturn
 import trio
 
 from wormfs.core.errors import WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdStatus
 
@@ -31,7 +31,7 @@ def successor(statuses: Sequence[EtcdStatus], own: str) -> EtcdStatus | None:
 
 async def keep_leader_away(client: EtcdClient, own: str) -> NoReturn:
     """Have the member at the endpoint `own` hand over whenever it leads, until cancelled."""
-    failing = Lasting()
+    failing = RepeatFilter()
     while True:
         await trio.sleep(LOOK_S)
         if (chosen := successor(await client.status(), own)) is None:

@@ -32,7 +32,7 @@ P = ParamSpec("P")
 
 @dataclass(slots=True)
 class _Connection:
-    """What one process has of a FileSystem."""
+    """What one process has of a BlockingFileSystem."""
 
     lock: threading.Lock = field(default_factory=threading.Lock)
     loop: Loop | None = None
@@ -41,23 +41,23 @@ class _Connection:
 
 def _blocking(
     method: Callable[Concatenate[AsyncFileSystem, P], Awaitable[T]],
-) -> Callable[Concatenate["FileSystem", P], T]:
+) -> Callable[Concatenate["BlockingFileSystem", P], T]:
     """The blocking form of a method, with its signature and its docstring."""
 
     @wraps(method, assigned=("__name__", "__doc__"))
-    def call(self: "FileSystem", /, *arguments: P.args, **named: P.kwargs) -> T:
+    def call(self: "BlockingFileSystem", /, *arguments: P.args, **named: P.kwargs) -> T:
         return self._call(partial(method, self._loop().value, *arguments, **named))
 
     return call
 
 
-class FileSystem:
+class BlockingFileSystem:
     """A cluster's files. Made by `wormfs.connect`, and closed by `with` or `close`.
 
     Methods behave like the functions of `os` with the same names, and raise the same subclasses of OSError.
     A relative path starts at the root. A change is visible to all clients when its method returns, and
-    durable after `sync`. Threads may share one FileSystem. After a fork or a pickle it connects again by
-    itself.
+    durable after `sync`. Threads may share one BlockingFileSystem. After a fork or a pickle it connects again
+    by itself.
     """
 
     def __init__(self, options: ConnectOptions) -> None:
@@ -321,7 +321,7 @@ def connect(
     config: str | os.PathLike[str] | None = None,
     share: str = "",
     direct: bool | None = None,
-) -> FileSystem:
+) -> BlockingFileSystem:
     """Connect to a cluster. Raises OSError: ConnectionError or TimeoutError if no node answers.
 
     `cluster`: the addresses of one or more nodes. `config`: a client.yaml. Without them the cluster is found
@@ -329,6 +329,6 @@ def connect(
     `share`: the share that is the root. `direct`: True talks to the disks as a mount does, False leaves that
     to a node, and None talks to the disks if this user may.
     """
-    filesystem = FileSystem(ConnectOptions.of(cluster, config, share, direct))
+    filesystem = BlockingFileSystem(ConnectOptions.of(cluster, config, share, direct))
     filesystem._loop()
     return filesystem

@@ -12,7 +12,7 @@ from typing import Any
 from fsspec import AbstractFileSystem
 from fsspec.utils import stringify_path
 
-from wormfs.fs.blocking import FileSystem
+from wormfs.fs.blocking import BlockingFileSystem
 from wormfs.fs.connecting import ConnectOptions
 
 _SCHEME = "wormfs://"
@@ -38,7 +38,7 @@ class WormFileSystem(AbstractFileSystem):  # type: ignore[misc]
     ) -> None:
         super().__init__(**options)
         self.auto_mkdir = auto_mkdir
-        self.client = FileSystem(ConnectOptions.of(cluster, config, share, direct))
+        self.client = BlockingFileSystem(ConnectOptions.of(cluster, config, share, direct))
 
     @classmethod
     def _strip_protocol(cls, path: Any) -> Any:

@@ -6,14 +6,14 @@ import trio
 
 from wormfs.core.auth.tokens import JoinToken
 from wormfs.core.errors import UnavailableError
-from wormfs.hosting.discovery import Wanted, find_servers, last_found, note_found
+from wormfs.hosting.discovery import WantedCluster, find_servers, last_found, note_found
 from wormfs.security.credentials import find_identity
 from wormfs.settings.client import ClientConfig, identity_folders
 
 
 def find_by_token(token: JoinToken, wait_s: float) -> tuple[str, ...]:
     """Servers of the token's cluster. Raises UnavailableError after `wait_s`, or one search if it is less."""
-    return _find(Wanted(authority_sha256=token.authority), wait_s, [])
+    return _find(WantedCluster(authority_sha256=token.authority), wait_s, [])
 
 
 def find_again(config: ClientConfig, wait_s: float) -> tuple[str, ...]:
@@ -22,13 +22,13 @@ def find_again(config: ClientConfig, wait_s: float) -> tuple[str, ...]:
     last = None if credentials is None else last_found(credentials.folder)
     if credentials is None or last is None:
         return ()
-    found = _find(Wanted(trusted_pem=credentials.trusted_pem), wait_s, last)
+    found = _find(WantedCluster(trusted_pem=credentials.trusted_pem), wait_s, last)
     with suppress(OSError):  # then the next command searches again
         note_found(credentials.folder, found)
     return found
 
 
-def _find(wanted: Wanted, wait_s: float, last: list[str]) -> tuple[str, ...]:
+def _find(wanted: WantedCluster, wait_s: float, last: list[str]) -> tuple[str, ...]:
     try:
         return tuple(trio.run(lambda: find_servers(wanted, wait_s, last=last)))
     except UnavailableError as error:

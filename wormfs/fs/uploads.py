@@ -55,7 +55,7 @@ _NOT_MINE = (errors.NotFoundError, errors.StaleError, errors.AccessDeniedError, 
 _locks: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()
 
 
-class Plan(BaseModel):
+class UploadPlan(BaseModel):
     """What an upload is to make."""
 
     name: str
@@ -103,7 +103,7 @@ class Upload:
     key: str
     inode: int
     """Of the hidden directory."""
-    plan: Plan
+    plan: UploadPlan
 
     @classmethod
     async def begin(
@@ -134,7 +134,7 @@ class Upload:
             inode = (await directory.make(parent, PREFIX + key.encode(), stat.S_IFDIR | 0o700)).inode
             for each in _FILES:
                 made = await directory.make(inode, each, stat.S_IFREG | 0o644)
-            plan = Plan(
+            plan = UploadPlan(
                 name=name,
                 size_bytes=size_bytes,
                 part_size_bytes=part_size_bytes or step_bytes(made.stripe_size_bytes, PART_DEFAULT_BYTES),
@@ -169,7 +169,7 @@ class Upload:
             found.uid in directory.owners
         ):  # another user could have made a directory that looks like an upload
             with suppress(ValidationError):
-                plan = Plan.model_validate_json(
+                plan = UploadPlan.model_validate_json(
                     await _read(directory, found.inode, b"plan", 0, _PLAN_MAX_BYTES)
                 )
                 if plan.account == directory.account:

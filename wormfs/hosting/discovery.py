@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class WantedCluster:
     """The cluster to find. One of the fields is set."""
 
     authority_sha256: str = ""
@@ -42,7 +42,9 @@ class Wanted:
     """The authorities that a machine with an identity trusts."""
 
 
-async def find_servers(wanted: Wanted, limit_s: float = SEARCH_S, *, last: Iterable[str] = ()) -> list[str]:
+async def find_servers(
+    wanted: WantedCluster, limit_s: float = SEARCH_S, *, last: Iterable[str] = ()
+) -> list[str]:
     """Addresses of servers of the cluster. Raises UnavailableError if none is found within `limit_s`.
 
     `last`: addresses that were found before. If all still lead to the cluster, the network is not asked.
@@ -60,7 +62,7 @@ async def find_servers(wanted: Wanted, limit_s: float = SEARCH_S, *, last: Itera
 class _Search:
     """One search of at most SEARCH_S. It checks addresses side by side, so a silent one delays nothing."""
 
-    def __init__(self, wanted: Wanted) -> None:
+    def __init__(self, wanted: WantedCluster) -> None:
         self._wanted = wanted
         self._found: list[str] = []
         self._heard: set[str] = set()
@@ -104,7 +106,7 @@ class _Search:
                 self._scope.deadline = min(self._scope.deadline, trio.current_time() + _MORE_S)
 
 
-async def _is_server(wanted: Wanted, address: str) -> bool:
+async def _is_server(wanted: WantedCluster, address: str) -> bool:
     """Whether a node of the cluster answers. The authority's certificate is public, so only TLS proves it."""
     with trio.move_on_after(_CHECK_S):
         try:

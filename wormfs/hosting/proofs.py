@@ -40,7 +40,7 @@ class Challenge(NamedTuple):
     link_count: int | None  # the length of the chain over the whole chunk; None: only the sample is hashed
 
 
-class Answer(NamedTuple):
+class ProofAnswer(NamedTuple):
     """What a node can compute only with its chunk."""
 
     sample: bytes
@@ -51,7 +51,7 @@ class Reply(NamedTuple):
     """What came from a node. Times are measured by the master."""
 
     node: str  # the identity of the connection
-    answer: Answer | None  # None: the node says that its chunk is missing or damaged
+    answer: ProofAnswer | None  # None: the node says that its chunk is missing or damaged
     took_s: float
     round_trip_s: float
 
@@ -61,7 +61,7 @@ class Reply(NamedTuple):
         return self.took_s > ANSWER_S + min(self.round_trip_s, ROUND_TRIP_MAX_S)
 
 
-class Verdict(Enum):
+class ProofVerdict(Enum):
     """What a reply shows of a node. A node that does not reply gets none."""
 
     PASSED = auto()
@@ -77,7 +77,7 @@ def draw_challenge(chunk_length_bytes: int, link_count: int | None, random: Rand
     return Challenge(random.randbytes(_HASH_BYTES), offset_bytes, link_count)
 
 
-def answer(challenge: Challenge, node: str, chunk: Buffer) -> Answer:
+def answer(challenge: Challenge, node: str, chunk: Buffer) -> ProofAnswer:
     """The right answer of a node with this identity. The chunk must not be empty.
 
     The digest begins as the BLAKE2b of the whole chunk, keyed by nonce and identity. Each link then hashes
@@ -92,12 +92,12 @@ def answer(challenge: Challenge, node: str, chunk: Buffer) -> Answer:
     for _ in range(challenge.link_count):
         at = int.from_bytes(digest[:8]) % len(data)
         digest = _keyed(digest, data[at : at + LINK_BYTES])
-    return Answer(sample, digest)
+    return ProofAnswer(sample, digest)
 
 
-def answer_with_sample(challenge: Challenge, node: str, sample: bytes) -> Answer:
+def answer_with_sample(challenge: Challenge, node: str, sample: bytes) -> ProofAnswer:
     """As `answer`, for a challenge without a chain: the node reads only the sample."""
-    return Answer(sample, _keyed(_keyed(challenge.nonce, node.encode()), sample))
+    return ProofAnswer(sample, _keyed(_keyed(challenge.nonce, node.encode()), sample))
 
 
 def _keyed(key: bytes, data: Buffer) -> bytes:
@@ -106,7 +106,7 @@ def _keyed(key: bytes, data: Buffer) -> bytes:
 
 def judge_samples(
     codec: StripeCodec, challenge: Challenge, chunk_length_bytes: int, replies: Mapping[int, Reply]
-) -> dict[int, Verdict] | None:
+) -> dict[int, ProofVerdict] | None:
     """The verdicts by index of the chunk; None if the proof must be opened.
 
     Any k samples are a part of some code word, so k timely answers show nothing, and get no verdict.
@@ -127,15 +127,15 @@ def judge_samples(
     return {index: _verdict(reply, is_right=True) for index, reply in replies.items()}
 
 
-def judge_unchecked(replies: Mapping[int, Reply]) -> dict[int, Verdict]:
+def judge_unchecked(replies: Mapping[int, Reply]) -> dict[int, ProofVerdict]:
     """The verdicts that need no check of an answer: who is late, and who admits a loss."""
     verdicts = {index: _verdict(reply, is_right=True) for index, reply in replies.items()}
-    return {index: verdict for index, verdict in verdicts.items() if verdict is not Verdict.PASSED}
+    return {index: verdict for index, verdict in verdicts.items() if verdict is not ProofVerdict.PASSED}
 
 
 def judge_opened(
     challenge: Challenge, chunks: Mapping[int, Buffer], replies: Mapping[int, Reply]
-) -> dict[int, Verdict]:
+) -> dict[int, ProofVerdict]:
     """The verdicts by index of the chunk.
 
     `chunks` must be the true ones, coded anew from bytes whose seal has opened. Neither the checksums nor the
@@ -149,9 +149,9 @@ def judge_opened(
     return verdicts
 
 
-def _verdict(reply: Reply, *, is_right: bool) -> Verdict:
+def _verdict(reply: Reply, *, is_right: bool) -> ProofVerdict:
     if reply.answer is None:
-        return Verdict.LOST
+        return ProofVerdict.LOST
     if not is_right:
-        return Verdict.WRONG
-    return Verdict.LATE if reply.is_late else Verdict.PASSED
+        return ProofVerdict.WRONG
+    return ProofVerdict.LATE if reply.is_late else ProofVerdict.PASSED

@@ -82,7 +82,7 @@ def decide_sign_up(
     return made._replace(events=tuple(events))
 
 
-class Limit:
+class RateLimit:
     """Lets each network do something `count` times within `period_s`. The caller gives the time."""
 
     def __init__(self, count: int, period_s: float) -> None:

@@ -26,7 +26,7 @@ READ_ONLY_HOURS = 7 * DAY_HOURS
 REMEDY = "add credits by a purchase, a transfer or an administrator's gift"
 
 
-class Standing(IntEnum):
+class AccountStanding(IntEnum):
     """What an account may do; as in proto/wormfs/v1/storage_credits.proto."""
 
     GOOD = 1
@@ -43,7 +43,7 @@ class Outlook(NamedTuple):
     units: int
     hourly_units: int
     items: list[HourItem]  # of the last hour, without shares that it pays for no more
-    standing: Standing = Standing.GOOD
+    standing: AccountStanding = AccountStanding.GOOD
     read_only_ns: int = 0  # its shares become read-only at this time or later; 0: not in sight, or they are
     kept_until_ns: int = 0  # no file is deleted before this time; 0: the account is not in debt
 
@@ -53,13 +53,13 @@ class Outlook(NamedTuple):
         kept = f"no file is deleted before {utc_minute_text(self.kept_until_ns)}"
         soon = f"its shares become read-only on {utc_minute_text(self.read_only_ns)} at the earliest"
         match self.standing:
-            case Standing.GOOD:
+            case AccountStanding.GOOD:
                 return ""
-            case Standing.WARNED if not self.kept_until_ns:
+            case AccountStanding.WARNED if not self.kept_until_ns:
                 return f"{self.account} runs out of storage credits within seven days, and {soon}"
-            case Standing.WARNED:
+            case AccountStanding.WARNED:
                 return f"{self.account} is in debt: {soon}, and {kept}"
-            case Standing.READ_ONLY:
+            case AccountStanding.READ_ONLY:
                 return f"{self.account} is in debt: its shares are read-only, and {kept}"
         deletable = "an administrator may delete its files"
         return f"{self.account} is in debt: its shares are read-only, and {deletable}"
@@ -96,11 +96,11 @@ def _outlook(ledger: LedgerView, account: str, items: list[HourItem], now_ns: in
         return good
     if is_read_only(balance):
         is_over = balance.debt_hours > KEPT_HOURS and now_ns >= balance.kept_until_ns
-        standing = Standing.DELETABLE if is_over else Standing.READ_ONLY
+        standing = AccountStanding.DELETABLE if is_over else AccountStanding.READ_ONLY
         return good._replace(standing=standing, kept_until_ns=balance.kept_until_ns)
     paid_hours = 0 if balance.units < 0 else balance.units // -hourly_units
     left_hours = paid_hours + READ_ONLY_HOURS + 1 - balance.debt_hours
     read_only_ns = ledger.hour_began_ns + left_hours * hour_ns
     return good._replace(
-        standing=Standing.WARNED, read_only_ns=read_only_ns, kept_until_ns=balance.kept_until_ns
+        standing=AccountStanding.WARNED, read_only_ns=read_only_ns, kept_until_ns=balance.kept_until_ns
     )

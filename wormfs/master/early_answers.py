@@ -60,7 +60,7 @@ class _Keeper:
         self.pushing = False  # a push waits in the queue; it will send all entries up to `told`
 
 
-class EarlyAnswers:
+class SpeculativeReplies:
     """Which sessions may be answered early, and which entries they got to keep."""
 
     def __init__(

@@ -19,10 +19,10 @@ from wormfs.core.state import Decision
 from wormfs.master.admission import Notes, SessionAdmission
 from wormfs.master.format_gate import FormatGate
 from wormfs.master.number_grants import GrantedNumbers, NumberGrants
-from wormfs.master.own_queue import OwnQueues
+from wormfs.master.own_queue import DelegatedQueues
 from wormfs.master.quotas import Quotas
 from wormfs.master.recalls import Recalls
-from wormfs.master.takeover import Takeover, Wanted, subdirectories_of, wanted_by
+from wormfs.master.takeover import Takeover, WantedPage, subdirectories_of, wanted_by
 from wormfs.master.unpaid import UnpaidShares
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import attributes_message, fill_attributes, policy_message
@@ -50,7 +50,7 @@ class Exclusive:
         recalls: Recalls,
         quotas: Quotas,
         unpaid: UnpaidShares,
-        queues: OwnQueues,
+        queues: DelegatedQueues,
         formats: FormatGate,
         numbers: NumberGrants,
         is_upgrading: Callable[[], bool],
@@ -127,7 +127,7 @@ class Exclusive:
         same = [each for each in exclusive.sessions if notes[each].identity == notes[session].identity]
         return sum([len(exclusive.of(each)) for each in same]) < BOUND_HELD_MAX
 
-    async def _make_free(self, request: metadata_pb2.TakeExclusiveRequest) -> list[Wanted]:
+    async def _make_free(self, request: metadata_pb2.TakeExclusiveRequest) -> list[WantedPage]:
         """Ask readers to give way. Returns the pages to grant."""
         if not self.has_credit or (not request.takes_over and self._in_use(request, {request.inode})):
             return []
@@ -139,7 +139,7 @@ class Exclusive:
         self,
         state: SqliteState,
         request: metadata_pb2.TakeExclusiveRequest,
-        directories: list[Wanted],
+        directories: list[WantedPage],
         reply: metadata_pb2.TakeExclusiveReply,
     ) -> None:
         for each in directories:
@@ -157,7 +157,7 @@ class Exclusive:
         self,
         state: SqliteState,
         request: metadata_pb2.TakeExclusiveRequest,
-        wanted: Wanted,
+        wanted: WantedPage,
         reply: metadata_pb2.TakeExclusiveReply,
     ) -> None:
         session, row = request.session_id, state.inodes.get(wanted.inode)

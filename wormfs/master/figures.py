@@ -12,7 +12,7 @@ from wormfs.core.model.totals import XATTR_PREFIX, Totals, xattr_value
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.quotas.subjects import quotas_over, uid_of, used, way_up
 from wormfs.master.admission import SessionAdmission
-from wormfs.master.unsaved import Unsaved, UnsavedFile
+from wormfs.master.unsaved import DirtyDataReports, UnsavedFile
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.registry import DataBuffer, RequestContext
@@ -44,7 +44,7 @@ def used_now(state: SqliteState, subject: int, files: Sequence[UnsavedFile]) -> 
 class Figures:
     """See the module."""
 
-    def __init__(self, machine: Machine, admission: SessionAdmission, unsaved: Unsaved) -> None:
+    def __init__(self, machine: Machine, admission: SessionAdmission, unsaved: DirtyDataReports) -> None:
         self._machine = machine
         self._admission = admission
         self._unsaved = unsaved

@@ -7,7 +7,7 @@ to pack anew. They are in memory only: after a change of master, the next reques
 import trio
 
 
-class Waiting:
+class WorkQueue:
     """Numbers that wait for work; each at most once, the newest first."""
 
     def __init__(self) -> None:
@@ -38,7 +38,7 @@ class ForeignPacks:
     """See the module."""
 
     def __init__(self) -> None:
-        self.files = Waiting()
+        self.files = WorkQueue()
         """Inodes whose packs were kept from an identity."""
-        self.directories = Waiting()
+        self.directories = WorkQueue()
         """Inodes of new shares, and of clones that were made in shares."""

@@ -15,7 +15,7 @@ from typing import Any
 import trio
 
 from wormfs.core.errors import InvalidError
-from wormfs.core.leases.lock_table import LockTable, Verdict, Waiter
+from wormfs.core.leases.lock_table import LockTable, LockVerdict, Waiter
 from wormfs.core.leases.locks import Lock
 from wormfs.core.leases.table import LeaseTable
 from wormfs.master.admission import SessionAdmission
@@ -33,10 +33,10 @@ SHARED_S = 2.0
 """After two sessions competed for an inode's locks, none gets the lock right for so long."""
 
 _STATES = {
-    Verdict.GRANTED: metadata_pb2.LOCK_STATE_GRANTED,
-    Verdict.REFUSED: metadata_pb2.LOCK_STATE_REFUSED,
-    Verdict.CIRCLE: metadata_pb2.LOCK_STATE_CIRCLE,
-    Verdict.WAITS: metadata_pb2.LOCK_STATE_WAITS,
+    LockVerdict.GRANTED: metadata_pb2.LOCK_STATE_GRANTED,
+    LockVerdict.REFUSED: metadata_pb2.LOCK_STATE_REFUSED,
+    LockVerdict.CIRCLE: metadata_pb2.LOCK_STATE_CIRCLE,
+    LockVerdict.WAITS: metadata_pb2.LOCK_STATE_WAITS,
 }
 
 
@@ -107,7 +107,7 @@ class LockService:
         self, connection: Connection, request: metadata_pb2.AcquireLockRequest
     ) -> metadata_pb2.AcquireLockReply:
         lock = to_lock(request.lock, request.session_id)
-        verdict = Verdict.WAITS
+        verdict = LockVerdict.WAITS
         key = request.session_id, request.ticket
         self._latest[key] = request
         try:
@@ -116,14 +116,14 @@ class LockService:
         finally:
             if self._latest.get(key) is request:
                 del self._latest[key]
-        right = verdict is Verdict.GRANTED and self.table.give_right(
+        right = verdict is LockVerdict.GRANTED and self.table.give_right(
             request.session_id, request.inode, trio.current_time()
         )
         return metadata_pb2.AcquireLockReply(state=_STATES[verdict], right=right)
 
     async def _ask(
         self, connection: Connection, request: metadata_pb2.AcquireLockRequest, lock: Lock
-    ) -> Verdict:
+    ) -> LockVerdict:
         session, inode, table = request.session_id, request.inode, self.table
         await self._admission.admit(session, connection)
         waiter = table.waiter(session, request.ticket, inode)
@@ -134,15 +134,17 @@ class LockService:
         if waiter is None:
             await self._have_right_returned(session, inode, connection)
             if table.rights.get(inode) == session:
-                return Verdict.WAITS  # the reply with the lock right is on its way: the mount decides itself
+                return (
+                    LockVerdict.WAITS
+                )  # the reply with the lock right is on its way: the mount decides itself
             if self._latest.get((session, request.ticket)) is not request:
-                return Verdict.WAITS  # a later call replaced this one: its program was interrupted
+                return LockVerdict.WAITS  # a later call replaced this one: its program was interrupted
             waiter = Waiter(session, request.ticket, inode, lock, request.finds_circles, request.in_turn)
             verdict = table.ask(waiter, wait=request.wait)
             self.wake()
-            if verdict is not Verdict.GRANTED:
+            if verdict is not LockVerdict.GRANTED:
                 table.met(inode, trio.current_time())
-            if verdict is not Verdict.WAITS:
+            if verdict is not LockVerdict.WAITS:
                 return verdict
         granted = self._granted.setdefault(waiter, trio.Event())
         try:
@@ -150,7 +152,7 @@ class LockService:
         finally:
             self._granted.pop(waiter, None)
         self._admission.check(session, connection)
-        return Verdict.GRANTED
+        return LockVerdict.GRANTED
 
     async def _have_right_returned(self, session: int, inode: int, connection: Connection) -> None:
         """Recall the inode's lock right until no other session has it."""

@@ -8,11 +8,11 @@ from wormfs.core.errors import NoSpaceError, StaleError, UnavailableError, WormE
 from wormfs.core.leases.table import LeaseTable
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.exclusive import Exclusive
-from wormfs.master.own_gate import OwnGate
-from wormfs.master.own_queue import OwnQueues, give_places
+from wormfs.master.own_gate import DelegatedGate
+from wormfs.master.own_queue import DelegatedQueues, give_places
 from wormfs.master.recalls import Recalls
 from wormfs.master.share_gate import ShareGate
-from wormfs.master.unsaved import Unsaved
+from wormfs.master.unsaved import DirtyDataReports
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.own import change_of
 from wormfs.rpc.registry import DataBuffer, RequestContext
@@ -24,7 +24,7 @@ TIMES_APART_NS = 120 * 10**9
 """A command whose time is further from the master's gets the master's: audits rely on these times."""
 
 
-class OwnCommandService:
+class DelegatedCommandService:
     """See the module."""
 
     def __init__(
@@ -34,9 +34,9 @@ class OwnCommandService:
         admission: SessionAdmission,
         exclusive: Exclusive,
         recalls: Recalls,
-        unsaved: Unsaved,
-        queues: OwnQueues,
-        gate: OwnGate,
+        unsaved: DirtyDataReports,
+        queues: DelegatedQueues,
+        gate: DelegatedGate,
         shares: ShareGate,
     ) -> None:
         self._machine = machine

@@ -33,7 +33,7 @@ def weight_bytes(command: metadata_pb2.OwnCommand) -> int:
     return command.ByteSize() + _ROWS_BYTES
 
 
-class OwnGate:
+class DelegatedGate:
     """See the module. Commands of other sessions pass."""
 
     def __init__(

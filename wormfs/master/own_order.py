@@ -4,7 +4,7 @@ from typing import Any
 
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.exclusive import Exclusive
-from wormfs.master.own_queue import OwnQueues
+from wormfs.master.own_queue import DelegatedQueues
 from wormfs.metadata.operations import attributes, content, own, sessions
 from wormfs.metadata.operations.record import Operation
 from wormfs.rpc.registry import DataBuffer, RequestContext
@@ -30,10 +30,10 @@ _NEVER_WAIT = frozenset(
 """They depend on no waiting command, or the mount needs them to finish its pack."""
 
 
-class OwnOrder:
+class DelegatedOrder:
     """See the module. Queries about other inodes pass: a reader must not cut each pack short."""
 
-    def __init__(self, admission: SessionAdmission, queues: OwnQueues, exclusive: Exclusive) -> None:
+    def __init__(self, admission: SessionAdmission, queues: DelegatedQueues, exclusive: Exclusive) -> None:
         self._admission = admission
         self._queues = queues
         self._exclusive = exclusive

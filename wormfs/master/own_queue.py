@@ -20,7 +20,7 @@ import trio
 from wormfs.core.limits import NUMBER_MAX, OWN_PACK_WAIT_S, OWN_PART_MAX_BYTES
 from wormfs.core.wording import counted
 from wormfs.master.admission import SessionAdmission
-from wormfs.master.own_gate import OwnGate, weight_bytes
+from wormfs.master.own_gate import DelegatedGate, weight_bytes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import metadata_pb2
 
@@ -63,10 +63,10 @@ def give_places(commands: Iterable[metadata_pb2.OwnCommand], packs: Iterable[met
             command.ClearField("place")
 
 
-class OwnQueues:
+class DelegatedQueues:
     """The waiting commands of all sessions."""
 
-    def __init__(self, machine: Machine, admission: SessionAdmission, gate: OwnGate) -> None:
+    def __init__(self, machine: Machine, admission: SessionAdmission, gate: DelegatedGate) -> None:
         self._machine = machine
         self._gate = gate
         self._notes = admission.notes

@@ -18,12 +18,12 @@ from wormfs.core.model.records import Amount
 from wormfs.core.model.snapshot_inodes import check_real
 from wormfs.core.namespace.changes import check_content, existing_inode
 from wormfs.core.quotas.growth import may_grow
-from wormfs.core.quotas.reservations import OWN_AMOUNT, Ledger, unused
+from wormfs.core.quotas.reservations import OWN_AMOUNT, ReservationTable, unused
 from wormfs.core.quotas.subjects import decide_set_quota, quotas_over, uid_of
 from wormfs.core.state import Decision
 from wormfs.core.wording import human_bytes
 from wormfs.master.admission import SessionAdmission
-from wormfs.master.unsaved import RECALL_WAIT_S, Unsaved
+from wormfs.master.unsaved import RECALL_WAIT_S, DirtyDataReports
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.registry import DataBuffer, RequestContext
@@ -51,8 +51,8 @@ class Quotas:
         self._machine = machine
         self._leases = leases
         self._admission = admission
-        self.ledger = Ledger(leases)
-        self.unsaved = Unsaved(machine, leases, admission, self.ledger)
+        self.ledger = ReservationTable(leases)
+        self.unsaved = DirtyDataReports(machine, leases, admission, self.ledger)
         self.recall_exclusive: Callable[[Collection[int]], Awaitable[None]]
         """Ends the exclusive leases of sessions. Set it before use: its owner needs this object."""
         self.tight: Counter[int] = Counter()

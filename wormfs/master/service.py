@@ -29,7 +29,7 @@ from wormfs.core.types import Policy
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.capabilities import Capabilities
 from wormfs.master.change_feed import ChangeFeed
-from wormfs.master.early_answers import EarlyAnswer, EarlyAnswers, confirming
+from wormfs.master.early_answers import EarlyAnswer, SpeculativeReplies, confirming
 from wormfs.master.exclusive import Exclusive
 from wormfs.master.figures import Figures
 from wormfs.master.format_gate import FormatGate
@@ -37,10 +37,10 @@ from wormfs.master.gates import Gates
 from wormfs.master.locks import LockService
 from wormfs.master.nodes import Nodes
 from wormfs.master.number_grants import NumberGrants
-from wormfs.master.own_commands import OwnCommandService
-from wormfs.master.own_gate import OwnGate
-from wormfs.master.own_order import OwnOrder
-from wormfs.master.own_queue import OwnQueues
+from wormfs.master.own_commands import DelegatedCommandService
+from wormfs.master.own_gate import DelegatedGate
+from wormfs.master.own_order import DelegatedOrder
+from wormfs.master.own_queue import DelegatedQueues
 from wormfs.master.placing import disks_expected_s, place
 from wormfs.master.quotas import Quotas
 from wormfs.master.recalls import Recalls
@@ -94,15 +94,17 @@ class MasterService:
         connections = self._admission.connections
         gates = Gates(self.leases)
         self.recalls = recalls = Recalls(self.leases, self._admission, gates)
-        self._early = EarlyAnswers(machine, connections, lambda: nodes.is_upgrading, capability_keys)
+        self._early = SpeculativeReplies(machine, connections, lambda: nodes.is_upgrading, capability_keys)
         self.quotas = quotas = Quotas(machine, self.leases, self._admission)
         self.figures = Figures(machine, self._admission, quotas.unsaved)
         self.changes = ChangeFeed(machine)
         self._unpaid = UnpaidShares(machine)
         self.formats = FormatGate(machine, nodes, self._admission)
         capabilities, numbers = Capabilities(machine, nodes, capability_keys), NumberGrants(capability_keys)
-        own_gate = OwnGate(machine, self._admission, capabilities, self._unpaid, lambda: nodes.is_upgrading)
-        self.own_queues = queues = OwnQueues(machine, self._admission, own_gate)
+        own_gate = DelegatedGate(
+            machine, self._admission, capabilities, self._unpaid, lambda: nodes.is_upgrading
+        )
+        self.own_queues = queues = DelegatedQueues(machine, self._admission, own_gate)
         self._exclusive = Exclusive(
             machine,
             self.leases,
@@ -115,7 +117,7 @@ class MasterService:
             numbers,
             lambda: nodes.is_upgrading,
         )
-        self._order = OwnOrder(self._admission, queues, self._exclusive)
+        self._order = DelegatedOrder(self._admission, queues, self._exclusive)
         self.share_keys = ShareKeyService(
             machine, nodes, self._admission, self._exclusive, cluster_keys or ClusterKeys(None)
         )
@@ -142,7 +144,7 @@ class MasterService:
             numbers,
             lambda: disks_expected_s(nodes),
         )
-        self._own = OwnCommandService(
+        self._own = DelegatedCommandService(
             machine,
             self.leases,
             self._admission,

@@ -13,10 +13,10 @@ from wormfs.core.leases.table import LeaseTable
 from wormfs.core.shares.membership import share_named
 from wormfs.core.wording import printable
 from wormfs.master.admission import Notes, SessionAdmission
-from wormfs.master.early_answers import EarlyAnswers
+from wormfs.master.early_answers import SpeculativeReplies
 from wormfs.master.locks import LockService
 from wormfs.master.number_grants import GrantedNumbers, NumberGrants
-from wormfs.master.own_queue import OwnQueues
+from wormfs.master.own_queue import DelegatedQueues
 from wormfs.master.quotas import Quotas
 from wormfs.master.recalls import Recalls
 from wormfs.master.removed_inodes import RemovedInodes
@@ -61,11 +61,11 @@ class SessionService:
         admission: SessionAdmission,
         recalls: Recalls,
         locks: LockService,
-        early: EarlyAnswers,
+        early: SpeculativeReplies,
         removed: RemovedInodes,
         gate: ShareGate,
         quotas: Quotas,
-        queues: OwnQueues,
+        queues: DelegatedQueues,
         numbers: NumberGrants,
         disks_expected_s: Callable[[], float],
     ) -> None:

@@ -8,7 +8,7 @@ import trio
 
 from wormfs.core.errors import ConfigError, NoKeyError, NotSupportedError, UnavailableError
 from wormfs.core.events import ShareKeySet
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.core.model.records import WrappedKey
 from wormfs.core.shares.share_keys import decide_encrypt, decide_new_key, decide_set_key
 from wormfs.core.state import Decision
@@ -45,7 +45,7 @@ class ShareKeyService:
         self._cluster_keys = cluster_keys
         self._held: dict[int, frozenset[int]] = {}  # by node that may be master: the cluster keys it has
         self._heard = trio.Event()  # a node has reported its keys
-        self._unreadable = Lasting()
+        self._unreadable = RepeatFilter()
 
     async def get(
         self, context: RequestContext, request: metadata_pb2.GetShareKeysRequest, _: DataBuffer | None

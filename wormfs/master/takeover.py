@@ -24,7 +24,7 @@ TREE_DEPTH_MAX = 64
 _LINKS_OF_A_LEAF = 2
 
 
-class Wanted(NamedTuple):
+class WantedPage(NamedTuple):
     """A directory with its names in (after, last], and their inodes."""
 
     inode: int
@@ -46,7 +46,7 @@ class Wanted(NamedTuple):
         return {self.inode, *[inode for _, inode in self.page]}.difference(self.subdirectories)
 
 
-def wanted_by(state: SqliteState, request: metadata_pb2.TakeExclusiveRequest) -> list[Wanted]:
+def wanted_by(state: SqliteState, request: metadata_pb2.TakeExclusiveRequest) -> list[WantedPage]:
     """The page of a request, then the directories of its tree, depth first. Empty if no page will do."""
     first = _wanted_page(state, request)
     if not first.is_whole:
@@ -60,7 +60,9 @@ def wanted_by(state: SqliteState, request: metadata_pb2.TakeExclusiveRequest) ->
         below = [row.inode for _, row in listing if row.is_dir]
         if len(listing) <= left and inode != request.inode:
             found.append(
-                Wanted(inode, [(name, row.inode) for name, row in listing], below, share_with(state, inode))
+                WantedPage(
+                    inode, [(name, row.inode) for name, row in listing], below, share_with(state, inode)
+                )
             )
         if len(listing) <= left or inode != request.tree:  # a long list of subdirectories ends no tree
             left -= len(listing) + 1
@@ -68,7 +70,7 @@ def wanted_by(state: SqliteState, request: metadata_pb2.TakeExclusiveRequest) ->
     return found
 
 
-def _wanted_page(state: SqliteState, request: metadata_pb2.TakeExclusiveRequest) -> Wanted:
+def _wanted_page(state: SqliteState, request: metadata_pb2.TakeExclusiveRequest) -> WantedPage:
     inode, asked, names = request.inode, request.page, state.names
     is_large = bool(names.before(inode, NAMES_END, min(request.names_max, SMALL_DIRECTORY_MAX)))
     limit = max(1, min(asked.names_max if is_large else request.names_max, EXCLUSIVE_PAGE_MAX))
@@ -83,7 +85,7 @@ def _wanted_page(state: SqliteState, request: metadata_pb2.TakeExclusiveRequest)
         page = names.page(inode, after, limit)
         del page[bisect_right(page, last, key=itemgetter(0)) :]
     below = subdirectories_of(state, inode, after, len(page))
-    return Wanted(inode, page, below, share_with(state, inode), after, last, is_large)
+    return WantedPage(inode, page, below, share_with(state, inode), after, last, is_large)
 
 
 def subdirectories_of(state: SqliteState, inode: int, after: bytes, limit: int) -> set[int]:
@@ -114,7 +116,7 @@ class Takeover:
         self._recalls = recalls
 
     async def clear_way(
-        self, request: metadata_pb2.TakeExclusiveRequest, wanted: Sequence[Wanted]
+        self, request: metadata_pb2.TakeExclusiveRequest, wanted: Sequence[WantedPage]
     ) -> set[int]:
         """Return when the readers have answered, or after ANSWER_S. Raises NotMasterError.
 
@@ -132,7 +134,9 @@ class Takeover:
             for inode in named.difference(asked.get(leases.sessions[reader].last_give_way, ()))
         }
 
-    def _ask_readers(self, session: int, wanted: Sequence[Wanted], *, insists: bool) -> dict[int, list[int]]:
+    def _ask_readers(
+        self, session: int, wanted: Sequence[WantedPage], *, insists: bool
+    ) -> dict[int, list[int]]:
         """Returns the directories that each recall lists, by its id."""
         leases, directories = self._leases, {each.inode for each in wanted}
         hopeless = leases.contested(session, directories, insists=insists)
@@ -157,7 +161,7 @@ class Takeover:
                 listed[recall.recall_id] = [each.inode for each, _ in shown]
         return listed
 
-    def _is_shown(self, session: int, wanted: Wanted) -> bool:
+    def _is_shown(self, session: int, wanted: WantedPage) -> bool:
         """The mount of a share must see no names outside, where its root and its files may have some."""
         return self._gives_way(session) and self._notes[session].share in (0, wanted.share)
 
@@ -165,6 +169,6 @@ class Takeover:
         return session in self._notes and self._notes[session].gives_way
 
 
-def _message(wanted: Wanted) -> metadata_pb2.WantedDirectory:
+def _message(wanted: WantedPage) -> metadata_pb2.WantedDirectory:
     names, inodes = [name for name, _ in wanted.page], [inode for _, inode in wanted.page]
     return metadata_pb2.WantedDirectory(inode=wanted.inode, names=names, inodes=inodes)

@@ -16,7 +16,7 @@ from wormfs.core.errors import UnavailableError
 from wormfs.core.leases.table import LeaseTable
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES, NUMBER_MAX
 from wormfs.core.model.records import Amount, Inode
-from wormfs.core.quotas.reservations import Ledger
+from wormfs.core.quotas.reservations import ReservationTable
 from wormfs.master.admission import SessionAdmission
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -52,11 +52,11 @@ class Reporter:
     files: list[metadata_pb2.UnsavedFile] = field(default_factory=list)
 
 
-class Unsaved:
+class DirtyDataReports:
     """See the module."""
 
     def __init__(
-        self, machine: Machine, leases: LeaseTable, admission: SessionAdmission, ledger: Ledger
+        self, machine: Machine, leases: LeaseTable, admission: SessionAdmission, ledger: ReservationTable
     ) -> None:
         self._machine = machine
         self._leases = leases

@@ -11,7 +11,7 @@ from dataclasses import replace
 import trio
 
 from wormfs.core.errors import WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.core.wording import human_bytes
 from wormfs.etcd.space import EtcdSpace, MemberSpace
 from wormfs.metadata.etcd_trim import LogTrimmer, TrimLimits
@@ -96,7 +96,7 @@ class QuotaGuard:
 
     async def run(self) -> None:
         """Measure and reclaim until cancelled."""
-        failing = Lasting()
+        failing = RepeatFilter()
         while True:
             self._wanted = trio.Event()
             try:

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 import trio
 
 from wormfs.core.errors import UnavailableError, WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import compare_value, delete, prefix_end, put
 from wormfs.metadata.log.etcd import PAGE_BATCHES
@@ -82,7 +82,7 @@ class LogTrimmer:
     async def run(self) -> None:
         """Trim and compact until cancelled."""
         loaded = False
-        untrimmed = Lasting()
+        untrimmed = RepeatFilter()
         compact_at_s = trio.current_time() + COMPACT_S
         while True:
             try:

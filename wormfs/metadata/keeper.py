@@ -25,7 +25,7 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.metadata import late_checks
 from wormfs.metadata.database import is_checked_at_start
 from wormfs.metadata.log import spare_disks
@@ -33,7 +33,7 @@ from wormfs.metadata.log.checkpoints import Taken, take
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.port import EventLog
 from wormfs.metadata.log.spare_disks import SpareDisks
-from wormfs.metadata.space import NO_PLACES, Places
+from wormfs.metadata.space import NO_PLACES, NodeFolders
 from wormfs.metadata.space_keeper import REMEDY, SpaceKeeper
 from wormfs.metadata.state import files as state_files
 from wormfs.metadata.state.sqlite_state import SqliteState, move_wal, wal_path, wal_reaches
@@ -74,7 +74,7 @@ def _require_descriptors() -> None:
 class StateKeeper:
     """The live state, and the care for its disks. There is no state while no disk has room for one."""
 
-    def __init__(self, log: EmbeddedLog, disks: Sequence[Path], places: Places = NO_PLACES) -> None:
+    def __init__(self, log: EmbeddedLog, disks: Sequence[Path], places: NodeFolders = NO_PLACES) -> None:
         self._log = log
         self.source: EventLog = log  # the log that the state follows; on a master with etcd, the EtcdLog
         self._spare_disks = SpareDisks(log, disks)
@@ -442,7 +442,7 @@ class StateKeeper:
             task_status.started()
 
     async def _every(self, interval_s: float, duty: Callable[[], Awaitable[None]]) -> None:
-        failing = Lasting()
+        failing = RepeatFilter()
         while True:
             try:
                 await duty()

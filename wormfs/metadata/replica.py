@@ -30,7 +30,7 @@ from wormfs.metadata.log.etcd import PAGE_BATCHES, EtcdLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.log.port import LogRecord
 from wormfs.metadata.machine.machine import Machine
-from wormfs.metadata.space import NO_PLACES, Places
+from wormfs.metadata.space import NO_PLACES, NodeFolders
 from wormfs.metadata.state.files import apply_record, state_path
 from wormfs.rpc.v1 import replication_pb2
 from wormfs.system.clocks import wall_time_ns
@@ -65,7 +65,7 @@ class Replica:
 
     @classmethod
     def open(
-        cls, disks: Sequence[Path], *, segment_bytes: int = SEGMENT_BYTES, places: Places = NO_PLACES
+        cls, disks: Sequence[Path], *, segment_bytes: int = SEGMENT_BYTES, places: NodeFolders = NO_PLACES
     ) -> "Replica":
         """Recover the replica on these disk folders, or begin an empty one.
 

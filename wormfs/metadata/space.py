@@ -30,7 +30,7 @@ ETCD_FOLDER_BYTES = 512 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class Places:
+class NodeFolders:
     """A node's folders apart from its disks.
 
     `spill`: holds the state while no disk has room for it. `etcd`: the folder of the node's etcd member.
@@ -40,11 +40,11 @@ class Places:
     etcd: Path | None = None
 
 
-NO_PLACES = Places()
+NO_PLACES = NodeFolders()
 
 
 @dataclass(frozen=True, slots=True)
-class Room:
+class FileSystemSpace:
     """One file system, which `folder` is on. `needed_bytes` includes `reserve_bytes`."""
 
     folder: Path
@@ -75,21 +75,21 @@ class Room:
 class SpaceBudget:
     """The result of the last `measure`."""
 
-    def __init__(self, log: EmbeddedLog, places: Places) -> None:
+    def __init__(self, log: EmbeddedLog, places: NodeFolders) -> None:
         self._log = log
         self._etcd = places.etcd
         self.size = StateSize(0, 0)
-        self.rooms: dict[int, Room] = {}  # by device
+        self.rooms: dict[int, FileSystemSpace] = {}  # by device
         self._devices: dict[Path, int] = {}
 
     def measure(self, size: StateSize, state_disk: Path) -> None:
         """Look at the disks of the log, the disk of the state and etcd's folder. Raises OSError."""
-        rooms: dict[int, Room] = {}
+        rooms: dict[int, FileSystemSpace] = {}
         devices: dict[Path, int] = {}
 
         def add(folder: Path, needed_bytes: int, reserve_bytes: int) -> None:
             device = devices[folder] = spare_disks.device(folder)
-            room = rooms.get(device) or Room(
+            room = rooms.get(device) or FileSystemSpace(
                 folder, spare_disks.free_bytes(folder), 0, 0, files.free_inodes(folder) >= INODES_NEEDED
             )
             rooms[device] = replace(
@@ -119,7 +119,7 @@ class SpaceBudget:
         found = [each for each in files.checkpoint_path(disk, 0).parent.iterdir() if each != stored]
         return _bytes_of([*found, staged_path(disk)])
 
-    def _with_cause(self, device: int, room: Room) -> Room:
+    def _with_cause(self, device: int, room: FileSystemSpace) -> FileSystemSpace:
         if not room.is_short or room.is_exhausted:
             return room
         before = self.rooms.get(device)
@@ -134,7 +134,7 @@ class SpaceBudget:
         """The reserve of a disk with a copy of the log."""
         return spare_disks.RESERVE_SEGMENTS * self._log.segment_bytes + self.size.used_bytes // RESERVE_PART
 
-    def room_of(self, folder: Path) -> Room | None:
+    def room_of(self, folder: Path) -> FileSystemSpace | None:
         """None for a folder that was not measured."""
         return self.rooms.get(self._devices.get(folder, -1))
 
@@ -142,15 +142,15 @@ class SpaceBudget:
         """Whether a folder is on a file system that was measured. Raises OSError."""
         return spare_disks.device(folder) in self.rooms
 
-    def tightest(self) -> Room | None:
+    def tightest(self) -> FileSystemSpace | None:
         """The file system that runs out first."""
         return min(self.rooms.values(), key=lambda each: (each.has_inodes, each.headroom_bytes), default=None)
 
-    def is_low(self, room: Room) -> bool:
+    def is_low(self, room: FileSystemSpace) -> bool:
         """Whether it is time for an alert: the metadata can grow by about a third at most."""
         return room.is_short or room.headroom_bytes < max(4 * self._log.segment_bytes, self.size.used_bytes)
 
-    def is_worth(self, gain_bytes: int, room: Room | None) -> bool:
+    def is_worth(self, gain_bytes: int, room: FileSystemSpace | None) -> bool:
         """Whether to copy the whole state in order to free so many bytes on a file system."""
         segment_bytes = self._log.segment_bytes
         is_much = gain_bytes >= max(segment_bytes // 4, self.size.used_bytes // RESERVE_PART // 4)

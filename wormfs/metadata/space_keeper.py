@@ -15,7 +15,7 @@ from wormfs.metadata.log import disks as files
 from wormfs.metadata.log import spare_disks
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.spare_disks import SpareDisks
-from wormfs.metadata.space import ETCD_LOG_BYTES, Places, Room, SpaceBudget
+from wormfs.metadata.space import ETCD_LOG_BYTES, FileSystemSpace, NodeFolders, SpaceBudget
 from wormfs.metadata.state.sqlite_state import SqliteState
 
 MEASURES_PER_SEGMENT = 16
@@ -50,7 +50,7 @@ class Keeper(Protocol):
 class SpaceKeeper:
     """The part of a StateKeeper that looks after free space."""
 
-    def __init__(self, keeper: Keeper, spares: SpareDisks, places: Places) -> None:
+    def __init__(self, keeper: Keeper, spares: SpareDisks, places: NodeFolders) -> None:
         self._keeper = keeper
         self._log = keeper.log
         self._spares = spares
@@ -96,10 +96,10 @@ class SpaceKeeper:
         if self.is_spilled or (room is not None and room.headroom_bytes < self.budget.size.total_bytes):
             raise NoSpaceError(f"{disk} has no room for a copy of the metadata state: {REMEDY}")
 
-    def _called(self, room: Room) -> str:
+    def _called(self, room: FileSystemSpace) -> str:
         return f"the disk of {'etcd' if room.folder == self.places.etcd else 'the metadata'}, {room.folder},"
 
-    def _full(self, room: Room) -> str:
+    def _full(self, room: FileSystemSpace) -> str:
         return f"{self._called(room)} is {'nearly full' if room.has_inodes else 'out of inodes'}"
 
     # --- the spill folder ---------------------------------------------------------------------

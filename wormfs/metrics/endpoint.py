@@ -14,7 +14,7 @@ from typing import NamedTuple, NoReturn
 import trio
 
 from wormfs.core.errors import ConfigError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.rpc.sockets import listen
 from wormfs.settings.loader import read_secret
 from wormfs.settings.metrics import MetricsConfig
@@ -31,7 +31,7 @@ _REST = 4
 _CALLER = struct.Struct("iII")  # struct ucred: pid, uid, gid
 
 
-class Route(NamedTuple):
+class EndpointRoute(NamedTuple):
     """What one path answers."""
 
     content_type: str
@@ -41,14 +41,14 @@ class Route(NamedTuple):
 class Endpoint:
     """Serves `routes`, by path. On a unix socket only root and this process's user get answers."""
 
-    def __init__(self, routes: Mapping[str, Route], config: MetricsConfig) -> None:
+    def __init__(self, routes: Mapping[str, EndpointRoute], config: MetricsConfig) -> None:
         """`config`: the certificate and the token. Their files are read for each connection."""
         self._routes = routes
         self._config = config
         self._connections: dict[trio.CancelScope, None] = {}  # the oldest first
         self._turn = trio.Lock()
         self._rested_s = float("-inf")
-        self._trouble = Lasting()
+        self._trouble = RepeatFilter()
 
     async def serve(self, address: str, *, task_status: trio.TaskStatus[str]) -> NoReturn:
         """Serve until cancelled; started with the address as bound. Raises ConfigError before that."""

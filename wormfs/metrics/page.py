@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 _BOUNDS = [*map(repr, BOUNDS_S), "+Inf"]
 
 
-class Page:
+class MetricsPage:
     """The metrics of one scrape: a collector of prometheus-client. All names get the prefix `wormfs_`."""
 
     def __init__(self) -> None:
@@ -75,13 +75,13 @@ class Page:
         return generate_latest(self) + generate_latest(PROCESS_COLLECTOR)
 
 
-async def new_page(figures: ProcessFigures, role: str) -> Page:
+async def new_page(figures: ProcessFigures, role: str) -> MetricsPage:
     """A page with the metrics that nodes and mounts have in common. `role`: node or mount."""
     # With a limiter of its own: disks that hang may have all other threads.
     await trio.to_thread.run_sync(
         importlib.import_module, "prometheus_client", limiter=trio.CapacityLimiter(1)
     )
-    page = Page()
+    page = MetricsPage()
     page.gauge("build_info", "The program of this process.", 1, version=package_version(), role=role)
     page.histogram("event_loop_lag_seconds", "How late a timer of the process fired.", figures.lag)
     credentials = own()

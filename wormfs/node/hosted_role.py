@@ -18,7 +18,7 @@ from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.proving import register_proofs
 from wormfs.node.chunks.service import ChunkService
 from wormfs.node.parts import node_info
-from wormfs.node.registration import Registration
+from wormfs.node.registration import NodeRegistration
 from wormfs.node.trust.upkeep import IdentityUpkeep
 from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.admission import Admission
@@ -55,7 +55,7 @@ class HostedRole:
         self._access = AccessCopy(self._admission)
         self._info = node_info(config, disks.disks)
         self._info.name = identity
-        self._registration = Registration(
+        self._registration = NodeRegistration(
             list(config.join),
             self._info,
             disks.disks,

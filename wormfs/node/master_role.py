@@ -42,11 +42,11 @@ from wormfs.workers.catalog import Catalog
 from wormfs.workers.collector import Collector
 from wormfs.workers.dedup import Dedup
 from wormfs.workers.disk_watch import DiskWatch
-from wormfs.workers.folding import Folding
+from wormfs.workers.folding import Compactor
 from wormfs.workers.health import Health
 from wormfs.workers.hosts.watch import HostWatch
 from wormfs.workers.jobs import Jobs
-from wormfs.workers.packing import Packing
+from wormfs.workers.packing import Packer
 from wormfs.workers.repair import Repair
 from wormfs.workers.routine import Routine
 from wormfs.workers.savings import ClusterSavings
@@ -241,7 +241,7 @@ class MasterRole:
         if cluster.bookkeeper is not None:
             nursery.start_soon(cluster.bookkeeper.run)
             nursery.start_soon(master.watch_unpaid)
-        nursery.start_soon(Folding(machine, master, parts.seeds).run, parts.config.fold_after_s)
+        nursery.start_soon(Compactor(machine, master, parts.seeds).run, parts.config.fold_after_s)
         nursery.start_soon(Routine(machine, nodes, cluster.jobs).run)
         copies = cluster.repair.mover.copies
         collector = Collector(
@@ -269,7 +269,7 @@ class MasterRole:
     ) -> None:
         """Start packing and dedup, and let them do their jobs."""
         machine, config, connect = self._machine, self._parts.config, space_work.connector(self._parts.seeds)
-        packing = Packing(machine, self.nodes, master, connect)
+        packing = Packer(machine, self.nodes, master, connect)
         dedup = Dedup(machine, self.nodes, master, StripeCopier(links, machine.cluster.id), connect)
         jobs.savers |= {JobKind.PACK: packing.work, JobKind.DEDUP: dedup.work}
         nursery.start_soon(packing.run, config.pack_after_s, config.pack_inline_after_s)

@@ -21,7 +21,7 @@ from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.hosted_role import HostedRole
 from wormfs.node.master_role import MasterRole
 from wormfs.node.parts import NodeParts
-from wormfs.node.registration import Registration
+from wormfs.node.registration import NodeRegistration
 from wormfs.node.replica.checkpoint_service import CheckpointService
 from wormfs.node.replica_role import ReplicaRole
 from wormfs.node.space import places_of, reserve_for_metadata
@@ -131,7 +131,7 @@ class _Node:
         seeds = list(config.join) if joins else config.stream_addresses()
         self.seeds = seeds
         self.parts = NodeParts(config, disks, seeds, credentials, trail)
-        self.registration: Registration | ReplicaRole | StandingRole | None = None
+        self.registration: NodeRegistration | ReplicaRole | StandingRole | None = None
 
     async def run(self) -> None:
         """Serve until cancelled; the parts outlive the cancellation until the drain is over."""
@@ -193,7 +193,7 @@ class _Node:
 
     async def _run_member(self, task_status: trio.TaskStatus[None]) -> None:
         parts = self.parts
-        registration = self.registration = Registration(
+        registration = self.registration = NodeRegistration(
             list(self.config.join),
             parts.info,
             self.disks,

@@ -9,7 +9,7 @@ from wormfs.core.auth.access import Permission
 from wormfs.core.errors import NotMasterError, WormError
 from wormfs.node.admin.operations import is_operation
 from wormfs.node.parts import NodeParts
-from wormfs.node.registration import Registration
+from wormfs.node.registration import NodeRegistration
 from wormfs.node.trust.first_servers import serve_first
 from wormfs.rpc.methods import (
     CLUSTER_GET_CLUSTER_MAP,
@@ -38,7 +38,7 @@ log = logging.getLogger(__name__)
 def serve_as_not_master(
     parts: NodeParts,
     who_is: str,
-    registration: Registration | None = None,
+    registration: NodeRegistration | None = None,
     *,
     seen: cluster_pb2.ClusterMap | None = None,
 ) -> None:
@@ -84,7 +84,7 @@ def naming(seen: cluster_pb2.ClusterMap, master: str) -> cluster_pb2.ClusterMap:
     return named
 
 
-async def say_goodbye(registration: Registration | None) -> None:
+async def say_goodbye(registration: NodeRegistration | None) -> None:
     """Report this node's disks as offline to the master, if there is one; within GOODBYE_S."""
     if registration is None:
         return

@@ -23,7 +23,7 @@ from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.proving import register_proofs
 from wormfs.node.chunks.service import ChunkService
 from wormfs.node.gateways import Gateways
-from wormfs.node.monitoring.service import Monitoring
+from wormfs.node.monitoring.service import MonitoringService
 from wormfs.node.people import People
 from wormfs.node.people_service import PeopleService
 from wormfs.node.trust.first_start import note_formed
@@ -83,7 +83,7 @@ class NodeParts:
         self.disk_records.register(self.registry)
         relay = Relay(config.hosting, self.admission)
         relay.register(self.registry)
-        self.monitoring = Monitoring(config, self.registry, self.access, chunks.counts, self.disks)
+        self.monitoring = MonitoringService(config, self.registry, self.access, chunks.counts, self.disks)
         self.monitoring.relay = relay
         self.gateway_label = f"gateway of {config.name}"
         self.gateway = Gateways(lambda: list(seeds), self.gateway_label)

@@ -23,7 +23,7 @@ from wormfs.core.errors import (
     WormError,
     WrongClusterError,
 )
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.core.types import ChunkKey
 from wormfs.master.node_service import GOODBYE_WAIT_S, STOPPED
 from wormfs.node.admin.forwarding import forwarded
@@ -117,7 +117,7 @@ def damaged_message(disk: int, key: ChunkKey) -> pb.DamagedChunk:
     return pb.DamagedChunk(disk=disk, chunk=id_from(key))
 
 
-class Registration:
+class NodeRegistration:
     """Joins through any of these addresses, and stays joined."""
 
     def __init__(
@@ -205,7 +205,7 @@ class Registration:
             self._peer = MasterContact(self._addresses, nursery)
         else:
             self._peer = Peer(self._addresses, nursery, ClientOptions())
-        kept_out = Lasting()
+        kept_out = RepeatFilter()
 
         def failed(error: WormError) -> None:
             if isinstance(error, WrongClusterError | InvalidError):
@@ -259,7 +259,7 @@ class Registration:
     async def beat(self) -> None:
         """Send a heartbeat to the master every second, until cancelled."""
         assert self._peer is not None
-        unheard = Lasting()
+        unheard = RepeatFilter()
         while True:
             next_s = trio.current_time() + HEARTBEAT_S  # the round trips of a far node must not add to it
             try:

@@ -37,7 +37,7 @@ from wormfs.metadata.replica import Replica, TrimmedError, read_floor
 from wormfs.node.master_role import MasterRole
 from wormfs.node.not_master import naming, say_goodbye, serve_as_not_master
 from wormfs.node.parts import NodeParts
-from wormfs.node.registration import Registration
+from wormfs.node.registration import NodeRegistration
 from wormfs.node.replica.checkpoint_fetch import fetch_checkpoint, peers_of
 from wormfs.node.replica.etcd_alarm import AlarmClearer
 from wormfs.node.replica.etcd_trust import keep_etcd_trust
@@ -72,7 +72,7 @@ class ReplicaRole:
         self._parts = parts
         self._keys = EtcdKeys(parts.config.cluster.name)
         self._seen: cluster_pb2.ClusterMap | None = None  # the newest map of another master
-        self._registration: Registration | None = None
+        self._registration: NodeRegistration | None = None
         self._told_empty = False
         self._told_silent = False
         self._named = False
@@ -173,7 +173,7 @@ class ReplicaRole:
         if not own:  # the master refuses a namesake
             node = cluster_pb2.NodeInfo(addresses=leader.addresses, machine_id=leader.machine_id)
             addresses = usable_addresses(node)
-            registration = Registration(
+            registration = NodeRegistration(
                 addresses,
                 parts.info,
                 parts.disks,
@@ -210,7 +210,7 @@ class ReplicaRole:
                 self._seen = registration.map
             serve_as_not_master(self._parts, NOBODY, seen=self._seen)
 
-    async def _belong(self, registration: Registration, follower: Follower) -> None:
+    async def _belong(self, registration: NodeRegistration, follower: Follower) -> None:
         async with trio.open_nursery() as nursery:
             if self._named:
                 nursery.start_soon(follower.run)

@@ -7,7 +7,7 @@ from urllib.parse import quote
 import trio
 
 from wormfs.metadata.keeper import StateKeeper
-from wormfs.metadata.space import Places
+from wormfs.metadata.space import NodeFolders
 from wormfs.rpc.v1.cluster_pb2 import Shortage
 from wormfs.settings.node import NodeConfig
 from wormfs.store.disk import Disk
@@ -16,11 +16,11 @@ from wormfs.system import descriptors
 LOOK_S = 0.5
 
 
-def places_of(config: NodeConfig) -> Places:
+def places_of(config: NodeConfig) -> NodeFolders:
     """The folders that matter for the metadata's space, apart from the disks."""
     private = config.home or config.security_folder
     spill = private and private / f"spill-{quote(config.name, safe='')}"  # nodes may share a home
-    return Places(spill, config.metadata.folder if config.metadata.managed else None)
+    return NodeFolders(spill, config.metadata.folder if config.metadata.managed else None)
 
 
 async def reserve_for_metadata(keeper: Callable[[], StateKeeper], disks: Sequence[Disk]) -> NoReturn:

@@ -17,7 +17,7 @@ from wormfs.metadata.log.election import current_leader
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.node.not_master import say_goodbye, serve_as_not_master
 from wormfs.node.parts import NodeParts
-from wormfs.node.registration import Registration
+from wormfs.node.registration import NodeRegistration
 from wormfs.node.replica_role import etcd_member, etcd_options
 from wormfs.rpc.v1 import cluster_pb2, replication_pb2
 
@@ -39,7 +39,7 @@ class StandingRole:
         self._parts = parts
         self._why = why
         self._keys = EtcdKeys(parts.config.cluster.name)
-        self._registration: Registration | None = None
+        self._registration: NodeRegistration | None = None
 
     async def run(self, task_status: trio.TaskStatus[None]) -> None:
         """Serve until cancelled; started when the servers listen. Raises as run_node()."""
@@ -90,7 +90,7 @@ class StandingRole:
         parts = self._parts
         node = cluster_pb2.NodeInfo(addresses=leader.addresses, machine_id=leader.machine_id)
         addresses = usable_addresses(node)
-        registration = Registration(
+        registration = NodeRegistration(
             addresses, parts.info, parts.disks, missing=parts.missing, access=parts.access
         )
         parts.found_damaged = registration.note_damaged

@@ -8,7 +8,7 @@ from pathlib import Path
 from google.protobuf.message import DecodeError
 
 from wormfs.codec import catalog_format
-from wormfs.codec.catalog_format import Head, Kind
+from wormfs.codec.catalog_format import CatalogHead, CatalogKind
 from wormfs.core.errors import DataLossError, NewerProgramError, WormError
 from wormfs.core.placement.catalog import STRIPE_BYTES
 from wormfs.core.types import ChunkKey
@@ -16,7 +16,7 @@ from wormfs.metadata.log.segment import SEGMENT_HEADER_BYTES, scan
 from wormfs.metadata.state.entries import apply_entry, read_entry
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rescue.disks import Disks
-from wormfs.rescue.report import Report
+from wormfs.rescue.report import RescueReport
 from wormfs.rescue.stripes import Shape, StoredStripe, by_stripe, header_of
 
 
@@ -27,7 +27,7 @@ class _Series:
     disks: Disks
     chunks: dict[int, list[ChunkKey]]
 
-    def read(self, number: int) -> tuple[Head, memoryview]:
+    def read(self, number: int) -> tuple[CatalogHead, memoryview]:
         """Raises DataLossError."""
         header = header_of(self.disks, self.chunks[number], catalog=True)
         if header is None:
@@ -36,7 +36,7 @@ class _Series:
         data = b"".join(stripe.read(0, header.chunk_length_bytes))
         return catalog_format.unpack(memoryview(data)[: header.stripe_length_bytes])
 
-    def heads(self, report: Report) -> dict[int, Head]:
+    def heads(self, report: RescueReport) -> dict[int, CatalogHead]:
         """Of the stripes that can be read. The others may be failed attempts, which were repeated."""
         heads = {}
         report.begin("reading the catalog", len(self.chunks), "stripes")
@@ -50,7 +50,7 @@ class _Series:
         return heads
 
 
-def load_state(disks: Disks, database: Path, report: Report) -> SqliteState | None:
+def load_state(disks: Disks, database: Path, report: RescueReport) -> SqliteState | None:
     """The newest state that the catalog gives, in the file `database`. None: it has no complete copy.
 
     Raises NewerProgramError, OSError, sqlite3.Error.
@@ -70,7 +70,10 @@ def load_state(disks: Disks, database: Path, report: Report) -> SqliteState | No
         report.catalog_time_ns = heads[slices[0]].time_ns
         try:
             _replay(
-                series, {each: head for each, head in heads.items() if head.kind == Kind.LOG}, state, report
+                series,
+                {each: head for each, head in heads.items() if head.kind == CatalogKind.LOG},
+                state,
+                report,
             )
         except BaseException:
             state.close()
@@ -80,11 +83,11 @@ def load_state(disks: Disks, database: Path, report: Report) -> SqliteState | No
     return None
 
 
-def _complete_copies(heads: dict[int, Head]) -> Iterator[list[int]]:
+def _complete_copies(heads: dict[int, CatalogHead]) -> Iterator[list[int]]:
     """The numbers of the stripes of each complete copy, in the order of its bytes; the newest copy first."""
     copies: dict[tuple[int, int], dict[int, int]] = {}
     for number, head in heads.items():
-        if head.kind == Kind.STATE:
+        if head.kind == CatalogKind.STATE:
             copies.setdefault((head.copy, head.total_bytes), {})[head.offset_bytes] = number
     for (_, total_bytes), slices in sorted(copies.items(), reverse=True):
         offsets = range(0, total_bytes, STRIPE_BYTES)
@@ -92,7 +95,7 @@ def _complete_copies(heads: dict[int, Head]) -> Iterator[list[int]]:
             yield [slices[offset] for offset in offsets]
 
 
-def _replay(series: _Series, heads: dict[int, Head], state: SqliteState, report: Report) -> None:
+def _replay(series: _Series, heads: dict[int, CatalogHead], state: SqliteState, report: RescueReport) -> None:
     """Apply the records behind the state, up to the first that is missing."""
     report.begin("applying the newest changes", len(heads), "stripes")
     for number, head in heads.items():

@@ -115,7 +115,7 @@ async def _have_map(_: InodeState, __: int) -> None:
     """The page of the map is always there."""
 
 
-class Content:
+class RescuedContent:
     """Reads files of a state."""
 
     def __init__(self, state: SqliteState, disks: Disks, keys: ClusterKeys, nursery: trio.Nursery) -> None:

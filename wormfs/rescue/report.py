@@ -25,7 +25,7 @@ class Finding:
 
 
 @dataclass(slots=True)
-class Report:
+class RescueReport:
     """`begin` and `advance` are called with the progress: a step's name, total and unit, then amounts."""
 
     begin: Callable[[str, int, str], None] = lambda _what, _total, _unit: None

@@ -15,16 +15,18 @@ from wormfs.metadata.log import checkpoints
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rescue import target
 from wormfs.rescue.catalog import load_state
-from wormfs.rescue.content import Content
+from wormfs.rescue.content import RescuedContent
 from wormfs.rescue.disks import Disks
-from wormfs.rescue.report import Report
+from wormfs.rescue.report import RescueReport
 from wormfs.rescue.strays import Strays
-from wormfs.rescue.tree import Tree
+from wormfs.rescue.tree import RescueWalk
 from wormfs.security.cluster_keys import ClusterKeys
 from wormfs.system.durable import sync_file_system
 
 
-def rescue(disks: Disks, folder: Path, keys: ClusterKeys, report: Report, *, files: bool = True) -> None:
+def rescue(
+    disks: Disks, folder: Path, keys: ClusterKeys, report: RescueReport, *, files: bool = True
+) -> None:
     """Write a backup of the metadata and, with `files`, all files into the new or empty `folder`; durably.
 
     Raises BusyError if a node runs, InvalidError for an unfit folder, DiskError when the folder fails, and
@@ -67,7 +69,7 @@ def _write_backup(database: Path, backup: Path) -> None:
     made.rename(backup)
 
 
-def _note_absent_disks(state: SqliteState, disks: Disks, report: Report) -> None:
+def _note_absent_disks(state: SqliteState, disks: Disks, report: RescueReport) -> None:
     numbers = {disk.number for disk in disks.own}
     if 0 not in numbers:
         for number, path in state.connection.execute("SELECT number, path FROM disks ORDER BY number"):
@@ -75,7 +77,11 @@ def _note_absent_disks(state: SqliteState, disks: Disks, report: Report) -> None
                 report.note(f"disk {number} ({path!r}) is not among the disks given")
 
 
-async def _write_tree(state: SqliteState, disks: Disks, keys: ClusterKeys, top: int, report: Report) -> None:
+async def _write_tree(
+    state: SqliteState, disks: Disks, keys: ClusterKeys, top: int, report: RescueReport
+) -> None:
     async with trio.open_nursery() as nursery:
-        result = await outcome.acapture(Tree(state, Content(state, disks, keys, nursery), top, report).write)
+        result = await outcome.acapture(
+            RescueWalk(state, RescuedContent(state, disks, keys, nursery), top, report).write
+        )
     result.unwrap()  # outside the nursery, which would wrap an error in a group

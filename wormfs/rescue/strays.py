@@ -19,14 +19,14 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rescue import target
 from wormfs.rescue.content import Copied
 from wormfs.rescue.disks import Disks
-from wormfs.rescue.report import Finding, Report
+from wormfs.rescue.report import Finding, RescueReport
 from wormfs.rescue.stripes import Shape, StoredStripe, by_stripe, header_of
 
 
 class Strays:
     """Goes through all chunks. `state`: None without a catalog. `top`: a descriptor of the target."""
 
-    def __init__(self, disks: Disks, state: SqliteState | None, top: int, report: Report) -> None:
+    def __init__(self, disks: Disks, state: SqliteState | None, top: int, report: RescueReport) -> None:
         self._disks = disks
         self._state = state
         self._top = top

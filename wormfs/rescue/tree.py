@@ -11,8 +11,8 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import Inode
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rescue import target
-from wormfs.rescue.content import Content, Copied
-from wormfs.rescue.report import Finding, Report
+from wormfs.rescue.content import Copied, RescuedContent
+from wormfs.rescue.report import Finding, RescueReport
 
 _PAGE = 1000
 
@@ -27,10 +27,10 @@ class _Level(NamedTuple):
     entries: Iterator[tuple[bytes, int]]
 
 
-class Tree:
+class RescueWalk:
     """One walk through all names. It keeps one directory open, so that a tree may have any depth."""
 
-    def __init__(self, state: SqliteState, content: Content, top: int, report: Report) -> None:
+    def __init__(self, state: SqliteState, content: RescuedContent, top: int, report: RescueReport) -> None:
         """`top`: a descriptor of the target."""
         self._state = state
         self._content = content

@@ -5,7 +5,7 @@ A frame is a header of 32 bytes, then the protobuf message, then the raw data::
     offset size  field (big endian)
          0    2  magic "WF"
          2    1  version, 1
-         3    1  kind, see Kind
+         3    1  kind, see FrameKind
          4    4  method: Method.number of a request, number of the message of a push; of a reply or an
                  error 1 (HELD_BACK) when its handler waited, else 0
          8    8  request id: chosen by the client, counts up; 0 for a push
@@ -42,7 +42,7 @@ _CRC = struct.Struct("!I")
 _CHECKED_BYTES = _FIELDS.size
 
 
-class Kind(IntEnum):
+class FrameKind(IntEnum):
     """What a frame is."""
 
     REQUEST = 1  # client to server
@@ -53,19 +53,19 @@ class Kind(IntEnum):
     NOTICE = 6  # client to server: a request without a reply, served before all later frames
 
 
-KIND_REQUEST = int(Kind.REQUEST)
-KIND_REPLY = int(Kind.REPLY)
-KIND_ERROR = int(Kind.ERROR)
-KIND_PUSH = int(Kind.PUSH)
-KIND_CANCEL = int(Kind.CANCEL)
-KIND_NOTICE = int(Kind.NOTICE)
+KIND_REQUEST = int(FrameKind.REQUEST)
+KIND_REPLY = int(FrameKind.REPLY)
+KIND_ERROR = int(FrameKind.ERROR)
+KIND_PUSH = int(FrameKind.PUSH)
+KIND_CANCEL = int(FrameKind.CANCEL)
+KIND_NOTICE = int(FrameKind.NOTICE)
 HELD_BACK = 1
 """The reply may be older than pushes that arrive before it."""
 _WITH_DATA = (KIND_REQUEST, KIND_REPLY)
 
 
 class FrameHeader(NamedTuple):
-    """A checked header. `kind` is a Kind's number (a plain int: this is made for every frame)."""
+    """A checked header. `kind` is a FrameKind's number (a plain int: this is made for every frame)."""
 
     kind: int
     method: int
@@ -105,5 +105,5 @@ def parse_header(buffer: memoryview, offset: int) -> FrameHeader:
     if message_bytes > MESSAGE_MAX_BYTES or data_bytes > DATA_MAX_BYTES:
         raise ProtocolError(f"a frame of {message_bytes} + {data_bytes} bytes is too large")
     if data_bytes and kind not in _WITH_DATA:
-        raise ProtocolError(f"a frame of kind {Kind(kind).name} with raw data")
+        raise ProtocolError(f"a frame of kind {FrameKind(kind).name} with raw data")
     return tuple.__new__(FrameHeader, (kind, method, request_id, timeout_ms, message_bytes, data_bytes))

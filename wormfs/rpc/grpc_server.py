@@ -33,7 +33,7 @@ from wormfs.rpc.errors_wire import status_of, trailing_metadata
 from wormfs.rpc.frames import MESSAGE_MAX_BYTES
 from wormfs.rpc.grpc_callers import GrpcCallers
 from wormfs.rpc.grpc_tls import check_version, server_credentials
-from wormfs.rpc.registry import Answer, Entry, Registry, RequestContext, only_cancelled, reported
+from wormfs.rpc.registry import Answer, Registry, RegistryEntry, RequestContext, only_cancelled, reported
 from wormfs.rpc.sockets import parse_address
 from wormfs.security.credentials import Credentials
 
@@ -260,7 +260,7 @@ class _Handlers(_GenericRpcHandler):
 class _Served:
     """One method's calls, in gRPC's threads."""
 
-    def __init__(self, entry: Entry, bridge: _Bridge, registry: Registry) -> None:
+    def __init__(self, entry: RegistryEntry, bridge: _Bridge, registry: Registry) -> None:
         self._entry = entry
         self._bridge = bridge
         self._trail = registry.trail

@@ -102,7 +102,7 @@ class Unmade:
         self.make = make
 
 
-class Outgoing:
+class OutgoingFrame:
     """A frame with raw data in the send queue; the buffers belong to its maker until it is done."""
 
     __slots__ = ("buffers", "release", "started")
@@ -133,7 +133,7 @@ class FrameLink:
         self._wanted_bytes = HEADER_BYTES
         self._drained = False  # the last receive emptied the socket
         self._between_frames = False  # the receiving task waits in `receive`
-        self._queue: deque[bytes | Outgoing | Unmade] = deque()
+        self._queue: deque[bytes | OutgoingFrame | Unmade] = deque()
         self._unmade = 0  # of those in the queue
         self.queued_bytes = 0
         self._writer: trio.lowlevel.Task | None = None  # parked
@@ -355,7 +355,7 @@ class FrameLink:
         release: Callable[[], None] | None = None,
         *,
         now: bool = True,
-    ) -> Outgoing:
+    ) -> OutgoingFrame:
         """Send a frame and its raw data; `release` is called when the buffers are no longer needed.
 
         `now` and UnavailableError are as with `send` (`release` is then the caller's to call).
@@ -376,7 +376,7 @@ class FrameLink:
             except OSError as error:
                 self.fail(error)  # the receiving task learns of it
                 sent = size
-        outgoing = Outgoing(buffers, release)
+        outgoing = OutgoingFrame(buffers, release)
         if sent == size:
             outgoing.done()
             return outgoing
@@ -386,7 +386,7 @@ class FrameLink:
         self.wake()
         return outgoing
 
-    def detach(self, outgoing: Outgoing) -> bool:
+    def detach(self, outgoing: OutgoingFrame) -> bool:
         """Give the buffers back now. Returns False when nothing of the frame was or will be sent.
 
         A frame that is sent in part must be sent to its end: the rest is copied.
@@ -442,7 +442,7 @@ class FrameLink:
             if isinstance(entry, bytes):
                 buffers.append(entry)
                 total += len(entry)
-            elif isinstance(entry, Outgoing):
+            elif isinstance(entry, OutgoingFrame):
                 buffers.extend(entry.buffers)
                 total += sum(map(len, entry.buffers))
             if len(buffers) >= _GATHER_MAX_BUFFERS or total >= _GATHER_MAX_BYTES:
@@ -462,7 +462,7 @@ class FrameLink:
                 count -= len(head)
                 queue.popleft()
                 continue
-            if not isinstance(head, Outgoing):
+            if not isinstance(head, OutgoingFrame):
                 raise TypeError("a frame was sent before it was made")
             head.started = True
             taken = 0
@@ -530,7 +530,7 @@ class FrameLink:
             self._room.set()
             self._room = None
         for entry in queue:
-            if isinstance(entry, Outgoing):
+            if isinstance(entry, OutgoingFrame):
                 entry.done()
 
     def close(self) -> None:

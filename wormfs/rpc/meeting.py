@@ -76,7 +76,7 @@ async def receive_exactly(sock: socket.socket, size_bytes: int) -> bytes:
 
 
 @dataclass(frozen=True, slots=True)
-class Meeting:
+class Rendezvous:
     """A relayed link, and what a direct one needs."""
 
     sock: socket.socket
@@ -85,7 +85,7 @@ class Meeting:
     """Where the other side may be."""
 
 
-async def meet(relay: TcpAddress, ticket: bytes) -> Meeting:
+async def meet(relay: TcpAddress, ticket: bytes) -> Rendezvous:
     """Wait at a relay for the other side. `relay.host` is an IP address. Raises OSError.
 
     The caller holds the deadline, and owns the socket.
@@ -101,7 +101,7 @@ async def meet(relay: TcpAddress, ticket: bytes) -> Meeting:
         sock.close()
         raise
     named = dict.fromkeys((_unpack(answer[: _ADDRESS.size]), _unpack(answer[_ADDRESS.size :])))
-    return Meeting(sock, own, [other for other in named if may_dial(own, other)])
+    return Rendezvous(sock, own, [other for other in named if may_dial(own, other)])
 
 
 def may_dial(own: TcpAddress, other: TcpAddress) -> bool:
@@ -112,7 +112,7 @@ def may_dial(own: TcpAddress, other: TcpAddress) -> bool:
     return other != own and theirs.version == ours.version and theirs.is_loopback == ours.is_loopback
 
 
-async def punch(meeting: Meeting, found: Callable[[socket.socket], None]) -> None:
+async def punch(meeting: Rendezvous, found: Callable[[socket.socket], None]) -> None:
     """Try for PUNCH_S to get direct links. `found` gets each, and owns it."""
     with trio.move_on_after(PUNCH_S):
         async with trio.open_nursery() as nursery:
@@ -121,7 +121,7 @@ async def punch(meeting: Meeting, found: Callable[[socket.socket], None]) -> Non
                 nursery.start_soon(_dial, meeting.own, other, found)
 
 
-async def _accept(meeting: Meeting, found: Callable[[socket.socket], None]) -> None:
+async def _accept(meeting: Rendezvous, found: Callable[[socket.socket], None]) -> None:
     """Take connections from any port of the other side: its router may have chosen a new one."""
     hosts = {other.host for other in meeting.others}
     with contextlib.suppress(OSError), _sharing_socket(meeting.own) as listener:

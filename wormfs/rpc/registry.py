@@ -91,7 +91,7 @@ Allocate = Callable[[int], DataBuffer]
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class RegistryEntry:
     """A method and its handler."""
 
     method: Method[Any, Any]
@@ -112,12 +112,12 @@ class Registry:
     def __init__(self, trail: Trail = NO_TRAIL) -> None:
         """`trail`: where the servers note whom they refuse."""
         self.trail = trail
-        self.by_number: dict[int, Entry] = {}
+        self.by_number: dict[int, RegistryEntry] = {}
         self.timings: defaultdict[str, Timing] = defaultdict(Timing)
         """Of the requests that the servers answered, by the method's short name."""
         self._role: Registry | None = None
 
-    def named(self, name: str) -> Entry | None:
+    def named(self, name: str) -> RegistryEntry | None:
         """The entry of the method with this full name."""
         return self.by_number.get(number_of(name))
 
@@ -177,7 +177,7 @@ class Registry:
         """
         if method.number in self.by_number:
             raise ValueError(f"{method.name} is served twice, or two names share a number")
-        self.by_number[method.number] = Entry(
+        self.by_number[method.number] = RegistryEntry(
             method, handler, permission, allocate or HeapBuffer, takes_data=allocate is not None
         )
 

@@ -37,7 +37,7 @@ from wormfs.rpc.frames import (
     Buffer,
     pack_frame,
 )
-from wormfs.rpc.link import DataSink, Frame, FrameLink, LinkSocket, Outgoing
+from wormfs.rpc.link import DataSink, Frame, FrameLink, LinkSocket, OutgoingFrame
 from wormfs.rpc.methods import PUSHED, PUSHED_WITH_REPLY, Method, Reply, Request
 from wormfs.rpc.patience import Patience
 from wormfs.rpc.relayed import RelayedAddress, RelayedSocket, dial_relayed, parse_relayed
@@ -108,7 +108,7 @@ class _Call:
         self.task: trio.lowlevel.Task | None = None  # while it is parked
         self.result: outcome.Outcome[Any] | None = None
         self.served_us = 0
-        self.outgoing: Outgoing | None = None
+        self.outgoing: OutgoingFrame | None = None
         self.patience: Patience | None = None  # then `deadline` is the time of its next look
 
     def finish(self, result: outcome.Outcome[Any]) -> None:

@@ -30,7 +30,7 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.core.limits import BOUND_MESSAGE_MAX_BYTES
 from wormfs.rpc import strangers
 from wormfs.rpc.admission import Admission, admit, is_local_grpc, is_meeting, relay_grpc
@@ -53,9 +53,9 @@ from wormfs.rpc.methods import NOTICES, STREAMED, number_of
 from wormfs.rpc.registry import (
     Answer,
     DataBuffer,
-    Entry,
     HeapBuffer,
     Registry,
+    RegistryEntry,
     RequestContext,
     only_cancelled,
     reported,
@@ -353,7 +353,7 @@ class ServerConnection:
             if self._link.lost is None:  # else the reader ends the connection, after its last frame
                 raise
 
-    def _entry(self, method: int) -> Entry:
+    def _entry(self, method: int) -> RegistryEntry:
         """The entry of a method. Raises ProtocolError, NotPermittedError."""
         entry = self._registry.by_number.get(method)
         if entry is None:  # the client's program is newer, or asks for what another node serves
@@ -365,13 +365,13 @@ class ServerConnection:
             raise
         return entry
 
-    def _reported(self, error: Exception, entry: Entry) -> WormError:
+    def _reported(self, error: Exception, entry: RegistryEntry) -> WormError:
         reply = reported(error, entry.method.name, self.principal)
         if isinstance(reply, RefusedError):
             self._note(reply, entry)
         return reply
 
-    def _note(self, error: NotPermittedError, entry: Entry) -> None:
+    def _note(self, error: NotPermittedError, entry: RegistryEntry) -> None:
         self._registry.trail.refused(self.principal, entry.method.short_name, error.message)
 
     def _answer_error(self, request_id: int, error: WormError, *, now: bool, took_us: int = 0) -> None:
@@ -386,7 +386,7 @@ class ServerConnection:
                 reply.release()
             raise
 
-    async def _receive_data(self, entry: Entry, data_bytes: int) -> DataBuffer | WormError:
+    async def _receive_data(self, entry: RegistryEntry, data_bytes: int) -> DataBuffer | WormError:
         """Receive the raw data of a request. Returns an error if it was refused; the data is dropped then."""
         if self.principal.is_stranger:
             raise ProtocolError("a client without an identity sent raw data")
@@ -501,7 +501,7 @@ class _Clients:
                 await trio.sleep_forever()
 
     async def accept_from(self, listener: Listener) -> None:
-        refused = Lasting()
+        refused = RepeatFilter()
         while True:
             try:
                 sock = _unless_reserved(await listener.accept())

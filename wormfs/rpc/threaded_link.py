@@ -13,7 +13,7 @@ from typing import TypeVar
 import trio
 
 from wormfs.rpc.frames import Buffer
-from wormfs.rpc.link import FrameLink, LinkSocket, Outgoing
+from wormfs.rpc.link import FrameLink, LinkSocket, OutgoingFrame
 
 THREADED_MIN_BYTES = 256 * 1024
 """A shorter transfer costs the event loop less than the switch to a thread and back."""
@@ -73,7 +73,7 @@ class ThreadedLink(FrameLink):
         release: Callable[[], None] | None = None,
         *,
         now: bool = True,
-    ) -> Outgoing:
+    ) -> OutgoingFrame:
         """As FrameLink."""
         now = now and not self._is_in_thread and sum(map(len, data)) < THREADED_MIN_BYTES
         return super().send_data(frame, data, release, now=now)

@@ -20,7 +20,7 @@ LOG_LEVELS = ("debug", "info", "warning", "error")
 
 
 @dataclass(frozen=True, slots=True)
-class Kind:
+class ValueKind:
     """One kind of value: `expected` completes the sentence "expected ...".
 
     `many` marks a list; from the environment and flags its items come comma-separated.
@@ -104,32 +104,32 @@ def is_loopback(address: str) -> bool:
         return False
 
 
-def address(port: int | None) -> Kind:
+def address(port: int | None) -> ValueKind:
     """An address. A host alone gets `port`; with None the schema completes it from other settings."""
     expected = f"an address such as 10.0.0.1:{port or NODE_PORT}"
     if port == NODE_PORT:
         expected += " or unix:/run/wormfs/node.sock"
-    return Kind(expected, lambda value: complete_address(value, port))
+    return ValueKind(expected, lambda value: complete_address(value, port))
 
 
-TEXT = Kind("text", _text)
-FULL_TEXT = Kind("text that is not empty", _full_text)
-BOOLEAN = Kind("true or false", _boolean)
-PATH = Kind("a path", _path)
+TEXT = ValueKind("text", _text)
+FULL_TEXT = ValueKind("text that is not empty", _full_text)
+BOOLEAN = ValueKind("true or false", _boolean)
+PATH = ValueKind("a path", _path)
 ADDRESS = address(NODE_PORT)
-POLICY = Kind("K+M, such as 4+2", parse_policy)
+POLICY = ValueKind("K+M, such as 4+2", parse_policy)
 
 
-def optional(kind: Kind) -> Kind:
+def optional(kind: ValueKind) -> ValueKind:
     """The same kind, where empty text means none (an empty string)."""
 
     def parse(value: object) -> Any:
         return "" if value is None or value == "" else kind.parse(value)
 
-    return Kind(f"{kind.expected}, or nothing", parse)
+    return ValueKind(f"{kind.expected}, or nothing", parse)
 
 
-def integer(low: int, high: int) -> Kind:
+def integer(low: int, high: int) -> ValueKind:
     """A whole number from `low` to `high`."""
 
     def parse(value: object) -> int:
@@ -140,10 +140,10 @@ def integer(low: int, high: int) -> Kind:
             raise ValueError
         return number
 
-    return Kind(f"a whole number from {low} to {high}", parse)
+    return ValueKind(f"a whole number from {low} to {high}", parse)
 
 
-def size(low: int, high: int, *, binary: bool = False) -> Kind:
+def size(low: int, high: int, *, binary: bool = False) -> ValueKind:
     """Bytes from `low` to `high`, with a unit such as KiB, MiB, GB. `binary`: see parse_size_bytes."""
 
     def parse(value: object) -> int:
@@ -152,10 +152,10 @@ def size(low: int, high: int, *, binary: bool = False) -> Kind:
             raise ValueError(f"out of range: {number} bytes")
         return number
 
-    return Kind(f"a size such as 1MiB, from {low} to {high} bytes", parse)
+    return ValueKind(f"a size such as 1MiB, from {low} to {high} bytes", parse)
 
 
-def rate(high: int) -> Kind:
+def rate(high: int) -> ValueKind:
     """Bytes a second up to `high`, such as 100MB/s."""
 
     def parse(value: object) -> int:
@@ -164,10 +164,10 @@ def rate(high: int) -> Kind:
             raise ValueError(f"out of range: {number} bytes a second")
         return number
 
-    return Kind(f"a rate such as 100MB/s, from 0 to {high} bytes a second", parse)
+    return ValueKind(f"a rate such as 100MB/s, from 0 to {high} bytes a second", parse)
 
 
-def duration(low_s: float, high_s: float) -> Kind:
+def duration(low_s: float, high_s: float) -> ValueKind:
     """Seconds from `low_s` to `high_s`, with a unit such as ms, s, m, h, d."""
 
     def parse(value: object) -> float:
@@ -176,10 +176,10 @@ def duration(low_s: float, high_s: float) -> Kind:
             raise ValueError("out of range")
         return number
 
-    return Kind(f"a duration such as 500ms, 6s or 5m, from {low_s:g} to {high_s:g} seconds", parse)
+    return ValueKind(f"a duration such as 500ms, 6s or 5m, from {low_s:g} to {high_s:g} seconds", parse)
 
 
-def choice(*words: str, aliases: Mapping[str, str] | None = None) -> Kind:
+def choice(*words: str, aliases: Mapping[str, str] | None = None) -> ValueKind:
     """One of `words`, in any case. `aliases`: other spellings, each with its word."""
     known = {name.lower(): word for name, word in [*zip(words, words, strict=True), *(aliases or {}).items()]}
 
@@ -190,10 +190,10 @@ def choice(*words: str, aliases: Mapping[str, str] | None = None) -> Kind:
             raise ValueError(f"did you mean {known[near[0]]}?" if near else "")
         return known[text]
 
-    return Kind("one of " + ", ".join(words), parse)
+    return ValueKind("one of " + ", ".join(words), parse)
 
 
-def list_of(kind: Kind, split: Callable[[str], list[str]] = split_commas) -> Kind:
+def list_of(kind: ValueKind, split: Callable[[str], list[str]] = split_commas) -> ValueKind:
     """A list of `kind`. A single item may stand without its list. `split` finds several items in one text."""
 
     def parse(value: object) -> tuple[Any, ...]:
@@ -204,7 +204,7 @@ def list_of(kind: Kind, split: Callable[[str], list[str]] = split_commas) -> Kin
             items += parts or [each]  # an empty text is a wrong item, not an empty list
         return tuple(kind.parse(item) for item in items)
 
-    return Kind(f"a list of {kind.expected}", parse, many=True)
+    return ValueKind(f"a list of {kind.expected}", parse, many=True)
 
 
 FOLDERS = list_of(PATH, _folders)

@@ -18,7 +18,7 @@ import yaml
 
 from wormfs.core.errors import ConfigError
 from wormfs.core.values.lists import split_commas
-from wormfs.settings.kinds import Kind
+from wormfs.settings.kinds import ValueKind
 
 Schema = TypeVar("Schema")
 _KIND = "wormfs.kind"
@@ -34,11 +34,11 @@ _YAML_1_1_NUMBER = re.compile(r"[-+]?(0[0-9_]+|.*:.*)")
 class Short:
     """A section in one value, as `policy: 4+2`: `kind` gives a value for each of `keys`."""
 
-    kind: Kind
+    kind: ValueKind
     keys: tuple[str, ...]
 
 
-def setting(kind: Kind, *, default: Any = MISSING, required: bool = False) -> Any:
+def setting(kind: ValueKind, *, default: Any = MISSING, required: bool = False) -> Any:
     """A field of a schema. Without `default` it must be given; `required` demands it be not empty."""
     metadata = {_KIND: kind, _REQUIRED: required or default is MISSING}
     return field(default=() if kind.many and default is MISSING else default, metadata=metadata)
@@ -78,9 +78,9 @@ class _Sources:
     def problem(self, where: str, what: str) -> None:
         self.problems.append(f"{where}: {what}")
 
-    def give(self, path: tuple[str, ...], kind: Kind | Short, value: object, where: str) -> None:
+    def give(self, path: tuple[str, ...], kind: ValueKind | Short, value: object, where: str) -> None:
         """Take a value. It replaces those of earlier sources."""
-        if isinstance(kind, Kind):
+        if isinstance(kind, ValueKind):
             self.found[path] = _Found(value, where)
             return
         try:
@@ -152,12 +152,14 @@ def key_of(name: str) -> str:
     return name.removesuffix("_bytes").removesuffix("_s")
 
 
-def _as_list(kind: Kind | Short, value: object) -> object:
+def _as_list(kind: ValueKind | Short, value: object) -> object:
     """Variables and flags have no lists, so every comma in them separates items."""
-    return split_commas(value) if isinstance(kind, Kind) and kind.many and isinstance(value, str) else value
+    return (
+        split_commas(value) if isinstance(kind, ValueKind) and kind.many and isinstance(value, str) else value
+    )
 
 
-def _leaves(schema: type[Any], path: tuple[str, ...]) -> Iterable[tuple[tuple[str, ...], Kind | Short]]:
+def _leaves(schema: type[Any], path: tuple[str, ...]) -> Iterable[tuple[tuple[str, ...], ValueKind | Short]]:
     for item in dataclasses.fields(schema):
         if _SECTION in item.metadata:
             if item.metadata[_SHORT]:
@@ -260,7 +262,7 @@ def _name(path: tuple[str, ...]) -> str:
 
 
 def _read_environment(
-    kinds: dict[tuple[str, ...], Kind | Short],
+    kinds: dict[tuple[str, ...], ValueKind | Short],
     environment: Mapping[str, str],
     prefix: str,
     sources: _Sources,
@@ -290,7 +292,7 @@ def _build(schema: type[Schema], path: tuple[str, ...], sources: _Sources) -> Sc
             values[item.name] = _build(item.metadata[_SECTION], here, sources)
             sound = sound and values[item.name] is not None
             continue
-        kind: Kind = item.metadata[_KIND]
+        kind: ValueKind = item.metadata[_KIND]
         given = sources.found.get(here)
         if given is None or (given.value is None and not item.metadata[_REQUIRED]):
             if item.metadata[_REQUIRED]:

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from itertools import count
 from random import SystemRandom
 
-from wormfs.sim.runs import LOCKING_FROM, Report, Size
+from wormfs.sim.runs import LOCKING_FROM, RunReport, Size
 from wormfs.sim.world import simulate
 
 _FRESH_MAX = 2 * LOCKING_FROM
@@ -33,7 +33,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
     ran = commands = faults = undecided = adopted = losses = cached = locks = own = overlays = folds = 0
     own_commits = compressed = packs = merges = snapshots = 0
     simulated_s = 0.0
-    failed: Report | None = None
+    failed: RunReport | None = None
     for seed in seeds:
         if time.monotonic() - begun_s >= until_s:
             break
@@ -76,17 +76,17 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
     return 1
 
 
-def guarded(seed: int, size: Size | None = None) -> Report:
+def guarded(seed: int, size: Size | None = None) -> RunReport:
     """Run one seed. If an error ends the run, the run has failed, and the report has its seed."""
     try:
         return simulate(seed, size)
     except Exception as error:  # whatever it is, it is the finding
         while isinstance(error, ExceptionGroup):
             error = error.exceptions[0]
-        return Report(seed, [f"the run ended with {type(error).__name__}: {error}"])
+        return RunReport(seed, [f"the run ended with {type(error).__name__}: {error}"])
 
 
-def _print_problems(report: Report) -> None:
+def _print_problems(report: RunReport) -> None:
     for problem in report.problems[:20]:
         print(f"  {problem}")
 

@@ -7,7 +7,7 @@ An error is ("error", kind): nothing was done.
 
 from typing import NamedTuple
 
-from wormfs.sim.history import Operation
+from wormfs.sim.history import SimulatedOperation
 
 
 class Block(NamedTuple):
@@ -20,7 +20,7 @@ class Block(NamedTuple):
         return self
 
 
-def step(state: Block, operation: Operation, told: tuple[object, ...], _: str) -> Block | None:
+def step(state: Block, operation: SimulatedOperation, told: tuple[object, ...], _: str) -> Block | None:
     """The state after an operation with this result; None if it is impossible (see names_model.step)."""
     if told[:1] == ("error",):
         return state

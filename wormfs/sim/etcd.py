@@ -18,9 +18,9 @@ from wormfs.etcd.types import Compare, EtcdEvents, EtcdLease, EtcdRange, EtcdSta
 from wormfs.etcd.watch import EtcdWatch
 from wormfs.sim.etcd_store import EtcdStore
 from wormfs.sim.network import Box, Network
-from wormfs.sim.processes import Process
+from wormfs.sim.processes import SimulatedProcess
 from wormfs.sim.signals import Signal
-from wormfs.sim.trace import Trace
+from wormfs.sim.trace import RunTrace
 
 NAME = "etcd"
 TIMEOUT_S = 2.0
@@ -35,7 +35,7 @@ T = TypeVar("T")
 class SimEtcd:
     """The service: executes what arrives, in the order it arrives."""
 
-    def __init__(self, network: Network, random: Random, trace: Trace, rate: float) -> None:
+    def __init__(self, network: Network, random: Random, trace: RunTrace, rate: float) -> None:
         self.has_quorum = True
         self.changed = network.changed
         self.network = network
@@ -91,7 +91,7 @@ class SimEtcd:
 class SimEtcdClient(EtcdClient):
     """One process's client."""
 
-    def __init__(self, etcd: SimEtcd, process: Process) -> None:
+    def __init__(self, etcd: SimEtcd, process: SimulatedProcess) -> None:
         self._etcd = etcd
         self._process = process
 
@@ -210,7 +210,9 @@ class SimEtcdClient(EtcdClient):
 class SimEtcdWatch(EtcdWatch):
     """Events in order and without gaps; none while the link is cut."""
 
-    def __init__(self, etcd: SimEtcd, process: Process, key: bytes, range_end: bytes, revision: int) -> None:
+    def __init__(
+        self, etcd: SimEtcd, process: SimulatedProcess, key: bytes, range_end: bytes, revision: int
+    ) -> None:
         self._etcd = etcd
         self._process = process
         self._key = key

@@ -14,7 +14,7 @@ from wormfs.client.content.entries import Handle
 from wormfs.core.errors import DataLossError, NoSpaceError, UnavailableError, WormError
 from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.limits import HOLE_BLOCK_BYTES
-from wormfs.sim.history import Call, Operation
+from wormfs.sim.history import SimulatedCall, SimulatedOperation
 from wormfs.sim.mount import SimMount
 
 BLOCKS = 6
@@ -86,7 +86,7 @@ class FilesMount(SimMount):
 
     async def read(self, block: int) -> bool:
         """Read the first bytes of a block. Returns whether they could be read."""
-        call = self._history.begin(self.alias, Operation("read", (block,)))
+        call = self._history.begin(self.alias, SimulatedOperation("read", (block,)))
         try:
             data = bytes(await self._fs.read(self._handle, block * HOLE_BLOCK_BYTES, SMALL_BYTES))
         except WormError as error:
@@ -117,7 +117,7 @@ class FilesMount(SimMount):
     async def _change(self, first: int, count: int, number: int, do: Callable[[], Awaitable[object]]) -> None:
         """Change blocks. The model has one call for each, because each is a file of its own there."""
         calls = [
-            self._history.begin(self.alias, Operation("write", (block, number)))
+            self._history.begin(self.alias, SimulatedOperation("write", (block, number)))
             for block in range(first, first + count)
         ]
         try:
@@ -128,11 +128,11 @@ class FilesMount(SimMount):
         for call in calls:
             self._end(call, ())
 
-    def _end(self, call: Call, told: tuple[object, ...]) -> None:
+    def _end(self, call: SimulatedCall, told: tuple[object, ...]) -> None:
         self._history.end(call, told)
         self._trace.note(self.name, str(call))
 
-    def _failed(self, call: Call, error: WormError) -> None:
+    def _failed(self, call: SimulatedCall, error: WormError) -> None:
         """A call failed, and nobody knows if it was done. The error may report a loss of earlier writes."""
         self._trace.note(self.name, f"{call}: {type(error).__name__}")
         self._refusal = error

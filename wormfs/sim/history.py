@@ -7,7 +7,7 @@ PENDING = float("inf")
 
 
 @dataclass(frozen=True, slots=True)
-class Operation:
+class SimulatedOperation:
     """A request. `kind` names the operation, `arguments` are its own (see names_model.py)."""
 
     kind: str
@@ -15,16 +15,16 @@ class Operation:
 
 
 @dataclass(slots=True, eq=False)
-class Call:
+class SimulatedCall:
     """One operation of one client. Moments are numbers of steps of the history, not times.
 
     `result`: the reply, or ("error", kind of error). `key`: its session, and its number there, which is 0 for
     a query. `loss`: the number of the loss in which the result may have been lost; 0: none.
-    `doubted`: when it was answered, if that answer does not count any more (see History.doubt).
+    `doubted`: when it was answered, if that answer does not count any more (see CallHistory.doubt).
     """
 
     client: str
-    operation: Operation
+    operation: SimulatedOperation
     invoked: int
     answered: float = PENDING
     result: tuple[object, ...] = ()
@@ -48,23 +48,23 @@ class Call:
 
 
 @dataclass
-class History:
+class CallHistory:
     """All calls, in the order they were begun."""
 
-    calls: list[Call] = field(default_factory=list)
+    calls: list[SimulatedCall] = field(default_factory=list)
     losses: int = 0
-    answered: Callable[[Call], None] | None = None  # called when a call has got its result
+    answered: Callable[[SimulatedCall], None] | None = None  # called when a call has got its result
     _moment: int = 0
     _synced: dict[str, int] = field(default_factory=dict)  # client -> results before this moment are safe
 
-    def begin(self, client: str, operation: Operation) -> Call:
+    def begin(self, client: str, operation: SimulatedOperation) -> SimulatedCall:
         """A client sends a request."""
         self._moment += 1
-        call = Call(client, operation, self._moment)
+        call = SimulatedCall(client, operation, self._moment)
         self.calls.append(call)
         return call
 
-    def end(self, call: Call, result: tuple[object, ...]) -> None:
+    def end(self, call: SimulatedCall, result: tuple[object, ...]) -> None:
         """The call got its result."""
         self._moment += 1
         call.answered = self._moment

@@ -12,25 +12,25 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from wormfs.sim.history import PENDING, Call
+from wormfs.sim.history import PENDING, SimulatedCall
 from wormfs.sim.names_model import step
 
 STEPS_MAX = 400_000
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class CheckResult:
     """`reached`: the most answered calls any order explained; `stuck`: one that could not follow."""
 
     holds: bool
     reached: int
-    stuck: tuple[Call, ...] = ()
+    stuck: tuple[SimulatedCall, ...] = ()
     undecided: bool = False
 
 
 def linearizable(
-    calls: list[Call], state: Any, step: Callable[..., Any] = step, *, lost_in_order: bool = True
-) -> Verdict:
+    calls: list[SimulatedCall], state: Any, step: Callable[..., Any] = step, *, lost_in_order: bool = True
+) -> CheckResult:
     """Search for an order of the calls, from this state on; `step` is that of the state's model.
 
     `lost_in_order`: of calls lost together only the last ones may be missing.
@@ -43,12 +43,12 @@ def linearizable(
     all_wanted = (1 << wanted) - 1
     seen: set[tuple[int, tuple[object, ...]]] = set()
     stack: list[tuple[int, int, Any]] = [(0, 0, state)]
-    best, stuck = -1, ()  # type: int, tuple[Call, ...]
+    best, stuck = -1, ()  # type: int, tuple[SimulatedCall, ...]
     steps = 0
     while stack:
         taken, newest, names = stack.pop()
         if taken & all_wanted == all_wanted:
-            return Verdict(True, wanted)
+            return CheckResult(True, wanted)
         candidates = [
             at for at in _candidates(ordered, taken, newest, wanted, before) if not newer.get(at, 0) & taken
         ]
@@ -67,12 +67,12 @@ def linearizable(
                 seen.add(configuration)
                 following.append((taken | 1 << at, max(newest, call.invoked), after))
         if steps > STEPS_MAX:
-            return Verdict(False, best, stuck, undecided=True)
+            return CheckResult(False, best, stuck, undecided=True)
         stack.extend(reversed(following))
-    return Verdict(False, best, stuck)
+    return CheckResult(False, best, stuck)
 
 
-def _before(ordered: list[Call]) -> dict[int, int]:
+def _before(ordered: list[SimulatedCall]) -> dict[int, int]:
     """For each lost call: the earlier lost calls that must be there if this one is."""
     lost = [(at, call) for at, call in enumerate(ordered) if call.loss]
     return {
@@ -85,7 +85,7 @@ def _before(ordered: list[Call]) -> dict[int, int]:
     }
 
 
-def _newer_writes(ordered: list[Call]) -> dict[int, int]:
+def _newer_writes(ordered: list[SimulatedCall]) -> dict[int, int]:
     """By write in doubt: the writes of others that it must not come after."""
     return {
         at: sum(
@@ -99,7 +99,7 @@ def _newer_writes(ordered: list[Call]) -> dict[int, int]:
 
 
 def _candidates(
-    ordered: list[Call], taken: int, newest: int, wanted: int, before: dict[int, int]
+    ordered: list[SimulatedCall], taken: int, newest: int, wanted: int, before: dict[int, int]
 ) -> list[int]:
     """Calls not taken that may be next; `newest`: the last moment at which one of those taken was begun."""
     first_answer = next((ordered[at].answered for at in range(wanted) if not taken >> at & 1), None)

@@ -20,12 +20,12 @@ from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import DataLossError, UnavailableError, WormError
 from wormfs.sim.clocks import MachineClock
-from wormfs.sim.history import History, Operation
-from wormfs.sim.processes import Process, current_process, owned_by
+from wormfs.sim.history import CallHistory, SimulatedOperation
+from wormfs.sim.processes import SimulatedProcess, current_process, owned_by
 from wormfs.sim.seams import replaced
 from wormfs.sim.signals import Signal
 from wormfs.sim.sockets import SimSockets
-from wormfs.sim.trace import Trace
+from wormfs.sim.trace import RunTrace
 
 REBORN_S = 3.0
 BURST_SHARE, BURST_S = 0.5, 0.03
@@ -40,7 +40,7 @@ OPTIONS = ClientOptions(suspect_s=12.0)
 T = TypeVar("T")
 
 
-class MountProcess(Process):
+class MountProcess(SimulatedProcess):
     """One life of a mount."""
 
     mount: "SimMount"
@@ -99,8 +99,8 @@ class SimMount:
         clock: MachineClock,
         random: Random,
         *,
-        history: History,
-        trace: Trace,
+        history: CallHistory,
+        trace: RunTrace,
         problems: list[str],
     ) -> None:
         self.name = name
@@ -229,7 +229,10 @@ class SimMount:
     # --- programs -----------------------------------------------------------------------------
 
     async def call(
-        self, operation: Operation, ask: Callable[[], Awaitable[T]], result: Callable[[T], tuple[object, ...]]
+        self,
+        operation: SimulatedOperation,
+        ask: Callable[[], Awaitable[T]],
+        result: Callable[[T], tuple[object, ...]],
     ) -> tuple[object, ...] | None:
         """Do one operation, and put it into the history. None if nobody knows whether it was done."""
         task = trio.lowlevel.current_task()

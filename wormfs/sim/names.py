@@ -5,7 +5,7 @@ import stat
 from collections.abc import Awaitable, Sequence
 
 from wormfs.client.content.entries import Entry
-from wormfs.sim.history import Operation
+from wormfs.sim.history import SimulatedOperation
 from wormfs.sim.mount import SimMount
 
 NAMES = (b"a", b"b", b"c", b"d", b"e")
@@ -56,23 +56,23 @@ class NamesMount(SimMount):
         elif kind == "getattr":
             await self.getattr(inode)
         elif kind == "setattr":
-            operation = Operation("setattr", (inode, mode))
+            operation = SimulatedOperation("setattr", (inode, mode))
             await self.call(operation, lambda: fs.setattr(inode, mode=mode), mode_and_links)
         elif kind == "link":
-            operation = Operation("link", (inode, parent, name))
+            operation = SimulatedOperation("link", (inode, parent, name))
             await self.call(operation, lambda: fs.link(inode, parent, name), _links)
         elif kind == "rename":
             flags = random.choices((0, 1, 2), (6, 1, 2))[0]
-            operation = Operation("rename", (parent, name, other, new_name, flags))
+            operation = SimulatedOperation("rename", (parent, name, other, new_name, flags))
             await self.call(operation, lambda: fs.rename(parent, name, other, new_name, flags), _nothing)
         else:
             remove = fs.unlink if kind == "unlink" else fs.rmdir
-            await self.call(Operation(kind, (parent, name)), lambda: remove(parent, name), _nothing)
+            await self.call(SimulatedOperation(kind, (parent, name)), lambda: remove(parent, name), _nothing)
 
     async def _create(self, parent: int, name: bytes, *, is_dir: bool, mode: int) -> None:
         exclusive = is_dir or self._random.random() < 0.8
         told = await self.call(
-            Operation("create", (parent, name, is_dir, exclusive, mode)),
+            SimulatedOperation("create", (parent, name, is_dir, exclusive, mode)),
             lambda: self._make(parent, name, is_dir, exclusive, mode),
             lambda entry: (entry.attributes.inode,),
         )
@@ -91,7 +91,7 @@ class NamesMount(SimMount):
     async def lookup(self, parent: int, name: bytes) -> tuple[object, ...] | None:
         """Look up a name."""
         return await self.call(
-            Operation("lookup", (parent, name)),
+            SimulatedOperation("lookup", (parent, name)),
             lambda: self._fs.lookup(parent, name),
             lambda entry: (entry.attributes.inode, *mode_and_links(entry)),
         )
@@ -99,7 +99,7 @@ class NamesMount(SimMount):
     async def list(self, parent: int) -> tuple[object, ...] | None:
         """List all names."""
         return await self.call(
-            Operation("list", (parent,)),
+            SimulatedOperation("list", (parent,)),
             lambda: self._fs.readdir(parent, b"", 1000),
             lambda page: tuple((name, entry.attributes.inode) for name, entry in page.entries),
         )
@@ -107,7 +107,7 @@ class NamesMount(SimMount):
     async def getattr(self, inode: int) -> tuple[object, ...] | None:
         """Get the mode and the links of a file."""
         return await self.call(
-            Operation("getattr", (inode,)), lambda: self._fs.getattr(inode), mode_and_links
+            SimulatedOperation("getattr", (inode,)), lambda: self._fs.getattr(inode), mode_and_links
         )
 
     async def look_at_all(self) -> None:

@@ -15,7 +15,7 @@ first operation that shows the inode gives it the number.
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from wormfs.sim.history import Operation
+from wormfs.sim.history import SimulatedOperation
 
 NO_REPLACE, EXCHANGE = 1, 2
 Result = tuple[object, ...]
@@ -26,7 +26,7 @@ NO_SPACE: Result = ("error", "NoSpaceError")
 GONE: Result = ("error", "StaleError")
 
 
-class Inode(NamedTuple):
+class ModelInode(NamedTuple):
     """A file or an empty directory; an inode without links can still be asked for."""
 
     is_dir: bool
@@ -37,36 +37,36 @@ class Inode(NamedTuple):
 Key = int | str  # an inode's number, or a stand-in while nobody knows it
 
 
-class Names(NamedTuple):
+class ModelNames(NamedTuple):
     """One state. Never changed in place."""
 
     entries: dict[tuple[int, bytes], Key]
-    inodes: dict[Key, Inode]
+    inodes: dict[Key, ModelInode]
 
     def key(self) -> tuple[object, ...]:
         """Equal for equal states, and hashable."""
         return frozenset(self.entries.items()), frozenset(self.inodes.items())
 
 
-def initial(directories: tuple[int, ...]) -> Names:
+def initial(directories: tuple[int, ...]) -> ModelNames:
     """Empty directories under these numbers, which are never renamed or removed."""
-    return Names({}, {})._replace(inodes={number: Inode(True, 0o755, 0) for number in directories})
+    return ModelNames({}, {})._replace(inodes={number: ModelInode(True, 0o755, 0) for number in directories})
 
 
 def _error(kind: str) -> Result:
     return ("error", kind)
 
 
-def _links(inode: Inode) -> int:
+def _links(inode: ModelInode) -> int:
     """The links that count: 0 for directories."""
     return 0 if inode.is_dir else inode.links
 
 
-def _put(state: Names, key: Key, inode: Inode) -> Names:
+def _put(state: ModelNames, key: Key, inode: ModelInode) -> ModelNames:
     return state._replace(inodes={**state.inodes, key: inode})
 
 
-def _name(state: Names, place: tuple[int, bytes], key: Key | None) -> Names:
+def _name(state: ModelNames, place: tuple[int, bytes], key: Key | None) -> ModelNames:
     entries = dict(state.entries)
     if key is None:
         del entries[place]
@@ -75,7 +75,7 @@ def _name(state: Names, place: tuple[int, bytes], key: Key | None) -> Names:
     return state._replace(entries=entries)
 
 
-def _known(state: Names, key: Key, number: object) -> Names | None:
+def _known(state: ModelNames, key: Key, number: object) -> ModelNames | None:
     """The state in which `key` turned out to be inode `number`; None when it cannot be."""
     if key == number:
         return state
@@ -83,14 +83,14 @@ def _known(state: Names, key: Key, number: object) -> Names | None:
         return None
     inodes = {number if each == key else each: inode for each, inode in state.inodes.items()}
     entries = {place: number if each == key else each for place, each in state.entries.items()}
-    return Names(entries, inodes)
+    return ModelNames(entries, inodes)
 
 
-Step = Callable[..., tuple[Names | None, Result]]
+Step = Callable[..., tuple[ModelNames | None, Result]]
 
 
 def _create(
-    state: Names,
+    state: ModelNames,
     told: Result,
     stand_in: str,
     parent: int,
@@ -98,7 +98,7 @@ def _create(
     is_dir: bool,
     exclusive: bool,
     mode: int,
-) -> tuple[Names | None, Result]:
+) -> tuple[ModelNames | None, Result]:
     found = state.entries.get((parent, name))
     if found is not None:
         if exclusive or is_dir:
@@ -110,13 +110,13 @@ def _create(
     number = told[0] if told and told[0] != "error" else stand_in
     if number in state.inodes or not isinstance(number, int | str):
         return None, ()  # an inode's number is given once
-    made = _name(_put(state, number, Inode(is_dir, mode, 1)), (parent, name), number)
+    made = _name(_put(state, number, ModelInode(is_dir, mode, 1)), (parent, name), number)
     return made, (number,)
 
 
 def _link(
-    state: Names, _: Result, __: str, inode: int, parent: int, name: bytes
-) -> tuple[Names | None, Result]:
+    state: ModelNames, _: Result, __: str, inode: int, parent: int, name: bytes
+) -> tuple[ModelNames | None, Result]:
     row = state.inodes[inode]
     if (parent, name) in state.entries:
         return state, _error("ExistsError")
@@ -128,7 +128,9 @@ def _link(
     return _name(_put(state, inode, more), (parent, name), inode), (more.links,)
 
 
-def _unlink(state: Names, _: Result, __: str, parent: int, name: bytes) -> tuple[Names | None, Result]:
+def _unlink(
+    state: ModelNames, _: Result, __: str, parent: int, name: bytes
+) -> tuple[ModelNames | None, Result]:
     found = state.entries.get((parent, name))
     if found is None:
         return state, _error("NotFoundError")
@@ -138,7 +140,9 @@ def _unlink(state: Names, _: Result, __: str, parent: int, name: bytes) -> tuple
     return _name(_put(state, found, row._replace(links=row.links - 1)), (parent, name), None), ()
 
 
-def _rmdir(state: Names, _: Result, __: str, parent: int, name: bytes) -> tuple[Names | None, Result]:
+def _rmdir(
+    state: ModelNames, _: Result, __: str, parent: int, name: bytes
+) -> tuple[ModelNames | None, Result]:
     found = state.entries.get((parent, name))
     if found is None:
         return state, _error("NotFoundError")
@@ -149,8 +153,15 @@ def _rmdir(state: Names, _: Result, __: str, parent: int, name: bytes) -> tuple[
 
 
 def _rename(
-    state: Names, _: Result, __: str, parent: int, name: bytes, new_parent: int, new_name: bytes, flags: int
-) -> tuple[Names | None, Result]:
+    state: ModelNames,
+    _: Result,
+    __: str,
+    parent: int,
+    name: bytes,
+    new_parent: int,
+    new_name: bytes,
+    flags: int,
+) -> tuple[ModelNames | None, Result]:
     old, new = (parent, name), (new_parent, new_name)
     moved, over = state.entries.get(old), state.entries.get(new)
     if moved is None:
@@ -171,17 +182,21 @@ def _rename(
     return _name(_name(state, old, None), new, moved), ()
 
 
-def _setattr(state: Names, _: Result, __: str, inode: int, mode: int) -> tuple[Names | None, Result]:
+def _setattr(
+    state: ModelNames, _: Result, __: str, inode: int, mode: int
+) -> tuple[ModelNames | None, Result]:
     row = state.inodes[inode]._replace(mode=mode)
     return _put(state, inode, row), (mode, _links(row))
 
 
-def _getattr(state: Names, _: Result, __: str, inode: int) -> tuple[Names | None, Result]:
+def _getattr(state: ModelNames, _: Result, __: str, inode: int) -> tuple[ModelNames | None, Result]:
     row = state.inodes[inode]
     return state, (row.mode, _links(row))
 
 
-def _lookup(state: Names, told: Result, __: str, parent: int, name: bytes) -> tuple[Names | None, Result]:
+def _lookup(
+    state: ModelNames, told: Result, __: str, parent: int, name: bytes
+) -> tuple[ModelNames | None, Result]:
     found = state.entries.get((parent, name))
     if found is None:
         return state, _error("NotFoundError")
@@ -191,9 +206,9 @@ def _lookup(state: Names, told: Result, __: str, parent: int, name: bytes) -> tu
     return _known(state, found, told[0]), (told[0], row.mode, _links(row))
 
 
-def _list(state: Names, told: Result, __: str, parent: int) -> tuple[Names | None, Result]:
+def _list(state: ModelNames, told: Result, __: str, parent: int) -> tuple[ModelNames | None, Result]:
     here = sorted((name, key) for (holder, name), key in state.entries.items() if holder == parent)
-    after: Names | None = state
+    after: ModelNames | None = state
     numbers: dict[Any, Any] = dict(told) if told and told[0] != "error" else {}  # type: ignore[arg-type]
     for name, key in here:
         if after is not None:
@@ -214,7 +229,7 @@ _STEPS: dict[str, Step] = {
 }
 
 
-def step(state: Names, operation: Operation, told: Result, stand_in: str) -> Names | None:
+def step(state: ModelNames, operation: SimulatedOperation, told: Result, stand_in: str) -> ModelNames | None:
     """The state after an operation with this result. `told` is empty if nobody got the reply.
 
     None: the operation cannot have this result in this state.

@@ -15,7 +15,7 @@ import trio
 
 from wormfs.core.errors import WormError
 from wormfs.sim.signals import Signal
-from wormfs.sim.trace import Trace
+from wormfs.sim.trace import RunTrace
 
 T = TypeVar("T")
 HELD_SHARE = 0.4
@@ -57,7 +57,7 @@ class Box(Generic[T]):
 class Network:
     """Links are directed: (from, to). `changed` is notified when a link is cut or mended."""
 
-    def __init__(self, random: Random, trace: Trace, later: Callable[[float, Arrive], None]) -> None:
+    def __init__(self, random: Random, trace: RunTrace, later: Callable[[float, Arrive], None]) -> None:
         """`later` calls a function after so many seconds."""
         self.weather = Weather()
         self.changed = Signal()

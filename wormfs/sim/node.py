@@ -19,7 +19,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.replica import Replica
 from wormfs.node import replica_role, standing_role
 from wormfs.node.admin import log_members
-from wormfs.node.monitoring.service import Monitoring
+from wormfs.node.monitoring.service import MonitoringService
 from wormfs.node.monitoring.shared_ledger import SharedLedger
 from wormfs.node.node import run_node
 from wormfs.rpc.v1 import replication_pb2
@@ -35,7 +35,7 @@ from wormfs.sim.clocks import MachineClock
 from wormfs.sim.disk import SimDisk
 from wormfs.sim.etcd import NAME as ETCD
 from wormfs.sim.etcd import SimEtcd, SimEtcdClient
-from wormfs.sim.processes import Process, current_process, owned_by
+from wormfs.sim.processes import SimulatedProcess, current_process, owned_by
 from wormfs.sim.seams import replaced
 from wormfs.sim.sockets import SimSockets
 
@@ -46,7 +46,7 @@ PORT = 7400
 CHUNK_BYTES = 8192
 
 
-class NodeProcess(Process):
+class NodeProcess(SimulatedProcess):
     """One life of a node. The seams below put its replica and its epoch here, as it begins to use them."""
 
     replica: Replica | None = None
@@ -253,8 +253,8 @@ def faked_surroundings(etcd: SimEtcd, answered: Callable[[str, int], None]) -> I
         (replica_role, "EtcdClient", lambda _: SimEtcdClient(etcd, current_process())),
         (standing_role, "EtcdClient", lambda _: SimEtcdClient(etcd, current_process())),
         (log_members, "member_states", member_states),
-        (Monitoring, "start", unmonitored),
-        (Monitoring, "lead", lambda *_: None),
+        (MonitoringService, "start", unmonitored),
+        (MonitoringService, "lead", lambda *_: None),
         (SharedLedger, "flush", unmonitored),
         (Replica, "open", open_noted),
         (Replica, "lead", lead_noted),

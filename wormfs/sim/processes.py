@@ -17,7 +17,7 @@ from trio._core import _run as trio_run
 from wormfs.sim.clocks import MachineClock
 
 
-class Process:
+class SimulatedProcess:
     """Something that runs tasks of its own, and can be stopped and die."""
 
     def __init__(self, name: str, clock: MachineClock) -> None:
@@ -43,10 +43,10 @@ class Process:
         self._waiting.append((runner, task))
 
 
-_OWNER: ContextVar[Process | None] = ContextVar("wormfs_sim_process", default=None)
+_OWNER: ContextVar[SimulatedProcess | None] = ContextVar("wormfs_sim_process", default=None)
 
 
-def current_process() -> Process:
+def current_process() -> SimulatedProcess:
     """The process that the current task belongs to."""
     process = _OWNER.get()
     if process is None:
@@ -55,7 +55,7 @@ def current_process() -> Process:
 
 
 @contextmanager
-def owned_by(process: Process) -> Iterator[None]:
+def owned_by(process: SimulatedProcess) -> Iterator[None]:
     """Tasks started within belong to the process."""
     token = _OWNER.set(process)
     try:

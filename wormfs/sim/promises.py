@@ -7,7 +7,7 @@ No two files may have the same inode number, even if the first one was lost: a p
 
 from collections.abc import Collection
 
-from wormfs.sim.history import Call
+from wormfs.sim.history import SimulatedCall
 
 Key = tuple[int, int]  # session, operation
 
@@ -15,7 +15,7 @@ _CHANGES = ("link", "unlink", "rmdir")
 _EXCLUSIVE = 3  # the argument of a create
 
 
-def _changes(call: Call) -> bool:
+def _changes(call: SimulatedCall) -> bool:
     """Whether the result of a call needs an entry in the log."""
     kind, result = call.operation.kind, call.result
     if not call.is_answered or not call.key[1] or result[:1] == ("error",):
@@ -23,7 +23,7 @@ def _changes(call: Call) -> bool:
     return kind in _CHANGES or (kind == "create" and bool(call.operation.arguments[_EXCLUSIVE]))
 
 
-def broken_promises(calls: list[Call], done: Collection[Key]) -> list[str]:
+def broken_promises(calls: list[SimulatedCall], done: Collection[Key]) -> list[str]:
     """Return the broken promises. `done`: all operations in etcd's log at the end."""
     problems = []
     changes = [call for call in calls if _changes(call)]
@@ -42,7 +42,7 @@ def broken_promises(calls: list[Call], done: Collection[Key]) -> list[str]:
         )
         if later is not None:
             problems.append(f"{call} is lost, and {later} behind it is not")
-    made: dict[object, Call] = {}
+    made: dict[object, SimulatedCall] = {}
     for call in changes:
         if call.operation.kind == "create" and made.setdefault(call.result[0], call) is not call:
             problems.append(f"{call} was given the number of {made[call.result[0]]}")

@@ -12,7 +12,7 @@ import trio
 from wormfs.client.content.entries import KernelCache
 from wormfs.core.errors import NotFoundError
 from wormfs.rpc.v1 import metadata_pb2
-from wormfs.sim.history import Call, Operation
+from wormfs.sim.history import SimulatedCall, SimulatedOperation
 from wormfs.sim.names import NAMES, NamesMount, mode_and_links
 
 HIT_SHARE = 0.5
@@ -30,7 +30,7 @@ class SimKernel:
         self._attributes: dict[int, tuple[tuple[object, ...], float]] = {}  # and until when
         self._names: dict[tuple[object, ...], tuple[int, float]] = {}
 
-    def learn(self, operation: Operation, found: Any) -> None:
+    def learn(self, operation: SimulatedOperation, found: Any) -> None:
         """Keep what the file system answered. Must be called in the step in which it answered."""
         if operation.kind == "list":
             return
@@ -39,7 +39,7 @@ class SimKernel:
         if operation.kind == "lookup":
             self._names[operation.arguments] = inode, until_s
 
-    def look(self, operation: Operation) -> tuple[object, ...] | None:
+    def look(self, operation: SimulatedOperation) -> tuple[object, ...] | None:
         """The answer to an operation from the cache; None if the file system must be asked."""
         now_s = trio.current_time()
         inode: Any = operation.arguments[0]
@@ -117,7 +117,7 @@ class ReaderMount(NamesMount):
         self._kernel = SimKernel()
         return self._kernel
 
-    async def _ask(self, operation: Operation) -> tuple[object, ...] | None:
+    async def _ask(self, operation: SimulatedOperation) -> tuple[object, ...] | None:
         fs: Any = self._fs
 
         async def ask() -> Any:
@@ -132,7 +132,7 @@ class ReaderMount(NamesMount):
 
         return await self.call(operation, ask, lambda found: _told(operation, found))
 
-    def _look_at_once(self, operation: Operation) -> bool:
+    def _look_at_once(self, operation: SimulatedOperation) -> bool:
         """Answer from a cache, if one has the answer."""
         known = self._kernel.look(operation)
         if known is None:
@@ -145,7 +145,7 @@ class ReaderMount(NamesMount):
         self._trace.note(self.name, f"has cached {begun}")
         return True
 
-    def _known_to_client(self, operation: Operation) -> tuple[object, ...] | None:
+    def _known_to_client(self, operation: SimulatedOperation) -> tuple[object, ...] | None:
         fs: Any = self._fs
         try:
             if operation.kind == "lookup":
@@ -158,13 +158,13 @@ class ReaderMount(NamesMount):
             return "error", "NotFoundError"
         return None if found is None else _told(operation, found)
 
-    def look_again(self, call: Call) -> None:
+    def look_again(self, call: SimulatedCall) -> None:
         """Another mount got an answer: read what it may have changed, or may have seen changed."""
         if call.client == self.alias or self.process.is_dead or not self._mounted.is_set():
             return
         kind, arguments = call.operation.kind, call.operation.arguments
         if kind in ("link", "setattr", "getattr"):
-            self._look_at_once(Operation("getattr", arguments[:1]))
+            self._look_at_once(SimulatedOperation("getattr", arguments[:1]))
         if kind == "list":
             self._look_at_once(call.operation)
         places: list[tuple[object, ...]] = []
@@ -175,8 +175,8 @@ class ReaderMount(NamesMount):
         if kind == "link":
             places.append(arguments[1:3])
         for place in places:
-            self._look_at_once(Operation("lookup", place))
-            self._look_at_once(Operation("list", place[:1]))
+            self._look_at_once(SimulatedOperation("lookup", place))
+            self._look_at_once(SimulatedOperation("list", place[:1]))
 
     async def act(self, program: int) -> None:
         """Do one random read."""
@@ -185,11 +185,11 @@ class ReaderMount(NamesMount):
         parent, name = random.choice(self.directories), random.choice(NAMES)
         inode = random.choice(self._files[-4:]) if self._files else 0
         if kind == "getattr" and inode:
-            operation = Operation("getattr", (inode,))
+            operation = SimulatedOperation("getattr", (inode,))
         elif kind == "list":
-            operation = Operation("list", (parent,))
+            operation = SimulatedOperation("list", (parent,))
         else:
-            operation = Operation("lookup", (parent, name))
+            operation = SimulatedOperation("lookup", (parent, name))
         if random.random() < HIT_SHARE and self._look_at_once(operation):
             return
         found = await self._ask(operation)
@@ -197,7 +197,7 @@ class ReaderMount(NamesMount):
             self._files.append(found[0])
 
 
-def _told(operation: Operation, found: Any) -> tuple[object, ...]:
+def _told(operation: SimulatedOperation, found: Any) -> tuple[object, ...]:
     """Convert a result to the form that the model has."""
     if operation.kind == "lookup":
         return found.attributes.inode, *mode_and_links(found)

@@ -62,7 +62,7 @@ class Size:
 
 
 @dataclass
-class Report:
+class RunReport:
     """The result of a run. `problems` is empty when every promise was kept."""
 
     seed: int

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from wormfs.client.content.entries import Handle
 from wormfs.core.content.packs import FILE_MIN_BYTES
 from wormfs.core.errors import NotFoundError, WormError
-from wormfs.sim.history import Call, Operation
+from wormfs.sim.history import SimulatedCall, SimulatedOperation
 from wormfs.sim.names import NamesMount
 
 KINDS = ("write", "read")
@@ -71,7 +71,7 @@ class SmallFilesMount(NamesMount):
         syncs = random.random() < FSYNC_SHARE
         # No loss of the mount excuses a write that was synced: the history has it as another client's.
         client = f"{self.alias} with fsync" if syncs else self.alias
-        call = self._history.begin(client, Operation("write", (index, 1)))
+        call = self._history.begin(client, SimulatedOperation("write", (index, 1)))
         handle: Handle | None = None
         try:
             _, handle = await fs.create(self.small.directory, b"%d" % index, 0o644, 0, 0, os.O_WRONLY)
@@ -92,7 +92,7 @@ class SmallFilesMount(NamesMount):
 
     async def _read(self, index: int) -> bool:
         """Read a file, and check its bytes. Returns whether it could be read."""
-        call = self._history.begin(self.alias, Operation("read", (index,)))
+        call = self._history.begin(self.alias, SimulatedOperation("read", (index,)))
         try:
             data = await self._content(b"%d" % index)
         except WormError as error:
@@ -116,7 +116,7 @@ class SmallFilesMount(NamesMount):
         finally:
             await fs.release(handle)
 
-    def _end(self, call: Call, told: tuple[object, ...]) -> None:
+    def _end(self, call: SimulatedCall, told: tuple[object, ...]) -> None:
         self._history.end(call, told)
         self._trace.note(self.name, str(call))
 

@@ -26,7 +26,7 @@ from wormfs.rpc.admission import Admission
 from wormfs.rpc.sockets import TcpAddress, UnixAddress, parse_address
 from wormfs.settings.node import NodeConfig
 from wormfs.sim.network import Network
-from wormfs.sim.processes import Process, current_process
+from wormfs.sim.processes import SimulatedProcess, current_process
 from wormfs.sim.seams import replaced
 from wormfs.system import descriptors
 
@@ -46,7 +46,7 @@ class SimSocket:
 
     family = socket.AF_INET
 
-    def __init__(self, sockets: "SimSockets", process: Process, peer: str) -> None:
+    def __init__(self, sockets: "SimSockets", process: SimulatedProcess, peer: str) -> None:
         self.process = process
         self.peer_name = peer
         self.other: SimSocket
@@ -170,7 +170,7 @@ class SimSocket:
 class SimListener:
     """With the methods of wormfs.rpc.sockets.Listener."""
 
-    def __init__(self, sockets: "SimSockets", process: Process, address: TcpAddress) -> None:
+    def __init__(self, sockets: "SimSockets", process: SimulatedProcess, address: TcpAddress) -> None:
         self.address = address
         self.process = process
         self._sockets = sockets
@@ -241,7 +241,7 @@ class SimSockets:
         await trio.lowlevel.checkpoint()
         return listener
 
-    def kill(self, process: Process, *, power: bool) -> None:
+    def kill(self, process: SimulatedProcess, *, power: bool) -> None:
         """Do with a process's sockets what its kernel does when it dies; to be called before it is dead."""
         if power:
             self.without_power.add(process.name)

@@ -4,7 +4,7 @@ import hashlib
 from collections.abc import Callable
 
 
-class Trace:
+class RunTrace:
     """Lines under simulated time. `keep`: remember them, not only their hash."""
 
     def __init__(self, now_s: Callable[[], float], *, keep: bool = False) -> None:

@@ -38,8 +38,8 @@ from wormfs.sim.disk import SimDisk, faked_disks
 from wormfs.sim.etcd import SimEtcd
 from wormfs.sim.faults import Faults, plan
 from wormfs.sim.files import BLOCKS, REPEATING_KINDS, SCATTERED_KINDS, FilesMount, original_bytes
-from wormfs.sim.history import Call, History
-from wormfs.sim.linearizable import Verdict, linearizable
+from wormfs.sim.history import CallHistory, SimulatedCall
+from wormfs.sim.linearizable import CheckResult, linearizable
 from wormfs.sim.locks import Holders, LocksMount
 from wormfs.sim.mount import SimMount, observed_filesystems
 from wormfs.sim.names import NamesMount
@@ -47,13 +47,13 @@ from wormfs.sim.names_model import initial
 from wormfs.sim.network import Network
 from wormfs.sim.node import SEGMENT_BYTES, SimNode, faked_surroundings
 from wormfs.sim.owner import OwnerMount, eager_owners
-from wormfs.sim.processes import Process, owned_by, stoppable
+from wormfs.sim.processes import SimulatedProcess, owned_by, stoppable
 from wormfs.sim.promises import broken_promises
 from wormfs.sim.reader import ReaderMount
-from wormfs.sim.runs import Report, Size
+from wormfs.sim.runs import RunReport, Size
 from wormfs.sim.snapshots import SnapshotAdmin
 from wormfs.sim.sockets import SimSockets, faked_sockets
-from wormfs.sim.trace import Trace
+from wormfs.sim.trace import RunTrace
 
 RATE_SPREAD = 0.03
 """How much faster or slower than true a clock runs at most; the code allows for 10 % between two."""
@@ -86,16 +86,16 @@ class _Mounts(NamedTuple):
 class World:
     """Everything of one run."""
 
-    def __init__(self, seed: int, size: Size, trace: Trace, disks: list[SimDisk], time: Timeline) -> None:
+    def __init__(self, seed: int, size: Size, trace: RunTrace, disks: list[SimDisk], time: Timeline) -> None:
         self.size = size
-        self.report = Report(seed)
+        self.report = RunReport(seed)
         self._seed = seed
         self._trace = trace
         self._disks = disks
         self._time = time
         self._watcher = LogWatcher(self.report.problems)
-        self._names = History()
-        self._contents = History()
+        self._names = CallHistory()
+        self._contents = CallHistory()
         self._small = small_files.SmallFiles()
         self._holders = Holders(self.report.problems)
         self._snapshots_done = trio.Event()
@@ -171,7 +171,7 @@ class World:
         return nodes
 
     def _make_mounts(self, sockets: SimSockets, addresses: list[str]) -> "_Mounts":
-        def make(kind: type[M], count: int, history: History) -> list[M]:
+        def make(kind: type[M], count: int, history: CallHistory) -> list[M]:
             return [
                 kind(
                     f"{kind.__name__.removesuffix('Mount').lower()}-{number}",
@@ -242,7 +242,7 @@ class World:
             files.inode, files.originals = content, originals
 
     async def _happen(self, etcd: SimEtcd, network: Network, nodes: list[SimNode], mounts: "_Mounts") -> None:
-        with trio.move_on_after(PROGRESS_S) as patience, owned_by(Process("maker", self._clock())):
+        with trio.move_on_after(PROGRESS_S) as patience, owned_by(SimulatedProcess("maker", self._clock())):
             await self._prepare([node.address for node in nodes], mounts)
         if patience.cancelled_caught:
             self.report.problems.append("no progress: nothing was done before the first fault")
@@ -281,7 +281,7 @@ class World:
 
     async def _keep_snapshots(self, addresses: list[str]) -> None:
         admin = SnapshotAdmin(addresses, self._random("snapshots"), self.report.problems)
-        with owned_by(Process("admin", self._clock())):
+        with owned_by(SimulatedProcess("admin", self._clock())):
             await admin.run(self.size.length_s)
             await admin.compare_all()
         self.report.snapshots = admin.compared_count
@@ -375,12 +375,12 @@ class World:
         self._judge_blocks(of_small, len(self._small.files))
         self._judge_blocks(contents.calls, BLOCKS)
 
-    def _judge_blocks(self, of_all: list[Call], count: int) -> None:
+    def _judge_blocks(self, of_all: list[SimulatedCall], count: int) -> None:
         for block in range(count):
             calls = [call for call in of_all if call.operation.arguments[0] == block]
             self._decide(calls, linearizable(calls, Block(), content_model.step, lost_in_order=False))
 
-    def _decide(self, calls: list[Call], verdict: Verdict) -> None:
+    def _decide(self, calls: list[SimulatedCall], verdict: CheckResult) -> None:
         self.report.undecided = self.report.undecided or verdict.undecided
         if not verdict.holds and not verdict.undecided:
             explained = f"{verdict.reached} of {len(calls)} calls explained"
@@ -445,10 +445,10 @@ def simulation(seed: int) -> Iterator[tuple[list[SimDisk], Timeline]]:
         logging.disable(logging_was)
 
 
-def simulate(seed: int, size: Size | None = None, *, keep_trace: bool = False) -> Report:
+def simulate(seed: int, size: Size | None = None, *, keep_trace: bool = False) -> RunReport:
     """Run one seed. The same seed and size give the same trace, given PYTHONHASHSEED=0."""
     with simulation(seed) as (disks, time):
-        trace = Trace(trio.current_time, keep=keep_trace)
+        trace = RunTrace(trio.current_time, keep=keep_trace)
         world = World(seed, size or Size.of(seed), trace, disks, time)
         trio.run(world.run, clock=time.clock)
         world.report.trace_digest = trace.digest

@@ -36,7 +36,7 @@ _BROKEN: Final = frozenset({errno.EIO, errno.EUCLEAN, errno.EBADMSG, errno.ENODA
 _OUR_LIMITS: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN, errno.EINTR})
 
 
-class Identity(TypedDict):
+class DiskIdentity(TypedDict):
     """The content of a disk's identity file. `number` and `node` are 0 until the master assigns them."""
 
     uuid: str
@@ -68,7 +68,7 @@ class Disk:
     node starts again.
     """
 
-    def __init__(self, path: Path, identity: Identity, lock: int, reserve_bytes: int | None) -> None:
+    def __init__(self, path: Path, identity: DiskIdentity, lock: int, reserve_bytes: int | None) -> None:
         self.path = path
         self.chunks_path = f"{path}/{layout.CHUNKS_NAME}"
         self.temporary_path = f"{path}/{layout.TEMPORARY_NAME}"
@@ -122,7 +122,7 @@ class Disk:
             if identity is None:
                 _refuse_orphaned_chunks(path)
                 _refuse_foreign_files(path)
-                identity = Identity(uuid=str(uuids.uuid4()), cluster_id=cluster_id, node=0, number=0)
+                identity = DiskIdentity(uuid=str(uuids.uuid4()), cluster_id=cluster_id, node=0, number=0)
                 _write_identity(path, identity)
             elif cluster_id and not identity["cluster_id"]:  # a new disk that was never registered
                 identity["cluster_id"] = cluster_id
@@ -160,7 +160,7 @@ class Disk:
         self.check_cluster(cluster_id)
         if self.number not in (0, number):
             raise DiskError(f"{self.path}: disk {self.number} cannot become disk {number}")
-        identity = Identity(uuid=self.uuid, cluster_id=cluster_id, node=node, number=number)
+        identity = DiskIdentity(uuid=self.uuid, cluster_id=cluster_id, node=node, number=number)
         try:
             if identity != read_identity(self.path):
                 _write_identity(self.path, identity)
@@ -295,7 +295,7 @@ class Disk:
                 raise DiskError("another disk's identity is in the folder")
             self._identity_stat = (seen.st_ino, seen.st_mtime_ns)
 
-    def _take_identity(self, identity: Identity) -> None:
+    def _take_identity(self, identity: DiskIdentity) -> None:
         self.uuid = identity["uuid"]
         self.cluster_id = identity["cluster_id"]
         self.node = identity["node"]
@@ -358,7 +358,7 @@ def _takes_direct(path: str) -> bool:
     return True
 
 
-def read_identity(path: Path) -> Identity | None:
+def read_identity(path: Path) -> DiskIdentity | None:
     """The identity of the disk at `path`; None when it is no WormFS disk. Raises DiskError, OSError."""
     source = path / layout.IDENTITY_NAME
     try:
@@ -369,7 +369,7 @@ def read_identity(path: Path) -> Identity | None:
         found = None
     if not _is_identity(found):
         raise DiskError(f"{source}: not a disk's identity; restore it, or empty the folder")
-    return Identity(
+    return DiskIdentity(
         uuid=found["uuid"], cluster_id=found["cluster_id"], node=found["node"], number=found["number"]
     )
 
@@ -425,5 +425,5 @@ def _refuse_foreign_files(path: Path) -> None:
         raise DiskError(f"{path}: holds other files, such as {foreign[0]}; a new disk is an empty folder")
 
 
-def _write_identity(path: Path, identity: Identity) -> None:
+def _write_identity(path: Path, identity: DiskIdentity) -> None:
     write_file(path / layout.IDENTITY_NAME, (json.dumps(identity, indent=1) + "\n").encode())

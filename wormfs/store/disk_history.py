@@ -19,7 +19,7 @@ _SECTORS_DROP_MAX = 100
 """Pending sectors come and go. A count that drops further was reset, or misread before: start from it."""
 
 
-class History:
+class DiskHistory:
     """Of the disk with this uuid. `is_changed`: there is something to save."""
 
     def __init__(self, uuid: str) -> None:

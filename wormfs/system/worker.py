@@ -13,7 +13,7 @@ from contextvars import ContextVar
 import trio
 
 from wormfs.core.errors import NotMasterError, WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 
 _listed: ContextVar[dict[str, "Worker"]] = ContextVar("workers")
 
@@ -50,7 +50,7 @@ class Worker:
         """
         self.name, self.purpose, self.progress = name, purpose, progress
         self._log, self._level, self._errors = log, level, errors
-        self._causes = Lasting()
+        self._causes = RepeatFilter()
         self.round_count = 0
         self.busy_s = 0.0
         self.began_s: float | None = None  # of the round under way

@@ -4,7 +4,7 @@ import trio
 
 from wormfs.settings.node import NodeConfig
 from wormfs.web.files.links import Links
-from wormfs.web.files.places import Places
+from wormfs.web.files.places import VisitorPaths
 from wormfs.web.http.certificate import WebCertificate
 from wormfs.web.live.cluster_watch import ClusterWatch
 from wormfs.web.live.folder_watch import FolderWatches
@@ -19,7 +19,7 @@ class Services:
         self.config = config
         self.certificate = certificate
         self.node = OwnNode(config.stream_addresses()[:1], nursery)
-        self.places = Places(self.node, f"web page of {config.name}")
+        self.places = VisitorPaths(self.node, f"web page of {config.name}")
         nursery.start_soon(self.places.sessions.run)
         self.links = Links(lambda: certificate.authority.secret_for("sharing links"))
         self.journal = Journal()

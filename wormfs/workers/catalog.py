@@ -16,7 +16,7 @@ from typing import BinaryIO
 
 import trio
 
-from wormfs.codec.catalog_format import Head, Kind
+from wormfs.codec.catalog_format import CatalogHead, CatalogKind
 from wormfs.core.errors import NoSpaceError, NotMasterError, WormError
 from wormfs.core.placement.catalog import STRIPE_BYTES
 from wormfs.master.links import NodeLinks
@@ -175,7 +175,7 @@ class Catalog:
         self._store_now = trio.Event()
         waiting, left_bytes = self._waiting, self._waiting_bytes
         began_s, through = trio.current_time(), self._log.last_sequence
-        head = Head(Kind.LOG, 0, 0, 0, self._machine.now_ns())
+        head = CatalogHead(CatalogKind.LOG, 0, 0, 0, self._machine.now_ns())
         while left_bytes:
             count, content = _first_records(waiting, min(left_bytes, STRIPE_BYTES))
             await self._stripes.write(head, content)
@@ -240,7 +240,7 @@ class Catalog:
             for offset_bytes in range(0, total_bytes, STRIPE_BYTES):
                 count = await trio.to_thread.run_sync(file.readinto, content)  # type: ignore[attr-defined]
                 await stripes.write(
-                    Head(Kind.STATE, first, offset_bytes, total_bytes, time_ns), content[:count]
+                    CatalogHead(CatalogKind.STATE, first, offset_bytes, total_bytes, time_ns), content[:count]
                 )
         await self._machine.log.confirm()
         self._floor, self._live, stripes.tallies = (stripes.series, first), written, [written]

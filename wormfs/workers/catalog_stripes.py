@@ -7,7 +7,7 @@ import trio
 
 from wormfs.codec import catalog_format
 from wormfs.codec.buffers import Buffer
-from wormfs.codec.catalog_format import HEAD_BYTES, Head
+from wormfs.codec.catalog_format import HEAD_BYTES, CatalogHead
 from wormfs.codec.checksums import block_checksums
 from wormfs.codec.erasure import codec_for, get_codec
 from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
@@ -83,7 +83,7 @@ class CatalogStripes:
                 f"the catalog needs {human_bytes(needed_bytes)} free: add disks, or delete files"
             )
 
-    async def write(self, head: Head, content: Buffer) -> None:
+    async def write(self, head: CatalogHead, content: Buffer) -> None:
         """Store one more stripe, durably and with all its chunks. Raises UnavailableError, NoSpaceError."""
         failed: dict[int, str] = {}
         for _ in range(_TRIES):
@@ -100,7 +100,7 @@ class CatalogStripes:
                 self._avoid(disk)
         raise UnavailableError("; ".join(f"disk {disk}: {why}" for disk, why in sorted(failed.items())))
 
-    async def _write_to(self, placement: Placement, head: Head, content: Buffer) -> dict[int, str]:
+    async def _write_to(self, placement: Placement, head: CatalogHead, content: Buffer) -> dict[int, str]:
         """One attempt, under a number of its own; returns the disks that failed, with the causes."""
         k, m, length_bytes = placement.k, placement.m, HEAD_BYTES + len(content)
         template = chunk_pb2.PutChunkRequest(
@@ -160,7 +160,7 @@ class CatalogStripes:
 
 
 def _code(
-    stripe: chunk_pb2.PutChunkRequest, head: Head, content: Buffer, out: memoryview
+    stripe: chunk_pb2.PutChunkRequest, head: CatalogHead, content: Buffer, out: memoryview
 ) -> Sequence[tuple[memoryview, bytes]]:
     """Fill `out` with all chunks; returns each with its checksums. Blocks."""
     k, end = stripe.k, stripe.stripe_length_bytes

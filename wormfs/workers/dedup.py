@@ -30,7 +30,7 @@ from wormfs.rpc.v1 import metadata_pb2
 from wormfs.system.worker import Worker
 from wormfs.workers.space_work import FILES_AT_ONCE, Connect, FilesBelow, Shift, shift
 from wormfs.workers.stripe_copier import StripeCopier
-from wormfs.workers.tally import Tally
+from wormfs.workers.tally import JobTally
 
 log = logging.getLogger(__name__)
 
@@ -100,7 +100,7 @@ class Dedup:
         self._copier = copier
         self._connect = connect
 
-    async def work(self, job: Job, tally: Tally, goes_on: Callable[[], bool]) -> None:
+    async def work(self, job: Job, tally: JobTally, goes_on: Callable[[], bool]) -> None:
         """Do a job: look at all stripes below its path."""
         top = job.inode or ROOT_INODE
         counted: set[int] = set()

@@ -15,8 +15,8 @@ from wormfs.core.placement.disk_health import (
     DAY_NS,
     Day,
     DiskGrade,
+    DiskVerdict,
     Evidence,
-    Verdict,
     judge_disks,
     why_left_in,
 )
@@ -57,7 +57,7 @@ class DiskWatch:
         self._jobs = jobs
         self._config = config
         self._histories: dict[int, pb.DiskHistory] = {}
-        self._verdicts: dict[int, Verdict] = {}
+        self._verdicts: dict[int, DiskVerdict] = {}
         self._left_in: dict[int, str] = {}
         self._told = Counter(repair.bad_chunks)  # by disk: so many of these are in its history
         self._taken_out: set[int] = set()  # at the last look

@@ -60,7 +60,7 @@ def _page_after(state: SqliteState, last: _Page) -> _Page | None:
     return _Page(row.inode, number, row.change, indexes if is_worth and row.nlink else ())
 
 
-class Folding:
+class Compactor:
     """See the module."""
 
     def __init__(self, machine: Machine, master: MasterService, addresses: Sequence[str]) -> None:

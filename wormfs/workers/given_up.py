@@ -8,14 +8,14 @@ import trio
 from wormfs.master.nodes import Nodes
 
 
-class Pending(NamedTuple):
+class PendingDisk(NamedTuple):
     """An offline disk, and the seconds until it is given up."""
 
     disk: int
     starts_in_s: float
 
 
-class GivenUp:
+class MarkedOutDisks:
     """The disks that the master gave up. A disk that comes back is not given up any more."""
 
     def __init__(
@@ -31,12 +31,12 @@ class GivenUp:
         early = self._early.items() & self._nodes.offline().items()  # without disks that came back since
         return frozenset(self._nodes.offline(self._after_s)) | {disk for disk, _ in early}
 
-    def pending(self) -> list[Pending]:
+    def pending(self) -> list[PendingDisk]:
         """Offline disks that are not given up yet."""
         now_s = self._clock_s()
         gone = self.disks()
         return [
-            Pending(disk, max(0.0, since_s + self._after_s - now_s))
+            PendingDisk(disk, max(0.0, since_s + self._after_s - now_s))
             for disk, since_s in sorted(self._nodes.offline().items())
             if disk not in gone
         ]

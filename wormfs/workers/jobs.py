@@ -23,10 +23,10 @@ from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.system.worker import Worker
-from wormfs.workers.planners import Plan, Planner, Work, plan_round
+from wormfs.workers.planners import JobPlan, Planner, Work, plan_round
 from wormfs.workers.repair import Repair
 from wormfs.workers.scrub import Scrub
-from wormfs.workers.tally import Tally
+from wormfs.workers.tally import JobTally
 from wormfs.workers.walk import Page, StripeWalk, Task, work_through
 
 log = logging.getLogger(__name__)
@@ -50,7 +50,7 @@ def _urgency(job: Job) -> tuple[int, int]:
     return job.kind, job.number
 
 
-class Progress(NamedTuple):
+class JobProgress(NamedTuple):
     """A job as people see it. `bytes_s` and `ends_in_s` are 0 while they are not known."""
 
     job: Job
@@ -66,10 +66,10 @@ class Jobs:
         self._nodes = nodes
         self._repair = repair
         self._changed = trio.Event()
-        self._tallies: dict[int, Tally] = {}
+        self._tallies: dict[int, JobTally] = {}
         self._paused: set[int] = set()  # numbers of jobs that cannot go on now
         self._scrub = Scrub(machine, nodes, links, repair)
-        self.savers: dict[int, Callable[[Job, Tally, Callable[[], bool]], Awaitable[None]]] = {}
+        self.savers: dict[int, Callable[[Job, JobTally, Callable[[], bool]], Awaitable[None]]] = {}
         """What does each kind of SAVING in one pass. It ends early when its last argument returns False."""
         nodes.drained = drained_disks(machine.jobs())
         nodes.listen(self._wake)
@@ -80,16 +80,16 @@ class Jobs:
 
     # For administrators
 
-    def shown(self) -> list[Progress]:
+    def shown(self) -> list[JobProgress]:
         """Every job, by number."""
         found = []
         for job in self._machine.jobs():
             tally = self._tallies.get(job.number)
             if tally is None or not job.runs:
-                found.append(Progress(job, 0.0, 0.0))
+                found.append(JobProgress(job, 0.0, 0.0))
                 continue
             bytes_s = tally.speed.bytes_s
-            found.append(Progress(tally.row(job), bytes_s, tally.left_bytes / bytes_s if bytes_s else 0.0))
+            found.append(JobProgress(tally.row(job), bytes_s, tally.left_bytes / bytes_s if bytes_s else 0.0))
         return found
 
     def start(
@@ -201,7 +201,7 @@ class Jobs:
 
     async def _do(self, job: Job) -> bool:
         """Work at a job until it is done, or a more urgent one comes. False: it cannot go on now."""
-        tally = self._tallies.setdefault(job.number, Tally.of(job))
+        tally = self._tallies.setdefault(job.number, JobTally.of(job))
         tally.speed.note(trio.current_time(), tally.done_bytes)
         while self._goes_on(job):
             tally.problem = ""
@@ -221,7 +221,7 @@ class Jobs:
                 return False
         return True
 
-    async def _round(self, job: Job, tally: Tally) -> bool:
+    async def _round(self, job: Job, tally: JobTally) -> bool:
         """Work at all stripes once; True if the job is done."""
         if job.kind in SCRUBS:
             await self._scrub.work(job, tally, lambda: self._save_sometimes(job, tally))
@@ -251,7 +251,7 @@ class Jobs:
         """The stripes that a job may have to work at: for a drain, only those on its disks."""
         return StripeWalk(self._machine, lists=job.disks or None, page_size=PLANNED_AT_ONCE)
 
-    async def _count(self, job: Job, plan: Plan) -> int:
+    async def _count(self, job: Job, plan: JobPlan) -> int:
         """Bytes that a round has to write. For a drain that can move anything: all that its disks hold."""
         planner, left_bytes = plan.planner(), 0
         async for page in self._walk(job):
@@ -282,7 +282,7 @@ class Jobs:
         is_first = job.kind not in _MOVING or all(job.kind <= each.kind for each in waiting)
         return is_first and self._is_running(job)
 
-    async def _work(self, job: Job, tally: Tally, planner: Planner) -> None:
+    async def _work(self, job: Job, tally: JobTally, planner: Planner) -> None:
         """Work at all stripes once. What fails waits for the next round."""
 
         def tasks_of(page: Page) -> Iterator[Task]:
@@ -292,7 +292,7 @@ class Jobs:
 
         await work_through(self._walk(job), tasks_of, at_once=AT_ONCE)
 
-    async def _do_task(self, job: Job, tally: Tally, work: Work) -> None:
+    async def _do_task(self, job: Job, tally: JobTally, work: Work) -> None:
         await self._repair.rested()
         began_s = trio.current_time()
         try:
@@ -307,20 +307,20 @@ class Jobs:
         self._save_sometimes(job, tally)
         await trio.sleep(rest_s(AT_ONCE * (now_s - began_s), self._repair.mover.users_bytes_s))
 
-    def _save_sometimes(self, job: Job, tally: Tally) -> bool:
+    def _save_sometimes(self, job: Job, tally: JobTally) -> bool:
         """Save every SAVE_S. False: an administrator ended the job."""
         if trio.current_time() >= tally.saved_s + SAVE_S:
             self._save(job, tally)
         return self._goes_on(job)
 
-    def _save(self, job: Job, tally: Tally) -> None:
+    def _save(self, job: Job, tally: JobTally) -> None:
         """Store in the log how far the job is, for the next master."""
         tally.saved_s = trio.current_time()
         now = tally.row(job)
         if self._is_running(job) and now not in self._machine.jobs():
             self._machine.change(lambda _view: Decision((JobSet(now),)))
 
-    def _finish(self, job: Job, tally: Tally) -> None:
+    def _finish(self, job: Job, tally: JobTally) -> None:
         tally.left_bytes = 0
         if self._is_running(job):
             ended = tally.row(job)._replace(state=JobState.DONE, ended_ns=self._machine.now_ns())

@@ -34,7 +34,7 @@ from wormfs.core.model.patches import PACK_NUMBER, overlays_in, page_of
 from wormfs.core.model.records import Inode, Stripe
 from wormfs.core.namespace.space_settings import OFF, settings_for
 from wormfs.core.types import Policy
-from wormfs.master.foreign_packs import Waiting
+from wormfs.master.foreign_packs import WorkQueue
 from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
@@ -44,7 +44,7 @@ from wormfs.rpc.v1 import metadata_pb2
 from wormfs.system.worker import Worker
 from wormfs.workers.folding import fold_stripes
 from wormfs.workers.space_work import Connect, FilesBelow, InlineFiles, Shift, shift
-from wormfs.workers.tally import Tally
+from wormfs.workers.tally import JobTally
 
 log = logging.getLogger(__name__)
 
@@ -239,7 +239,7 @@ class _Pass:
             fs.stripe_writer.give_up(stripe)  # nothing, if files use it
 
 
-class Packing:
+class Packer:
     """See the module."""
 
     def __init__(self, machine: Machine, nodes: Nodes, master: MasterService, connect: Connect) -> None:
@@ -251,7 +251,7 @@ class Packing:
     def _chooser(self, cold_ns: int) -> _Chooser:
         return _Chooser(cold_ns, self._master.leases.writers.__contains__)
 
-    async def work(self, job: Job, tally: Tally, goes_on: Callable[[], bool]) -> None:
+    async def work(self, job: Job, tally: JobTally, goes_on: Callable[[], bool]) -> None:
         """Do a job: pack all small files below its path that nobody writes now, however new they are."""
         top, chooser = job.inode or ROOT_INODE, self._chooser(_ALWAYS_NS)
         async with shift(self._machine, self._connect, tally, goes_on) as work:
@@ -322,7 +322,7 @@ class Packing:
     def _has_packs(self) -> bool:
         return self._machine.read(lambda state: state.stripe_notes.pack_count > 0)
 
-    async def _serve(self, waiting: Waiting, do: Callable[[int, Shift], Awaitable[None]]) -> None:
+    async def _serve(self, waiting: WorkQueue, do: Callable[[int, Shift], Awaitable[None]]) -> None:
         """Do the work for each inode that waits. After an error, the next request asks again."""
         while True:
             await waiting.wait()

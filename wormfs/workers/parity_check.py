@@ -27,7 +27,7 @@ TIMEOUT_S = 60.0
 MISFIT = "its checksums are right, but it does not fit the other chunks of its stripe"
 
 
-class Checked(NamedTuple):
+class ParityResult(NamedTuple):
     """The result for a stripe. The keys are indexes of chunks, the values say why."""
 
     bad: dict[int, str]  # missing, damaged, or deleted because they did not fit
@@ -46,7 +46,7 @@ class ParityCheck:
         self._links = links
         self._pool = BufferPool()
 
-    async def check(self, each: FileStripe) -> Checked:
+    async def check(self, each: FileStripe) -> ParityResult:
         """Read all chunks. One that is known to be wrong is deleted; the caller has it rebuilt.
 
         Marking it would not do: its checksums are right, so readers, repair and the mover would still use it.
@@ -54,7 +54,7 @@ class ParityCheck:
         stripe = each.stripe
         length, width = stripe.chunk_length_bytes, len(stripe.disks)
         have: dict[int, memoryview] = {}
-        found = Checked({}, {}, False, 0)
+        found = ParityResult({}, {}, False, 0)
         users_bytes_s = [0]
         message = stripe_message(stripe)
 

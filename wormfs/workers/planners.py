@@ -32,19 +32,19 @@ class Work(NamedTuple):
 Planner: TypeAlias = Callable[[Page], list[Work]]
 
 
-class Plan(NamedTuple):
+class JobPlan(NamedTuple):
     """A round of a job."""
 
     planner: Callable[[], Planner]  # makes planners that all find the same work
     used_bytes: Mapping[int, int]  # disk -> bytes of chunks on it; of moves only
 
 
-async def plan_round(job: Job, rounds: int, machine: Machine, nodes: Nodes, mover: Mover) -> Plan:
+async def plan_round(job: Job, rounds: int, machine: Machine, nodes: Nodes, mover: Mover) -> JobPlan:
     """Look at the cluster for a round of the job. `rounds`: done before."""
     if job.kind == JobKind.CONVERT:
         async for page in NameWalk(machine, job.inode or ROOT_INODE):
             await mover.give_policy(partial(_give_policy, page=page))
-        return Plan(lambda: partial(_conversions, machine=machine, mover=mover), {})
+        return JobPlan(lambda: partial(_conversions, machine=machine, mover=mover), {})
     used_bytes = (await count_stripes(machine)).used_bytes()
 
     def make() -> Planner:
@@ -56,7 +56,7 @@ async def plan_round(job: Job, rounds: int, machine: Machine, nodes: Nodes, move
         )
         return partial(_moves, job=job, levels=levels, even=rounds < EVEN_ROUNDS, mover=mover)
 
-    return Plan(make, used_bytes)
+    return JobPlan(make, used_bytes)
 
 
 # Moves of single chunks

@@ -33,7 +33,7 @@ TIMEOUT_S = 30.0
 _Step = Callable[[FileStripe, Sequence[Move]], Awaitable[None]]
 
 
-class Replacement(NamedTuple):
+class ChunkReplacement(NamedTuple):
     """A stripe, and the disks that its lost chunks go to."""
 
     each: FileStripe
@@ -56,7 +56,7 @@ class Rebuilder:
         self.users_bytes_s = 0
         """How busy users kept the nodes that worked last: bytes a second."""
 
-    async def rebuild(self, batch: Sequence[Replacement]) -> dict[int, str]:
+    async def rebuild(self, batch: Sequence[ChunkReplacement]) -> dict[int, str]:
         """Rebuild the chunks, and have the files use them. Returns why stripes failed, by their ids.
 
         Raises NotMasterError, and UnavailableError or NoSpaceError if the log takes no entry.
@@ -67,9 +67,9 @@ class Rebuilder:
             await self._try(self._mover.move, replacement, problems)
         return problems
 
-    async def _ask_nodes(self, batch: Sequence[Replacement]) -> dict[int, str]:
+    async def _ask_nodes(self, batch: Sequence[ChunkReplacement]) -> dict[int, str]:
         problems: dict[int, str] = {}
-        begun: dict[int, Replacement] = {}
+        begun: dict[int, ChunkReplacement] = {}
 
         def announce(view: StateView) -> Decision:
             events: list[Event] = []
@@ -104,7 +104,7 @@ class Rebuilder:
         return problems
 
     def _requests(
-        self, batch: Collection[Replacement], problems: dict[int, str]
+        self, batch: Collection[ChunkReplacement], problems: dict[int, str]
     ) -> dict[int, pb.RebuildChunksRequest]:
         """By the node that gets the chunks."""
         requests: defaultdict[int, pb.RebuildChunksRequest] = defaultdict(pb.RebuildChunksRequest)
@@ -142,7 +142,7 @@ class Rebuilder:
             if problem := reply.problems[at] if at < len(reply.problems) else "the reply left it out":
                 problems[rebuild.put.chunk.stripe_id] = problem
 
-    async def _try(self, step: _Step, replacement: Replacement, problems: dict[int, str]) -> None:
+    async def _try(self, step: _Step, replacement: ChunkReplacement, problems: dict[int, str]) -> None:
         try:
             await step(*replacement)
         except NotMasterError:

@@ -20,7 +20,7 @@ from random import Random
 
 import trio
 
-from wormfs.core.batches import Limit, batches
+from wormfs.core.batches import BatchLimit, batches
 from wormfs.core.errors import NotMasterError, WormError
 from wormfs.core.model.records import FileStripe, Stripe
 from wormfs.core.pacing import REPAIR_SHARE, rest_s
@@ -36,17 +36,17 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.system.worker import Worker
 from wormfs.workers.comparison import Comparison
-from wormfs.workers.given_up import GivenUp
+from wormfs.workers.given_up import MarkedOutDisks
 from wormfs.workers.mover import Mover
-from wormfs.workers.rebuilder import Rebuilder, Replacement
+from wormfs.workers.rebuilder import ChunkReplacement, Rebuilder
 from wormfs.workers.survey import Damage, Survey
 from wormfs.workers.walk import Page, StripeWalk, Task, count_stripes, side_by_side, work_through
 
 log = logging.getLogger(__name__)
 
 AT_ONCE = 3
-REBUILT_TOGETHER = Limit(items=32, length_bytes=32 << 20)
-REWRITTEN_TOGETHER = Limit(items=8, length_bytes=2 << 20)
+REBUILT_TOGETHER = BatchLimit(items=32, length_bytes=32 << 20)
+REWRITTEN_TOGETHER = BatchLimit(items=8, length_bytes=2 << 20)
 """Stripes of one task. The master holds the bytes of those that it writes anew."""
 DAMAGED_MAX = 100_000
 LOGGED_FAILURES = 5  # in each round
@@ -59,7 +59,7 @@ RETRY_MAX_S = 60.0
 
 
 @dataclass(slots=True)
-class Progress:
+class RepairProgress:
     """Figures for GetStatus; bytes are file bytes, without parity."""
 
     waiting: int = 0
@@ -94,7 +94,7 @@ class Repair:
         self.mover = Mover(machine, nodes, master, links, random)
         self._rebuilder = Rebuilder(machine, nodes, links, self.mover)
         self._after_s = after_s
-        self._given_up = GivenUp(nodes, after_s)
+        self._given_up = MarkedOutDisks(nodes, after_s)
         self._rate_bytes = rate_bytes
         self._changed = trio.Event()
         self._changed_s = trio.current_time()
@@ -105,7 +105,7 @@ class Repair:
         self._rounds = 0  # that began
         self._rounds_ended = 0
         self._round_over = trio.Event()
-        self.progress = Progress()
+        self.progress = RepairProgress()
         self._counted = self._counted_bytes = 0  # stripes that passes have finished since the survey began
         self._damage = Damage()
         self.damaged = self._damage.chunks
@@ -390,7 +390,7 @@ class Repair:
             levels = Levels(self._nodes.views(hosted=True), self.used_bytes, drained=situation.gone)
             anew: list[FileStripe] = []
 
-            def replacements() -> Iterator[Replacement]:
+            def replacements() -> Iterator[ChunkReplacement]:
                 for each in page:
                     damaged = self.damaged.get(each.stripe.stripe_id, ())
                     if (
@@ -398,7 +398,7 @@ class Repair:
                         and spare_chunks(each.stripe, situation, damaged) <= spare
                     ):
                         if moves := () if damaged else self._replacements(each.stripe, levels):
-                            yield Replacement(each, moves)
+                            yield ChunkReplacement(each, moves)
                         else:
                             anew.append(each)
 
@@ -422,7 +422,7 @@ class Repair:
         moves = plan_moves(stripe, levels)
         return moves if len(moves) == lost else ()
 
-    async def _replace(self, batch: Sequence[Replacement], need: Need) -> None:
+    async def _replace(self, batch: Sequence[ChunkReplacement], need: Need) -> None:
         """Rebuild the lost chunks alone. A stripe where this fails is written anew."""
         await self._keep_rate(sum(each.stripe.length_bytes for each, _ in batch))
         began_s = trio.current_time()

@@ -13,7 +13,7 @@ from wormfs.core.errors import NotMasterError
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import space_pb2
 from wormfs.system.worker import Worker
-from wormfs.workers.usage import Tally, UsageCount
+from wormfs.workers.usage import UsageCount, UsageTally
 
 log = logging.getLogger(__name__)
 
@@ -24,7 +24,7 @@ PAUSE = 30.0
 """After a count that took longer than QUICK_S, the next one waits this many times as long."""
 
 
-def savings_message(tally: Tally) -> space_pb2.Savings:
+def savings_message(tally: UsageTally) -> space_pb2.Savings:
     """The savings among some sums."""
     names = [field.name for field in space_pb2.Savings.DESCRIPTOR.fields]
     return space_pb2.Savings(**{name: max(0, round(getattr(tally, name))) for name in names})
@@ -37,7 +37,7 @@ class ClusterSavings:
         self._machine = machine
         self.usage_turn = trio.Lock()
         """Held while `wormfs usage` counts: many counts at once would leave the master no rest."""
-        self._shared = Tally()
+        self._shared = UsageTally()
         self._counted_ns = 0
         self._counted_sequence = -1
         self._wanted = trio.Event()
@@ -49,7 +49,7 @@ class ClusterSavings:
         if machine.sequence == self._counted_sequence:
             self._counted_ns = machine.now_ns()
         elif not machine.read(lambda state: state.content.shared_after(0, 1)):
-            self._shared, self._counted_ns = Tally(), machine.now_ns()
+            self._shared, self._counted_ns = UsageTally(), machine.now_ns()
         elif not self._wanted.is_set():  # else a count runs, or the pause after it
             self._wanted.set()
             with trio.move_on_after(PATIENCE_S):

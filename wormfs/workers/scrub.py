@@ -31,7 +31,7 @@ from wormfs.workers.fsck_names import paths_of, shown, unnamed
 from wormfs.workers.name_walk import NameWalk
 from wormfs.workers.parity_check import ParityCheck
 from wormfs.workers.repair import Repair
-from wormfs.workers.tally import Tally
+from wormfs.workers.tally import JobTally
 from wormfs.workers.walk import PAGE, Page, StripeWalk
 
 log = logging.getLogger(__name__)
@@ -73,7 +73,7 @@ class Scrub:
         self._repair = repair
         self._parity = ParityCheck(machine, nodes, links, repair.mover.copier)
 
-    async def work(self, job: Job, tally: Tally, save: Callable[[], bool]) -> None:
+    async def work(self, job: Job, tally: JobTally, save: Callable[[], bool]) -> None:
         """Check everything once. `save` is called after each page; False: the job was cancelled.
 
         Raises UnavailableError, NotMasterError.
@@ -94,7 +94,7 @@ class Scrub:
                 return
         await self._compare(tally)
 
-    async def _check(self, page: Page, job: Job, tally: Tally) -> None:
+    async def _check(self, page: Page, job: Job, tally: JobTally) -> None:
         """Check a page of stripes, and have repair rebuild what is wrong with them."""
         if job.kind == JobKind.PARITY:
             await self._check_parity(page, job, tally)
@@ -115,7 +115,7 @@ class Scrub:
         if damaged:
             await self._report([each for each in damaged if self._is_needed(each)], tally)
 
-    async def _check_parity(self, page: Page, job: Job, tally: Tally) -> None:
+    async def _check_parity(self, page: Page, job: Job, tally: JobTally) -> None:
         """Stripe by stripe. A stripe whose chunks contradict each other is reported, and not rebuilt."""
         damaged: list[_Damage] = []
         contradicting: list[FileStripe] = []
@@ -153,7 +153,7 @@ class Scrub:
         self,
         disk: int,
         chunks: dict[ChunkKey, _Wanted],
-        tally: Tally,
+        tally: JobTally,
         damaged: list[_Damage],
         *,
         deep: bool,
@@ -178,7 +178,7 @@ class Scrub:
             tally.advance(now_s, sum(chunks[key].length_bytes for key in batch))
             await trio.sleep(rest_s(at_once * (now_s - began_s), reply.users_bytes_s))
 
-    async def _report(self, damaged: Sequence[_Damage], tally: Tally) -> None:
+    async def _report(self, damaged: Sequence[_Damage], tally: JobTally) -> None:
         """Have the chunks rebuilt, then add them to what the scrub found."""
         await self._repair.mend([(each.disk, each.key, each.wanted.stripe_index) for each in damaged])
         name_of = await self._names({each.wanted.inode for each in damaged})
@@ -195,13 +195,13 @@ class Scrub:
                 names.setdefault(inode, path)
         return lambda inode: shown(names[inode]) if inode in names else unnamed(inode)
 
-    def _skip(self, tally: Tally, disk: int, why: str) -> None:
+    def _skip(self, tally: JobTally, disk: int, why: str) -> None:
         """Report once that a scrub could not check a disk, or not all of it."""
         line = f"disk {disk} was not checked whole: "
         if not any(found.startswith(line) for found in tally.found):
             self._add(tally, line + why)
 
-    def _add(self, tally: Tally, line: str) -> None:
+    def _add(self, tally: JobTally, line: str) -> None:
         log.warning("scrub: %s", line)
         if len(tally.found) < FOUND_MAX:
             tally.found += (line,)
@@ -212,7 +212,7 @@ class Scrub:
         stripe = self._machine.content.stripe_by_id(key.file, key.stripe_id, index)
         return stripe is not None and stripe.disks[key.index] == each.disk
 
-    async def _compare(self, tally: Tally) -> None:
+    async def _compare(self, tally: JobTally) -> None:
         """Let fsck find chunks that the metadata does not name."""
         check = Fsck(
             self._machine,

@@ -15,7 +15,7 @@ from wormfs.core.content.packs import FILE_MIN_BYTES
 from wormfs.core.pacing import REST_MAX_S
 from wormfs.metadata.machine.machine import Machine
 from wormfs.workers.name_walk import NameWalk
-from wormfs.workers.tally import Tally
+from wormfs.workers.tally import JobTally
 
 log = logging.getLogger(__name__)
 
@@ -96,7 +96,7 @@ class Shift:
         machine: Machine,
         connect: Connect,
         stack: AsyncExitStack,
-        tally: Tally | None,
+        tally: JobTally | None,
         goes_on: Callable[[], bool],
         gently: bool,
     ) -> None:
@@ -144,7 +144,7 @@ class Shift:
 async def shift(
     machine: Machine,
     connect: Connect,
-    tally: Tally | None = None,
+    tally: JobTally | None = None,
     goes_on: Callable[[], bool] = lambda: True,
     *,
     gently: bool = False,

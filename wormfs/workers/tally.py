@@ -7,7 +7,7 @@ from wormfs.core.pacing import Speed
 
 
 @dataclass(slots=True)
-class Tally:
+class JobTally:
     """The counts of a job's row, and its speed."""
 
     done_bytes: int
@@ -20,7 +20,7 @@ class Tally:
     speed: Speed = field(default_factory=Speed)
 
     @classmethod
-    def of(cls, job: Job) -> "Tally":
+    def of(cls, job: Job) -> "JobTally":
         """The counts that an earlier master stored."""
         return cls(job.done_bytes, job.left_bytes, job.found, (job.cursor, job.cursor_index))
 

@@ -20,7 +20,7 @@ from wormfs.core.model.stripes import chunk_length_bytes, with_parity_bytes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state import usage_rows
 from wormfs.metadata.state.sqlite_state import SqliteState
-from wormfs.metadata.state.usage_rows import PAGE_ROWS, Owned, Owners
+from wormfs.metadata.state.usage_rows import PAGE_ROWS, OwnedStripe, Owners
 
 TURN_S = 0.002
 """After working for so long, the count lets other tasks run."""
@@ -33,7 +33,7 @@ Row = TypeVar("Row", bound=tuple[Any, ...])
 
 
 @dataclass(slots=True)
-class Tally:
+class UsageTally:
     """Sums, named as in proto/wormfs/v1/space.proto. Shares of owners and hard links make them fractions."""
 
     file_count: float = 0
@@ -48,20 +48,20 @@ class Tally:
     compressed_to_bytes: float = 0
     snapshots_bytes: float = 0
 
-    def add(self, other: "Tally") -> None:
+    def add(self, other: "UsageTally") -> None:
         """Add the sums of other files."""
         for name in _SUMS:
             setattr(self, name, getattr(self, name) + getattr(other, name))
 
 
-_SUMS = [each.name for each in fields(Tally)]
+_SUMS = [each.name for each in fields(UsageTally)]
 
 
 class TreeUsage(NamedTuple):
     """What a directory takes: its largest subdirectories by name, and all else."""
 
-    directories: list[tuple[bytes, Tally]]
-    rest: Tally
+    directories: list[tuple[bytes, UsageTally]]
+    rest: UsageTally
 
 
 def _names_after(directory: int, after: bytes, state: SqliteState) -> list[tuple[bytes, Inode]]:
@@ -87,8 +87,8 @@ class UsageCount:
 
     async def of_directory(self, directory: int, limit: int) -> TreeUsage:
         """Count a tree, and list the `limit` subdirectories with the most data."""
-        rest = Tally()
-        largest: list[tuple[float, bytes, Tally]] = []
+        rest = UsageTally()
+        largest: list[tuple[float, bytes, UsageTally]] = []
         after: bytes | None = b""
         while after is not None:
             below, after = await self._add_page(rest, directory, after)
@@ -100,8 +100,8 @@ class UsageCount:
         largest.sort(key=lambda each: (-each[0], each[1]))
         return TreeUsage([(name, tally) for _, name, tally in largest], rest)
 
-    async def _of_tree(self, top: int) -> Tally:
-        tally = Tally()
+    async def _of_tree(self, top: int) -> UsageTally:
+        tally = UsageTally()
         left = [(top, b"")]  # directory, after this name
         while left:
             directory, after = left.pop()
@@ -112,7 +112,7 @@ class UsageCount:
         return tally
 
     async def _add_page(
-        self, tally: Tally, directory: int, after: bytes
+        self, tally: UsageTally, directory: int, after: bytes
     ) -> tuple[list[tuple[bytes, int]], bytes | None]:
         """Add the files of a page of names. Returns its directories, and its last name if more may follow."""
         page = await self._read(partial(_names_after, directory, after))
@@ -120,7 +120,7 @@ class UsageCount:
         below = [(name, row.inode) for name, row in page if row.is_dir]
         return below, page[-1][0] if len(page) == PAGE_ROWS else None
 
-    async def add_files(self, tally: Tally, files: Sequence[Inode]) -> None:
+    async def add_files(self, tally: UsageTally, files: Sequence[Inode]) -> None:
         """Add files, each once for each of its names. At most PAGE_ROWS."""
         parts: dict[int, float] = {}
         for row in files:
@@ -130,7 +130,7 @@ class UsageCount:
                 tally.data_bytes += part * row.allocated_bytes
                 parts[row.inode] = parts.get(row.inode, 0) + part
 
-        async def add_stripes(page: list[Owned]) -> None:
+        async def add_stripes(page: list[OwnedStripe]) -> None:
             for owned in page:
                 await self._add_stripe(tally, owned, parts[owned.inode])
 
@@ -159,15 +159,15 @@ class UsageCount:
             else:
                 return
 
-    async def of_shared_stripes(self) -> Tally:
+    async def of_shared_stripes(self) -> UsageTally:
         """Count all stripes that have, or had, several owners."""
-        tally, last = Tally(), None
+        tally, last = UsageTally(), None
         while page := await self._read(partial(usage_rows.shared_after, last=last)):
             for last in page:
                 await self._add_stripe(tally, last, 1)
         return tally
 
-    async def _add_stripe(self, tally: Tally, owned: Owned, part: float) -> None:
+    async def _add_stripe(self, tally: UsageTally, owned: OwnedStripe, part: float) -> None:
         """Add one owner's share of a stripe. `part`: how much of the owner counts."""
         chunk_bytes = owned.chunk_length_bytes
         disk_bytes = (owned.k + owned.m) * (header_bytes_for(chunk_bytes) + chunk_bytes)

@@ -4,7 +4,7 @@ import pytest
 
 from tests.unit.core.content.test_writing import FileWorld
 from wormfs.client.content.extent_room import ExtentRoom
-from wormfs.client.content.inode_state import InodeState, Storing
+from wormfs.client.content.inode_state import InodeState, StripeInFlight
 from wormfs.client.content.pieces import DirtyStripe, Piece
 from wormfs.core.content.writing import WrittenStripe
 from wormfs.core.errors import InvalidError
@@ -71,7 +71,7 @@ def test_what_is_on_its_way_behind_the_writer_takes_room_too() -> None:
     for index in range(32):
         dirty = DirtyStripe()
         dirty.write(2 * PIECES * INLINE_MAX_BYTES, PIECE)
-        world.client.storing[index] = Storing(dirty, behind=True)
+        world.client.storing[index] = StripeInFlight(dirty, behind=True)
     assert not ExtentRoom(world.client).allows(60, 2 * INLINE_MAX_BYTES, INLINE_MAX_BYTES)
 
 

@@ -14,7 +14,7 @@ from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES, StripeWriter
 from wormfs.client.master import peers, search, side_by_side
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import UnavailableError
-from wormfs.node.registration import HEARTBEAT_S, Registration
+from wormfs.node.registration import HEARTBEAT_S, NodeRegistration
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import CallReply
 from wormfs.rpc.v1 import cluster_pb2, metadata_pb2, types_pb2
@@ -98,7 +98,7 @@ async def test_round_trips_do_not_delay_heartbeats(
     network: Network, nursery: trio.Nursery, autojump_clock: Clock
 ) -> None:
     network.call_s["node:1"] = 0.4
-    registration = Registration(["node:1"], cluster_pb2.NodeInfo(), [])
+    registration = NodeRegistration(["node:1"], cluster_pb2.NodeInfo(), [])
     await registration.join(nursery)
     with trio.move_on_after(3.5 * HEARTBEAT_S):
         await registration.beat()

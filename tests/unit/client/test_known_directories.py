@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from wormfs.client.caches import known_directories
-from wormfs.client.caches.known_directories import KEPT_MAX, Change, KnownDirectories
+from wormfs.client.caches.known_directories import KEPT_MAX, KnownDirectories, PendingChange
 from wormfs.rpc.v1 import types_pb2
 
 
@@ -281,8 +281,8 @@ class AnyOrder(RuleBasedStateMachine):
         super().__init__()
         self.kept = KnownDirectories(Clock(), names=True)
         self.there: set[bytes] = set()
-        self.begun: list[tuple[Change, bytes, bytes]] = []
-        self.done: list[tuple[Change, bool]] = []
+        self.begun: list[tuple[PendingChange, bytes, bytes]] = []
+        self.done: list[tuple[PendingChange, bool]] = []
         self.listed = None
         self.kept.made(7, 4.0)
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from tests.unit.client.masters import masters
 from tests.unit.client.test_own_answers import Site, mkdir
 from wormfs.client.caches import misses
-from wormfs.client.caches.held_state import Directory
+from wormfs.client.caches.held_state import HeldDirectory
 from wormfs.client.own import grants
 from wormfs.core.errors import ExistsError, NotEmptyError, NotFoundError
 from wormfs.core.limits import NAMES_END, ROOT_INODE
@@ -222,7 +222,7 @@ _BOUNDS = [b"", b"b", b"d", b"f", b"h", NAMES_END]
 
 @given(st.lists(st.lists(st.sampled_from(_BOUNDS), min_size=2, max_size=2, unique=True).map(sorted)))
 def test_pages_add_up_and_never_replace_what_is_known(ranges):
-    directory, expected = Directory(0), {}
+    directory, expected = HeldDirectory(0), {}
     letters = [bytes([letter]) for letter in b"abcdefghi"]
     for number, (after, last) in enumerate(ranges):
         page = {name: number for name in letters if after < name <= last}

@@ -7,7 +7,7 @@ from wormfs.client.caches.scans import (
     NAMES_MAX,
     OPENED_ENOUGH,
     TREES,
-    Plan,
+    FetchPlan,
     Scans,
     Use,
 )
@@ -17,13 +17,13 @@ from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 MIB = 1 << 20
 
 
-def fetch(scans: Scans, plan: Plan, directory: int = 1) -> Use:
+def fetch(scans: Scans, plan: FetchPlan, directory: int = 1) -> Use:
     use = Use(directory, count=plan.names)
     scans.fetched(use)
     return use
 
 
-def misses_until_a_plan(scans: Scans, directory: int = 1) -> tuple[int, Plan]:
+def misses_until_a_plan(scans: Scans, directory: int = 1) -> tuple[int, FetchPlan]:
     for count in range(1, 1000):
         plan = scans.missed(directory)
         if plan is not None:
@@ -35,7 +35,7 @@ def test_the_third_miss_in_a_directory_begins_a_scan() -> None:
     scans = Scans()
     assert scans.missed(1) is None
     assert scans.missed(2) is None
-    assert misses_until_a_plan(scans) == (MISSES_FIRST - 1, Plan(NAMES_FIRST, 0))
+    assert misses_until_a_plan(scans) == (MISSES_FIRST - 1, FetchPlan(NAMES_FIRST, 0))
 
 
 def test_what_is_used_lets_more_be_fetched_before_it_runs_out() -> None:

@@ -3,15 +3,15 @@
 import tracemalloc
 
 from fuse_client.given_names import BLOCK_NAMES
-from fuse_client.tables import LOOSE_COUNTS, Listing, LookupCounts
+from fuse_client.tables import LOOSE_COUNTS, LookupCounts, OpenDirectory
 
 
 def name_of(number: int) -> bytes:
     return b"IMG_%07d\xff\n.jpg" % number
 
 
-def listed(count: int) -> Listing:
-    listing = Listing(1)
+def listed(count: int) -> OpenDirectory:
+    listing = OpenDirectory(1)
     for number in range(count):
         listing.advance(name_of(number))
     return listing

@@ -15,7 +15,7 @@ import pytest
 from fuse_client.handlers import FETCHED_ANEW_MAX, MountOperations
 from fuse_client.kernel_cache import MountKernelCache
 from fuse_client.kernel_tables import KernelTables
-from fuse_client.tables import STALE_MAX, Listing
+from fuse_client.tables import STALE_MAX, OpenDirectory
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem
 from wormfs.client.filesystem import DirPage, Entry
 from wormfs.core.errors import UnavailableError
@@ -111,7 +111,7 @@ class Mount:
         self.tables = KernelTables()
         self.operations = MountOperations(self.filesystem.port, self.tables)
         self.inodes: dict[bytes, int] = {}
-        self.listing = Listing(ROOT_INODE)
+        self.listing = OpenDirectory(ROOT_INODE)
         self._number = self.tables.listings.add(self.listing)
         self._offset = 0
 

@@ -9,7 +9,7 @@ import trio
 
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.quick_listings import QuickListings
-from fuse_client.tables import Listing
+from fuse_client.tables import OpenDirectory
 from wormfs.client.content.entries import DirPage, Entry
 from wormfs.rpc.v1 import types_pb2
 
@@ -58,7 +58,7 @@ async def test_a_listing_in_pieces_gives_each_entry_once() -> None:
     tables, folder = KernelTables(), KnownFolder()
     operations = SimpleNamespace(reads=SimpleNamespace(note_listing=lambda _: None))
     quick = QuickListings(cast(Any, folder), tables, cast(Any, operations))
-    handle = tables.listings.add(Listing(FOLDER))
+    handle = tables.listings.add(OpenDirectory(FOLDER))
     folder.known = False
     assert quick.readdirplus(FOLDER, request(handle, 0, 4096)) is None  # pyfuse3 fetches it
     folder.known = True
@@ -81,7 +81,7 @@ async def test_what_changed_since_it_was_fetched_is_left_to_the_other_way() -> N
     tables, folder = KernelTables(), KnownFolder()
     operations = SimpleNamespace(reads=SimpleNamespace(note_listing=lambda _: None))
     quick = QuickListings(cast(Any, folder), tables, cast(Any, operations))
-    handle = tables.listings.add(Listing(FOLDER))
+    handle = tables.listings.add(OpenDirectory(FOLDER))
     first = quick.readdirplus(FOLDER, request(handle, 0, 1000))
     assert first
     with tables.changing(140):
@@ -99,7 +99,7 @@ async def test_the_end_of_an_empty_directory_is_not_its_beginning() -> None:
     tables, folder = KernelTables(), KnownFolder(files=0)
     operations = SimpleNamespace(reads=SimpleNamespace(note_listing=lambda _: None))
     quick = QuickListings(cast(Any, folder), tables, cast(Any, operations))
-    handle = tables.listings.add(Listing(FOLDER))
+    handle = tables.listings.add(OpenDirectory(FOLDER))
     dots = quick.readdirplus(FOLDER, request(handle, 0, 1000))
     assert dots
     folder.known = False

@@ -10,7 +10,7 @@ from wormfs.core.shares.membership import decide_make_share
 from wormfs.core.state import Decision
 from wormfs.hosting.ledger import Kept, decide_begin_hour, decide_payment, decide_set_payer, decide_settlement
 from wormfs.hosting.standing import Outlook, outlooks
-from wormfs.metadata.state.entries import Entry, pack_entry, read_entry
+from wormfs.metadata.state.entries import LogEntry, pack_entry, read_entry
 
 ANNA, BEN, CEM = USERS = ("user/anna", "user/ben", "user/cem")
 """They pay for the shares 1, 2 and 3."""
@@ -29,7 +29,7 @@ class Books(World):
         self.log(decide_begin_hour(self.state, self.at.time_ns))
 
     def log(self, decision: Decision) -> None:
-        self.apply(*read_entry(pack_entry(Entry(1, 1, 1, decision.events))).events)
+        self.apply(*read_entry(pack_entry(LogEntry(1, 1, 1, decision.events))).events)
 
     def add_user(self, user: str) -> None:
         self.apply(ev.AccountSet(Account(user.removeprefix("user/"), "", 0)))

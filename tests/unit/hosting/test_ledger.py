@@ -9,7 +9,7 @@ from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.bookings import CLUSTER, HISTORY_DAYS, PROVIDER, BookingKind, Payment
 from wormfs.hosting import ledger
 from wormfs.hosting.ledger import CREDIT_UNITS, PAYMENT_MAX_UNITS, Kept, credits_text, earned_units
-from wormfs.hosting.standing import Standing, outlooks
+from wormfs.hosting.standing import AccountStanding, outlooks
 from wormfs.metadata.state.checks import check_namespace
 
 
@@ -45,7 +45,7 @@ def test_no_amount_is_shown_as_nothing(units: int, text: str) -> None:
 
 def test_who_runs_out_is_warned_then_read_only_at_the_stated_times(books: Books) -> None:
     books.pay(PROVIDER, ANNA, CREDIT_UNITS)
-    first_hours, times_ns, read_only_ns, kept_ns = dict[Standing, int](), {}, set(), set()
+    first_hours, times_ns, read_only_ns, kept_ns = dict[AccountStanding, int](), {}, set(), set()
     for hour in range(121 * 24):
         books.settle({1: GIB})
         outlook = books.outlook(ANNA)
@@ -54,23 +54,31 @@ def test_who_runs_out_is_warned_then_read_only_at_the_stated_times(books: Books)
         read_only_ns.add(outlook.read_only_ns)
         kept_ns.add(outlook.kept_until_ns)
     days = {standing: hour / 24 for standing, hour in first_hours.items()}
-    assert days == {Standing.GOOD: 0, Standing.WARNED: 23, Standing.READ_ONLY: 37, Standing.DELETABLE: 120}
+    assert days == {
+        AccountStanding.GOOD: 0,
+        AccountStanding.WARNED: 23,
+        AccountStanding.READ_ONLY: 37,
+        AccountStanding.DELETABLE: 120,
+    }
     assert (read_only_ns, kept_ns) == ({0, times_ns[37 * 24]}, {0, times_ns[120 * 24]})
     books.pay(PROVIDER, ANNA, 1)
-    assert books.outlook(ANNA).standing is Standing.DELETABLE
+    assert books.outlook(ANNA).standing is AccountStanding.DELETABLE
     books.pay(PROVIDER, ANNA, 4 * CREDIT_UNITS)
-    assert books.outlook(ANNA)[4:] == (Standing.GOOD, 0, 0)
+    assert books.outlook(ANNA)[4:] == (AccountStanding.GOOD, 0, 0)
 
 
 def test_deletion_needs_both_the_hours_and_the_stated_time(books: Books) -> None:
-    def standing_at(now_ns: int) -> Standing:
+    def standing_at(now_ns: int) -> AccountStanding:
         return outlooks(books.state.ledger, now_ns=now_ns, hour_ns=HOUR_NS, only=ANNA)[0].standing
 
     books.settle({1: GIB}, hours=90 * 24)
     stated_ns = books.outlook(ANNA).kept_until_ns
-    assert standing_at(10 * stated_ns) is Standing.READ_ONLY
+    assert standing_at(10 * stated_ns) is AccountStanding.READ_ONLY
     books.settle({1: GIB})
-    assert [standing_at(stated_ns - 1), standing_at(stated_ns)] == [Standing.READ_ONLY, Standing.DELETABLE]
+    assert [standing_at(stated_ns - 1), standing_at(stated_ns)] == [
+        AccountStanding.READ_ONLY,
+        AccountStanding.DELETABLE,
+    ]
 
 
 def test_a_share_does_not_inherit_the_days_in_debt_of_a_new_payer(books: Books) -> None:

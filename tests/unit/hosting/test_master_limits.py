@@ -21,7 +21,7 @@ from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.workers import routine
-from wormfs.workers.hosts.history import History
+from wormfs.workers.hosts.history import HostHistory
 from wormfs.workers.stripe_copier import PutFailedError
 
 pytestmark = pytest.mark.timeout(90)
@@ -35,7 +35,7 @@ async def test_a_new_disk_of_a_cheat_gets_no_chunks_until_a_pardon(tmp_path: Pat
     async with one_node(tmp_path) as world:
         nodes = world.nodes
         nodes.is_hosting = True
-        history = History(world.machine, nodes)
+        history = HostHistory(world.machine, nodes)
         join(nodes, HOST, ["a", "b"])
         for disk in nodes.hosted:
             history.count(disk, wrong=1)

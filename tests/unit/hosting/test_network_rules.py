@@ -6,7 +6,7 @@ import pytest
 
 from wormfs.core.errors import ConfigError
 from wormfs.hosting.network.choice import name_relays, relays_in
-from wormfs.hosting.network.limits import Allowance, Pair, why_no_link
+from wormfs.hosting.network.limits import Allowance, LinkEnds, why_no_link
 from wormfs.rpc.meeting import may_dial, pack_greeting, parse_greeting
 from wormfs.rpc.relayed import RelayedAddress, parse_relayed
 from wormfs.rpc.sockets import TcpAddress
@@ -36,10 +36,10 @@ def test_relays_are_spread_and_only_an_offline_one_is_replaced() -> None:
 
 
 def test_clients_leave_links_for_each_other_and_for_trusted_nodes() -> None:
-    links: list[Pair] = []
+    links: list[LinkEnds] = []
     for caller in ("a", "b", "c", "d", "node"):
         for box in BOXES:
-            wanted = Pair(caller, box, trusted=caller == "node")
+            wanted = LinkEnds(caller, box, trusted=caller == "node")
             if not why_no_link(wanted, links, 100):
                 links.append(wanted)
     assert Counter(link.caller for link in links) == {"a": 25, "b": 25, "c": 25, "node": 25}

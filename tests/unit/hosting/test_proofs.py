@@ -11,10 +11,10 @@ from wormfs.codec.erasure import StripeCodec, available_codecs, codec_for, get_c
 from wormfs.codec.misfits import find_misfits
 from wormfs.hosting.proofs import (
     SAMPLE_BYTES,
-    Answer,
     Challenge,
+    ProofAnswer,
+    ProofVerdict,
     Reply,
-    Verdict,
     answer,
     draw_challenge,
     judge_opened,
@@ -39,16 +39,16 @@ class Proof:
     def answer_from(self, index: int, chunk: bytes) -> None:
         self.change(index, answer=answer(self.challenge, self.replies[index].node, chunk))
 
-    def by_samples(self) -> dict[int, Verdict] | None:
+    def by_samples(self) -> dict[int, ProofVerdict] | None:
         verdicts = judge_samples(self.codec, self.challenge, len(self.chunks[0]), self.replies)
         return None if verdicts is None else not_passed(verdicts)
 
-    def opened(self) -> dict[int, Verdict]:
+    def opened(self) -> dict[int, ProofVerdict]:
         return not_passed(judge_opened(self.challenge, self.chunks, self.replies))
 
 
-def not_passed(verdicts: dict[int, Verdict]) -> dict[int, Verdict]:
-    return {index: verdict for index, verdict in verdicts.items() if verdict is not Verdict.PASSED}
+def not_passed(verdicts: dict[int, ProofVerdict]) -> dict[int, ProofVerdict]:
+    return {index: verdict for index, verdict in verdicts.items() if verdict is not ProofVerdict.PASSED}
 
 
 def code_word(codec: StripeCodec, data: list[bytes]) -> dict[int, bytes]:
@@ -86,7 +86,7 @@ def test_up_to_m_nodes_that_deleted_their_chunks_are_named(
     for index in cheats:
         proof.answer_from(index, bytes(LENGTH_BYTES))
     assert proof.by_samples() is None
-    assert proof.opened() == dict.fromkeys(cheats, Verdict.WRONG)
+    assert proof.opened() == dict.fromkeys(cheats, ProofVerdict.WRONG)
 
 
 def test_one_rotted_bit_outside_the_sample_shows_when_the_proof_is_opened() -> None:
@@ -94,13 +94,13 @@ def test_one_rotted_bit_outside_the_sample_shows_when_the_proof_is_opened() -> N
     rotted = bytearray(proof.chunks[3])
     rotted[proof.challenge.offset_bytes - 1] ^= 1
     proof.answer_from(3, bytes(rotted))
-    assert (proof.by_samples(), proof.opened()) == (None, {3: Verdict.WRONG})
+    assert (proof.by_samples(), proof.opened()) == (None, {3: ProofVerdict.WRONG})
 
 
 def test_a_node_that_admits_a_loss_is_not_called_a_liar() -> None:
     proof = honest()
     proof.change(0, answer=None)
-    assert proof.by_samples() == proof.opened() == {0: Verdict.LOST}
+    assert proof.by_samples() == proof.opened() == {0: ProofVerdict.LOST}
 
 
 @pytest.mark.parametrize(
@@ -109,7 +109,7 @@ def test_a_node_that_admits_a_loss_is_not_called_a_liar() -> None:
 def test_a_right_answer_counts_only_in_time(took_s: float, round_trip_s: float, is_late: bool) -> None:
     proof = honest()
     proof.change(5, took_s=took_s, round_trip_s=round_trip_s)
-    assert proof.by_samples() == proof.opened() == ({5: Verdict.LATE} if is_late else {})
+    assert proof.by_samples() == proof.opened() == ({5: ProofVerdict.LATE} if is_late else {})
 
 
 @pytest.mark.parametrize("k", [1, 4])
@@ -118,7 +118,7 @@ def test_the_answer_of_another_node_is_wrong(k: int) -> None:
     proof = honest(k, 2)
     proof.change(1, answer=proof.replies[0].answer)
     assert proof.by_samples() is None
-    assert proof.opened() == {1: Verdict.WRONG}
+    assert proof.opened() == {1: ProofVerdict.WRONG}
 
 
 def test_a_digest_is_good_for_one_nonce_and_one_chain() -> None:
@@ -137,7 +137,7 @@ def test_two_liars_cannot_frame_an_honest_node() -> None:
         proof.answer_from(index, forged[index])
     assert find_misfits(proof.codec, forged) == (0,)  # the parity alone would be fooled
     assert proof.by_samples() is None
-    assert proof.opened() == {4: Verdict.WRONG, 5: Verdict.WRONG}
+    assert proof.opened() == {4: ProofVerdict.WRONG, 5: ProofVerdict.WRONG}
 
 
 def test_k_timely_answers_settle_nothing() -> None:
@@ -145,11 +145,11 @@ def test_k_timely_answers_settle_nothing() -> None:
     del proof.replies[0]
     assert proof.by_samples() == {}
     proof.change(1, took_s=9.0)
-    assert judge_samples(proof.codec, proof.challenge, LENGTH_BYTES, proof.replies) == {1: Verdict.LATE}
+    assert judge_samples(proof.codec, proof.challenge, LENGTH_BYTES, proof.replies) == {1: ProofVerdict.LATE}
 
 
 @pytest.mark.parametrize("length_bytes", [0, SAMPLE_BYTES - 1, SAMPLE_BYTES + 1])
 def test_a_sample_of_another_length_is_wrong(length_bytes: int) -> None:
     proof = honest()
-    proof.change(2, answer=Answer(bytes(length_bytes), b""))
-    assert (proof.by_samples(), proof.opened()) == (None, {2: Verdict.WRONG})
+    proof.change(2, answer=ProofAnswer(bytes(length_bytes), b""))
+    assert (proof.by_samples(), proof.opened()) == (None, {2: ProofVerdict.WRONG})

@@ -9,7 +9,7 @@ from tests.unit.node.serving import CAPABILITY_KEYS
 from wormfs.client.master.kept_entries import KeptEntries
 from wormfs.core.auth.access import Principal
 from wormfs.core.errors import UnavailableError
-from wormfs.master.early_answers import EarlyAnswers
+from wormfs.master.early_answers import SpeculativeReplies
 from wormfs.metadata.log.port import LogRecord
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.registry import RequestContext
@@ -17,7 +17,7 @@ from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 
 
 class Unsettled:
-    """Stands for a machine and its log: these are all that EarlyAnswers uses of them."""
+    """Stands for a machine and its log: these are all that SpeculativeReplies uses of them."""
 
     def __init__(self) -> None:
         self.log = self
@@ -71,7 +71,7 @@ class Master:
     def __init__(self, *, is_bound: bool = False) -> None:
         self.machine, self.end = Unsettled(), Connection()
         connection: Any = self.end
-        self._answers = EarlyAnswers(
+        self._answers = SpeculativeReplies(
             cast("Machine", self.machine),
             {1: connection},
             lambda: self.machine.is_upgrading,

@@ -297,7 +297,7 @@ async def test_no_command_waits_beyond_its_lease_and_nonsense_does_not_end_the_m
         assert (await reader.getattr(inside)).size_bytes == 1  # the liar answers the recall at once
         made = liar.make(b"new")
         await liar.tell(made, liar.commit(made.made, 1, for_pack=True))
-        monkeypatch.setattr(own_gate.OwnGate, "perform", lambda *_: 1 / 0)
+        monkeypatch.setattr(own_gate.DelegatedGate, "perform", lambda *_: 1 / 0)
         queues.perform_overdue(trio.current_time() + 3600)
         assert not queues.sessions
 

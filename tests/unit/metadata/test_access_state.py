@@ -7,7 +7,7 @@ from wormfs.core.auth.permissions import User
 from wormfs.core.auth.rights import AccessTable, Rights, Role, ShareGrant
 from wormfs.core.events import AccessEnforced, Event, RightsSet, SessionOpened
 from wormfs.metadata.state.checks import digest
-from wormfs.metadata.state.entries import Entry, apply_entry, pack_entry, read_entry
+from wormfs.metadata.state.entries import LogEntry, apply_entry, pack_entry, read_entry
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.access_messages import table_message, table_record
 from wormfs.rpc.v1 import access_pb2
@@ -28,7 +28,7 @@ def test_events_change_the_table_which_survives(tmp_path: Path) -> None:
         (RightsSet(LAPTOP),),
     ]
     for sequence, events in enumerate(entries, 1):
-        entry = Entry(sequence, 1, 1_000, events)
+        entry = LogEntry(sequence, 1, 1_000, events)
         assert read_entry(pack_entry(entry)) == entry
         apply_entry(state, entry)
     expected = AccessTable(3, enforced=True, rights={"client/laptop": LAPTOP, "client/script": SCRIPT})

@@ -16,7 +16,7 @@ from wormfs.core.events import (
     RightsSet,
 )
 from wormfs.metadata.state.checks import digest
-from wormfs.metadata.state.entries import Entry, apply_entry, pack_entry, read_entry
+from wormfs.metadata.state.entries import LogEntry, apply_entry, pack_entry, read_entry
 from wormfs.metadata.state.restored import begin_again
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.access_messages import table_message, table_record
@@ -36,7 +36,7 @@ RIGHTS = [
 
 def _log(state: SqliteState, *entries: tuple[Event, ...]) -> None:
     for sequence, events in enumerate(entries, state.head.applied + 1):
-        entry = Entry(sequence, 1, 1_000, events)
+        entry = LogEntry(sequence, 1, 1_000, events)
         assert read_entry(pack_entry(entry)) == entry
         apply_entry(state, entry)
 

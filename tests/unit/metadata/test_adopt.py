@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from wormfs.core.errors import InvalidError, NotMasterError, StaleError, TooLargeError, UnavailableError
-from wormfs.core.leases.ordering import EARLY_MAX_ENTRIES, SKIPPED_INODES, Place
+from wormfs.core.leases.ordering import EARLY_MAX_ENTRIES, SKIPPED_INODES, EntryOrigin
 from wormfs.core.limits import ALLOCATE_MAX
 from wormfs.core.types import Policy
 from wormfs.metadata.machine.machine import Machine
@@ -161,7 +161,7 @@ def test_a_master_that_dies_adopting_leaves_the_rest_to_the_next(
     assert third.handover.adopt(lost.session, lost.kept)
     assert names(third) == lost.names
     assert [attributes(third, told.inode) for told in lost.told] == lost.told
-    assert third.keeper.state.head.tail == Place(lost.before.epoch, lost.sequence + 3)
+    assert third.keeper.state.head.tail == EntryOrigin(lost.before.epoch, lost.sequence + 3)
 
 
 def test_a_gap_is_refused(made: Masters, lost: Lost) -> None:

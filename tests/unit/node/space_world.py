@@ -28,9 +28,9 @@ from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.workers import usage
 from wormfs.workers.dedup import Dedup
-from wormfs.workers.packing import Packing
+from wormfs.workers.packing import Packer
 from wormfs.workers.space_work import connector
-from wormfs.workers.tally import Tally
+from wormfs.workers.tally import JobTally
 
 STRIPE_BYTES = POLICY.k * POLICY.chunk_size_bytes
 OPTIONS = ClientOptions(block_cache_bytes=0, local_reads=False)
@@ -44,7 +44,7 @@ class World:
     addresses: list[str]
     one: FileSystem
     other: FileSystem
-    packing: Packing
+    packing: Packer
     dedup: Dedup
     random: Random = field(default_factory=lambda: Random(1))
     files: dict[int, bytes] = field(default_factory=dict)
@@ -109,18 +109,18 @@ class World:
                 await self.node.master.recall_writer(inode)
 
     async def _job(
-        self, work: Callable[[Job, Tally, Callable[[], bool]], Awaitable[None]], top: int
-    ) -> Tally:
+        self, work: Callable[[Job, JobTally, Callable[[], bool]], Awaitable[None]], top: int
+    ) -> JobTally:
         job = Job(1, 0, inode=top)
-        tally = Tally.of(job)
+        tally = JobTally.of(job)
         await work(job, tally, lambda: True)
         return tally
 
-    async def pack(self, top: int = ROOT_INODE) -> Tally:
+    async def pack(self, top: int = ROOT_INODE) -> JobTally:
         await self.closed()
         return await self._job(self.packing.work, top)
 
-    async def merge(self, top: int = ROOT_INODE) -> Tally:
+    async def merge(self, top: int = ROOT_INODE) -> JobTally:
         await self.closed()
         return await self._job(self.dedup.work, top)
 
@@ -145,7 +145,7 @@ class World:
         owners = [inode for inode in self.files for each in self.node.stripes(inode) if is_pack(each.index)]
         return self.node.machine.read(lambda state: state.stripe_notes.pack_count), len(owners)
 
-    async def usage(self, directory: int) -> usage.Tally:
+    async def usage(self, directory: int) -> usage.UsageTally:
         return (await usage.UsageCount(self.node.machine).of_directory(directory, 1)).rest
 
     def collect(self) -> None:
@@ -192,7 +192,7 @@ async def space_world(folder: Path) -> AsyncIterator[World]:
         node.master.register(registry)
         registry.add(CLUSTER_GET_CLUSTER_MAP, cluster_map)
         await node.nursery.start(serve_streams, registry, addresses)
-        packing = Packing(node.machine, node.nodes, node.master, connector(addresses))
+        packing = Packer(node.machine, node.nodes, node.master, connector(addresses))
         dedup = Dedup(node.machine, node.nodes, node.master, node.copier, connector(addresses))
         async with (
             open_filesystem(addresses, label="one", options=OPTIONS) as one,

@@ -8,7 +8,7 @@ import trio
 
 from tests.unit.metadata.test_machine import Owner
 from tests.waiting import until
-from wormfs.audit.search import Wanted
+from wormfs.audit.search import AuditQuery
 from wormfs.metadata.history import past
 from wormfs.metadata.history.past import LogSpan
 from wormfs.metadata.log import disks
@@ -36,7 +36,7 @@ async def test_segments_are_condensed_and_missing_parts_fetched(
             await keeper.take(audit_pb2.PastEntries.FromString(part))
 
     async def search(**wanted: Any) -> list[dict[str, Any]]:
-        return [record async for record in keeper.search(Wanted(**wanted), fill)]
+        return [record async for record in keeper.search(AuditQuery(**wanted), fill)]
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(keeper.run)

@@ -15,16 +15,16 @@ from wormfs.core.types import ChunkKey
 from wormfs.node.chunks import rebuilding
 from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS, REBUILDS_READ_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2, rebuild_pb2
-from wormfs.workers.rebuilder import Rebuilder, Replacement
+from wormfs.workers.rebuilder import ChunkReplacement, Rebuilder
 from wormfs.workers.repair import REBUILT_TOGETHER
 
 STRIPE_BYTES = 2 * CHUNK_BYTES
 
 
-def rebuilder_for(world: OneNode, inode: int) -> tuple[Rebuilder, list[Replacement]]:
+def rebuilder_for(world: OneNode, inode: int) -> tuple[Rebuilder, list[ChunkReplacement]]:
     """The first chunk of each stripe is to go from disk 1 to disk 4."""
     world.nodes.heartbeat(disk_state(world, 1, online=False))
-    batch = [Replacement(FileStripe(inode, stripe), [Move(0, 1, 4)]) for stripe in world.stripes(inode)]
+    batch = [ChunkReplacement(FileStripe(inode, stripe), [Move(0, 1, 4)]) for stripe in world.stripes(inode)]
     return Rebuilder(world.machine, world.nodes, world.links, world.repair().mover), batch
 
 

@@ -12,7 +12,7 @@ import trio
 from tests.unit.node.one_node import ROOMY, OneNode, one_node
 from tests.waiting import until
 from wormfs.rescue.disks import Disks
-from wormfs.rescue.report import Report
+from wormfs.rescue.report import RescueReport
 from wormfs.rescue.rescue import rescue
 from wormfs.security.cluster_keys import ClusterKeys
 from wormfs.workers.catalog import Catalog
@@ -51,13 +51,13 @@ class Catalogued:
         """The catalog's files, by name."""
         return sorted(self.folder.glob("chunks-*/catalog/*"), key=lambda path: path.name)
 
-    async def rescue(self, without: Sequence[int] = ()) -> tuple[Path, Report]:
+    async def rescue(self, without: Sequence[int] = ()) -> tuple[Path, RescueReport]:
         """Stop the catalog, and rescue from all disks but those with these numbers."""
         self.scope.cancel()
         for disk in self.node.disks:
             disk.close()
         disks = Disks([disk.path for disk in self.node.disks if disk.number not in without])
-        target, report = self.folder / f"out-{next(self._numbers)}", Report()
+        target, report = self.folder / f"out-{next(self._numbers)}", RescueReport()
         await trio.to_thread.run_sync(partial(rescue, disks, target, ClusterKeys(None), report))
         return target, report
 

@@ -24,7 +24,7 @@ from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import NotPermittedError, UnavailableError
 from wormfs.rpc import tls
 from wormfs.rpc.admission import Admission
-from wormfs.rpc.link import FrameLink, Outgoing
+from wormfs.rpc.link import FrameLink, OutgoingFrame
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.stream_server import serve_streams
@@ -315,7 +315,7 @@ async def test_frames_that_were_withdrawn_from_a_full_socket_leave_no_trace(
     randomness = random.Random(seed)
     near, far = _pair(node, laptop)
     link, receiver = FrameLink(TlsSocket(near)), TlsSocket(far)
-    frames: list[tuple[Outgoing, bytes]] = []
+    frames: list[tuple[OutgoingFrame, bytes]] = []
     received = bytearray()
 
     def receive() -> None:

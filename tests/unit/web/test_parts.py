@@ -15,7 +15,7 @@ from wormfs.node.admin.operations import is_operation
 from wormfs.rpc.methods import METHODS
 from wormfs.rpc.v1 import cluster_pb2, types_pb2
 from wormfs.web.api.operations import ROUTES
-from wormfs.web.files.links import Link, Links
+from wormfs.web.files.links import Links, LinkToken
 from wormfs.web.http.problems import details_of
 from wormfs.web.http.ranges import wanted_range
 from wormfs.web.live.journal import Journal
@@ -73,7 +73,7 @@ def test_a_range_without_bytes_is_refused(header: str) -> None:
 
 @pytest.mark.parametrize("length", [1, 17, 33])
 def test_a_link_of_any_length_is_good_until_its_end_and_in_its_cluster(length: int) -> None:
-    links, link = Links(lambda: bytes(32)), Link("anna", "mark", "/" * length, 7, 1.5, until_ns=100)
+    links, link = Links(lambda: bytes(32)), LinkToken("anna", "mark", "/" * length, 7, 1.5, until_ns=100)
     token = links.token_of(link)
     assert links.read(token, 99) == link
     for reader, now_ns in ((links, 100), (Links(lambda: b"x" * 32), 99)):

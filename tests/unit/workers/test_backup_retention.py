@@ -19,7 +19,7 @@ from wormfs.node.monitoring.ledger import merged
 from wormfs.rpc.v1 import filesystem_pb2
 from wormfs.rpc.v1.monitoring_pb2 import BackupRecord, Ledger
 from wormfs.workers import backup_retention
-from wormfs.workers.folding import Folding
+from wormfs.workers.folding import Compactor
 
 pytestmark = pytest.mark.timeout(120)
 CONTENT = Random(5).randbytes(2 * 2 * CHUNK_BYTES)
@@ -47,7 +47,7 @@ async def scrub_and_repair(world, upkeep):
 
 
 async def fold(world, _):
-    folding = Folding(world.node.machine, world.node.master, world.addresses)
+    folding = Compactor(world.node.machine, world.node.master, world.addresses)
     await folding.look()
     await folding.look()
 

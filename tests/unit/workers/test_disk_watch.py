@@ -19,7 +19,7 @@ from wormfs.node.chunks import disk_records
 from wormfs.node.chunks.disk_records import DiskRecords
 from wormfs.settings.node import DiskHealthConfig
 from wormfs.store.disk import Disk
-from wormfs.store.disk_history import History
+from wormfs.store.disk_history import DiskHistory
 from wormfs.store.layout import HEALTH_NAME
 from wormfs.system.clocks import wall_time_ns
 from wormfs.workers.disk_watch import DiskWatch
@@ -46,7 +46,7 @@ async def watched(folder: Path, pasts: dict[int, list[Day]], disks: int = 5) -> 
     """A node with policy 2+1, whose disks have these histories."""
     async with one_node(folder, (ROOMY,) * disks) as world, working(world) as jobs:
         for number, days in pasts.items():
-            history = History(world.disks[number - 1].uuid)
+            history = DiskHistory(world.disks[number - 1].uuid)
             for day in days:
                 history.add(day)
             (world.disks[number - 1].path / HEALTH_NAME).write_bytes(history.packed())
@@ -57,8 +57,8 @@ async def watched(folder: Path, pasts: dict[int, list[Day]], disks: int = 5) -> 
         yield Watched(world, jobs)
 
 
-def stored(disk: Disk, file: Path) -> History:
-    history = History(disk.uuid)
+def stored(disk: Disk, file: Path) -> DiskHistory:
+    history = DiskHistory(disk.uuid)
     history.load([file])
     return history
 
@@ -138,7 +138,7 @@ async def test_slow_test_writes_count_unless_the_machine_is_busy(
 
 
 async def test_a_damaged_history_is_ignored(tmp_path: Path) -> None:
-    history = History("uuid")
+    history = DiskHistory("uuid")
     for text in ("", "[]", '{"days": [[]]}', '{"days": [[1, 1e999]], "uuid": "uuid"}'):
         await trio.Path(tmp_path / "file").write_text(text)
         history.load([tmp_path / "file"])
@@ -149,7 +149,7 @@ async def test_a_damaged_history_is_ignored(tmp_path: Path) -> None:
 
 
 def test_a_count_of_sectors_that_was_far_too_high_does_not_hide_new_ones():
-    history = History("uuid")
+    history = DiskHistory("uuid")
     for count in (7 << 16, 3, 11, 9, 11):  # 11, 9, 11: pending sectors come and go
         history.note_sectors(TODAY, count)
     assert history.days == {TODAY: Day(TODAY, bad_sectors=8)}

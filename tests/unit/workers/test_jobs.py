@@ -24,7 +24,7 @@ from wormfs.workers import jobs as jobs_module
 from wormfs.workers import routine
 from wormfs.workers.collector import Collector
 from wormfs.workers.jobs import Jobs
-from wormfs.workers.planners import Plan, Work
+from wormfs.workers.planners import JobPlan, Work
 from wormfs.workers.walk import Page
 
 pytestmark = pytest.mark.timeout(90)
@@ -254,7 +254,7 @@ async def test_a_more_urgent_job_does_not_wait_for_the_one_that_runs(
     """The rebalance finds work for ever, the drain once."""
     done = Counter[int]()
 
-    async def plan(job: Job, *_: object) -> Plan:
+    async def plan(job: Job, *_: object) -> JobPlan:
         async def work() -> None:
             await trio.lowlevel.checkpoint()
             done[job.kind] += 1
@@ -262,7 +262,7 @@ async def test_a_more_urgent_job_does_not_wait_for_the_one_that_runs(
         def planner(_: Page) -> list[Work]:
             return [] if job.kind == JobKind.DRAIN and done[JobKind.DRAIN] else [Work(1, work)]
 
-        return Plan(lambda: planner, {})
+        return JobPlan(lambda: planner, {})
 
     monkeypatch.setattr(jobs_module, "plan_round", plan)
     async with one_node(tmp_path) as world, working(world) as jobs:
@@ -304,10 +304,10 @@ async def test_a_job_that_is_cancelled_while_it_counts_stays_cancelled(
 ) -> None:
     counting, go_on = trio.Event(), trio.Event()
 
-    async def plan(*_: object) -> Plan:
+    async def plan(*_: object) -> JobPlan:
         counting.set()
         await go_on.wait()
-        return Plan(lambda: lambda _page: [], {})
+        return JobPlan(lambda: lambda _page: [], {})
 
     monkeypatch.setattr(jobs_module, "plan_round", plan)
     async with one_node(tmp_path) as world, working(world) as jobs:
@@ -408,12 +408,12 @@ async def test_the_master_answers_while_moves_are_planned(
     """Planning is slow where there are many disks, so a job looks at few stripes between two answers."""
     planned: list[int] = []
 
-    async def plan(*_: object) -> Plan:
+    async def plan(*_: object) -> JobPlan:
         def planner(page: Page) -> list[Work]:
             planned.append(len(page))
             return [Work(1, trio.lowlevel.checkpoint)] if len(planned) < 10 else []
 
-        return Plan(lambda: planner, {})
+        return JobPlan(lambda: planner, {})
 
     monkeypatch.setattr(jobs_module, "plan_round", plan)
     async with one_node(tmp_path) as world, working(world) as jobs:

@@ -27,7 +27,7 @@ from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata.operations.replies import map_reply
 from wormfs.rpc.v1 import cluster_pb2, filesystem_pb2, metadata_pb2
 from wormfs.workers import packing, space_work
-from wormfs.workers.folding import Folding
+from wormfs.workers.folding import Compactor
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -195,7 +195,7 @@ async def test_the_mover_switches_all_files_in_one_entry_and_folding_leaves_pack
         assert new != old.stripe_id
         assert world.node.machine.read(lambda state: state.stripe_notes.pack(new))
         await world.remove(*inodes[1:])
-        folding = Folding(world.node.machine, world.node.master, world.addresses)
+        folding = Compactor(world.node.machine, world.node.master, world.addresses)
         await folding.look()
         await folding.look()
         assert world.stripe_ids() == {new}
@@ -269,7 +269,7 @@ async def test_files_leave_the_metadata_early_unless_they_are_hot_few_or_packed_
 async def test_early_packing_needs_both_settings(autojump_clock, after_s, inline_after_s, looks):
     master = Mock()
     master.foreign_packs.files.wait = master.foreign_packs.directories.wait = trio.sleep_forever
-    work = packing.Packing(Mock(), Mock(), master, Mock())
+    work = packing.Packer(Mock(), Mock(), master, Mock())
     work.look = work.look_early = look = AsyncMock()
     with trio.move_on_after(packing.LOOK_MAX_S + 1):
         await work.run(after_s, inline_after_s)

@@ -55,7 +55,7 @@ class Asked:
         self.answered = trio.Event()
 
 
-class Tree(NamedTuple):
+class FetchedTree(NamedTuple):
     """Listings that came with one reply."""
 
     use: Use
@@ -78,7 +78,7 @@ class Page:
         self.changes: _Changes | None = changes  # None: the page is in the tables, which are updated
         self.until_s = until_s
         self.use = Use(directory, count=len(self.entries), judged=True)
-        self.tree: Tree | None = None  # that this page came with; None once the kernel has it
+        self.tree: FetchedTree | None = None  # that this page came with; None once the kernel has it
 
 
 class Fetched(NamedTuple):

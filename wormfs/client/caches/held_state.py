@@ -48,7 +48,7 @@ def row_of(has: types_pb2.Attributes) -> Inode:
 
 
 @dataclass(slots=True)
-class Directory:
+class HeldDirectory:
     """A held directory. `policy`: the number of the policy for new files.
 
     `bounds` has the ranges (after, last] of known names: ascending, two items for each, and no two adjacent.
@@ -107,7 +107,7 @@ class _Inodes:
 
 
 class _Names:
-    def __init__(self, directories: dict[int, Directory]) -> None:
+    def __init__(self, directories: dict[int, HeldDirectory]) -> None:
         self._directories = directories
         self.places: dict[int, tuple[int, bytes]] = {}
 
@@ -154,7 +154,7 @@ class HeldState:
 
     def __init__(self) -> None:
         self.rows: dict[int, Inode] = {}  # the oldest first; `change` is 0 after an own change
-        self.directories: dict[int, Directory] = {}
+        self.directories: dict[int, HeldDirectory] = {}
         self.inodes = _Inodes(self.rows)
         self.names = _Names(self.directories)
         self.policies = _Policies()
@@ -171,7 +171,7 @@ class HeldState:
         """A directory and a name that a held inode had. Only a hint, for fetching ahead and for the log."""
         return self.names.places.get(inode)
 
-    def directory_of(self, inode: int) -> Directory | None:
+    def directory_of(self, inode: int) -> HeldDirectory | None:
         """The held directory in which `place` names the inode, if that is still true."""
         parent, name = self.names.places.get(inode, (0, b""))
         directory = self.directories.get(parent)

@@ -12,7 +12,7 @@ from typing import Any
 
 import trio
 
-from wormfs.client.caches.held_state import Directory, HeldState, row_of
+from wormfs.client.caches.held_state import HeldDirectory, HeldState, row_of
 from wormfs.client.master.session import Session
 from wormfs.core.model.records import Inode
 from wormfs.core.namespace.access_times import takes_access_time
@@ -49,7 +49,7 @@ class Holdings:
             return None
         return self.state.rows.get(inode)
 
-    def directory(self, inode: int) -> Directory | None:
+    def directory(self, inode: int) -> HeldDirectory | None:
         """As `row`, for a directory's known names."""
         if self.changing and (inode in self.changing or BLIND in self.changing):
             return None

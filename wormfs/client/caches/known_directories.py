@@ -58,7 +58,7 @@ class KnownDirectories:
         self._names: OrderedDict[int, _Names] = OrderedDict()
         self._name_bytes = 0
         self._busy: dict[int, list[int]] = {}  # directory -> requests under way, requests since it was idle
-        self._listings: list[Listing] = []  # under way
+        self._listings: list[PendingListing] = []  # under way
         self._not_found = LruDict[int, int](KEPT_MAX)  # by directory, since its names were known
 
     # --- asking -------------------------------------------------------------------------------
@@ -86,13 +86,13 @@ class KnownDirectories:
 
     # --- learning -----------------------------------------------------------------------------
 
-    def change(self, inode: int, *, adds: bytes = b"", removes: bytes = b"") -> "Change":
+    def change(self, inode: int, *, adds: bytes = b"", removes: bytes = b"") -> "PendingChange":
         """A block around a change in the directory, which may add a name or remove one."""
-        return Change(self, inode, adds, removes)
+        return PendingChange(self, inode, adds, removes)
 
-    def listing(self, inode: int) -> "Listing":
+    def listing(self, inode: int) -> "PendingListing":
         """A block around a request that lists all of the directory."""
-        return Listing(self, inode)
+        return PendingListing(self, inode)
 
     def made(self, inode: int, trusted_s: float) -> None:
         """This mount made the directory, so the directory is empty."""
@@ -120,7 +120,7 @@ class KnownDirectories:
             listing.is_void |= listing.inode == inode
 
     def drop_attributes(self, inode: int) -> None:
-        """The directory's attributes changed, but not in a `Change` block."""
+        """The directory's attributes changed, but not in a `PendingChange` block."""
         self._attributes.pop(inode, None)
         counts = self._busy.get(inode)
         if counts is not None:
@@ -140,7 +140,7 @@ class KnownDirectories:
         for listing in self._listings:
             listing.is_void = True
 
-    # --- what Change and Listing do -----------------------------------------------------------
+    # --- what PendingChange and PendingListing do -----------------------------------------------------------
 
     def _enter(self, inode: int) -> None:
         counts = self._busy.setdefault(inode, [0, 0])
@@ -219,7 +219,7 @@ class KnownDirectories:
             oldest = next(iter(self._names.values()))
 
 
-class Change:
+class PendingChange:
     """A change under way. If `done` was called, the end of the block caches what the reply says."""
 
     __slots__ = ("_adds", "_attributes", "_directories", "_done", "_inode", "_removes", "_trusted_s")
@@ -239,7 +239,7 @@ class Change:
         self._trusted_s = trusted_s
         self._attributes = attributes
 
-    def __enter__(self) -> "Change":
+    def __enter__(self) -> "PendingChange":
         self._directories._enter(self._inode)
         if self._adds:
             self._directories._add_name(self._inode, self._adds)
@@ -260,7 +260,7 @@ class Change:
         directories._prolong_names(inode, self._trusted_s)
 
 
-class Listing:
+class PendingListing:
     """A listing under way. If `complete` was called, the end of the block caches the names."""
 
     __slots__ = ("_directories", "_names", "_trusted_s", "added", "inode", "is_void")
@@ -278,7 +278,7 @@ class Listing:
         self._names = names
         self._trusted_s = trusted_s
 
-    def __enter__(self) -> "Listing":
+    def __enter__(self) -> "PendingListing":
         self.is_void = self.inode in self._directories._busy
         self._directories._enter(self.inode)
         self._directories._listings.append(self)

@@ -31,7 +31,7 @@ LOOKUPS_WITH_CONTENT = 4
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class FetchPlan:
     """What to fetch: a number of names, and up to `content_bytes` of small files' content."""
 
     names: int
@@ -92,7 +92,7 @@ class Scans:
             self._directories.put(directory, seen)
         return seen
 
-    def missed(self, directory: int, *, opening: bool = False) -> Plan | None:
+    def missed(self, directory: int, *, opening: bool = False) -> FetchPlan | None:
         """Count a miss: of a name, or (`opening`) of a file to open. Returns what to fetch ahead now."""
         seen = self._seen(directory)
         self._judge(seen.last)
@@ -109,15 +109,15 @@ class Scans:
         self._opened += directory in self._listed
         self._lookups_with_content = LOOKUPS_WITH_CONTENT
 
-    def _plan(self, seen: _Directory, *, with_content: bool) -> Plan:
+    def _plan(self, seen: _Directory, *, with_content: bool) -> FetchPlan:
         seen.misses = seen.opened = 0
-        return Plan(seen.names, CONTENT_BYTES if with_content else 0)
+        return FetchPlan(seen.names, CONTENT_BYTES if with_content else 0)
 
     def fetched(self, use: Use) -> None:
         """A page that was fetched ahead has arrived."""
         self._seen(use.directory).last = self._last = use
 
-    def answered(self, use: Use, *, opening: bool = False) -> Plan | None:
+    def answered(self, use: Use, *, opening: bool = False) -> FetchPlan | None:
         """Count a request that a page answered. Returns what to fetch after this page now."""
         use.used += 1
         use.opened += opening

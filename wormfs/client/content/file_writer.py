@@ -2,7 +2,7 @@
 
 Locking: the caller of `write`, `flush` and `store_behind` holds `state.gate.lock`, so no other task changes
 the dirty bytes during an await. The tasks that store stripes run without the lock. They change only their own
-`Storing`, and the map when they commit.
+`StripeInFlight`, and the map when they commit.
 """
 
 import logging
@@ -15,7 +15,7 @@ from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.commits import Commits
 from wormfs.client.content.extent_room import ExtentRoom
 from wormfs.client.content.file_reader import FileReader
-from wormfs.client.content.inode_state import InodeState, Storing
+from wormfs.client.content.inode_state import InodeState, StripeInFlight
 from wormfs.client.content.overlay_plan import SCATTERED_SHARE, Scattered, plan_overlays
 from wormfs.client.content.pieces import PIECES_MAX, Buffer, DirtyStripe, Piece, total_bytes
 from wormfs.client.content.stripe_merger import StripeMerger
@@ -168,7 +168,7 @@ class FileWriter:
 
     # --- stripes ------------------------------------------------------------------------------
 
-    async def _seal(self, state: InodeState, index: int) -> Storing:
+    async def _seal(self, state: InodeState, index: int) -> StripeInFlight:
         """Close a dirty stripe to further writes and start storing it."""
         earlier = state.storing.get(index)
         if earlier is not None:  # must be committed first, and lies under the new bytes
@@ -177,11 +177,11 @@ class FileWriter:
                 raise type(earlier.error)(earlier.error.message) from earlier.error
             self._take_back_failed(state, index)
         await self._slots.acquire()
-        storing = state.storing[index] = Storing(state.dirty.pop(index))
+        storing = state.storing[index] = StripeInFlight(state.dirty.pop(index))
         self._nursery.start_soon(self._store_and_commit, state, index, storing)
         return storing
 
-    async def store_behind(self, state: InodeState, indexes: Sequence[int]) -> list[Storing]:
+    async def store_behind(self, state: InodeState, indexes: Sequence[int]) -> list[StripeInFlight]:
         """Start to store these stripes in the background. Returns those that were started.
 
         The caller holds the lock and the write lease. Skips stripes that are already being stored.
@@ -194,13 +194,13 @@ class FileWriter:
         chosen = [index for index in chosen if index in state.dirty]
         room = ExtentRoom(state, scattered=not self._session.master_is_older)
         inline = [await self._goes_inline(state, index, state.dirty[index], room) for index in chosen]
-        # No await from here on: each stripe in `storing` must get a task that ends its `Storing`.
-        begun = {index: Storing(state.dirty.pop(index), behind=True) for index in chosen}
+        # No await from here on: each stripe in `storing` must get a task that ends its `StripeInFlight`.
+        begun = {index: StripeInFlight(state.dirty.pop(index), behind=True) for index in chosen}
         state.storing.update(begun)
         self._start(state, begun, inline)
         return [*scattered, *begun.values()]
 
-    def _start(self, state: InodeState, begun: dict[int, Storing], inline: Sequence[bool]) -> None:
+    def _start(self, state: InodeState, begun: dict[int, StripeInFlight], inline: Sequence[bool]) -> None:
         """Start the tasks that save these stripes, which are in `storing`: as extents, or whole."""
         small = dict(compress(begun.items(), inline))
         for index, storing in begun.items():
@@ -209,11 +209,11 @@ class FileWriter:
         if small:
             self._nursery.start_soon(self._commit_behind, state, small)
 
-    async def _store_in_turn(self, state: InodeState, index: int, storing: Storing) -> None:
+    async def _store_in_turn(self, state: InodeState, index: int, storing: StripeInFlight) -> None:
         await self._slots.acquire()
         await self._store_and_commit(state, index, storing)
 
-    async def _store_and_commit(self, state: InodeState, index: int, storing: Storing) -> None:
+    async def _store_and_commit(self, state: InodeState, index: int, storing: StripeInFlight) -> None:
         try:
             try:
                 storing.stripe = await self._merger.store(state, index, storing.dirty)
@@ -241,7 +241,7 @@ class FileWriter:
         self._clean(state)
         storing.ended.set()
 
-    def _failed(self, state: InodeState, begun: dict[int, Storing], error: WormError) -> None:
+    def _failed(self, state: InodeState, begun: dict[int, StripeInFlight], error: WormError) -> None:
         """Note an error. Stripes that were only to be tidied have no unsaved bytes, so nobody hears of it."""
         for index, storing in begun.items():
             if storing.dirty.end_bytes:
@@ -259,14 +259,16 @@ class FileWriter:
 
     # --- overlays -----------------------------------------------------------------------------
 
-    def _start_overlays(self, state: InodeState, indexes: Iterable[int], *, behind: bool) -> list[Storing]:
+    def _start_overlays(
+        self, state: InodeState, indexes: Iterable[int], *, behind: bool
+    ) -> list[StripeInFlight]:
         """Start to store those of these dirty stripes that go into overlays, or whose patches are folded."""
         if state.size_bytes <= state.stripe_size_bytes or trio.current_time() < self._overlays_from_s:
             return []
         plan = plan_overlays(state, indexes, self._options.overlay_min_bytes)
         taken = [*plan.folds, *[each.index for ranges in plan.overlays for each in ranges]]
         for index in taken:
-            state.storing[index] = Storing(state.dirty.pop(index, DirtyStripe()), behind=behind)
+            state.storing[index] = StripeInFlight(state.dirty.pop(index, DirtyStripe()), behind=behind)
         for ranges in plan.overlays:
             self._nursery.start_soon(self._store_overlay, state, ranges)
         for index in plan.folds:
@@ -298,7 +300,7 @@ class FileWriter:
             for index in begun:
                 self._saved(state, index)
 
-    async def _store_without_overlay(self, state: InodeState, begun: dict[int, Storing]) -> None:
+    async def _store_without_overlay(self, state: InodeState, begun: dict[int, StripeInFlight]) -> None:
         for index in [index for index, storing in begun.items() if not storing.dirty.end_bytes]:
             del begun[index]
             self._saved(state, index)
@@ -359,7 +361,7 @@ class FileWriter:
 
     async def _flush_small(self, state: InodeState, indexes: list[int]) -> None:
         """Commit these dirty stripes as extents. After an error they are dirty again."""
-        small = {index: Storing(state.dirty.pop(index)) for index in indexes}
+        small = {index: StripeInFlight(state.dirty.pop(index)) for index in indexes}
         state.storing.update(small)
         try:
             await self._commit_small(state, small)
@@ -418,7 +420,7 @@ class FileWriter:
         if newer.buffer is not None:
             self._pool.release(newer.buffer)
 
-    async def _commit_behind(self, state: InodeState, small: dict[int, Storing]) -> None:
+    async def _commit_behind(self, state: InodeState, small: dict[int, StripeInFlight]) -> None:
         try:
             await self._commit_small(state, small)
         except WormError as error:
@@ -426,7 +428,7 @@ class FileWriter:
         else:
             self._clean(state)
 
-    async def _commit_small(self, state: InodeState, small: dict[int, Storing]) -> None:
+    async def _commit_small(self, state: InodeState, small: dict[int, StripeInFlight]) -> None:
         """Commit the bytes of these stripes, which are in `storing`, as extents."""
         try:
             pieces = [(index, piece) for index, storing in small.items() for piece in storing.dirty.pieces]

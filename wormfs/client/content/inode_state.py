@@ -38,7 +38,7 @@ COUNTED_MAX = 64
 
 
 @dataclass(slots=True)
-class Storing:
+class StripeInFlight:
     """One sealed stripe, or its few dirty bytes, on the way to the disks and into the metadata."""
 
     dirty: DirtyStripe
@@ -142,7 +142,7 @@ class InodeState:
         self.patch_pages: dict[int, PatchPage] = {}  # by page of the map
         self.pages: set[int] = set()  # map pages present, FILE_MAP_PAGE_DEFAULT stripes each
         self.dirty: dict[int, DirtyStripe] = {}
-        self.storing: dict[int, Storing] = {}
+        self.storing: dict[int, StripeInFlight] = {}
         self.unanswered: dict[int, None] = {}  # operations: commits that may have been done, and no later one
         self.pack_kind: PackKind | None = None  # of a new file whose bytes may go into a pack
         self.version = 0

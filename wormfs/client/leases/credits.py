@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 CLOSES_WAIT_S = 1.0
 
 
-class Credits:
+class Reservations:
     """See the module."""
 
     def __init__(self, session: Session, inodes: OpenInodes, nursery: trio.Nursery) -> None:

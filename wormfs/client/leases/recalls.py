@@ -12,7 +12,7 @@ from wormfs.client.master.recall_order import recalled_inodes
 from wormfs.rpc.v1 import metadata_pb2
 
 
-class Recalls:
+class RecallHandler:
     """See the module. `arrived`, `finish` and `ended` follow each other for each recall."""
 
     def __init__(

@@ -7,11 +7,11 @@ import trio
 
 from wormfs.client.caches.caches import Caches
 from wormfs.client.content.entries import KernelCache, check_heard
-from wormfs.client.leases.credits import Credits
+from wormfs.client.leases.credits import Reservations
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.lost_changes import LOST, LostChanges
 from wormfs.client.leases.open_inodes import OpenInodes
-from wormfs.client.leases.recalls import Recalls
+from wormfs.client.leases.recalls import RecallHandler
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
 from wormfs.core.errors import DataLossError, LockLostError, WormError
@@ -29,11 +29,11 @@ class SessionEvents:
         session: Session,
         inodes: OpenInodes,
         leases: WriteLeases,
-        recalls: Recalls,
+        recalls: RecallHandler,
         caches: Caches,
         locks: FileLocks,
         losses: LostChanges,
-        credits: Credits,
+        credits: Reservations,
         kernel: KernelCache,
         nursery: trio.Nursery,
     ) -> None:

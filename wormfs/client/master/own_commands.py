@@ -74,7 +74,7 @@ class _Sent(NamedTuple):
     grant: metadata_pb2.NumberGrant | None
 
 
-class OwnCommands:
+class DelegatedCommands:
     """See the module. `run` must be running."""
 
     def __init__(self, session: _Session, operations: Operations, root: ShareRoot) -> None:

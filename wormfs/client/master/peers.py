@@ -14,7 +14,7 @@ from wormfs.client.master.search import MasterSearch, addresses_of_master, trust
 from wormfs.client.master.side_by_side import connect_side_by_side
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import DeadlineError, NotFoundError, UnavailableError, WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.rpc.frames import Buffer
 from wormfs.rpc.methods import CLUSTER_GET_CLUSTER_MAP, Method
 from wormfs.rpc.stream_client import CallReply, StreamConnection, connect
@@ -281,7 +281,7 @@ class PeerTable:
 
         `to_master`: an open connection, if there is one. A search costs the master a TLS handshake.
         """
-        stale = Lasting()
+        stale = RepeatFilter()
         while True:
             await trio.sleep(self._options.suspect_s / 2)
             try:

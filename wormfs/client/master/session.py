@@ -23,7 +23,7 @@ from wormfs.client.master.lease import LEASE_MARGIN_S, SessionLease
 from wormfs.client.master.link_watch import LinkWatch
 from wormfs.client.master.operations import Operations
 from wormfs.client.master.outage import Outage
-from wormfs.client.master.own_commands import OwnCommands
+from wormfs.client.master.own_commands import DelegatedCommands
 from wormfs.client.master.owner import SessionOwner
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.master.questions import Questions
@@ -40,7 +40,7 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.core.wording import counted
 from wormfs.metadata.operations.index import BY_METHOD
 from wormfs.rpc.methods import (
@@ -117,7 +117,7 @@ class Session:
         self._operations = Operations()
         self._making: set[trio.Event] = set()  # one for each MakeNode without a reply
         self._kept = KeptEntries()
-        self.own = OwnCommands(self, self._operations, root)
+        self.own = DelegatedCommands(self, self._operations, root)
         self.recalls = RecallOrder()
         self.recall_count = 0
         self.allocation_epoch = 0
@@ -227,7 +227,7 @@ class Session:
         await self._wait_for_own(self.own.wait_confirmed)
 
     async def send_own(self) -> None:
-        """Wait until programs may get the answers to all own commands so far: see OwnCommands.is_sent."""
+        """Wait until all own commands so far have left this process. Then programs may get their replies."""
         await self._wait_for_own(self.own.wait_sent)
 
     async def _wait_for_own(self, wait: Callable[[], Awaitable[None]]) -> None:
@@ -559,7 +559,7 @@ class Session:
             await self.lease.wait_extended()
 
     async def _keep_alive(self) -> NoReturn:
-        unrenewed = Lasting()
+        unrenewed = RepeatFilter()
         while True:
             began_s = trio.current_time()
             try:

@@ -14,20 +14,20 @@ from typing import Any, TypeVar, cast
 import trio
 
 from wormfs.client.caches.caches import Caches
-from wormfs.client.caches.held_state import ALL_NAMES, Directory, NotHeldError
+from wormfs.client.caches.held_state import ALL_NAMES, HeldDirectory, NotHeldError
 from wormfs.client.content.commits import sealed_extents
 from wormfs.client.content.entries import Entry, Handle, held_entry
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.keyring import Keyring
 from wormfs.client.content.pieces import DirtyStripe, Piece
-from wormfs.client.leases.credits import Credits
+from wormfs.client.leases.credits import Reservations
 from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.master.own_commands import Place
 from wormfs.client.master.pack_files import PackFile, PackKind
 from wormfs.client.master.session import Session
 from wormfs.client.own.grants import Grants
-from wormfs.client.own.packs import OwnPacks
+from wormfs.client.own.packs import PackStore
 from wormfs.core.apply import apply
 from wormfs.core.content.packs import file_max_bytes
 from wormfs.core.errors import WormError
@@ -43,7 +43,7 @@ T = TypeVar("T")
 _PIECES_MAX = 64
 
 
-class OwnAnswers:
+class DelegatedOperations:
     """See the module."""
 
     def __init__(
@@ -54,9 +54,9 @@ class OwnAnswers:
         states: dict[int, InodeState],
         writer: FileWriter,
         keys: Keyring,
-        packs: OwnPacks,
+        packs: PackStore,
         losses: LostChanges,
-        credits: Credits,
+        credits: Reservations,
     ) -> None:
         self._session = session
         self._commands = session.own
@@ -179,7 +179,7 @@ class OwnAnswers:
         self._count_hit(inode)
         return self._open_empty(row, directory, flags)
 
-    def _open_empty(self, row: Inode, directory: Directory, flags: int) -> Handle:
+    def _open_empty(self, row: Inode, directory: HeldDirectory, flags: int) -> Handle:
         state = self._states[row.inode] = InodeState(attributes_message(row))
         state.pages.add(0)
         state.pack_kind = directory.packs

@@ -9,13 +9,13 @@ from typing import NoReturn
 
 import trio
 
-from wormfs.client.caches.held_state import Directory, row_of
+from wormfs.client.caches.held_state import HeldDirectory, row_of
 from wormfs.client.caches.holdings import BLIND, Holdings
 from wormfs.client.caches.misses import Misses
 from wormfs.client.master.own_commands import Place
 from wormfs.client.master.pack_files import PackKind
 from wormfs.client.master.session import Session
-from wormfs.client.own.packs import OwnPacks
+from wormfs.client.own.packs import PackStore
 from wormfs.core.errors import WormError
 from wormfs.core.limits import GRANTED_NUMBERS_MAX, NAMES_END
 from wormfs.core.model.records import Share
@@ -44,7 +44,7 @@ class Grants:
     """See the module. One request is under way at a time. `run` must be running."""
 
     def __init__(
-        self, session: Session, holdings: Holdings, misses: Misses, packs: OwnPacks, nursery: trio.Nursery
+        self, session: Session, holdings: Holdings, misses: Misses, packs: PackStore, nursery: trio.Nursery
     ) -> None:
         self._session = session
         self._holdings = holdings
@@ -193,7 +193,7 @@ class Grants:
             kind = PackKind(
                 reply.policy_number, share, policy.k, policy.stripe_size_bytes, reply.compress, policy.m > 0
             )
-            held = Directory(reply.policy_number, {}, reply.quota, kind if reply.takes_packs else None)
+            held = HeldDirectory(reply.policy_number, {}, reply.quota, kind if reply.takes_packs else None)
             if known := state.directories.get(inode):
                 held = replace(held, names=known.names, bounds=known.bounds)
             held.add_page(reply.after, reply.last or NAMES_END, entries)

@@ -26,7 +26,7 @@ PAUSE_S = 30.0
 """After a pack has failed, files get their own stripes for so long: then `close` reports what is wrong."""
 
 
-class OwnPacks:
+class PackStore:
     """Implements PackWriter of client/master/own_commands.py."""
 
     def __init__(self, stripes: StripeWriter, keys: Keyring, pool: BytesPool, *, wanted: bool) -> None:

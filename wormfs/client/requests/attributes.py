@@ -9,7 +9,7 @@ from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
-from wormfs.client.own.answers import OwnAnswers
+from wormfs.client.own.answers import DelegatedOperations
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.core.errors import DataLossError, TooLargeError
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES, ROOT_INODE
@@ -29,7 +29,7 @@ class AttributeChanges:
         known: KnownAnswers,
         leases: WriteLeases,
         writer: FileWriter,
-        own: OwnAnswers,
+        own: DelegatedOperations,
     ) -> None:
         self._session = session
         self._inodes = inodes

@@ -6,10 +6,10 @@ from wormfs.client.content.entries import Handle
 from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.requests.data_search import DataSearch
-from wormfs.client.requests.reading import Reading
-from wormfs.client.requests.sharing import Sharing
+from wormfs.client.requests.reading import ReadRequests
+from wormfs.client.requests.sharing import StripeSharer
 from wormfs.client.requests.sparse_files import SparseFiles
-from wormfs.client.requests.writing import Writing
+from wormfs.client.requests.writing import WriteRequests
 from wormfs.core.errors import InvalidError, WormError
 from wormfs.rpc.v1 import metadata_pb2
 
@@ -18,17 +18,17 @@ COPY_MAX_BYTES = 64 << 20
 COPY_PIECE_BYTES = 1 << 20
 
 
-class Copying:
+class CopyRequests:
     """See the module."""
 
     def __init__(
         self,
         maps: FileMaps,
         search: DataSearch,
-        reading: Reading,
-        writing: Writing,
+        reading: ReadRequests,
+        writing: WriteRequests,
         sparse: SparseFiles,
-        sharing: Sharing,
+        sharing: StripeSharer,
     ) -> None:
         self._maps = maps
         self._search = search

@@ -13,7 +13,7 @@ import trio
 from wormfs.client.caches.caches import Caches
 from wormfs.client.caches.fetched_ahead import Fetched, Page
 from wormfs.client.caches.next_files import NextFiles
-from wormfs.client.caches.scans import CONTENT_BYTES, NAMES_MAX, Plan
+from wormfs.client.caches.scans import CONTENT_BYTES, NAMES_MAX, FetchPlan
 from wormfs.client.content.entries import Entry, Handle, KernelCache, held_entry
 from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.inode_state import InodeState
@@ -244,27 +244,27 @@ class KnownAnswers:
         """Note that the master was asked for a name, and answered with this inode."""
         if name in DOTS:
             return
-        plan = Plan(NAMES_MAX, CONTENT_BYTES if self._scans.files_are_read else 0)
+        plan = FetchPlan(NAMES_MAX, CONTENT_BYTES if self._scans.files_are_read else 0)
         self._scans.looked_up(inode, directory, name)
         after = self._sweeps.missed(directory, trio.current_time())
         if after is not None:
             self._nursery.start_soon(self._sweep, directory, after, plan)
 
-    async def _sweep(self, directory: int, after: bytes, plan: Plan) -> None:
+    async def _sweep(self, directory: int, after: bytes, plan: FetchPlan) -> None:
         page = await self._fetch_page(directory, after, plan)
         if page is not None:
             self._sweeps.fetched(after, page)
 
-    def _fetch(self, directory: int, after: bytes, plan: Plan) -> None:
+    def _fetch(self, directory: int, after: bytes, plan: FetchPlan) -> None:
         self._nursery.start_soon(self._fetch_ahead, directory, after, plan)
 
-    async def _fetch_ahead(self, directory: int, after: bytes, plan: Plan) -> None:
+    async def _fetch_ahead(self, directory: int, after: bytes, plan: FetchPlan) -> None:
         page = await self._fetch_page(directory, after, plan)
         if page is not None:
             page.use.judged = False
             self._scans.fetched(page.use)
 
-    async def _fetch_page(self, directory: int, after: bytes, plan: Plan) -> Page | None:
+    async def _fetch_page(self, directory: int, after: bytes, plan: FetchPlan) -> Page | None:
         if self._ahead.on_its_way(directory, after + b"\0"):
             return None
         request = filesystem_pb2.ReadDirRequest(

@@ -13,8 +13,8 @@ from typing import cast
 import trio
 
 from wormfs.client.caches.caches import Caches
-from wormfs.client.caches.fetched_ahead import Tree
-from wormfs.client.caches.scans import TREES, Plan, Use
+from wormfs.client.caches.fetched_ahead import FetchedTree
+from wormfs.client.caches.scans import TREES, FetchPlan, Use
 from wormfs.client.content.entries import DirPage
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.master.session import Session
@@ -154,7 +154,7 @@ class KnownListings:
             yield from _directories_of(islice(page.entries, behind, behind + _LOOKED_THROUGH))
             found = self._ahead.by_inode(page.directory)
 
-    async def _fetch_trees(self, inodes: list[int], plan: Plan) -> None:
+    async def _fetch_trees(self, inodes: list[int], plan: FetchPlan) -> None:
         inodes = [inode for inode in inodes if self._ahead.listing(inode) is None]
         if not inodes or self._ahead.on_its_way(inodes[0], b"\0"):
             return
@@ -170,7 +170,7 @@ class KnownListings:
             listings = reply.message.listings
             if not listings:
                 return
-            tree = Tree(Use(TREES, count=len(listings)), listings[-1].inode)
+            tree = FetchedTree(Use(TREES, count=len(listings)), listings[-1].inode)
             for listing in listings:
                 page = self._ahead.take(asked, listing.inode, listing.page, trusted_s)
                 if page is not None:

@@ -6,13 +6,13 @@ from contextlib import suppress
 from functools import partial
 
 from wormfs.client.caches.caches import Caches
-from wormfs.client.caches.known_directories import Change
+from wormfs.client.caches.known_directories import PendingChange
 from wormfs.client.content.entries import DirPage, Entry
 from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.master.own_commands import Place
 from wormfs.client.master.session import Session
-from wormfs.client.own.answers import OwnAnswers
+from wormfs.client.own.answers import DelegatedOperations
 from wormfs.client.requests.attributes import AttributeChanges
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.client.requests.known_listings import KnownListings, page_of
@@ -38,7 +38,7 @@ async def resolve_entry(path: bytes, root: Entry, lookup: Callable[[int, bytes],
     return entries[walk.current.inode]
 
 
-class Names:
+class NameRequests:
     """See the module. Answers from the caches where they can; else the master decides.
 
     The master checks each `condition`. Raises ConditionError, or ProtocolError if the master is too old.
@@ -53,7 +53,7 @@ class Names:
         listings: KnownListings,
         attributes: AttributeChanges,
         losses: LostChanges,
-        own: OwnAnswers,
+        own: DelegatedOperations,
     ) -> None:
         self._session = session
         self._inodes = inodes
@@ -297,8 +297,8 @@ class Names:
     def _names_changed(
         self,
         reply: CallReply[metadata_pb2.DirectoriesReply],
-        change: Change,
-        new_directory: Change | None = None,
+        change: PendingChange,
+        new_directory: PendingChange | None = None,
     ) -> None:
         """Update the caches from the reply: the master sends no recall to the mount that made the change."""
         message = reply.message

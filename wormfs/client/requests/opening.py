@@ -10,38 +10,38 @@ import trio
 from wormfs.client.content.entries import Entry, Handle, locked_for_writing
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_state import InodeState
-from wormfs.client.leases.credits import Credits
+from wormfs.client.leases.credits import Reservations
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
-from wormfs.client.own.answers import OwnAnswers
+from wormfs.client.own.answers import DelegatedOperations
 from wormfs.client.requests.attributes import AttributeChanges
 from wormfs.client.requests.known_answers import KnownAnswers
-from wormfs.client.requests.names import Names
+from wormfs.client.requests.names import NameRequests
 from wormfs.core.errors import IsADirectoryWormError, WormError
 from wormfs.core.model.inode_flags import check_writable
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 
 
-class Opening:
+class OpenRequests:
     """See the module."""
 
     def __init__(
         self,
         session: Session,
         inodes: OpenInodes,
-        names: Names,
+        names: NameRequests,
         attributes: AttributeChanges,
         known: KnownAnswers,
         leases: WriteLeases,
         writer: FileWriter,
         locks: FileLocks,
         losses: LostChanges,
-        own: OwnAnswers,
-        credits: Credits,
+        own: DelegatedOperations,
+        credits: Reservations,
         nursery: trio.Nursery,
     ) -> None:
         self._session = session

@@ -33,7 +33,7 @@ FRAMES_MAX_BYTES = 2 * CHECKSUM_BLOCK_BYTES
 """Longer compressed frames are left to a task, which fetches all their blocks with one request."""
 
 
-class QuickReading:
+class QuickReader:
     """See the module."""
 
     def __init__(

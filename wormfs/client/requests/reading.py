@@ -36,7 +36,7 @@ def check_open_for_reading(handle: Handle) -> None:
         raise BadHandleError(f"inode {handle.inode} is not open for reading")
 
 
-class Reading:
+class ReadRequests:
     """Reads ranges of files, again if others change or replace them meanwhile."""
 
     def __init__(

@@ -13,7 +13,7 @@ from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
-from wormfs.client.own.answers import OwnAnswers
+from wormfs.client.own.answers import DelegatedOperations
 from wormfs.core.errors import DataLossError, WormError
 from wormfs.core.limits import OWN_PART_MAX_BYTES
 
@@ -25,7 +25,7 @@ def _report_loss(state: InodeState) -> None:
         raise type(error)(error.message)
 
 
-class Saving:
+class FlushRequests:
     """See the module."""
 
     def __init__(
@@ -35,7 +35,7 @@ class Saving:
         leases: WriteLeases,
         locks: FileLocks,
         losses: LostChanges,
-        own: OwnAnswers,
+        own: DelegatedOperations,
         options: ClientOptions,
     ) -> None:
         self._session = session

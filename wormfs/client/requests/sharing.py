@@ -16,7 +16,7 @@ from wormfs.rpc import methods
 from wormfs.rpc.v1 import metadata_pb2
 
 
-class Sharing:
+class StripeSharer:
     """See the module."""
 
     def __init__(self, session: Session, leases: WriteLeases, sparse: SparseFiles, locks: FileLocks) -> None:

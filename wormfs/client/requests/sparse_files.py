@@ -13,7 +13,7 @@ from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
-from wormfs.client.requests.writing import Writing, check_open_for_writing
+from wormfs.client.requests.writing import WriteRequests, check_open_for_writing
 from wormfs.core.errors import NoSpaceError, StaleError
 from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE, check_allocation, whole_blocks
 from wormfs.core.model.inode_flags import check_writable
@@ -36,7 +36,7 @@ class SparseFiles:
         caches: Caches,
         leases: WriteLeases,
         writer: FileWriter,
-        writing: Writing,
+        writing: WriteRequests,
         locks: FileLocks,
         options: ClientOptions,
     ) -> None:

@@ -7,7 +7,7 @@ from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.pieces import Buffer
-from wormfs.client.leases.credits import Credits
+from wormfs.client.leases.credits import Reservations
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.write_back import WriteBack
 from wormfs.client.leases.write_leases import WriteLeases
@@ -55,7 +55,7 @@ def _note_pages(state: InodeState, *, written_back: bool) -> None:
         )
 
 
-class Writing:
+class WriteRequests:
     """See the module."""
 
     def __init__(
@@ -66,7 +66,7 @@ class Writing:
         writer: FileWriter,
         write_back: WriteBack,
         locks: FileLocks,
-        credits: Credits,
+        credits: Reservations,
         kernel: KernelCache,
         options: ClientOptions,
     ) -> None:

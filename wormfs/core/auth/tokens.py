@@ -121,7 +121,7 @@ class JoiningView(EnrollmentView, Protocol):
         """Whether an administrator has decided what this identity may do."""
 
 
-class Joining(NamedTuple):
+class JoinView(NamedTuple):
     """What a machine asks for."""
 
     number: str
@@ -131,7 +131,7 @@ class Joining(NamedTuple):
     key_hash: str
 
 
-def decide_join(view: JoiningView, joining: Joining, now_ns: int) -> Token:
+def decide_join(view: JoiningView, joining: JoinView, now_ns: int) -> Token:
     """The token after a machine has used it; `used_by` is the identity for the machine.
 
     Raises RefusedError when the token does not admit the machine.

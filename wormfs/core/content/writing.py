@@ -49,7 +49,7 @@ class WrittenStripe(NamedTuple):
     compressed_bytes: int = 0
 
 
-class Placement(NamedTuple):
+class AllocatedPlacement(NamedTuple):
     """Where a stripe to be written may go: the master's choice."""
 
     codec: int
@@ -166,7 +166,7 @@ def decide_allocate(
     *,
     session_id: int,
     inode: int,
-    placements: Sequence[Placement],
+    placements: Sequence[AllocatedPlacement],
     abandoned: Sequence[int] = (),
     for_packs: bool = False,
 ) -> Decision:

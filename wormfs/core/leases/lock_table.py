@@ -29,7 +29,7 @@ from enum import Enum
 from wormfs.core.leases.locks import InodeLocks, Lock, LockOwner
 
 
-class Verdict(Enum):
+class LockVerdict(Enum):
     """The result of a lock request."""
 
     GRANTED = 1
@@ -94,20 +94,20 @@ class LockTable:
         """Whether a session loses its locks as soon as another session wants them."""
         return session in self._lapsed
 
-    def ask(self, waiter: Waiter, *, wait: bool) -> Verdict:
+    def ask(self, waiter: Waiter, *, wait: bool) -> LockVerdict:
         """Grant the request, refuse it or queue it. No other session may have the inode's lock right."""
         inode, lock = waiter.inode, waiter.lock
         free = not any(self._in_the_way(inode, lock))
         if free and (self._holds(inode, lock) or not (wait and self._must_queue(waiter))):
             self._put(waiter.session, inode, lock)
             self._grant_waiting(inode)  # an exclusive lock may have become a shared one
-            return Verdict.GRANTED
+            return LockVerdict.GRANTED
         if not wait:
-            return Verdict.REFUSED
+            return LockVerdict.REFUSED
         if waiter.finds_circles and self._closes_circle(waiter):
-            return Verdict.CIRCLE
+            return LockVerdict.CIRCLE
         self._waiters.setdefault(inode, []).append(waiter)
-        return Verdict.WAITS
+        return LockVerdict.WAITS
 
     def _in_the_way(self, inode: int, wanted: Lock) -> Iterable[Lock]:
         """Conflicting locks of other owners. Drops the locks of lapsed sessions first."""

@@ -16,7 +16,7 @@ from wormfs.core import events as ev
 from wormfs.core.limits import ALLOCATE_MAX
 
 
-class Place(NamedTuple):
+class EntryOrigin(NamedTuple):
     """The first place of an entry: the mastership that ordered it, and its sequence there."""
 
     epoch: int
@@ -49,16 +49,16 @@ def is_independent(events: Sequence[ev.Event]) -> bool:
     return all(isinstance(event, ev.Independent) for event in events)
 
 
-def next_tail(tail: Place, place: Place, events: Sequence[ev.Event]) -> Place:
+def next_tail(tail: EntryOrigin, place: EntryOrigin, events: Sequence[ev.Event]) -> EntryOrigin:
     """The tail after an entry first ordered at `place`."""
     return tail if place.epoch != tail.epoch and is_independent(events) else place
 
 
-def is_included(tail: Place, place: Place) -> bool:
+def is_included(tail: EntryOrigin, place: EntryOrigin) -> bool:
     """Whether the entry of `place` is surely in the log."""
     return place.epoch == tail.epoch and place.sequence <= tail.sequence
 
 
-def may_follow(tail: Place, place: Place) -> bool:
+def may_follow(tail: EntryOrigin, place: EntryOrigin) -> bool:
     """Whether a kept entry may be replayed now. `place`: its first place."""
     return place == (tail.epoch, tail.sequence + 1)

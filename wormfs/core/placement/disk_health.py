@@ -64,7 +64,7 @@ class Evidence(NamedTuple):
     pending_sectors: int = 0
 
 
-class Verdict(NamedTuple):
+class DiskVerdict(NamedTuple):
     """A disk's grade, and the reasons, the worst first."""
 
     grade: DiskGrade
@@ -74,7 +74,7 @@ class Verdict(NamedTuple):
 _Sign = tuple[DiskGrade, str]
 
 
-def judge_disks(disks: Sequence[Evidence], today: int) -> dict[int, Verdict]:
+def judge_disks(disks: Sequence[Evidence], today: int) -> dict[int, DiskVerdict]:
     """By disk. `today`: days since 1970 UTC."""
     slow = slow_disks(disks)
     verdicts = {}
@@ -83,7 +83,7 @@ def judge_disks(disks: Sequence[Evidence], today: int) -> dict[int, Verdict]:
         if each.disk in slow:
             signs.append(_slowness(each, disks, slow))
         signs.sort(key=lambda sign: -sign[0])
-        verdicts[each.disk] = Verdict(
+        verdicts[each.disk] = DiskVerdict(
             signs[0][0] if signs else DiskGrade.GOOD, tuple(why for _, why in signs)
         )
     return verdicts

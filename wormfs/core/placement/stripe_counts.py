@@ -43,7 +43,7 @@ class Layout(NamedTuple):
         )
 
 
-class Group(NamedTuple):
+class StripeGroup(NamedTuple):
     """Stripes of a list that are counted together. `servers` and `crowd` hold while all disks are online."""
 
     list: int
@@ -60,7 +60,7 @@ class StripeCounts:
 
     def __init__(self) -> None:
         self.sums: defaultdict[tuple[int, ...], list[int]] = defaultdict(lambda: [0, 0])
-        """By the fields of a Group: its stripes, and the bytes of one chunk of each."""
+        """By the fields of a StripeGroup: its stripes, and the bytes of one chunk of each."""
 
     def add(
         self,
@@ -88,9 +88,9 @@ class StripeCounts:
             sums[1] += sign * length_bytes
         return list(crowds)
 
-    def groups(self) -> dict[Group, int]:
+    def groups(self) -> dict[StripeGroup, int]:
         """The number of stripes in each group."""
-        return {Group._make(key): count for key, (count, _) in self.sums.items()}
+        return {StripeGroup._make(key): count for key, (count, _) in self.sums.items()}
 
     def stripes(self) -> Counter[int]:
         """The number of stripes in each list."""

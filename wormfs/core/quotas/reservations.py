@@ -3,8 +3,9 @@
 A *credit* is the size up to which a session may make an open file grow without asking. The ledger is in the
 master's memory only. Sessions report their unsaved bytes to each new master.
 
-Invariant: what is used of a quota, plus what is promised, grows only through `Ledger.take`, and so only as
-far as the limit. Reports of sessions are the exception: they tell what programs were answered already.
+Invariant: what is used of a quota, plus what is promised, grows only through `ReservationTable.take`, and so
+only as far as the limit. Reports of sessions are the exception: they tell what programs were answered
+already.
 """
 
 from collections.abc import Iterable, Mapping
@@ -29,28 +30,28 @@ AHEAD_SHARE = 8
 _PRUNED_FROM = 256
 
 
-class Room(NamedTuple):
+class QuotaSpace(NamedTuple):
     """What is left of a quota: negative if more is used, infinite without a limit."""
 
     bytes: float
     files: float
 
-    def minus(self, amount: Amount) -> "Room":
+    def minus(self, amount: Amount) -> "QuotaSpace":
         """What is left after an amount. Limits may pass the precision of floats, so ints stay ints."""
-        return Room(self.bytes - amount.bytes, self.files - amount.files)
+        return QuotaSpace(self.bytes - amount.bytes, self.files - amount.files)
 
     def holds(self, amount: Amount) -> bool:
         """Whether an amount fits. A full quota holds whatever adds nothing."""
         return amount.bytes <= max(0, self.bytes) and amount.files <= max(0, self.files)
 
 
-def unused(view: StateView, subject: int) -> Room:
+def unused(view: StateView, subject: int) -> QuotaSpace:
     """The room of a quota if nothing were promised."""
     limit = view.quotas.all[subject]
-    return Room(limit.bytes or inf, limit.files or inf).minus(used(view, subject))
+    return QuotaSpace(limit.bytes or inf, limit.files or inf).minus(used(view, subject))
 
 
-class Ledger:
+class ReservationTable:
     """See the module. The caller may read the containers; only methods change them."""
 
     def __init__(self, leases: LeaseTable) -> None:
@@ -61,7 +62,9 @@ class Ledger:
         """Open files without a name, each with the nearest directory with a quota that it was in, or 0."""
         self.answering: dict[int, set[int]] = {}
         """By session: the quotas below which it has exclusive leases. OWN_AMOUNT of each is promised."""
-        self._rooms: dict[int, Room] = {}  # no more than there is: what is freed shows at the next count
+        self._rooms: dict[
+            int, QuotaSpace
+        ] = {}  # no more than there is: what is freed shows at the next count
         self._limits: Mapping[int, Amount] | None = None  # that `_rooms` is about
         self._prune_at = _PRUNED_FROM
 
@@ -92,14 +95,14 @@ class Ledger:
 
     # --- room ---------------------------------------------------------------------------------
 
-    def room(self, view: StateView, subject: int, wanted: Amount) -> Room:
+    def room(self, view: StateView, subject: int, wanted: Amount) -> QuotaSpace:
         """What is neither used nor promised. Exact if it does not hold `wanted`, else perhaps too little."""
         if view.quotas.all is not self._limits:
             self._limits, self._rooms = view.quotas.all, {}
         room = self._rooms.get(subject)
         return room if room is not None and room.holds(wanted) else self.counted_room(view, subject)
 
-    def counted_room(self, view: StateView, subject: int) -> Room:
+    def counted_room(self, view: StateView, subject: int) -> QuotaSpace:
         """The exact room. The cost grows with the number of open files that have credits."""
         self._prune()
         room = unused(view, subject).minus(Amount(self.growth(view).add_promises().bytes[subject]))

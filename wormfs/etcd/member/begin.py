@@ -24,24 +24,24 @@ _ANSWER_S = 2.0
 
 
 @dataclass(frozen=True, slots=True)
-class Beginning:
+class MemberStart:
     """etcd's --initial-cluster-state, and --initial-cluster as (name, peer URL) pairs."""
 
     state: str
     cluster: tuple[tuple[str, str], ...]
 
 
-def configured(metadata: MetadataConfig, tls: TlsFiles | None) -> Beginning:
+def configured(metadata: MetadataConfig, tls: TlsFiles | None) -> MemberStart:
     """The cluster that every server derives from its configuration; a member with data ignores it."""
-    return Beginning(
+    return MemberStart(
         "new",
         tuple((each, etcd_command.url(peer_address(each), tls)) for each in metadata.endpoints),
     )
 
 
-def alone(metadata: MetadataConfig, tls: TlsFiles | None) -> Beginning:
+def alone(metadata: MetadataConfig, tls: TlsFiles | None) -> MemberStart:
     """Begin an etcd cluster with this member only."""
-    return Beginning("new", ((metadata.member, etcd_command.url(peer_address(metadata.member), tls)),))
+    return MemberStart("new", ((metadata.member, etcd_command.url(peer_address(metadata.member), tls)),))
 
 
 async def are_plain(metadata: MetadataConfig) -> bool:
@@ -55,7 +55,7 @@ async def are_plain(metadata: MetadataConfig) -> bool:
 
 async def without_data(
     metadata: MetadataConfig, tls: TlsFiles | None, data: Path, *, has_run: bool
-) -> Beginning:
+) -> MemberStart:
     """How the member may begin; `has_run`: this node has been in the cluster before.
 
     Raises ConfigError when the others' cluster does not know the member, DataLossError when it must not come
@@ -93,7 +93,7 @@ def _as_listed(
     data: Path,
     own: ListedMember,
     members: Sequence[ListedMember],
-) -> Beginning:
+) -> MemberStart:
     if own.client_urls:
         raise DataLossError(
             f"{data} is empty, but {metadata.member} has been a member of the etcd cluster: its data is "
@@ -109,7 +109,7 @@ def _as_listed(
         for each in members
         for url in each.peer_urls
     ]
-    return Beginning("existing", tuple(cluster))
+    return MemberStart("existing", tuple(cluster))
 
 
 async def _ask_others(metadata: MetadataConfig, tls: TlsFiles | None) -> list[list[ListedMember]]:

@@ -13,17 +13,17 @@ from wormfs.core.times import unpack_time
 from wormfs.fs.namespace import Location
 from wormfs.fs.replacing import temporary_name
 from wormfs.fs.tree import Piece, Tree
-from wormfs.fs.trees.directory import Content, Directory, Entry, Inode
+from wormfs.fs.trees.directory import Directory, FileContent, TreeEntry, TreeInode
 from wormfs.rpc.v1 import types_pb2
 
 _T = TypeVar("_T")
 
 
-def entry_of(name: bytes, has: types_pb2.Attributes) -> Entry:
+def entry_of(name: bytes, has: types_pb2.Attributes) -> TreeEntry:
     """An entry with the attributes that the cluster has sent."""
     sizes = has.size_bytes, has.allocated_bytes
     times_ns = unpack_time(has.atime_ns), unpack_time(has.mtime_ns), unpack_time(has.ctime_ns)
-    return Entry(name, has.inode, has.mode, has.uid, has.gid, *sizes, *times_ns, has.share)
+    return TreeEntry(name, has.inode, has.mode, has.uid, has.gid, *sizes, *times_ns, has.share)
 
 
 class ClusterDirectory(Directory):
@@ -62,11 +62,11 @@ class ClusterDirectory(Directory):
                 return
             after = page.names[-1]
 
-    def entries(self) -> Iterator[Entry]:
+    def entries(self) -> Iterator[TreeEntry]:
         """As Directory."""
         return (entry_of(*each) for each in self.listing())
 
-    def lookup(self, name: bytes) -> Entry | None:
+    def lookup(self, name: bytes) -> TreeEntry | None:
         """As Directory."""
         found = self.call(name, lambda: self._tree.lookup(self.inode, name))
         return None if found is None else entry_of(name, found)
@@ -76,26 +76,26 @@ class ClusterDirectory(Directory):
         return type(self)(self, name, self._tree, inode)
 
     @contextmanager
-    def enter(self, entry: Entry) -> Iterator[Self]:
+    def enter(self, entry: TreeEntry) -> Iterator[Self]:
         """As Directory."""
         yield self.below(entry.name, entry.inode)
 
     @contextmanager
-    def changing(self, entry: Entry) -> Iterator[Inode]:
+    def changing(self, entry: TreeEntry) -> Iterator[TreeInode]:
         """As Directory."""
         yield _Numbered(self._tree, self, entry.name, entry.inode, (entry.uid, entry.gid))
 
-    def read_link(self, entry: Entry) -> bytes:
+    def read_link(self, entry: TreeEntry) -> bytes:
         """As Directory."""
         return self.call(entry.name, lambda: self._tree.read_link(entry.inode))
 
     @contextmanager
-    def reading(self, entry: Entry, advance: Callable[[int], None]) -> Iterator[Content]:
+    def reading(self, entry: TreeEntry, advance: Callable[[int], None]) -> Iterator[FileContent]:
         """As Directory."""
         with closing(self.pieces(entry, holes=True)) as pieces:
-            yield Content(entry, pieces, advance, self)
+            yield FileContent(entry, pieces, advance, self)
 
-    def pieces(self, entry: Entry, *, holes: bool) -> Generator[Piece, None, None]:
+    def pieces(self, entry: TreeEntry, *, holes: bool) -> Generator[Piece, None, None]:
         """All of a file, or an error if it was cut meanwhile. The caller closes the generator."""
         holes = holes and entry.allocated_bytes < entry.size_bytes
 
@@ -116,17 +116,17 @@ class ClusterDirectory(Directory):
                     "it was changed while it was read; copy it again"
                 )
 
-    def make_directory(self, name: bytes) -> Entry:
+    def make_directory(self, name: bytes) -> TreeEntry:
         """As Directory."""
         made = self.call(name, lambda: self._tree.make_directory(self.inode, name, stat.S_IRWXU))
         return entry_of(name, made)
 
-    def put_symlink(self, name: bytes, target: bytes) -> Entry:
+    def put_symlink(self, name: bytes, target: bytes) -> TreeEntry:
         """As Directory."""
         return entry_of(name, self.call(name, lambda: self._tree.put_symlink(self.inode, name, target)))
 
     @contextmanager
-    def replacing(self, name: bytes, content: Content) -> Iterator[Inode]:
+    def replacing(self, name: bytes, content: FileContent) -> Iterator[TreeInode]:
         """As Directory. The file is durable before it gets its name."""
         temporary, tree = temporary_name(), self._tree
         try:
@@ -139,7 +139,7 @@ class ClusterDirectory(Directory):
                 tree.run(tree.backend.unlink, self.inode, temporary)
             raise
 
-    def _write(self, name: bytes, content: Content) -> types_pb2.Attributes:
+    def _write(self, name: bytes, content: FileContent) -> types_pb2.Attributes:
         tree, source, holder = self._tree, content.entry, content.holder
         if source is None or not isinstance(holder, ClusterDirectory) or holder._tree is not tree:
             return tree.write_file(self.inode, name, _counted(content))
@@ -148,7 +148,7 @@ class ClusterDirectory(Directory):
             return tree.copy_file(handle, source.size_bytes, self.inode, name, content.advance)
 
 
-def _counted(content: Content) -> Iterator[Piece]:
+def _counted(content: FileContent) -> Iterator[Piece]:
     for piece in content.pieces:
         content.advance(len(piece))
         yield piece
@@ -171,7 +171,7 @@ class _Numbered:
             return False
         return True
 
-    def set_mode_and_times(self, mode: int | None, times_of: Entry | None) -> None:
+    def set_mode_and_times(self, mode: int | None, times_of: TreeEntry | None) -> None:
         times_ns = None if times_of is None else (times_of.atime_ns, times_of.mtime_ns)
         self.holder.call(
             self.name, lambda: self.tree.set_attributes(self.inode, mode=mode, times_ns=times_ns)

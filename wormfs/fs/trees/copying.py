@@ -12,7 +12,7 @@ from wormfs.core.errors import (
     NotDirectoryError,
     NotPermittedError,
 )
-from wormfs.fs.trees.directory import Content, Directory, Entry, Inode
+from wormfs.fs.trees.directory import Directory, FileContent, TreeEntry, TreeInode
 from wormfs.fs.trees.walk import Visit, walk
 
 _SET_ID = stat.S_ISUID | stat.S_ISGID
@@ -38,9 +38,11 @@ class TreeCopier:
         """`recursive`: also directories, and all with its modes, times and owners, as `cp -rp`."""
         self._observer = observer
         self.recursive = recursive
-        self._top: tuple[Directory, Entry] | None = None  # the top of the copy, and the directory that has it
+        self._top: tuple[Directory, TreeEntry] | None = (
+            None  # the top of the copy, and the directory that has it
+        )
 
-    def copy(self, source: Directory, entry: Entry, target: Directory, name: bytes) -> None:
+    def copy(self, source: Directory, entry: TreeEntry, target: Directory, name: bytes) -> None:
         """Copy one entry of `source` to `name` in `target`. A symlink of that name is not followed."""
         if entry.is_directory:
             if not self.recursive:
@@ -52,7 +54,7 @@ class TreeCopier:
         else:
             self._copy_file(source, entry, target, name)
 
-    def write(self, content: Content, mode: int, target: Directory, name: bytes) -> None:
+    def write(self, content: FileContent, mode: int, target: Directory, name: bytes) -> None:
         """Make or replace a file, in one step. `mode`: for a new file whose attributes are not preserved."""
         there = target.lookup(name)
         if there is not None and there.is_directory:
@@ -67,17 +69,17 @@ class TreeCopier:
             else:
                 made.set_mode_and_times(mode & 0o777, None)
 
-    def _copy_file(self, source: Directory, entry: Entry, target: Directory, name: bytes) -> None:
+    def _copy_file(self, source: Directory, entry: TreeEntry, target: Directory, name: bytes) -> None:
         self._observer.begin_file(name, entry.size_bytes)
         with source.reading(entry, self._observer.advance) as content:
             self.write(content, (content.entry or entry).mode, target, name)
 
-    def _copy_symlink(self, source: Directory, entry: Entry, target: Directory, name: bytes) -> None:
+    def _copy_symlink(self, source: Directory, entry: TreeEntry, target: Directory, name: bytes) -> None:
         target.lookup(name)  # refuses a name that no file may have
         with target.changing(target.put_symlink(name, source.read_link(entry))) as made:
             _preserve(made, entry)
 
-    def _copy_directory(self, source: Directory, entry: Entry, target: Directory, name: bytes) -> Visit:
+    def _copy_directory(self, source: Directory, entry: TreeEntry, target: Directory, name: bytes) -> Visit:
         """Merges into a directory that is there. Its mode comes last: it may forbid writing."""
         self._refuse_own_copy(source, entry)
         made = _writable_directory(target, name)
@@ -95,7 +97,7 @@ class TreeCopier:
         with target.changing(made) as directory:
             _preserve(directory, entry)
 
-    def _refuse_own_copy(self, source: Directory, entry: Entry) -> None:
+    def _refuse_own_copy(self, source: Directory, entry: TreeEntry) -> None:
         """Through a mount the target may lie in the source, and the copy would never end.
 
         A mount shows the cluster's inode numbers. Other numbers may match by chance, so times count too.
@@ -106,7 +108,7 @@ class TreeCopier:
                 raise InvalidError(f"{source.shown(entry.name)}: a directory cannot be copied into itself")
 
 
-def _writable_directory(target: Directory, name: bytes) -> Entry:
+def _writable_directory(target: Directory, name: bytes) -> TreeEntry:
     there = target.lookup(name)
     if there is None:
         return target.make_directory(name)
@@ -119,7 +121,7 @@ def _writable_directory(target: Directory, name: bytes) -> Entry:
     return there
 
 
-def _give(made: Inode, uid: int, gid: int) -> tuple[int, int]:
+def _give(made: TreeInode, uid: int, gid: int) -> tuple[int, int]:
     """Set the owner and the group, or else the group alone, as far as the caller may. Returns the result."""
     had = made.owner
     for wanted in dict.fromkeys([(uid, gid), (had[0], gid)]):
@@ -128,7 +130,7 @@ def _give(made: Inode, uid: int, gid: int) -> tuple[int, int]:
     return had
 
 
-def _preserve(made: Inode, source: Entry) -> None:
+def _preserve(made: TreeInode, source: TreeEntry) -> None:
     """As `cp -p`: set-id bits are kept only together with the owner and the group."""
     uid, gid = made.owner
     if os.geteuid() == 0:
@@ -141,7 +143,7 @@ def _preserve(made: Inode, source: Entry) -> None:
     made.set_mode_and_times(None if stat.S_ISLNK(source.mode) else mode, source)
 
 
-def _inherit(made: Inode, replaced: Entry) -> None:
+def _inherit(made: TreeInode, replaced: TreeEntry) -> None:
     """Make the new file look as if the old one had been overwritten; nobody gains a right by it."""
     uid, gid = _give(made, replaced.uid, replaced.gid)
     mode = stat.S_IMODE(replaced.mode)

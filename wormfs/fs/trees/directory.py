@@ -17,7 +17,7 @@ from wormfs.fs.tree import Piece
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class TreeEntry:
     """A name in a directory, and what lstat(2) says about it. Times are nanoseconds since 1970."""
 
     name: bytes
@@ -38,7 +38,7 @@ class Entry:
         return stat.S_ISDIR(self.mode)
 
 
-class Inode(Protocol):
+class TreeInode(Protocol):
     """A file, directory or symlink whose attributes can be set, whatever happens to its name meanwhile."""
 
     @property
@@ -48,15 +48,15 @@ class Inode(Protocol):
     def set_owner(self, uid: int, gid: int) -> bool:
         """Change the owner and the group. False: an ordinary user may not, and nothing has changed."""
 
-    def set_mode_and_times(self, mode: int | None, times_of: Entry | None) -> None:
+    def set_mode_and_times(self, mode: int | None, times_of: TreeEntry | None) -> None:
         """Change the permission bits, and the times of access and modification; those that are given."""
 
 
 @dataclass(frozen=True, slots=True)
-class Content:
+class FileContent:
     """A file that is open for reading."""
 
-    entry: Entry | None  # as it was when the file was opened; None: a stream that has no name
+    entry: TreeEntry | None  # as it was when the file was opened; None: a stream that has no name
     pieces: Iterator[Piece]
     advance: Callable[[int], None]  # is told how many more bytes were copied
     holder: "Directory | None" = None  # lets a cluster copy its own file without reading it
@@ -95,39 +95,41 @@ class Directory(ABC):
             raise
 
     @abstractmethod
-    def entries(self) -> Iterator[Entry]:
+    def entries(self) -> Iterator[TreeEntry]:
         """All entries, in byte order."""
 
     @abstractmethod
-    def lookup(self, name: bytes) -> Entry | None:
+    def lookup(self, name: bytes) -> TreeEntry | None:
         """One entry; None if there is none."""
 
     @abstractmethod
-    def enter(self, entry: Entry) -> AbstractContextManager[Self]:
+    def enter(self, entry: TreeEntry) -> AbstractContextManager[Self]:
         """Open a directory in this one. Use this one again only after the block."""
 
     @abstractmethod
-    def changing(self, entry: Entry) -> AbstractContextManager[Inode]:
+    def changing(self, entry: TreeEntry) -> AbstractContextManager[TreeInode]:
         """A directory or a symlink in this one, to set its attributes."""
 
     @abstractmethod
-    def read_link(self, entry: Entry) -> bytes:
+    def read_link(self, entry: TreeEntry) -> bytes:
         """A symlink's target."""
 
     @abstractmethod
-    def reading(self, entry: Entry, advance: Callable[[int], None]) -> AbstractContextManager[Content]:
+    def reading(
+        self, entry: TreeEntry, advance: Callable[[int], None]
+    ) -> AbstractContextManager[FileContent]:
         """Open a regular file."""
 
     @abstractmethod
-    def make_directory(self, name: bytes) -> Entry:
+    def make_directory(self, name: bytes) -> TreeEntry:
         """A new directory that only its owner may use."""
 
     @abstractmethod
-    def put_symlink(self, name: bytes, target: bytes) -> Entry:
+    def put_symlink(self, name: bytes, target: bytes) -> TreeEntry:
         """A new symlink, in the place of anything but a directory."""
 
     @abstractmethod
-    def replacing(self, name: bytes, content: Content) -> AbstractContextManager[Inode]:
+    def replacing(self, name: bytes, content: FileContent) -> AbstractContextManager[TreeInode]:
         """Write a file with mode 0600 under a temporary name. It takes `name` when the block ends well."""
 
 

@@ -11,7 +11,7 @@ from typing import Self
 
 from wormfs.core.errors import InvalidError, WormError
 from wormfs.fs.tree import PIECE_BYTES, Hole, Piece
-from wormfs.fs.trees.directory import Content, Directory, Entry, Inode
+from wormfs.fs.trees.directory import Directory, FileContent, TreeEntry, TreeInode
 
 OPEN_LEVELS = 16
 """So many directories above the current one stay open. The others are opened again through `..`."""
@@ -54,10 +54,10 @@ class LocalDirectory(Directory):
             descriptor, self._descriptor = self._descriptor, -1
             os.close(descriptor)
 
-    def _stat(self, name: bytes) -> Entry:
+    def _stat(self, name: bytes) -> TreeEntry:
         return _entry(name, os.stat(name, dir_fd=self._descriptor, follow_symlinks=self._follows))
 
-    def entries(self) -> Iterator[Entry]:
+    def entries(self) -> Iterator[TreeEntry]:
         """As Directory. An entry that is removed meanwhile is left out."""
         with self.naming():
             descriptor = self._open(b".", os.O_RDONLY | _DIRECTORY)
@@ -69,7 +69,7 @@ class LocalDirectory(Directory):
             if (entry := self.lookup(name)) is not None:
                 yield entry
 
-    def lookup(self, name: bytes) -> Entry | None:
+    def lookup(self, name: bytes) -> TreeEntry | None:
         """As Directory."""
         with self.naming(name), suppress(FileNotFoundError):
             if (b"/" in name and not self._follows) or name == b"..":
@@ -78,7 +78,7 @@ class LocalDirectory(Directory):
         return None
 
     @contextmanager
-    def enter(self, entry: Entry) -> Iterator[Self]:
+    def enter(self, entry: TreeEntry) -> Iterator[Self]:
         """As Directory."""
         with self.naming(entry.name):
             below = type(self)(self, entry.name, self._open(entry.name, os.O_PATH | _DIRECTORY))
@@ -102,7 +102,7 @@ class LocalDirectory(Directory):
                 raise WormError("it was moved during the copy; copy it again")
 
     @contextmanager
-    def changing(self, entry: Entry) -> Iterator[Inode]:
+    def changing(self, entry: TreeEntry) -> Iterator[TreeInode]:
         """As Directory."""
         with self.naming(entry.name):
             if not entry.is_directory:
@@ -114,13 +114,13 @@ class LocalDirectory(Directory):
             finally:
                 os.close(descriptor)
 
-    def read_link(self, entry: Entry) -> bytes:
+    def read_link(self, entry: TreeEntry) -> bytes:
         """As Directory."""
         with self.naming(entry.name):
             return os.readlink(entry.name, dir_fd=self._descriptor)
 
     @contextmanager
-    def reading(self, entry: Entry, advance: Callable[[int], None]) -> Iterator[Content]:
+    def reading(self, entry: TreeEntry, advance: Callable[[int], None]) -> Iterator[FileContent]:
         """As Directory. A pipe can be read, too."""
         with self.naming(entry.name):
             # A pipe that has taken a file's place must not block the walk.
@@ -132,22 +132,22 @@ class LocalDirectory(Directory):
                 if stat.S_IFMT(opened.mode) != stat.S_IFMT(entry.mode):
                     raise WormError("it was replaced during the copy; copy it again")
                 os.set_blocking(descriptor, True)
-            yield Content(opened, self._pieces(opened, descriptor), advance)
+            yield FileContent(opened, self._pieces(opened, descriptor), advance)
         finally:
             os.close(descriptor)
 
-    def _pieces(self, entry: Entry, descriptor: int) -> Iterator[Piece]:
+    def _pieces(self, entry: TreeEntry, descriptor: int) -> Iterator[Piece]:
         with self.naming(entry.name):
             is_sparse = stat.S_ISREG(entry.mode) and entry.allocated_bytes < entry.size_bytes
             yield from _read_sparse(descriptor) if is_sparse else read_to_end(descriptor)
 
-    def make_directory(self, name: bytes) -> Entry:
+    def make_directory(self, name: bytes) -> TreeEntry:
         """As Directory."""
         with self.naming(name):
             os.mkdir(name, stat.S_IRWXU, dir_fd=self._descriptor)
             return self._stat(name)
 
-    def put_symlink(self, name: bytes, target: bytes) -> Entry:
+    def put_symlink(self, name: bytes, target: bytes) -> TreeEntry:
         """As Directory."""
         with self.naming(name):
             with suppress(FileNotFoundError):
@@ -156,7 +156,7 @@ class LocalDirectory(Directory):
             return self._stat(name)
 
     @contextmanager
-    def replacing(self, name: bytes, content: Content) -> Iterator[Inode]:
+    def replacing(self, name: bytes, content: FileContent) -> Iterator[TreeInode]:
         """As Directory."""
         temporary, here = b".wormfs-get-" + secrets.token_hex(8).encode(), self._descriptor
         with self.naming(name):
@@ -188,7 +188,7 @@ class _Opened:
     def set_owner(self, uid: int, gid: int) -> bool:
         return _is_permitted(lambda: os.chown(self.descriptor, uid, gid))
 
-    def set_mode_and_times(self, mode: int | None, times_of: Entry | None) -> None:
+    def set_mode_and_times(self, mode: int | None, times_of: TreeEntry | None) -> None:
         if mode is not None:
             os.chmod(self.descriptor, mode)
         if times_of is not None:
@@ -199,7 +199,7 @@ class _Opened:
 class _Symlink:
     """A symlink cannot be opened, and has no mode of its own."""
 
-    entry: Entry
+    entry: TreeEntry
     holder: int | None
 
     @property
@@ -210,7 +210,7 @@ class _Symlink:
         name = self.entry.name
         return _is_permitted(lambda: os.chown(name, uid, gid, dir_fd=self.holder, follow_symlinks=False))
 
-    def set_mode_and_times(self, mode: int | None, times_of: Entry | None) -> None:
+    def set_mode_and_times(self, mode: int | None, times_of: TreeEntry | None) -> None:
         if times_of is not None:
             times_ns = times_of.atime_ns, times_of.mtime_ns
             os.utime(self.entry.name, ns=times_ns, dir_fd=self.holder, follow_symlinks=False)
@@ -231,10 +231,10 @@ def _identity(descriptor: int) -> tuple[int, int]:
     return found.st_dev, found.st_ino
 
 
-def _entry(name: bytes, found: os.stat_result) -> Entry:
+def _entry(name: bytes, found: os.stat_result) -> TreeEntry:
     sizes = found.st_size, found.st_blocks * 512
     times_ns = found.st_atime_ns, found.st_mtime_ns, found.st_ctime_ns
-    return Entry(name, found.st_ino, found.st_mode, found.st_uid, found.st_gid, *sizes, *times_ns)
+    return TreeEntry(name, found.st_ino, found.st_mode, found.st_uid, found.st_gid, *sizes, *times_ns)
 
 
 def read_to_end(descriptor: int) -> Iterator[bytes]:

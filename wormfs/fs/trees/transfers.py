@@ -12,7 +12,7 @@ from wormfs.fs.namespace import Location, is_directory
 from wormfs.fs.tree import Tree
 from wormfs.fs.trees.cluster import ClusterDirectory, entry_of
 from wormfs.fs.trees.copying import TreeCopier
-from wormfs.fs.trees.directory import Entry
+from wormfs.fs.trees.directory import TreeEntry
 from wormfs.fs.trees.local import LocalDirectory
 
 
@@ -29,7 +29,7 @@ class _Unobserved:
         pass
 
 
-def local_source(source: str) -> tuple[LocalDirectory, Entry]:
+def local_source(source: str) -> tuple[LocalDirectory, TreeEntry]:
     """What a local path names, with the directory that has it. Raises WormError, OSError."""
     holder = LocalDirectory.of_arguments()
     entry = holder.lookup(os.fsencode(source))
@@ -40,7 +40,7 @@ def local_source(source: str) -> tuple[LocalDirectory, Entry]:
     return holder, entry
 
 
-def cluster_source(tree: Tree, source: str) -> tuple[ClusterDirectory, Entry]:
+def cluster_source(tree: Tree, source: str) -> tuple[ClusterDirectory, TreeEntry]:
     """As `local_source`, in a cluster. A symlink is followed."""
     at = tree.locate(source)
     if at.attributes is None:

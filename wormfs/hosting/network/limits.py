@@ -12,7 +12,7 @@ LINKS_OF_PAIR_MAX = 32
 """Between one client and one hosted node. Each program of the client's machine needs one."""
 
 
-class Pair(NamedTuple):
+class LinkEnds(NamedTuple):
     """Who is at the ends of a link."""
 
     caller: str
@@ -21,7 +21,7 @@ class Pair(NamedTuple):
     """Whether the caller is a trusted node."""
 
 
-def why_no_link(wanted: Pair, links: Collection[Pair], links_max: int) -> str:
+def why_no_link(wanted: LinkEnds, links: Collection[LinkEnds], links_max: int) -> str:
     """Why a relay with these links refuses one more; empty: it does not.
 
     One client gets a quarter of all links, and all clients together three quarters. So proofs and repair go

@@ -51,7 +51,7 @@ class _Arrival:
 class _Link:
     """From its tickets to its end."""
 
-    pair: limits.Pair
+    pair: limits.LinkEnds
     principals: tuple[Principal, Principal]
     until_s: float
     """Both sides must be there by then."""
@@ -138,7 +138,7 @@ class Relay:
         now_s = trio.current_time()
         for unused in [link for link in self._links if link.until_s < now_s and not link.arrivals]:
             self._forget(unused)
-        pair = limits.Pair(caller.short, node.short, trusted)
+        pair = limits.LinkEnds(caller.short, node.short, trusted)
         if reason := limits.why_no_link(pair, [link.pair for link in self._links], self._links_max):
             self.refused_count += 1
             raise BusyError(reason)

@@ -13,7 +13,7 @@ import trio
 from google.protobuf.message import Message
 
 from wormfs.core.errors import BusyError, UnavailableError, WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.hosting.network.relay import DIAL_BACK_S
 from wormfs.rpc import methods as m
 from wormfs.rpc.meeting import MEET_S, meet, punch
@@ -52,7 +52,7 @@ async def find_addresses(config: NodeConfig, listening: str) -> list[str]:
 
 async def _ask_outside_address(servers: Sequence[str], port: int) -> str:
     """The `host:port` where a trusted node could dial this one; empty: it could not."""
-    waiting = Lasting()
+    waiting = RepeatFilter()
     while True:
         try:
             async with open_connection(
@@ -103,7 +103,7 @@ class Uplinks:
                 await trio.sleep(_LOOK_EVERY_S)
 
     async def _keep(self, relay: TcpAddress, scope: trio.CancelScope) -> None:
-        lost = Lasting()
+        lost = RepeatFilter()
         pause_s = _PAUSE_MIN_S
         with scope:
             while True:
@@ -117,7 +117,7 @@ class Uplinks:
                 pause_s = _PAUSE_MIN_S if was_long else min(2 * pause_s, _PAUSE_MAX_S)
                 await trio.sleep(pause_s * (0.5 + random.random()))
 
-    async def _stay_attached(self, relay: TcpAddress, lost: Lasting) -> None:
+    async def _stay_attached(self, relay: TcpAddress, lost: RepeatFilter) -> None:
         """Raises WormError or OSError when the stream is lost."""
         async with open_connection([str(relay)], timeout_s=_CALL_S) as stream:
             numeric = peer_of(stream.sock)

@@ -20,7 +20,7 @@ WORK_S = 0.005
 """After so much work the master serves others."""
 
 
-class Pair(NamedTuple):
+class PathPair(NamedTuple):
     """One path in both trees. If both have it, both are directories, or neither is."""
 
     path: bytes  # below the tops, without a first slash
@@ -45,7 +45,7 @@ def is_unchanged(old: Inode, new: Inode) -> bool:
     return real_inode(old.inode) == real_inode(new.inode) and old.change == new.change
 
 
-def pairs(machine: Machine, old: Inode | None, new: Inode | None) -> Iterator[Pair]:
+def pairs(machine: Machine, old: Inode | None, new: Inode | None) -> Iterator[PathPair]:
     """Every path of two trees, depth first, in byte order. Raises StaleError if a snapshot is deleted."""
     stack = [_pairs_at(b"", old, new)]
     while stack:
@@ -58,15 +58,15 @@ def pairs(machine: Machine, old: Inode | None, new: Inode | None) -> Iterator[Pa
             stack.append(_pairs_below(machine, pair))
 
 
-def _pairs_at(path: bytes, old: Inode | None, new: Inode | None) -> Iterator[Pair]:
+def _pairs_at(path: bytes, old: Inode | None, new: Inode | None) -> Iterator[PathPair]:
     if old is not None and new is not None and old.is_dir != new.is_dir:
-        yield Pair(path, old, None)
-        yield Pair(path, None, new)
+        yield PathPair(path, old, None)
+        yield PathPair(path, None, new)
     else:
-        yield Pair(path, old, new)
+        yield PathPair(path, old, new)
 
 
-def _pairs_below(machine: Machine, directory: Pair) -> Iterator[Pair]:
+def _pairs_below(machine: Machine, directory: PathPair) -> Iterator[PathPair]:
     sides = merge(_entries(machine, directory.old, 0), _entries(machine, directory.new, 1))
     for name, found in groupby(sides, key=lambda entry: entry[0]):
         rows = {side: row for _, side, row in found}

@@ -19,7 +19,7 @@ from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import Shown, parts_of, real_inode
 from wormfs.core.namespace.changes import directory
 from wormfs.master.service import MasterService
-from wormfs.master.snapshots.comparing import Pacer, Pair, is_unchanged, pairs
+from wormfs.master.snapshots.comparing import Pacer, PathPair, is_unchanged, pairs
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations import names
 from wormfs.metadata.operations.cloning import CLONE_STEP
@@ -43,7 +43,7 @@ class TreeCopy:
         self._is_restore = is_restore
         self._directories = [parent]  # the real ones, from `parent` down; 0: it is left as it is
         self._copies: dict[int, int] = {}  # of sources with several names
-        self._postponed: list[tuple[Pair, list[int]]] = []  # each with the end of `_directories`
+        self._postponed: list[tuple[PathPair, list[int]]] = []  # each with the end of `_directories`
         self._parent = parent
         self._removes: bool | None = None  # None: nothing was to be removed yet
         self._old_slot = 0
@@ -72,10 +72,10 @@ class TreeCopy:
         progress.end = True
         yield self._report()
 
-    def _shown(self, pair: Pair) -> str:
+    def _shown(self, pair: PathPair) -> str:
         return os.path.join(self._path, pair.path).rstrip(b"/").decode(errors="replace")
 
-    def _walk(self, old: Inode | None, new: Inode) -> Iterator[tuple[Pair | None, bool]]:
+    def _walk(self, old: Inode | None, new: Inode) -> Iterator[tuple[PathPair | None, bool]]:
         """All pairs, and then the postponed ones again. True: it may be postponed. None: time to rest."""
         for pair in pairs(self._machine, old, new):
             if pair.new is None and self._removes is None:
@@ -104,7 +104,7 @@ class TreeCopy:
             yield None, False
         self._removes = True
 
-    def _refusal(self, state: SqliteState, pair: Pair, holder: Inode) -> str:
+    def _refusal(self, state: SqliteState, pair: PathPair, holder: Inode) -> str:
         old, new = pair.old, pair.new
         if new is None or (old is not None and real_inode(old.inode) == real_inode(new.inode)):
             return ""
@@ -117,7 +117,7 @@ class TreeCopy:
             return error.message
         return ""
 
-    async def _follow_or_postpone(self, pair: Pair) -> None:
+    async def _follow_or_postpone(self, pair: PathPair) -> None:
         """Postpone a path that a quota refuses: later paths may free its room.
 
         The attributes of the directories above it wait, too. Else its copy would change their times.
@@ -139,7 +139,7 @@ class TreeCopy:
         del self._progress.problems[:]
         return report
 
-    async def _follow(self, pair: Pair) -> None:
+    async def _follow(self, pair: PathPair) -> None:
         left = self._directories.pop() if pair.leaves else 0
         parent, name = self._directories[-1], os.path.basename(pair.path or self._path)
         old, new = pair.old, pair.new

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from wormfs.audit.chain import record_time_text
-from wormfs.audit.search import Wanted
-from wormfs.metadata.history.places import Places
+from wormfs.audit.search import AuditQuery
+from wormfs.metadata.history.places import PastPaths
 from wormfs.rpc.v1 import audit_pb2, event_pb2
 
 _KINDS = {stat.S_IFDIR: "directory", stat.S_IFLNK: "symlink", stat.S_IFREG: "file"}
@@ -32,8 +32,8 @@ def _who(session: event_pb2.SessionOpened) -> str:
 
 def records(
     past: audit_pb2.PastEntries,
-    places: Places,
-    wanted: Wanted,
+    places: PastPaths,
+    wanted: AuditQuery,
     below: int,
     sessions: Mapping[int, event_pb2.SessionOpened],
 ) -> Iterator[dict[str, Any]]:
@@ -70,7 +70,7 @@ def records(
             places.undo(kind, event)
 
 
-def _tell(kind: str, event: event_pb2.Event, places: Places) -> dict[str, Any]:
+def _tell(kind: str, event: event_pb2.Event, places: PastPaths) -> dict[str, Any]:
     """What an event did. Empty for one that tells nothing."""
     if kind in _OF_INODE:
         return {"what": _OF_INODE[kind], "path": _text(places.path(getattr(event, kind).inode))}
@@ -106,7 +106,7 @@ def _tell(kind: str, event: event_pb2.Event, places: Places) -> dict[str, Any]:
     )
 
 
-def _tell_attributes(event: event_pb2.AttributesSet, places: Places) -> dict[str, Any]:
+def _tell_attributes(event: event_pb2.AttributesSet, places: PastPaths) -> dict[str, Any]:
     parts = []
     if event.HasField("mode"):
         parts.append(f"mode {stat.S_IMODE(event.mode):04o}")

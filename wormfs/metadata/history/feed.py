@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from wormfs.core.limits import ROOT_INODE
-from wormfs.metadata.history.places import OF_INODE, Places
+from wormfs.metadata.history.places import OF_INODE, PastPaths
 from wormfs.rpc.v1 import audit_pb2, event_pb2
 
 BATCH_CHANGES = 20_000
@@ -27,7 +27,7 @@ class LoggedChange(NamedTuple):
 
 
 def changes_between(
-    parts: Iterator[audit_pb2.PastEntries], places: Places, after: int, through: int
+    parts: Iterator[audit_pb2.PastEntries], places: PastPaths, after: int, through: int
 ) -> tuple[list[LoggedChange], int]:
     """The first changes in the entries (after, through], in order, and the last entry that they cover.
 
@@ -53,7 +53,7 @@ def changes_between(
     return list(found), through
 
 
-def _changes_of(kind: str, event: event_pb2.Event, places: Places) -> Iterator[tuple[str, int, Way, Way]]:
+def _changes_of(kind: str, event: event_pb2.Event, places: PastPaths) -> Iterator[tuple[str, int, Way, Way]]:
     if kind in OF_INODE:
         inode = getattr(event, kind).inode
         if (place := places.of(inode)) is not None or inode == ROOT_INODE:  # else the file has no name

@@ -9,7 +9,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-from wormfs.audit.search import Wanted
+from wormfs.audit.search import AuditQuery
 from wormfs.core.errors import CursorExpiredError, DataLossError, WormError
 from wormfs.metadata.database import connect
 from wormfs.metadata.history import past
@@ -17,7 +17,7 @@ from wormfs.metadata.history.changes import records
 from wormfs.metadata.history.condense import condense
 from wormfs.metadata.history.feed import changes_between
 from wormfs.metadata.history.past import LogSpan
-from wormfs.metadata.history.places import Places
+from wormfs.metadata.history.places import PastPaths
 from wormfs.metadata.history.segments import Segments
 from wormfs.rpc.v1 import audit_pb2, event_pb2
 
@@ -39,7 +39,7 @@ class Task:
     durable: int
     """The last entry of the log that survives a power cut: later ones are read, but not kept here yet."""
     search: dict[str, Any] | None = None
-    """Fields of Wanted."""
+    """Fields of AuditQuery."""
     feed: bool = False
     """The change feed after the entry `after`."""
     after: int = 0
@@ -148,8 +148,8 @@ class History:
 
     def search(self) -> Iterator[dict[str, Any]]:
         """The wanted changes, from new to old; problems in between."""
-        wanted = Wanted(**(self._task.search or {}))
-        places = Places(self._state)
+        wanted = AuditQuery(**(self._task.search or {}))
+        places = PastPaths(self._state)
         sessions = self._sessions_now()
         below = self._applied + 1
         count = read = 0
@@ -174,7 +174,7 @@ class History:
 
     def feed(self) -> Iterator[Any]:
         """The first changes after the task's entry, in order, and then the last entry that they cover."""
-        after, places = self._task.after, Places(self._state)
+        after, places = self._task.after, PastPaths(self._state)
         try:
             places.learn(self._parts_after(after))
             through = min(self._applied, self._task.durable)

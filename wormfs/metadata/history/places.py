@@ -31,20 +31,20 @@ OF_INODE = frozenset(
 _DEPTH_MAX = 4096
 
 
-class Place(NamedTuple):
+class DirectoryEntry(NamedTuple):
     """A name in a directory."""
 
     parent: int
     name: bytes
 
 
-class Places:
+class PastPaths:
     """Names of inodes. `state`: a connection to the metadata state, in a transaction."""
 
     def __init__(self, state: sqlite3.Connection) -> None:
         self._execute = state.execute
         self._executemany = state.executemany
-        self._known: dict[int, Place | None] = {}
+        self._known: dict[int, DirectoryEntry | None] = {}
         self._directories: dict[int, bytes] = {}  # paths; with every directory also those above it
         self._execute("CREATE TEMP TABLE wanted (inode INTEGER PRIMARY KEY)")
 
@@ -70,9 +70,9 @@ class Places:
             self._note(query)  # the homes are being counted anew
 
     def _note(self, query: str) -> None:
-        self._known.update({row[0]: Place(row[1], row[2]) for row in self._execute(query)})
+        self._known.update({row[0]: DirectoryEntry(row[1], row[2]) for row in self._execute(query)})
 
-    def of(self, inode: int) -> Place | None:
+    def of(self, inode: int) -> DirectoryEntry | None:
         """A name that the inode had; None if it is not known."""
         if inode not in self._known:
             row = self._execute(
@@ -80,7 +80,7 @@ class Places:
                 "JOIN entries e ON e.parent = i.parent AND e.inode = i.inode WHERE i.inode = ? LIMIT 1",
                 (inode,),
             ).fetchone()
-            self._known[inode] = Place(*row) if row is not None else None
+            self._known[inode] = DirectoryEntry(*row) if row is not None else None
         return self._known[inode]
 
     def path(self, inode: int) -> bytes:
@@ -117,24 +117,24 @@ class Places:
         """Go back to the time before this event."""
         if kind == "entry_removed":
             removed = event.entry_removed
-            self._set(removed.inode, Place(removed.parent, removed.name))
+            self._set(removed.inode, DirectoryEntry(removed.parent, removed.name))
         elif kind == "entry_renamed":
             moved = event.entry_renamed
-            self._set(moved.inode, Place(moved.parent, moved.name))
+            self._set(moved.inode, DirectoryEntry(moved.parent, moved.name))
             if moved.replaced_inode:
-                self._set(moved.replaced_inode, Place(moved.new_parent, moved.new_name))
+                self._set(moved.replaced_inode, DirectoryEntry(moved.new_parent, moved.new_name))
         elif kind == "inode_made":
             self._known.pop(event.inode_made.inode, None)  # no older event is about it
 
-    def _set(self, inode: int, place: Place) -> None:
+    def _set(self, inode: int, place: DirectoryEntry) -> None:
         self._known[inode] = place
         if inode in self._directories:
             self._directories.clear()
 
 
-def _names_after(part: audit_pb2.PastEntries) -> tuple[dict[int, Place], set[int]]:
+def _names_after(part: audit_pb2.PastEntries) -> tuple[dict[int, DirectoryEntry], set[int]]:
     """The names that a part gives and does not take again, by inode; and the inodes that it has by number."""
-    names: dict[int, Place] = {}
+    names: dict[int, DirectoryEntry] = {}
     touched: set[int] = set()
     for entry in part.entries:
         for event in entry.events:
@@ -142,17 +142,17 @@ def _names_after(part: audit_pb2.PastEntries) -> tuple[dict[int, Place], set[int
             if kind in OF_INODE:
                 touched.add(getattr(event, kind).inode)
             elif kind == "inode_made":
-                names[event.inode_made.inode] = Place(event.inode_made.parent, event.inode_made.name)
+                names[event.inode_made.inode] = DirectoryEntry(event.inode_made.parent, event.inode_made.name)
             elif kind == "entry_linked":
                 linked = event.entry_linked
-                names.setdefault(linked.inode, Place(linked.parent, linked.name))
+                names.setdefault(linked.inode, DirectoryEntry(linked.parent, linked.name))
             elif kind == "entry_removed":
                 names.pop(event.entry_removed.inode, None)
             elif kind == "entry_renamed":
                 moved = event.entry_renamed
-                names[moved.inode] = Place(moved.new_parent, moved.new_name)
+                names[moved.inode] = DirectoryEntry(moved.new_parent, moved.new_name)
                 if moved.exchange:
-                    names[moved.replaced_inode] = Place(moved.parent, moved.name)
+                    names[moved.replaced_inode] = DirectoryEntry(moved.parent, moved.name)
                 elif moved.replaced_inode:
                     names.pop(moved.replaced_inode, None)
     return names, touched

@@ -19,7 +19,7 @@ import trio
 from wormfs.core.errors import NoSpaceError, UnavailableError
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log.disks import LogCopy, SegmentFile
-from wormfs.metadata.log.recovery import Recovered
+from wormfs.metadata.log.recovery import RecoveredLog
 from wormfs.metadata.log.segment import SEGMENT_HEADER_BYTES
 from wormfs.metadata.log.sync_threads import SyncThreads
 from wormfs.system import descriptors
@@ -54,7 +54,7 @@ class LogCopies:
         self._write_copy_lists()
         self.need_any()
 
-    def resume(self, recovered: Recovered) -> None:
+    def resume(self, recovered: RecoveredLog) -> None:
         """Go on with the copies that recovery found and mended. Raises UnavailableError."""
         self._generation = recovered.copy_list.generation
         for copy_id, disk in recovered.copies.items():

@@ -21,7 +21,7 @@ from typing import NamedTuple, Protocol
 import trio
 
 from wormfs.core.errors import InvalidError, NotMasterError, TooLargeError, UnavailableError, WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.core.leases.ordering import EARLY_MAX_ENTRIES
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdFullError, compare_absent, compare_value, get, put
@@ -314,7 +314,7 @@ class EtcdLog:
         same_head = compare_value(keys.head, batch.old_head) if batch.old_head else compare_absent(keys.head)
         compares = [compare_value(keys.epoch, str(self._mastership.epoch).encode()), same_head]
         changes = [put(keys.batch(last), value), put(keys.head, batch.head)]
-        refused = Lasting()
+        refused = RepeatFilter()
         while self._committed < last and not self._mastership.ended:
             is_first = batch is self._sent[0]
             try:

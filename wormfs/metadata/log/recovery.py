@@ -26,7 +26,7 @@ from wormfs.system.durable import fsync_folder, write_file
 logger = logging.getLogger(__name__)
 
 
-class Recovered(NamedTuple):
+class RecoveredLog(NamedTuple):
     """The log as found and mended: equal on every disk of `copies`, durable, with no open segment."""
 
     copy_list: CopyList
@@ -36,7 +36,7 @@ class Recovered(NamedTuple):
     increments: list[Increment]
 
 
-def recover(disks: list[Path]) -> Recovered | None:
+def recover(disks: list[Path]) -> RecoveredLog | None:
     """Find and mend the log on these disk folders; None when there is none.
 
     Raises DataLossError (nothing is changed then), WrongClusterError.
@@ -68,7 +68,7 @@ def recover(disks: list[Path]) -> Recovered | None:
             sound[copy] = disk
     if not sound:
         raise DataLossError(f"no disk takes the mended metadata log: {', '.join(map(str, here.values()))}")
-    return Recovered(copy_list, sound, newest, last, list(unread.values()))
+    return RecoveredLog(copy_list, sound, newest, last, list(unread.values()))
 
 
 def _large_checkpoint(here: dict[str, Path]) -> dict[Path, CheckpointInfo]:

@@ -20,7 +20,7 @@ from wormfs.metadata.machine.sequencer import Sequencer
 from wormfs.rpc.v1 import cluster_pb2
 
 
-class Cluster:
+class ClusterRegistry:
     """Answers from memory also while there is no state."""
 
     def __init__(self, keeper: StateKeeper, sequencer: Sequencer) -> None:

@@ -13,7 +13,7 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.metadata.state.stripe_pages import LayoutsPage, StripesPage, layouts_page, stripes_page
 
 
-class Content:
+class ClusterStripes:
     """What files hold."""
 
     def __init__(self, keeper: StateKeeper, sequencer: Sequencer) -> None:

@@ -14,7 +14,7 @@ from wormfs.metadata.machine.sequencer import Sequencer
 SMALL_ORPHAN_BYTES = 64 << 10
 
 
-class Garbage:
+class GarbageQueue:
     """The collector's view of the metadata."""
 
     def __init__(self, keeper: StateKeeper, sequencer: Sequencer) -> None:

@@ -12,7 +12,7 @@ from wormfs.core.errors import DataLossError
 from wormfs.core.leases.ordering import (
     EARLY_MAX_ENTRIES,
     SKIPPED_STRIPES,
-    Place,
+    EntryOrigin,
     is_included,
     may_follow,
     skip_told,
@@ -22,7 +22,7 @@ from wormfs.core.state import Decision
 from wormfs.core.types import Codec
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.machine.sequencer import Sequencer
-from wormfs.metadata.state.entries import Entry, read_entry
+from wormfs.metadata.state.entries import LogEntry, read_entry
 from wormfs.metadata.state.kept_entry import UnusableEntryError, read_kept
 from wormfs.metadata.state.sqlite_state import SqliteState
 
@@ -84,9 +84,9 @@ class Handover:
             logger.error("session %d replays %s: lost", session_id, error.message)
             return False
 
-    def _missing(self, session_id: int, kept: Sequence[bytes]) -> Iterator[Entry]:
+    def _missing(self, session_id: int, kept: Sequence[bytes]) -> Iterator[LogEntry]:
         """The kept entries that the log lacks, each looked up when it is asked for."""
-        logged: set[Place] | None = None
+        logged: set[EntryOrigin] | None = None
         for payload in kept:
             entry, state = read_kept(payload), self._keeper.state
             tail, done = state.head.tail, entry.done
@@ -107,7 +107,7 @@ class Handover:
             if not is_done:
                 yield entry
 
-    def _logged_from(self, sequence: int) -> set[Place]:
+    def _logged_from(self, sequence: int) -> set[EntryOrigin]:
         """The first places of the log's entries from `sequence` on, as far as replayed ones can lie."""
         records = islice(self._keeper.source.read(sequence - 1), _SEARCHED_ENTRIES)
         try:

@@ -14,7 +14,7 @@ import trio
 from google.protobuf.message import Message
 
 from wormfs.core import events as ev
-from wormfs.core.content.writing import Placement, decide_allocate
+from wormfs.core.content.writing import AllocatedPlacement, decide_allocate
 from wormfs.core.errors import InvalidError, NoSpaceError, SessionExpiredError, UnavailableError
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.jobs import Job
@@ -24,15 +24,15 @@ from wormfs.metadata.database import connect
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log.embedded import SEGMENT_BYTES, EmbeddedLog
 from wormfs.metadata.log.port import EventLog
-from wormfs.metadata.machine.cluster import Cluster
-from wormfs.metadata.machine.content import Content
-from wormfs.metadata.machine.garbage import Garbage
+from wormfs.metadata.machine.cluster import ClusterRegistry
+from wormfs.metadata.machine.content import ClusterStripes
+from wormfs.metadata.machine.garbage import GarbageQueue
 from wormfs.metadata.machine.handover import Handover
 from wormfs.metadata.machine.sequencer import Sequencer
-from wormfs.metadata.machine.sessions import Sessions
+from wormfs.metadata.machine.sessions import SessionRegistry
 from wormfs.metadata.operations.index import BY_REQUEST
 from wormfs.metadata.operations.record import Operation
-from wormfs.metadata.space import NO_PLACES, Places
+from wormfs.metadata.space import NO_PLACES, NodeFolders
 from wormfs.metadata.state import checks
 from wormfs.metadata.state.convert import fill_attributes, stripe_message
 from wormfs.metadata.state.files import state_path
@@ -72,10 +72,10 @@ class Machine:
         self.epoch = epoch
         self._clock = clock
         self._sequencer = Sequencer(keeper, log, epoch, clock)
-        self.cluster = Cluster(keeper, self._sequencer)
-        self.sessions = Sessions(keeper, self._sequencer)
-        self.content = Content(keeper, self._sequencer)
-        self.garbage = Garbage(keeper, self._sequencer)
+        self.cluster = ClusterRegistry(keeper, self._sequencer)
+        self.sessions = SessionRegistry(keeper, self._sequencer)
+        self.content = ClusterStripes(keeper, self._sequencer)
+        self.garbage = GarbageQueue(keeper, self._sequencer)
         self.handover = Handover(keeper, self._sequencer)
         self._unapplied: tuple[Touch, ...] = ()
         self.request_count = 0
@@ -111,7 +111,7 @@ class Machine:
         node: int = 1,
         create: bool = True,
         segment_bytes: int = SEGMENT_BYTES,
-        places: Places = NO_PLACES,
+        places: NodeFolders = NO_PLACES,
     ) -> "Machine":
         """Recover log and state from the `metadata` folders of these disk folders, or begin new ones.
 
@@ -298,7 +298,7 @@ class Machine:
             session_id=request.caller.session_id,
             inode=request.inode,
             placements=[
-                Placement(stripe.codec, stripe.k, stripe.m, tuple(stripe.disks), stripe.policy)
+                AllocatedPlacement(stripe.codec, stripe.k, stripe.m, tuple(stripe.disks), stripe.policy)
                 for stripe in placements
             ],
             abandoned=request.abandoned,

@@ -15,7 +15,7 @@ from wormfs.core.leases.ordering import is_independent, is_upkeep
 from wormfs.core.state import At, Decision
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log.port import UPKEEP, EventLog
-from wormfs.metadata.state.entries import Done, Entry, apply_entry, pack_entry
+from wormfs.metadata.state.entries import Done, LogEntry, apply_entry, pack_entry
 from wormfs.metadata.state.kept_entry import UnusableEntryError, can_replay, try_kept
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import types_pb2
@@ -73,7 +73,7 @@ class Sequencer:
         done = None
         if caller is not None and reply is not None and caller.session_id and caller.operation:
             done = Done(caller.session_id, caller.operation, caller.acknowledged, reply.SerializeToString())
-        entry = Entry(at.sequence, self._epoch, at.time_ns, decision.events, done)
+        entry = LogEntry(at.sequence, self._epoch, at.time_ns, decision.events, done)
         if done is None:
             session = UPKEEP if is_upkeep(decision.events) else 0
         else:
@@ -121,7 +121,7 @@ class Sequencer:
             with suppress(WormError):
                 self._keeper.rebuild_state(error.message)
 
-    def order_anew(self, session_id: int, kept: Entry) -> None:
+    def order_anew(self, session_id: int, kept: LogEntry) -> None:
         """Replay an entry that a session kept from an earlier mastership. Raises UnusableEntryError."""
         entry = kept._replace(sequence=self.sequence + 1, epoch=self._epoch, origin=kept.place)
         # The log may hold only entries that can be applied: every later master and replica must apply them.

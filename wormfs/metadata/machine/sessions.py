@@ -8,7 +8,7 @@ from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.machine.sequencer import Sequencer
 
 
-class Sessions:
+class SessionRegistry:
     """Opens, closes and lists sessions. Their leases are not in the log: master has them."""
 
     def __init__(self, keeper: StateKeeper, sequencer: Sequencer) -> None:

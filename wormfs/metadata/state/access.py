@@ -6,13 +6,13 @@ from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.permissions import User
 from wormfs.core.auth.rights import AccessTable, ApiKey, Rights, Role, ShareGrant
 from wormfs.metadata.state.columns import pack_disks, unpack_disks
-from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.head import StateHead
 
 
-class Access:
+class SqliteAccess:
     """Implements wormfs.core.state.Access. Can be read when the database is closed."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head) -> None:
+    def __init__(self, connection: sqlite3.Connection, head: StateHead) -> None:
         self._execute = connection.execute
         self._head = head
         self._rights: dict[str, Rights] = {}

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from wormfs.core.auth.accounts import Account, Login
 
 
-class Accounts:
+class SqliteAccounts:
     """Implements wormfs.core.state.Accounts."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:

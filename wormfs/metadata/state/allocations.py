@@ -4,13 +4,13 @@ import sqlite3
 
 from wormfs.core.model.records import Allocation
 from wormfs.metadata.state.columns import pack_disks, unpack_disks
-from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.head import StateHead
 
 
-class Allocations:
+class SqliteAllocations:
     """Implements wormfs.core.state.Allocations."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head) -> None:
+    def __init__(self, connection: sqlite3.Connection, head: StateHead) -> None:
         self._execute = connection.execute
         self._head = head
 

@@ -4,14 +4,14 @@ import sqlite3
 
 from wormfs.core.auth.identities import Kind, owner_of
 from wormfs.core.model.records import DiskRecord, NodeRecord
-from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.stripe_index import StripeIndex
 
 
-class Cluster:
-    """Implements wormfs.core.state.Cluster. Reads all but nodes and disks from memory."""
+class SqliteCluster:
+    """Implements wormfs.core.state.ClusterTable. Reads all but nodes and disks from memory."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head, index: StripeIndex) -> None:
+    def __init__(self, connection: sqlite3.Connection, head: StateHead, index: StripeIndex) -> None:
         self._index = index
         self._execute = connection.execute
         self._head = head

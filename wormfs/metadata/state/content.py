@@ -11,8 +11,8 @@ from wormfs.core.model.records import Extent, FileStripe, Inode, RangePatches, S
 from wormfs.core.model.sealing import ExtentBytes, SealedBytes
 from wormfs.core.model.stripes import with_parity_bytes
 from wormfs.metadata.state.columns import pack_disks, pack_holes, unpack_disks, unpack_holes
-from wormfs.metadata.state.head import Head
-from wormfs.metadata.state.kept_rows import KeptRows
+from wormfs.metadata.state.head import StateHead
+from wormfs.metadata.state.kept_rows import SqliteUndoRecords
 from wormfs.metadata.state.kept_tables import EXTENTS, PATCHES, STRIPES
 from wormfs.metadata.state.schema import NEW_FORMAT_VERSION
 from wormfs.metadata.state.stripe_index import Key, StripeIndex
@@ -30,11 +30,11 @@ def _stripe(row: Sequence[Any]) -> Stripe:
     return Stripe._make((*row[:8], unpack_disks(row[8]), unpack_holes(row[9]) if row[9] else (), *row[10:]))
 
 
-class Content:
-    """Implements wormfs.core.state.Content."""
+class SqliteContent:
+    """Implements wormfs.core.state.ContentTable."""
 
     def __init__(
-        self, connection: sqlite3.Connection, head: Head, kept: KeptRows, index: StripeIndex
+        self, connection: sqlite3.Connection, head: StateHead, kept: SqliteUndoRecords, index: StripeIndex
     ) -> None:
         self._note = index.note
         self._select = kept.select  # for queries about one inode, which may be in a snapshot

@@ -9,7 +9,7 @@ _TOKEN = ", ".join(Token._fields)
 _CERTIFICATE = ", ".join(Certificate._fields)
 
 
-class Enrollment:
+class SqliteEnrollment:
     """Implements wormfs.core.state.Enrollment."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from wormfs.core import events as ev
 from wormfs.core.apply import apply
 from wormfs.core.errors import DataLossError
-from wormfs.core.leases.ordering import Place, next_tail
+from wormfs.core.leases.ordering import EntryOrigin, next_tail
 from wormfs.core.state import At, ContentChange
 from wormfs.metadata.state.convert import event_record, fill_event
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -28,7 +28,7 @@ class Done(NamedTuple):
     """The serialized reply, for a client that repeats the command."""
 
 
-class Entry(NamedTuple):
+class LogEntry(NamedTuple):
     """An entry of the metadata log."""
 
     sequence: int
@@ -39,16 +39,16 @@ class Entry(NamedTuple):
     events: tuple[ev.Event, ...]
     done: Done | None = None
     """None: the master decided this by itself."""
-    origin: Place | None = None
+    origin: EntryOrigin | None = None
     """The entry's place in the log of an earlier mastership, if a session replayed it to this one."""
 
     @property
-    def place(self) -> Place:
+    def place(self) -> EntryOrigin:
         """Where the entry was logged first."""
-        return self.origin or Place(self.epoch, self.sequence)
+        return self.origin or EntryOrigin(self.epoch, self.sequence)
 
 
-def pack_entry(entry: Entry) -> bytes:
+def pack_entry(entry: LogEntry) -> bytes:
     """An entry as the log holds it: a serialized LogEntry."""
     message = event_pb2.LogEntry()
     message.sequence, message.epoch, message.time_ns = entry.sequence, entry.epoch, entry.time_ns
@@ -62,14 +62,14 @@ def pack_entry(entry: Entry) -> bytes:
     return message.SerializeToString()
 
 
-def read_entry(payload: bytes) -> Entry:
+def read_entry(payload: bytes) -> LogEntry:
     """An entry from its bytes.
 
     Raises NewerProgramError when it holds an event of a newer program, DecodeError and ValueError for damage.
     """
     message = event_pb2.LogEntry.FromString(payload)
     done = message.operation
-    return Entry(
+    return LogEntry(
         message.sequence,
         message.epoch,
         message.time_ns,
@@ -77,11 +77,11 @@ def read_entry(payload: bytes) -> Entry:
         Done(done.session_id, done.operation, done.acknowledged, done.reply)
         if message.HasField("operation")
         else None,
-        Place(message.origin.epoch, message.origin.sequence) if message.HasField("origin") else None,
+        EntryOrigin(message.origin.epoch, message.origin.sequence) if message.HasField("origin") else None,
     )
 
 
-def apply_entry(state: SqliteState, entry: Entry, change: ContentChange | None = None) -> None:
+def apply_entry(state: SqliteState, entry: LogEntry, change: ContentChange | None = None) -> None:
     """Change the state by a whole entry.
 
     `change`: what the entry does to a file's content, if the caller has computed it for this very state.
@@ -92,7 +92,7 @@ def apply_entry(state: SqliteState, entry: Entry, change: ContentChange | None =
     if sequence != head.applied + 1:
         raise DataLossError(f"entry {sequence} cannot follow {head.applied}")
     # A replayed entry has the effects that it had at its first place, change numbers included.
-    place = origin or tuple.__new__(Place, (epoch, sequence))
+    place = origin or tuple.__new__(EntryOrigin, (epoch, sequence))
     at = tuple.__new__(At, (place.sequence, time_ns))
     state.begin()
     for event in events:

@@ -4,13 +4,13 @@ import sqlite3
 from collections.abc import Iterable
 
 from wormfs.core.model.records import GarbageChunk
-from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.head import StateHead
 
 
-class Garbage:
+class SqliteGarbage:
     """Implements wormfs.core.state.Garbage."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head) -> None:
+    def __init__(self, connection: sqlite3.Connection, head: StateHead) -> None:
         self._execute = connection.execute
         self._executemany = connection.executemany
         self._head = head

@@ -6,7 +6,7 @@ All of them are in memory, also after the database is closed. `flush` writes cha
 import sqlite3
 from typing import Final
 
-from wormfs.core.leases.ordering import Place
+from wormfs.core.leases.ordering import EntryOrigin
 from wormfs.core.model.records import Counts, Restored
 
 # Values that may differ between states of equal logs: a state that an older program began knows the highest
@@ -86,7 +86,7 @@ _DEFAULTS: Final[dict[str, int | str]] = {
 }
 
 
-class Head:
+class StateHead:
     """One value for each key of _DEFAULTS."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
@@ -155,11 +155,11 @@ class Head:
         return self.numbers["applied_epoch"]
 
     @property
-    def tail(self) -> Place:
+    def tail(self) -> EntryOrigin:
         """The state's tail, see core.leases.ordering."""
-        return tuple.__new__(Place, (self.numbers["tail_epoch"], self.numbers["tail_sequence"]))
+        return tuple.__new__(EntryOrigin, (self.numbers["tail_epoch"], self.numbers["tail_sequence"]))
 
-    def set_applied(self, sequence: int, epoch: int, tail: Place) -> None:
+    def set_applied(self, sequence: int, epoch: int, tail: EntryOrigin) -> None:
         """Note that a whole entry was applied."""
         numbers = self.numbers
         numbers["applied"] = sequence

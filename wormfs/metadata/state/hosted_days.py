@@ -8,7 +8,7 @@ from wormfs.core.model.records import HOSTED_DAYS_KEPT, HostedDay, ProofProgress
 _MARKS = ", ".join("?" * len(HostedDay._fields))
 
 
-class HostedDays:
+class SqliteHostedDays:
     """Implements wormfs.core.state.HostedDays."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:

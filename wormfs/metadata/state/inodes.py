@@ -8,8 +8,8 @@ import sqlite3
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import MADE_UP
-from wormfs.metadata.state.head import Head
-from wormfs.metadata.state.kept_rows import KeptRows
+from wormfs.metadata.state.head import StateHead
+from wormfs.metadata.state.kept_rows import SqliteUndoRecords
 from wormfs.metadata.state.kept_tables import XATTRS
 from wormfs.metadata.state.shown_inodes import shown_row
 
@@ -19,10 +19,10 @@ CHANGED_ROWS = 1_000
 _COLUMNS = ", ".join(Inode._fields)
 
 
-class Inodes:
+class SqliteInodes:
     """Implements wormfs.core.state.Inodes."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head, kept: KeptRows) -> None:
+    def __init__(self, connection: sqlite3.Connection, head: StateHead, kept: SqliteUndoRecords) -> None:
         self._kept = kept
         self._snapshots = kept.snapshots
         self._connection = connection

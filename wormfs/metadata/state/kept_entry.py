@@ -15,7 +15,7 @@ from wormfs.core import events as ev
 from wormfs.core.errors import DataLossError, NewerProgramError
 from wormfs.core.leases.ordering import is_upkeep
 from wormfs.core.limits import NUMBER_MAX
-from wormfs.metadata.state.entries import Entry, apply_entry, read_entry
+from wormfs.metadata.state.entries import LogEntry, apply_entry, read_entry
 from wormfs.metadata.state.sqlite_state import SqliteState
 
 _OF_SESSIONS = frozenset(
@@ -55,7 +55,7 @@ def can_replay(events: Iterable[ev.Event]) -> bool:
     return _OF_SESSIONS.issuperset(map(type, events))
 
 
-def read_kept(payload: bytes) -> Entry:
+def read_kept(payload: bytes) -> LogEntry:
     """The entry, if it is an operation of a session, or upkeep. Raises UnusableEntryError."""
     try:
         entry = read_entry(payload)
@@ -75,7 +75,7 @@ def read_kept(payload: bytes) -> Entry:
     return entry
 
 
-def try_kept(state: SqliteState, entry: Entry) -> None:
+def try_kept(state: SqliteState, entry: LogEntry) -> None:
     """Apply the entry and write it to SQLite, within SqliteState.all_or_nothing.
 
     Raises UnusableEntryError; sqlite3.Error when the disk fails.
@@ -91,7 +91,7 @@ def try_kept(state: SqliteState, entry: Entry) -> None:
         raise _unusable(entry, error) from error
 
 
-def _unusable(entry: Entry, error: Exception) -> UnusableEntryError:
+def _unusable(entry: LogEntry, error: Exception) -> UnusableEntryError:
     place = entry.place
     return UnusableEntryError(
         f"an entry ({place.sequence} of mastership {place.epoch}) that does not fit the metadata: {error}"

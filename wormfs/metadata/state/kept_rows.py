@@ -12,7 +12,7 @@ from wormfs.core.errors import DataLossError
 from wormfs.core.model.records import FileStripe, Inode, Snapshot, Stripe
 from wormfs.core.model.snapshot_inodes import MADE_UP, parts_of
 from wormfs.metadata.state import kept_tables
-from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.kept_tables import INODES, STRIPES, KeptTable
 from wormfs.metadata.state.snapshots import SnapshotRows
 from wormfs.metadata.state.stripe_index import StripeIndex
@@ -27,13 +27,13 @@ _KEEP_INODE = (
 _NO_ROW = (None,) * len(INODES.values)
 
 
-class KeptRows:
-    """Implements wormfs.core.state.KeptRows."""
+class SqliteUndoRecords:
+    """Implements wormfs.core.state.UndoRecords."""
 
     def __init__(
         self,
         connection: sqlite3.Connection,
-        head: Head,
+        head: StateHead,
         snapshots: SnapshotRows,
         index: StripeIndex,
         real_row: Callable[[int], Inode | None],

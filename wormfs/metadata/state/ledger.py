@@ -20,12 +20,12 @@ from wormfs.core.model.bookings import (
     postings_of_hour,
     postings_of_payment,
 )
-from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.head import StateHead
 
 _PAYMENTS = f"SELECT {', '.join(Payment._fields)} FROM ledger_payments"
 
 
-class Day(NamedTuple):
+class AccountDay(NamedTuple):
     """One day of one account."""
 
     day: int
@@ -36,7 +36,7 @@ class Day(NamedTuple):
 class LedgerRows:
     """Implements wormfs.core.model.bookings.Ledger."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head) -> None:
+    def __init__(self, connection: sqlite3.Connection, head: StateHead) -> None:
         self._execute = connection.execute
         self._execute_many = connection.executemany
         self._head = head
@@ -90,15 +90,15 @@ class LedgerRows:
         query = f"{' UNION ALL '.join(sides)} ORDER BY number DESC LIMIT ?3"
         return list(map(Payment._make, self._execute(query, (account, before, limit))))
 
-    def days(self, account: str, count: int) -> list[Day]:
+    def days(self, account: str, count: int) -> list[AccountDay]:
         """The newest days on which an account has postings; the newest first."""
-        found: list[Day] = []
+        found: list[AccountDay] = []
         query = "SELECT account, kind, subject, units FROM ledger_lines WHERE day = ? AND account = ?"
         for day, began_ns in self._execute("SELECT * FROM ledger_days ORDER BY day DESC").fetchall():
             if len(found) == count:
                 break
             if lines := sorted(map(Posting._make, self._execute(query, (day, account)))):
-                found.append(Day(day, began_ns, lines))
+                found.append(AccountDay(day, began_ns, lines))
         return found
 
     # --- changing -----------------------------------------------------------------------------

@@ -8,8 +8,8 @@ from collections import defaultdict
 
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import MADE_UP
-from wormfs.metadata.state.inodes import Inodes
-from wormfs.metadata.state.kept_rows import KeptRows
+from wormfs.metadata.state.inodes import SqliteInodes
+from wormfs.metadata.state.kept_rows import SqliteUndoRecords
 from wormfs.metadata.state.kept_tables import ENTRIES
 from wormfs.metadata.state.shown_inodes import shown_entry, shown_page
 
@@ -22,10 +22,10 @@ NameChange = tuple[int, bytes, int]
 """A directory, a name in it, and 1 if an inode got this name, or -1 if it lost it."""
 
 
-class Names:
-    """Implements wormfs.core.state.Names."""
+class SqliteNames:
+    """Implements wormfs.core.state.NameTable."""
 
-    def __init__(self, connection: sqlite3.Connection, inodes: Inodes, kept: KeptRows) -> None:
+    def __init__(self, connection: sqlite3.Connection, inodes: SqliteInodes, kept: SqliteUndoRecords) -> None:
         self._kept = kept
         self._snapshots = kept.snapshots
         self._execute = connection.execute

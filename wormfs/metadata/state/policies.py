@@ -5,13 +5,15 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
 from wormfs.core.types import Codec, Policy
-from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.head import StateHead
 
 
-class Policies:
+class SqlitePolicies:
     """Implements wormfs.core.state.Policies. Can be read when the database is closed."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head, before_change: Callable[[], None]) -> None:
+    def __init__(
+        self, connection: sqlite3.Connection, head: StateHead, before_change: Callable[[], None]
+    ) -> None:
         """`before_change`: called before a number gets other values."""
         self._before_change = before_change
         self._execute = connection.execute

@@ -7,7 +7,7 @@ from wormfs.core.model.records import Amount
 
 
 class QuotaRows:
-    """Implements wormfs.core.state.Quotas. Can be read when the database is closed."""
+    """Implements wormfs.core.state.QuotaTable. Can be read when the database is closed."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._execute = connection.execute

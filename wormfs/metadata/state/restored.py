@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from wormfs.core.errors import DataLossError, DiskError, ExistsError
-from wormfs.core.leases.ordering import Place
+from wormfs.core.leases.ordering import EntryOrigin
 from wormfs.core.model.records import Counts, Restored
 from wormfs.metadata.log.checkpoints import HEADER_BYTES, CheckpointInfo, extract, read_header, take
 from wormfs.metadata.log.embedded import SEGMENT_BYTES, EmbeddedLog
@@ -130,7 +130,7 @@ def begin_again(state: SqliteState) -> None:
     state.head.set_restored(Restored(before, stripe_id))
     state.cluster.set_epoch(state.cluster.epoch + EPOCH_STEP, 0)
     # No session can replay entries that it kept before the restore: none may follow this tail.
-    state.head.set_applied(before + 1, state.cluster.epoch, Place(state.cluster.epoch, before + 1))
+    state.head.set_applied(before + 1, state.cluster.epoch, EntryOrigin(state.cluster.epoch, before + 1))
 
 
 def refuse_metadata(disks: Sequence[Path]) -> None:

@@ -7,13 +7,13 @@ import sqlite3
 
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.records import SessionRow
-from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.head import StateHead
 
 
-class Sessions:
+class SqliteSessions:
     """Implements wormfs.core.state.Sessions."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head) -> None:
+    def __init__(self, connection: sqlite3.Connection, head: StateHead) -> None:
         self._execute = connection.execute
         self._executemany = connection.executemany
         self._head = head

@@ -7,7 +7,7 @@ from types import MappingProxyType
 from wormfs.core.model.records import WrappedKey
 
 
-class ShareKeys:
+class SqliteShareKeys:
     """Implements wormfs.core.state.ShareKeys."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:

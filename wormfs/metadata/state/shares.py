@@ -5,13 +5,13 @@ from collections.abc import Mapping
 from types import MappingProxyType
 
 from wormfs.core.model.records import Share, Unmarked
-from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.head import StateHead
 
 
-class Shares:
+class SqliteShares:
     """Implements wormfs.core.state.Shares. Can be read when the database is closed."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head) -> None:
+    def __init__(self, connection: sqlite3.Connection, head: StateHead) -> None:
         self._execute = connection.execute
         self._head = head
         self._rows: dict[int, Share] = {}

@@ -5,10 +5,10 @@ import stat
 from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.snapshot_inodes import Shown, parts_of, slot_of
 from wormfs.core.namespace.snapshots import TEMPORARY
-from wormfs.metadata.state.kept_rows import KeptRows
+from wormfs.metadata.state.kept_rows import SqliteUndoRecords
 
 
-def shown_row(kept: KeptRows, number: int) -> Inode | None:
+def shown_row(kept: SqliteUndoRecords, number: int) -> Inode | None:
     """The row of a made-up number. The top of a snapshot has the snapshot's time as its birth time."""
     shown = parts_of(number)
     if not shown.slot:
@@ -23,7 +23,7 @@ def shown_row(kept: KeptRows, number: int) -> Inode | None:
     return row._replace(inode=number, parent=shown.parent(row.parent).number, birth_ns=birth_ns)
 
 
-def _row_of_slot_0(kept: KeptRows, shown: Shown) -> Inode | None:
+def _row_of_slot_0(kept: SqliteUndoRecords, shown: Shown) -> Inode | None:
     row = kept.last_row(shown.inode)
     if row is None or not row.is_dir:
         # The mover needs the policy and the stripe size of a file's kept stripes. No share may read them.
@@ -36,7 +36,7 @@ def _row_of_slot_0(kept: KeptRows, shown: Shown) -> Inode | None:
     )
 
 
-def top_of(kept: KeptRows, directory: int, snapshot: Snapshot | None) -> int | None:
+def top_of(kept: SqliteUndoRecords, directory: int, snapshot: Snapshot | None) -> int | None:
     """The made-up number of a real directory's `.snapshots/NAME`; None if `.snapshots` does not list it.
 
     It leaves out snapshots from before the directory was in its share: the share's users may not see them.
@@ -49,7 +49,7 @@ def top_of(kept: KeptRows, directory: int, snapshot: Snapshot | None) -> int | N
     return Shown(directory, slot_of(snapshot.number)).number
 
 
-def shown_page(kept: KeptRows, parent: int, after: bytes, limit: int) -> list[tuple[bytes, int]]:
+def shown_page(kept: SqliteUndoRecords, parent: int, after: bytes, limit: int) -> list[tuple[bytes, int]]:
     """As Names.page, for a made-up number."""
     shown = parts_of(parent)
     if shown.slot:
@@ -61,7 +61,7 @@ def shown_page(kept: KeptRows, parent: int, after: bytes, limit: int) -> list[tu
     return [(name, top) for name, top in tops if top is not None][:limit]
 
 
-def shown_entry(kept: KeptRows, parent: int, name: bytes) -> int | None:
+def shown_entry(kept: SqliteUndoRecords, parent: int, name: bytes) -> int | None:
     """As Names.get, for a made-up number."""
     shown = parts_of(parent)
     if not shown.slot:
@@ -70,6 +70,6 @@ def shown_entry(kept: KeptRows, parent: int, name: bytes) -> int | None:
     return None if row is None else _child(kept, shown, row[0])
 
 
-def _child(kept: KeptRows, directory: Shown, inode: int) -> int:
+def _child(kept: SqliteUndoRecords, directory: Shown, inode: int) -> int:
     row = kept.last_row(inode)  # the type of an inode never changes
     return directory.child(inode, is_directory=row is not None and row.is_dir).number

@@ -4,13 +4,13 @@ import sqlite3
 
 from wormfs.core.model.records import Snapshot
 from wormfs.core.model.snapshot_inodes import slot_of
-from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.head import StateHead
 
 
 class SnapshotRows:
     """Implements wormfs.core.state.Snapshots. Can be read when the database is closed."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head) -> None:
+    def __init__(self, connection: sqlite3.Connection, head: StateHead) -> None:
         self._execute = connection.execute
         self._head = head
         self.by_name: dict[str, Snapshot] = {}

@@ -13,26 +13,26 @@ from pathlib import Path
 from typing import NamedTuple
 
 from wormfs.metadata.database import connect
-from wormfs.metadata.state.access import Access
-from wormfs.metadata.state.accounts import Accounts
-from wormfs.metadata.state.allocations import Allocations
-from wormfs.metadata.state.cluster import Cluster
-from wormfs.metadata.state.content import Content
-from wormfs.metadata.state.enrollment import Enrollment
-from wormfs.metadata.state.garbage import Garbage
-from wormfs.metadata.state.head import Head
-from wormfs.metadata.state.hosted_days import HostedDays
-from wormfs.metadata.state.inodes import Inodes
+from wormfs.metadata.state.access import SqliteAccess
+from wormfs.metadata.state.accounts import SqliteAccounts
+from wormfs.metadata.state.allocations import SqliteAllocations
+from wormfs.metadata.state.cluster import SqliteCluster
+from wormfs.metadata.state.content import SqliteContent
+from wormfs.metadata.state.enrollment import SqliteEnrollment
+from wormfs.metadata.state.garbage import SqliteGarbage
+from wormfs.metadata.state.head import StateHead
+from wormfs.metadata.state.hosted_days import SqliteHostedDays
+from wormfs.metadata.state.inodes import SqliteInodes
 from wormfs.metadata.state.jobs import JobRows
-from wormfs.metadata.state.kept_rows import KeptRows
+from wormfs.metadata.state.kept_rows import SqliteUndoRecords
 from wormfs.metadata.state.ledger import LedgerRows
-from wormfs.metadata.state.names import Names
-from wormfs.metadata.state.policies import Policies
+from wormfs.metadata.state.names import SqliteNames
+from wormfs.metadata.state.policies import SqlitePolicies
 from wormfs.metadata.state.quotas import QuotaRows
 from wormfs.metadata.state.schema import migrate
-from wormfs.metadata.state.sessions import Sessions
-from wormfs.metadata.state.share_keys import ShareKeys
-from wormfs.metadata.state.shares import Shares
+from wormfs.metadata.state.sessions import SqliteSessions
+from wormfs.metadata.state.share_keys import SqliteShareKeys
+from wormfs.metadata.state.shares import SqliteShares
 from wormfs.metadata.state.snapshots import SnapshotRows
 from wormfs.metadata.state.space_settings import SpaceSettingRows
 from wormfs.metadata.state.stripe_index import StripeIndex
@@ -115,11 +115,15 @@ class SqliteState:
     def __init__(self, connection: sqlite3.Connection) -> None:
         migrate(connection)
         self.connection = connection
-        self.head = Head(connection)
-        self.policies: Policies = Policies(connection, self.head, lambda: self.stripe_index.note_policy())  # noqa: PLW0108
+        self.head = StateHead(connection)
+        self.policies: SqlitePolicies = SqlitePolicies(
+            connection,
+            self.head,
+            lambda: self.stripe_index.note_policy(),  # noqa: PLW0108
+        )
         self.stripe_index: StripeIndex = StripeIndex(connection, self.head, self.policies.all)
         self.snapshots = SnapshotRows(connection, self.head)
-        self.kept: KeptRows = KeptRows(
+        self.kept: SqliteUndoRecords = SqliteUndoRecords(
             connection,
             self.head,
             self.snapshots,
@@ -127,22 +131,22 @@ class SqliteState:
             lambda inode: self.inodes.get(inode),  # noqa: PLW0108  # made below
             lambda inode, index: self.content.take_stripe(inode, index),  # noqa: PLW0108
         )
-        self.inodes: Inodes = Inodes(connection, self.head, self.kept)
-        self.names = Names(connection, self.inodes, self.kept)
-        self.content: Content = Content(connection, self.head, self.kept, self.stripe_index)
-        self.allocations = Allocations(connection, self.head)
-        self.garbage = Garbage(connection, self.head)
+        self.inodes: SqliteInodes = SqliteInodes(connection, self.head, self.kept)
+        self.names = SqliteNames(connection, self.inodes, self.kept)
+        self.content: SqliteContent = SqliteContent(connection, self.head, self.kept, self.stripe_index)
+        self.allocations = SqliteAllocations(connection, self.head)
+        self.garbage = SqliteGarbage(connection, self.head)
         self.stripe_notes = StripeNoteRows(connection, self.head)
-        self.sessions = Sessions(connection, self.head)
+        self.sessions = SqliteSessions(connection, self.head)
         self.jobs = JobRows(connection)
-        self.enrollment = Enrollment(connection)
+        self.enrollment = SqliteEnrollment(connection)
         self.space_settings = SpaceSettingRows(connection)
-        self.shares = Shares(connection, self.head)
-        self.share_keys = ShareKeys(connection)
-        self.cluster = Cluster(connection, self.head, self.stripe_index)
-        self.access = Access(connection, self.head)
-        self.accounts = Accounts(connection)
-        self.hosted_days = HostedDays(connection)
+        self.shares = SqliteShares(connection, self.head)
+        self.share_keys = SqliteShareKeys(connection)
+        self.cluster = SqliteCluster(connection, self.head, self.stripe_index)
+        self.access = SqliteAccess(connection, self.head)
+        self.accounts = SqliteAccounts(connection)
+        self.hosted_days = SqliteHostedDays(connection)
         self.quotas = QuotaRows(connection)
         self.ledger = LedgerRows(connection, self.head)
         self.totals = TotalsTables(connection, self.head, self.inodes, self.names)

@@ -18,7 +18,7 @@ from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.placement.stripe_counts import ALL, Layout, StripeCounts
 from wormfs.core.types import Policy
 from wormfs.metadata.state.columns import pack_disks, unpack_disks
-from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.head import StateHead
 
 Key: TypeAlias = tuple[int, int]
 SHARED = NUMBER_MAX
@@ -43,7 +43,9 @@ _Change: TypeAlias = tuple[Key, _Row | None, _Row | None]  # before and after; N
 class StripeIndex:
     """See the module. `counts` and `keys_after` are right only while `is_complete`."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head, policies: Mapping[int, Policy]) -> None:
+    def __init__(
+        self, connection: sqlite3.Connection, head: StateHead, policies: Mapping[int, Policy]
+    ) -> None:
         self._execute = connection.execute
         self._executemany = connection.executemany
         self._head = head

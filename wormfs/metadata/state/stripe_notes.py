@@ -3,13 +3,13 @@
 import sqlite3
 
 from wormfs.core.model.stripe_notes import Fingerprint, Pack
-from wormfs.metadata.state.head import Head
+from wormfs.metadata.state.head import StateHead
 
 
 class StripeNoteRows:
     """Implements wormfs.core.model.stripe_notes.StripeNotes."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head) -> None:
+    def __init__(self, connection: sqlite3.Connection, head: StateHead) -> None:
         self._execute = connection.execute
         self._numbers = head.numbers
         self._count = head.count

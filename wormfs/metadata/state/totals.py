@@ -2,9 +2,9 @@
 
 All of it is derived: no event and no digest knows of it, and each replica computes its own.
 
-- A change only leaves a note: `Inodes.replaced` has the rows as they were, `Names.changes` the names that
-  came and went. `settle` adds all notes up, so a thousand changes in a directory climb the tree once. It must
-  not be called in the middle of an event.
+- A change only leaves a note: `SqliteInodes.replaced` has the rows as they were, `SqliteNames.changes` the
+  names that came and went. `settle` adds all notes up, so a thousand changes in a directory climb the tree
+  once. It must not be called in the middle of an event.
 - A state that another program has changed is *counted* anew, page by page, while changes go on. Only names
   and inodes up to the count's place are in the sums, and only their changes are added.
 """
@@ -19,9 +19,9 @@ from typing import NamedTuple
 from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
 from wormfs.core.model.records import Inode
 from wormfs.core.model.totals import Totals
-from wormfs.metadata.state.head import Head
-from wormfs.metadata.state.inodes import Inodes
-from wormfs.metadata.state.names import NameChange, Names
+from wormfs.metadata.state.head import StateHead
+from wormfs.metadata.state.inodes import SqliteInodes
+from wormfs.metadata.state.names import NameChange, SqliteNames
 
 _NOTHING = Totals()
 _SUMMED = attrgetter("size_bytes", "allocated_bytes", "ctime_ns")
@@ -78,7 +78,9 @@ class _Deltas:
 class TotalsTables:
     """See the module. Figures are right only while `are_counted`."""
 
-    def __init__(self, connection: sqlite3.Connection, head: Head, inodes: Inodes, names: Names) -> None:
+    def __init__(
+        self, connection: sqlite3.Connection, head: StateHead, inodes: SqliteInodes, names: SqliteNames
+    ) -> None:
         self._connection = connection
         self._execute = connection.execute
         self._head = head

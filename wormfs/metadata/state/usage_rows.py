@@ -20,7 +20,7 @@ _OWNED = (
 )
 
 
-class Owned(NamedTuple):
+class OwnedStripe(NamedTuple):
     """One owner's place with a stripe. The fields are those of core.model.records.Stripe."""
 
     inode: int
@@ -67,10 +67,10 @@ def _of_files(inodes: Sequence[int], after: tuple[int, int], column: str) -> tup
     return f"WHERE inode IN ({marks}) ORDER BY inode, {column} LIMIT {PAGE_ROWS}", later
 
 
-def stripes_of(state: SqliteState, inodes: Sequence[int], after: tuple[int, int]) -> list[Owned]:
+def stripes_of(state: SqliteState, inodes: Sequence[int], after: tuple[int, int]) -> list[OwnedStripe]:
     """A page of the stripes of these files. `after`: an inode and an index; -1: behind all of this inode."""
     rest, values = _of_files(inodes, after, "stripe_index")
-    return list(map(Owned._make, state.connection.execute(f"{_OWNED} {rest}", values)))
+    return list(map(OwnedStripe._make, state.connection.execute(f"{_OWNED} {rest}", values)))
 
 
 def extents_of(
@@ -82,14 +82,14 @@ def extents_of(
     return state.connection.execute(query, values).fetchall()
 
 
-def shared_after(state: SqliteState, last: Owned | None) -> list[Owned]:
+def shared_after(state: SqliteState, last: OwnedStripe | None) -> list[OwnedStripe]:
     """A page of the owners of all shared stripes, by stripe id."""
     query = (
         f"{_OWNED} WHERE file != 0 AND (stripe_id, inode, stripe_index) > (?, ?, ?) "
         f"ORDER BY stripe_id, inode, stripe_index LIMIT {PAGE_ROWS}"
     )
     after = (0, 0, 0) if last is None else (last.stripe_id, last.inode, last.stripe_index)
-    return list(map(Owned._make, state.connection.execute(query, after)))
+    return list(map(OwnedStripe._make, state.connection.execute(query, after)))
 
 
 def owners_of(state: SqliteState, stripe_id: int) -> Owners:

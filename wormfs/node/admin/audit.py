@@ -9,7 +9,7 @@ from typing import Any
 
 import trio
 
-from wormfs.audit.search import Wanted
+from wormfs.audit.search import AuditQuery
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import WormError
 from wormfs.metadata.history.past import LogSpan
@@ -112,7 +112,7 @@ class _Trail:
             self._request.before = self.records[-1]["number"]
 
 
-async def _changes(cluster: Cluster, wanted: Wanted) -> AsyncGenerator[Record, None]:
+async def _changes(cluster: Cluster, wanted: AuditQuery) -> AsyncGenerator[Record, None]:
     """Changes of files, from the metadata log."""
     if cluster.past is None:
         yield {"problem": "changes of files are not kept: set audit.folder, or home, of the master's node"}

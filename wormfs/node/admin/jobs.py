@@ -12,7 +12,7 @@ from wormfs.node.admin.paths import check_path, hide_job_paths
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import job_pb2
-from wormfs.workers.jobs import SAVING, Progress
+from wormfs.workers.jobs import SAVING, JobProgress
 
 
 @operation(m.CLUSTER_START_JOB, Permission.OPERATE)
@@ -72,7 +72,7 @@ async def list_jobs(cluster: Cluster, principal: Principal, _: pb.ListJobsReques
     return reply
 
 
-def job_reports(jobs: Iterable[Progress]) -> list[job_pb2.JobReport]:
+def job_reports(jobs: Iterable[JobProgress]) -> list[job_pb2.JobReport]:
     """The messages for jobs."""
     return [
         job_pb2.JobReport(

@@ -23,7 +23,7 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.state import At, Decision
-from wormfs.hosting.sign_up import Limit, check_free, check_new_name, decide_sign_up
+from wormfs.hosting.sign_up import RateLimit, check_free, check_new_name, decide_sign_up
 from wormfs.master.early_answers import confirming
 from wormfs.metadata.operations import names
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -55,8 +55,8 @@ class SignUpService:
         self._cluster = cluster
         self._allowed = hosting.may_register
         self._config = hosting.registration
-        self._tries = Limit(TRIES_MAX, TRIES_S)
-        self._made = Limit(self._config.per_address, _DAY_S)
+        self._tries = RateLimit(TRIES_MAX, TRIES_S)
+        self._made = RateLimit(self._config.per_address, _DAY_S)
         self._hashing = trio.CapacityLimiter(1)  # a hash takes 19 MiB and a processor
 
     def register(self, registry: Registry) -> None:

@@ -17,7 +17,7 @@ from wormfs.core.namespace.snapshots import TEMPORARY, snapshot_named
 from wormfs.core.namespace.xattrs import xattrs_bytes
 from wormfs.core.shares.membership import share_with
 from wormfs.core.state import Decision
-from wormfs.master.snapshots.comparing import Pacer, Pair, changed_ranges, has_same_content, pairs
+from wormfs.master.snapshots.comparing import Pacer, PathPair, changed_ranges, has_same_content, pairs
 from wormfs.master.snapshots.tree_copy import TreeCopy
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import fill_attributes
@@ -103,7 +103,7 @@ async def diff(
 
 
 async def _compare_content(
-    machine: Machine, pacer: Pacer, old_slot: int, pair: Pair, change: pb.PathChange
+    machine: Machine, pacer: Pacer, old_slot: int, pair: PathPair, change: pb.PathChange
 ) -> None:
     """Tell what equal sizes and times leave open: any program can put a file's mtime back."""
     old, new = pair.old, pair.new
@@ -123,7 +123,7 @@ async def _compare_content(
 
 def _changes(
     machine: Machine, old: Inode | None, new: Inode | None, request: pb.DiffRequest
-) -> Iterator[tuple[Pair, pb.PathChange | None]]:
+) -> Iterator[tuple[PathPair, pb.PathChange | None]]:
     """Every path of two trees, with what a diff says about it."""
     details = request.details
     last_path = None  # of the last change; a directory is named again only if something in it was named
@@ -248,7 +248,7 @@ def _row_at(cluster: Cluster, snapshot: Snapshot, path: bytes) -> Inode | None:
         return None
 
 
-def _change(state: SqliteState, pair: Pair, request: pb.DiffRequest) -> pb.PathChange:
+def _change(state: SqliteState, pair: PathPair, request: pb.DiffRequest) -> pb.PathChange:
     change = pb.PathChange(path=pair.path, leaves=pair.leaves)
     if pair.old is not None:
         fill_attributes(change.old, pair.old)

@@ -18,7 +18,7 @@ from wormfs.core.shares.membership import share_named
 from wormfs.core.wording import counted
 from wormfs.hosting.bookkeeper import Bookkeeper
 from wormfs.hosting.ledger import CREDIT_UNITS, account_named, check_account, credits_text, decide_set_payer
-from wormfs.hosting.standing import REMEDY, Outlook, Standing
+from wormfs.hosting.standing import REMEDY, AccountStanding, Outlook
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.problems import Grade, Problem
@@ -220,7 +220,7 @@ def credit_problems(cluster: Cluster) -> Iterator[Problem]:
     outlooks = cluster.bookkeeper.outlooks() if cluster.bookkeeper is not None else []
     short = sorted([each for each in outlooks if each.warning], key=lambda each: -each.standing)
     for each in short[:PROBLEMS_MAX]:
-        alert: AlertName = "CreditsLow" if each.standing is Standing.WARNED else "CreditsOut"
+        alert: AlertName = "CreditsLow" if each.standing is AccountStanding.WARNED else "CreditsOut"
         yield Problem(Grade.NOTE, each.warning, REMEDY, alert, each.account)
     if more := len(short[PROBLEMS_MAX:]):
         text = f"storage credits run out for {counted(more, 'more account')}"

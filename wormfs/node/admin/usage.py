@@ -9,7 +9,7 @@ from wormfs.node.admin.paths import check_path
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import space_pb2 as pb
 from wormfs.workers.savings import savings_message
-from wormfs.workers.usage import Tally, TreeUsage, UsageCount
+from wormfs.workers.usage import TreeUsage, UsageCount, UsageTally
 
 LISTED_DEFAULT = 20
 LISTED_MAX = 10_000
@@ -24,14 +24,14 @@ async def get_usage(cluster: Cluster, principal: Principal, request: pb.GetUsage
         check_path(cluster.machine, principal, request.path, lists=True)
         inode = resolve(cluster.machine, request.path)
         row = cluster.machine.read(lambda state: existing_inode(state, inode))
-        count, found = UsageCount(cluster.machine), TreeUsage([], Tally())
+        count, found = UsageCount(cluster.machine), TreeUsage([], UsageTally())
         if row.is_dir:
             found = await count.of_directory(inode, min(request.limit or LISTED_DEFAULT, LISTED_MAX))
         elif row.is_file:
             await count.add_files(found.rest, [row._replace(nlink=1)])
-        shared = await count.of_shared_stripes() if inode == ROOT_INODE else Tally()
+        shared = await count.of_shared_stripes() if inode == ROOT_INODE else UsageTally()
     path = b"".join([b"/" + name for name in request.path.split(b"/") if name not in (b"", b".")])
-    total = Tally()
+    total = UsageTally()
     for tally in (found.rest, *[tally for _, tally in found.directories]):
         total.add(tally)
     return pb.UsageReply(
@@ -42,7 +42,7 @@ async def get_usage(cluster: Cluster, principal: Principal, request: pb.GetUsage
     )
 
 
-def _usage(path: bytes, tally: Tally) -> pb.Usage:
+def _usage(path: bytes, tally: UsageTally) -> pb.Usage:
     return pb.Usage(
         path=path,
         file_count=round(tally.file_count),

@@ -16,9 +16,9 @@ from typing import Any
 
 import trio
 
-from wormfs.audit.search import Wanted
+from wormfs.audit.search import AuditQuery
 from wormfs.core.errors import CursorExpiredError, UnavailableError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.metadata.history import past
 from wormfs.metadata.history.feed import LoggedChange
 from wormfs.metadata.history.history import SEARCH_S, Task
@@ -47,7 +47,7 @@ class PastKeeper:
 
     async def run(self) -> None:
         """Condense segments when the log leaves some, until cancelled."""
-        failing = Lasting()
+        failing = RepeatFilter()
         while True:
             try:
                 waiting = await trio.to_thread.run_sync(_waiting, self._keeper().copy_disks())
@@ -87,7 +87,7 @@ class PastKeeper:
         return self._task(**more)
 
     async def search(
-        self, wanted: Wanted, fill: Callable[[LogSpan], Awaitable[None]]
+        self, wanted: AuditQuery, fill: Callable[[LogSpan], Awaitable[None]]
     ) -> AsyncGenerator[dict[str, Any], None]:
         """The wanted changes, from new to old; a record with `problem` says what may be missing.
 

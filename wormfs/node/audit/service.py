@@ -6,7 +6,7 @@ from pathlib import Path
 import trio
 
 from wormfs.audit import chain, files
-from wormfs.audit.search import Wanted, newest_first
+from wormfs.audit.search import AuditQuery, newest_first
 from wormfs.core.auth.access import Permission
 from wormfs.node.audit.past_keeper import PastKeeper
 from wormfs.rpc import methods as m
@@ -54,10 +54,10 @@ class AuditService:
         return pb.PastEntries.FromString(await past.part(request.after, request.through))
 
 
-def wanted_of(request: pb.SearchAuditRequest) -> Wanted:
+def wanted_of(request: pb.SearchAuditRequest) -> AuditQuery:
     """The same as a record."""
     identity = request.identity.split("/", 3)[-1] if "://" in request.identity else request.identity
-    return Wanted(request.path, identity, request.since_ns, request.limit)
+    return AuditQuery(request.path, identity, request.since_ns, request.limit)
 
 
 def _page(folder: Path, request: pb.ReadTrailRequest) -> pb.ReadTrailReply:

@@ -31,7 +31,7 @@ class _Record:
 
     def __init__(self, disk: Disk, home: Path | None) -> None:
         self.disk = disk
-        self.history = disk_history.History(disk.uuid)
+        self.history = disk_history.DiskHistory(disk.uuid)
         self.drive = Drive()
         self.smart = Smart("it is not read yet")
         self.probes_s: deque[float] = deque(maxlen=PROBES_KEPT)

@@ -13,12 +13,12 @@ from typing import NoReturn
 import trio
 
 from wormfs.core.errors import DiskError, WormError, WrongClusterError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.metadata.log.disks import read_copy_list
 from wormfs.node.chunks.home import Home, KnownDisk
 from wormfs.settings.node import NodeConfig
 from wormfs.store.chunk_store import ChunkStore
-from wormfs.store.disk import Disk, Identity, forget_cluster, read_identity
+from wormfs.store.disk import Disk, DiskIdentity, forget_cluster, read_identity
 from wormfs.store.mounting import is_mount_point, refuse_unmounted
 from wormfs.system.retry import retry
 from wormfs.system.service_manager import tell_status
@@ -50,7 +50,7 @@ class NodeDisks:
 
         Raises DiskError when too few can be used, WrongClusterError when they belong to several clusters.
         """
-        causes = Lasting()
+        causes = RepeatFilter()
 
         def failed(error: DiskError) -> None:
             if not self._known:
@@ -72,7 +72,9 @@ class NodeDisks:
         if not self.disks:
             raise DiskError(_summary(problems))
 
-    def _use(self, found: dict[Path, Identity | None], cluster_id: str, problems: dict[Path, str]) -> None:
+    def _use(
+        self, found: dict[Path, DiskIdentity | None], cluster_id: str, problems: dict[Path, str]
+    ) -> None:
         for path in found:
             try:
                 self.disks.append(Disk.open(path, cluster_id=cluster_id))
@@ -83,12 +85,12 @@ class NodeDisks:
                 log.error("a disk cannot be used: %s", problem)
         self.missing = problems
 
-    def _look(self, paths: Sequence[Path]) -> tuple[dict[Path, Identity | None], dict[Path, str]]:
+    def _look(self, paths: Sequence[Path]) -> tuple[dict[Path, DiskIdentity | None], dict[Path, str]]:
         """Usable paths with their disk's identity (None: a new disk), and why other paths are not usable.
 
         Changes nothing.
         """
-        found: dict[Path, Identity | None] = {}
+        found: dict[Path, DiskIdentity | None] = {}
         problems: dict[Path, str] = {}
         for path in paths:
             known = self._known.get(path)
@@ -112,7 +114,7 @@ class NodeDisks:
                 problems[path] = f"{path}: cannot be used as a disk: {error.strerror}"
         return found, problems
 
-    def _one_cluster(self, found: dict[Path, Identity | None]) -> str:
+    def _one_cluster(self, found: dict[Path, DiskIdentity | None]) -> str:
         """The cluster that the node belongs to; empty when it may form one. Raises WrongClusterError."""
         clusters = {each["cluster_id"]: path for path, each in found.items() if each and each["cluster_id"]}
         if len(clusters) > 1:
@@ -127,7 +129,7 @@ class NodeDisks:
         remembered = (known.cluster_id for known in self._known.values())
         return next(iter(clusters), "") or next(remembered, "")
 
-    def _refuse_old_metadata(self, found: dict[Path, Identity | None]) -> None:
+    def _refuse_old_metadata(self, found: dict[Path, DiskIdentity | None]) -> None:
         """Raise DiskError when all m+1 disks with the newest metadata may be missing: older would be used."""
         if not self._config.is_master:
             return

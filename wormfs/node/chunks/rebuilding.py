@@ -14,7 +14,7 @@ import trio
 from wormfs.client.master.search import usable_addresses
 from wormfs.codec.checksums import block_checksums, verify_blocks
 from wormfs.codec.erasure import get_codec
-from wormfs.core.batches import Limit, batches
+from wormfs.core.batches import BatchLimit, batches
 from wormfs.core.errors import ChunkError, ChunkSizeError, InvalidError, UnavailableError, WormError
 from wormfs.rpc.methods import REBUILDS_READ_CHUNKS
 from wormfs.rpc.registry import Answer
@@ -45,7 +45,7 @@ class _Job:
     problem: str = ""
 
 
-class Rebuilding:
+class ChunkRebuilder:
     """The work for one RebuildChunks request."""
 
     def __init__(self, request: pb.RebuildChunksRequest, pool: BufferPool, put: Put) -> None:
@@ -67,7 +67,7 @@ class Rebuilding:
                 for node in self._addresses:
                     connecting.start_soon(self._connect, node, links)
             async with trio.open_nursery() as puts:
-                for jobs in batches(self._jobs, _fetched_bytes, Limit(CHUNKS_MAX, SLICE_BYTES)):
+                for jobs in batches(self._jobs, _fetched_bytes, BatchLimit(CHUNKS_MAX, SLICE_BYTES)):
                     await self._compute(jobs, puts)
             links.cancel_scope.cancel()
         return pb.RebuildChunksReply(

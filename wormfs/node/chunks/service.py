@@ -25,7 +25,7 @@ from wormfs.core.pacing import BUSY_BYTES_S
 from wormfs.core.types import ChunkKey
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.meter import Meter
-from wormfs.node.chunks.rebuilding import CHUNKS_MAX, READ_MAX_BYTES, Rebuilding, answer_with
+from wormfs.node.chunks.rebuilding import CHUNKS_MAX, READ_MAX_BYTES, ChunkRebuilder, answer_with
 from wormfs.rpc import methods as m
 from wormfs.rpc.chunk_ids import id_from, key_from
 from wormfs.rpc.registry import Answer, DataBuffer, Registry, RequestContext
@@ -211,7 +211,7 @@ class ChunkService:
     async def _rebuild(
         self, context: RequestContext, request: rebuild_pb2.RebuildChunksRequest, _: DataBuffer | None
     ) -> rebuild_pb2.RebuildChunksReply:
-        return await Rebuilding(request, self._pool, partial(self._put_rebuilt, context)).run()
+        return await ChunkRebuilder(request, self._pool, partial(self._put_rebuilt, context)).run()
 
     async def _put_rebuilt(
         self, context: RequestContext, request: chunk_pb2.PutChunkRequest, buffer: ChunkBuffer

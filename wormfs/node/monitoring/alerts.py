@@ -13,7 +13,7 @@ import trio
 
 from wormfs.client.master.no_master import explain_no_master
 from wormfs.core.errors import WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.node.monitoring import conditions
 from wormfs.node.monitoring.forecast import sample_of
 from wormfs.node.monitoring.ledger import NS, RESOLVED_MAX, Judge, by_urgency, due, merged, note_told
@@ -46,7 +46,7 @@ class Alerts:
 
     async def run(self) -> NoReturn:
         """Do a round in each interval, until cancelled."""
-        bugs, interval_s = Lasting(), self._config.interval_s
+        bugs, interval_s = RepeatFilter(), self._config.interval_s
         while True:
             await trio.sleep(interval_s)
             try:

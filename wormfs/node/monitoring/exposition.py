@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from wormfs.core.placement.free_space import space_of
 from wormfs.hosting.network.relay import Relay
 from wormfs.master.service import MasterService
-from wormfs.metrics.page import Page
+from wormfs.metrics.page import MetricsPage
 from wormfs.node.chunks.service import ChunkCounts
 from wormfs.node.monitoring.conditions import kind_of, last_scrub, stripes_at_risk
 from wormfs.node.monitoring.forecast import DAY_S, online_disks
@@ -15,7 +15,7 @@ from wormfs.rpc.v1.monitoring_pb2 import Ledger
 from wormfs.store.disk import Disk
 
 
-def add_chunks(page: Page, counts: ChunkCounts, disks: Iterable[Disk]) -> None:
+def add_chunks(page: MetricsPage, counts: ChunkCounts, disks: Iterable[Disk]) -> None:
     """This node's chunks and disks."""
     for upkeep, purpose in enumerate(("files", "upkeep")):
         read_bytes, written_bytes = counts.read_bytes[upkeep], counts.written_bytes[upkeep]
@@ -37,7 +37,7 @@ def add_chunks(page: Page, counts: ChunkCounts, disks: Iterable[Disk]) -> None:
             )
 
 
-def add_relay(page: Page, relay: Relay) -> None:
+def add_relay(page: MetricsPage, relay: Relay) -> None:
     """What this node does for hosted nodes behind routers."""
     page.gauge("relay_nodes", "Hosted nodes that keep a stream to this node.", relay.node_count)
     page.gauge("relay_links", "Relayed links that this node carries.", relay.link_count)
@@ -45,7 +45,7 @@ def add_relay(page: Page, relay: Relay) -> None:
     page.counter("relay_refusals_total", "Bad tickets, and requests above a limit.", relay.refused_count)
 
 
-def add_leases(page: Page, master: MasterService) -> None:
+def add_leases(page: MetricsPage, master: MasterService) -> None:
     """The master's sessions, leases and recalls."""
     leases = master.leases
     reads = sum(len(session.reads) for session in leases.sessions.values())
@@ -58,7 +58,7 @@ def add_leases(page: Page, master: MasterService) -> None:
     page.gauge("recalls_pending", "Recalls that sessions have not answered yet.", len(leases.recalls))
 
 
-def add_alerts(page: Page, ledger: Ledger) -> None:
+def add_alerts(page: MetricsPage, ledger: Ledger) -> None:
     """The built-in alerts."""
     firing = [entry.alert.severity for entry in ledger.entries if not entry.alert.ended_ns]
     for severity in ("critical", "warning"):
@@ -67,7 +67,7 @@ def add_alerts(page: Page, ledger: Ledger) -> None:
     page.gauge("alert_receivers_failing", "Receivers that did not take their last message.", failing)
 
 
-def add_status(page: Page, status: StatusReply) -> None:
+def add_status(page: MetricsPage, status: StatusReply) -> None:
     """The figures of `wormfs status`."""
     _add_health(page, status)
     _add_space(page, status)
@@ -77,7 +77,7 @@ def add_status(page: Page, status: StatusReply) -> None:
     _add_disk_care(page, status)
 
 
-def _add_health(page: Page, status: StatusReply) -> None:
+def _add_health(page: MetricsPage, status: StatusReply) -> None:
     grade = ("healthy", "degraded", "failed").index(status.health)
     page.gauge("cluster_health", "0: healthy, 1: degraded, 2: failed.", grade)
     alerts = [problem.alert for problem in status.problems if problem.alert]
@@ -99,7 +99,7 @@ def _add_health(page: Page, status: StatusReply) -> None:
         )
 
 
-def _add_disk_care(page: Page, status: StatusReply) -> None:
+def _add_disk_care(page: MetricsPage, status: StatusReply) -> None:
     if status.catalog.enabled:
         page.gauge(
             "catalog_lag_seconds", "The catalog may lack the changes of so long.", status.catalog.behind_s
@@ -121,7 +121,7 @@ def _add_disk_care(page: Page, status: StatusReply) -> None:
             page.gauge("cluster_disk_probe_seconds", "Median time of a test write.", usual_s, **labels)
 
 
-def _add_space(page: Page, status: StatusReply) -> None:
+def _add_space(page: MetricsPage, status: StatusReply) -> None:
     total_bytes, free_bytes = space_of(online_disks(status))
     page.gauge("cluster_size_bytes", "Size of all disks that are online.", total_bytes)
     page.gauge("cluster_free_bytes", "Free bytes of all disks that are online.", free_bytes)
@@ -135,7 +135,7 @@ def _add_space(page: Page, status: StatusReply) -> None:
     page.gauge("cluster_garbage_chunks", "Chunks that wait to be deleted.", status.garbage_chunk_count)
 
 
-def _add_repair(page: Page, status: StatusReply) -> None:
+def _add_repair(page: MetricsPage, status: StatusReply) -> None:
     repair = status.repair
     page.gauge("cluster_missing_chunks", "Chunks on disks that are offline.", status.missing_chunk_count)
     page.gauge("cluster_endangered_stripes", "Stripes without redundancy left.", stripes_at_risk(status))
@@ -147,7 +147,7 @@ def _add_repair(page: Page, status: StatusReply) -> None:
     page.counter("repair_rebuilt_bytes_total", "Bytes rebuilt by this master.", repair.rebuilt_bytes)
 
 
-def _add_jobs(page: Page, status: StatusReply) -> None:
+def _add_jobs(page: MetricsPage, status: StatusReply) -> None:
     running = [each.job for each in status.jobs if each.job.state == job_pb2.JOB_STATE_RUNNING]
     for number in filter(None, job_pb2.JobKind.values()):
         kind = kind_of(job_pb2.Job(kind=job_pb2.JobKind.Name(number)))
@@ -163,7 +163,7 @@ def _add_jobs(page: Page, status: StatusReply) -> None:
         page.gauge("scrub_last_problems", "Problems that the last scrub found.", len(scrub.found))
 
 
-def _add_metadata(page: Page, status: StatusReply) -> None:
+def _add_metadata(page: MetricsPage, status: StatusReply) -> None:
     page.counter("metadata_entries_total", "Entries of the metadata log.", status.sequence)
     page.gauge("metadata_copies", "Disks of the master that hold the metadata.", len(status.metadata_disks))
     if status.backup_ns:

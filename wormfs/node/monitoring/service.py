@@ -1,4 +1,4 @@
-"""The Monitoring service. Every node serves it itself, in any role."""
+"""The MonitoringService service. Every node serves it itself, in any role."""
 
 import logging
 import math
@@ -13,7 +13,7 @@ from wormfs.core.errors import NotMasterError, WormError
 from wormfs.core.timings import BOUNDS_S
 from wormfs.hosting.network.relay import Relay
 from wormfs.master.service import MasterService
-from wormfs.metrics.endpoint import METRICS_TYPE, Endpoint, Route
+from wormfs.metrics.endpoint import METRICS_TYPE, Endpoint, EndpointRoute
 from wormfs.metrics.page import new_page
 from wormfs.metrics.process import ProcessFigures
 from wormfs.metrics.report import process_report
@@ -43,7 +43,7 @@ STATUS_FRESH_S = 10.0
 STATUS_WAIT_S = 6.0
 
 
-class Monitoring:
+class MonitoringService:
     """Metrics, activity and alerts of one node."""
 
     def __init__(
@@ -94,7 +94,7 @@ class Monitoring:
         nursery.start_soon(self._alerts.run)
         config = self._config.metrics
         if config.listen:
-            endpoint = Endpoint({"/metrics": Route(METRICS_TYPE, self._metrics)}, config)
+            endpoint = Endpoint({"/metrics": EndpointRoute(METRICS_TYPE, self._metrics)}, config)
             log.info("metrics are served on %s", await nursery.start(endpoint.serve, config.listen))
 
     def lead(

@@ -11,7 +11,7 @@ from google.protobuf.message import DecodeError
 
 from wormfs.client.master.search import trusted_nodes
 from wormfs.core.errors import WormError, WrongClusterError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.node.monitoring.ledger import STALE_NS, merged, with_result
 from wormfs.node.monitoring.neighbours import Neighbours
 from wormfs.rpc import methods as m
@@ -63,7 +63,7 @@ class SharedLedger:
 
     async def keep_saved(self) -> NoReturn:
         """Write the file after each change, until cancelled. A disk that hangs holds up no alert."""
-        saved, trouble = b"", Lasting()
+        saved, trouble = b"", RepeatFilter()
         while True:
             await self._changed.wait()
             self._changed = trio.Event()

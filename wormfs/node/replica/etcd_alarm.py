@@ -11,7 +11,7 @@ import trio
 
 from wormfs.core.auth.access import Permission
 from wormfs.core.errors import WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.space import EtcdSpace
 from wormfs.metadata.log.election import current_leader
@@ -65,7 +65,7 @@ class AlarmClearer:
         Also returns when etcd has not reported its alarms for TURN_S: an admin may have disarmed it.
         """
         began_s = seen_s = trio.current_time()
-        failing = Lasting()
+        failing = RepeatFilter()
         log.warning("etcd is full, and takes no change until space is reclaimed")
         while trio.current_time() < seen_s + TURN_S:
             await trio.sleep(PAUSE_S)  # etcd raises the alarm only after it has refused a write

@@ -13,7 +13,7 @@ import trio
 from google.protobuf.message import Message
 
 from wormfs.core.errors import NoSpaceError, UnavailableError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.etcd.client import EtcdClient
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import GapError, Replica, TrimmedError
@@ -67,7 +67,7 @@ class Follower:
 
     async def run(self) -> NoReturn:
         """Follow until cancelled. Raises DataLossError for an entry that cannot be applied."""
-        behind = Lasting()
+        behind = RepeatFilter()
         while True:
             try:
                 await self._catch_up()

@@ -13,9 +13,9 @@ from typing import Protocol
 from wormfs.core.auth.identities import Identity, Kind, check_name
 from wormfs.core.auth.tokens import (
     Certificate,
-    Joining,
     JoiningView,
     JoinToken,
+    JoinView,
     Token,
     decide_join,
     hash_secret,
@@ -132,7 +132,7 @@ class Enroller:
             raise RefusedError(f"this cluster exists already: {_WITH_TOKEN}")
         credentials, authority = self._issuer()
         key_hash = public_key_hash(request.signing_request)
-        joining = Joining(request.number, request.secret, kind_of(request.kind), request.name, key_hash)
+        joining = JoinView(request.number, request.secret, kind_of(request.kind), request.name, key_hash)
         before = self._records.token(request.number)
         token = decide_join(self._records, joining, wall_time_ns())
         if before == token:  # it was used before, by the same machine

@@ -13,7 +13,7 @@ from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.core.auth.identities import Identity, Kind, proper_name
 from wormfs.core.errors import ConfigError, UnavailableError, WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.etcd.tls import note_plain_etcd
 from wormfs.node.trust.file_records import note_certificate
 from wormfs.node.trust.first_start import note_formed
@@ -85,7 +85,7 @@ async def _join(config: NodeConfig, seeds: Sequence[str]) -> None:
 
 async def follow_closing(config: NodeConfig, access: AccessCopy, seeds: Sequence[str]) -> NoReturn:
     """Get an identity when the access table says so. `seeds`: addresses of nodes."""
-    failed = Lasting()
+    failed = RepeatFilter()
     while True:
         await trio.sleep(CHECK_S * (0.5 + random.random()))
         if not access.table.closing:

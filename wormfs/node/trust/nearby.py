@@ -11,7 +11,7 @@ import trio
 from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.tokens import parse_token
 from wormfs.core.errors import UnavailableError
-from wormfs.hosting.discovery import Wanted, find_servers, last_found
+from wormfs.hosting.discovery import WantedCluster, find_servers, last_found
 from wormfs.node.trust.joining import has_used_token
 from wormfs.node.trust.waiting import WaitForServers
 from wormfs.security.credentials import Credentials, own
@@ -33,18 +33,20 @@ async def with_found_cluster(config: NodeConfig) -> NodeConfig:
     last = last_found(folder)
     if config.join_token and not has_used_token(config):
         try:
-            found = await find_servers(Wanted(authority_sha256=parse_token(config.join_token).authority))
+            found = await find_servers(
+                WantedCluster(authority_sha256=parse_token(config.join_token).authority)
+            )
         except UnavailableError as error:
             raise UnavailableError(f"{error.message}, {_ADVICE}") from None
     elif config.join_token or last is not None:
-        found = await _wait_found(Wanted(trusted_pem=Credentials(folder).trusted_pem), last or [])
+        found = await _wait_found(WantedCluster(trusted_pem=Credentials(folder).trusted_pem), last or [])
     else:
         return config
     log.info("found the cluster on the local network: %s", ", ".join(found))
     return dataclasses.replace(config, join=tuple(found), listen=_listen_address(config, found[0]))
 
 
-async def _wait_found(wanted: Wanted, last: list[str]) -> list[str]:
+async def _wait_found(wanted: WantedCluster, last: list[str]) -> list[str]:
     waiting = WaitForServers("to join the cluster")
     while True:
         try:

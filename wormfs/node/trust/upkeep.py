@@ -15,7 +15,7 @@ from wormfs.client.master.search import trusted_nodes, usable_addresses
 from wormfs.client.renewal import CHECK_S, TIMEOUT_S, is_due, renew
 from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import UnavailableError, WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.node.trust.file_records import note_certificate
 from wormfs.node.trust.joining import enrollment_addresses
 from wormfs.node.trust.lost_authority import is_newer_than
@@ -64,7 +64,7 @@ class IdentityUpkeep:
 
     async def run(self, trusted: Callable[[], str]) -> NoReturn:
         """Renew what is due, until cancelled. `trusted`: the authorities of the node's access table."""
-        failing = Lasting()
+        failing = RepeatFilter()
         was_valid = True
         handled, until = "", trio.current_time() + CHECK_S * random.random()
         while True:

@@ -4,7 +4,7 @@ import logging
 
 import trio
 
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.system.service_manager import tell_ready
 
 READY_S = 10.0
@@ -23,7 +23,7 @@ class WaitForServers:
     def __init__(self, purpose: str) -> None:
         """`purpose`: the words after "waiting" in the log."""
         self._purpose = purpose
-        self._causes = Lasting()
+        self._causes = RepeatFilter()
         self._ready_s = trio.current_time() + READY_S
 
     def note_failure(self, cause: str) -> None:

@@ -4,11 +4,11 @@ import argparse
 import sys
 import time
 
-from wormfs.sim.year.story import OWNERS, USER, Outcome
+from wormfs.sim.year.story import OWNERS, USER, YearOutcome
 from wormfs.sim.year.world import simulate_year
 
 
-def _print(outcome: Outcome) -> None:
+def _print(outcome: YearOutcome) -> None:
     print(*outcome.diary, "", sep="\n")
     about = {f"user/{name}": text for name, text in (OWNERS | {USER: "pays for the files"}).items()}
     for account, units in outcome.balances.items():

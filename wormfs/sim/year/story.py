@@ -45,7 +45,7 @@ CALL_S, PATIENCE_S = 5.0, 30.0
 
 
 @dataclass
-class Outcome:
+class YearOutcome:
     """`problems` is empty if every promise was kept."""
 
     problems: list[str] = field(default_factory=list)
@@ -66,7 +66,7 @@ class Story:
 
     def __init__(self, servers: list[Server], hosts: list[Host], days: int, random: Random) -> None:
         """`days`: fewer than 365 let the same things happen sooner; 120 are the least."""
-        self.outcome = Outcome()
+        self.outcome = YearOutcome()
         self._servers = servers
         self._hosts = hosts
         self._days = days

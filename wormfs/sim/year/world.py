@@ -11,25 +11,25 @@ from wormfs.sim.disk import SimDisk
 from wormfs.sim.etcd import SimEtcd
 from wormfs.sim.network import Network, Weather
 from wormfs.sim.node import SimNode, faked_surroundings
-from wormfs.sim.processes import Process, owned_by
+from wormfs.sim.processes import SimulatedProcess, owned_by
 from wormfs.sim.sockets import SimSockets, faked_sockets
-from wormfs.sim.trace import Trace
+from wormfs.sim.trace import RunTrace
 from wormfs.sim.world import HERE, simulation
 from wormfs.sim.year.machines import HOUR_S, SERVERS, Host, Server
-from wormfs.sim.year.story import OWNERS, Outcome, Story
+from wormfs.sim.year.story import OWNERS, Story, YearOutcome
 
 NODES_OF_EACH_OWNER = 2
 N = TypeVar("N", bound=SimNode)
 
 
-def simulate_year(seed: int, days: int = 365) -> Outcome:
+def simulate_year(seed: int, days: int = 365) -> YearOutcome:
     """`days`: as for Story."""
     with simulation(seed) as (disks, time):
         return trio.run(partial(_run, seed, days, disks, time), clock=time.clock)
 
 
-async def _run(seed: int, days: int, disks: list[SimDisk], time: Timeline) -> Outcome:
-    trace, ended = Trace(trio.current_time, keep=False), list[str]()
+async def _run(seed: int, days: int, disks: list[SimDisk], time: Timeline) -> YearOutcome:
+    trace, ended = RunTrace(trio.current_time, keep=False), list[str]()
     network = Network(Random(f"{seed} network"), trace, time.later)
     network.weather = Weather(slow_share=0, stuck_share=0)  # a stuck packet would take a day and a half
     etcd, sockets = SimEtcd(network, Random(f"{seed} etcd"), trace, 1.0), SimSockets(network)
@@ -55,7 +55,10 @@ async def _run(seed: int, days: int, disks: list[SimDisk], time: Timeline) -> Ou
             for node in (*servers, *hosts):
                 await node.start()
             story = Story(servers, hosts, days, Random(f"{seed} story"))
-            with trio.move_on_after(2 * days * 24 * HOUR_S) as limit, owned_by(Process("user", clock)):
+            with (
+                trio.move_on_after(2 * days * 24 * HOUR_S) as limit,
+                owned_by(SimulatedProcess("user", clock)),
+            ):
                 await story.run()
             story.outcome.problems += [*ended, *["the year does not end"] * limit.cancelled_caught]
             nursery.cancel_scope.cancel()

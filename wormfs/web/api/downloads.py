@@ -19,8 +19,8 @@ from wormfs.rpc.v1.types_pb2 import Attributes
 from wormfs.system.clocks import wall_time_ns
 from wormfs.web.api.callers import OPEN, Caller, Parts, address_of
 from wormfs.web.api.files import PathField, PathQuery
-from wormfs.web.files.links import ENDED, Link
-from wormfs.web.files.places import Place
+from wormfs.web.files.links import ENDED, LinkToken
+from wormfs.web.files.places import VisitorPath
 from wormfs.web.http.entity_tags import entity_tag
 from wormfs.web.http.ranges import wanted_range
 from wormfs.web.http.streaming import BYTES, Writer, WrittenResponse, disposition
@@ -94,7 +94,7 @@ async def create_link(body: NewLink, request: Request, caller: Caller, services:
             await place.files.backend.open(inode, os.O_RDONLY)
         )  # may the maker read it?
     await caller.admit(what=f"make a sharing link path={body.path} valid_s={body.valid_s}", audited=True)
-    link = Link(
+    link = LinkToken(
         person.name,
         await _mark(services.node, person),
         body.path,
@@ -141,7 +141,7 @@ async def _mark(node: OwnNode, person: Person) -> str:
 
 
 async def _send(
-    request: Request, writer: Writer, visitor: Visitor, place: Place, found: Attributes, *, inline: bool
+    request: Request, writer: Writer, visitor: Visitor, place: VisitorPath, found: Attributes, *, inline: bool
 ) -> None:
     async with place.opened(found.inode, os.O_RDONLY) as handle:
         left = _prepare(request, writer, name_text(place.names[-1]), found, inline=inline)

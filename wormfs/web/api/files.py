@@ -15,7 +15,7 @@ from wormfs.core.limits import LISTING_PAGE_DEFAULT
 from wormfs.fs.uploads import Upload
 from wormfs.web.api.callers import Caller, Parts
 from wormfs.web.files.entries import FileEntry, entry_of
-from wormfs.web.files.places import Place, Places, split_path
+from wormfs.web.files.places import VisitorPath, VisitorPaths, split_path
 from wormfs.web.http.entity_tags import Precondition, entity_tag
 from wormfs.web.models import Input, Text
 
@@ -130,7 +130,7 @@ async def copy_file(
     return entry_of(name, made)
 
 
-async def _target(places: Places, place: Place, body: FromTo) -> Place:
+async def _target(places: VisitorPaths, place: VisitorPath, body: FromTo) -> VisitorPath:
     share, names = await places.divide(place.person, body.to)
     if share != (await places.divide(place.person, body.path))[0]:
         raise CrossShareError(f"{body.to} is in another share: use a download and an upload")

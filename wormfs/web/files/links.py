@@ -12,7 +12,7 @@ from wormfs.core.errors import NotFoundError
 ENDED = "this link has ended, or its file is gone: ask the sender for a new link"
 
 
-class Link(NamedTuple):
+class LinkToken(NamedTuple):
     """Lets anybody read one file with the maker's rights."""
 
     maker: str
@@ -37,14 +37,14 @@ class Links:
     def _cipher(self) -> Fernet:
         return Fernet(base64.urlsafe_b64encode(self._secret()))
 
-    def token_of(self, link: Link) -> str:
+    def token_of(self, link: LinkToken) -> str:
         """The text for the URL."""
         return self._cipher().encrypt(json.dumps(link, ensure_ascii=False).encode()).decode().rstrip("=")
 
-    def read(self, token: str, now_ns: int) -> Link:
+    def read(self, token: str, now_ns: int) -> LinkToken:
         """The link of a token. Raises NotFoundError for a false token, and after the link's end."""
         try:
-            link = Link(*json.loads(self._cipher().decrypt(token + "=" * (-len(token) % 4))))
+            link = LinkToken(*json.loads(self._cipher().decrypt(token + "=" * (-len(token) % 4))))
         except (InvalidToken, ValueError):
             raise NotFoundError(ENDED) from None
         if now_ns >= link.until_ns:

@@ -64,7 +64,7 @@ def join_path(names: tuple[bytes, ...]) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class VisitorPath:
     """A path in a person's file system."""
 
     person: Person
@@ -107,7 +107,7 @@ class Place:
         await self.content.session.sync()
 
 
-class Places:
+class VisitorPaths:
     """Finds the file system that a person's path lies in."""
 
     def __init__(self, node: OwnNode, label: str) -> None:
@@ -119,7 +119,7 @@ class Places:
         self._names_until_s = 0.0
 
     @asynccontextmanager
-    async def at(self, person: Person, path: str, *, about: str = "") -> AsyncIterator[Place]:
+    async def at(self, person: Person, path: str, *, about: str = "") -> AsyncIterator[VisitorPath]:
         """The place of a path. Errors of the block name `about`, or else the path. Raises WormError."""
         try:
             share, names = await self.divide(person, path)
@@ -128,7 +128,7 @@ class Places:
             async with self.sessions.use(key) as client:
                 backend: Backend = client if user is None else UserFileSystem(client, user, None)
                 owner = (0, 0) if user is None else (user.uid, user.gid)
-                yield Place(person, Namespace(backend, *owner, beneath=bool(share)), client, names)
+                yield VisitorPath(person, Namespace(backend, *owner, beneath=bool(share)), client, names)
         except errors.WormError as error:
             if is_about_inode(error):  # its path would lack the share
                 raise type(error)(f"{about or path}: {reason_of(error)}") from None

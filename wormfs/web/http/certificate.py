@@ -12,7 +12,7 @@ from cryptography import x509
 
 from wormfs.client.renewal import is_due
 from wormfs.core.errors import ConfigError, WormError
-from wormfs.core.lasting import Lasting
+from wormfs.core.lasting import RepeatFilter
 from wormfs.security.authority import Authority, is_issued_by, key_pem, new_key
 from wormfs.security.credentials import find_identity, use
 from wormfs.settings.node import NodeConfig, host_of
@@ -38,7 +38,7 @@ class WebCertificate:
 
     async def keep_fresh(self) -> None:
         """Take renewed files, until cancelled. With bad files the old certificate stays in use."""
-        failing = Lasting()
+        failing = RepeatFilter()
         while True:
             await trio.sleep(_LOOK_S)
             try:

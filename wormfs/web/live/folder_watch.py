@@ -11,7 +11,7 @@ import trio
 from wormfs.core.errors import WormError
 from wormfs.core.escaping import name_text
 from wormfs.web.files.entries import entry_of
-from wormfs.web.files.places import Places
+from wormfs.web.files.places import VisitorPaths
 from wormfs.web.live.journal import Journal
 from wormfs.web.visitors import Person
 
@@ -38,7 +38,7 @@ class _Seen(NamedTuple):
 class FolderWatches:
     """Readers with the same rights share the watch of a folder."""
 
-    def __init__(self, places: Places, journal: Journal, nursery: trio.Nursery) -> None:
+    def __init__(self, places: VisitorPaths, journal: Journal, nursery: trio.Nursery) -> None:
         self._places = places
         self._journal = journal
         self._nursery = nursery

@@ -12,7 +12,7 @@ KEPT_BYTES = 4 << 20
 _READERS_A_SECOND = 50
 
 
-class Event(NamedTuple):
+class JournalEvent(NamedTuple):
     """One change."""
 
     audience: Hashable
@@ -35,7 +35,7 @@ class Journal:
         self.grown = trio.Event()
         """Set, and replaced, at each new event."""
         self.reader_count = 0
-        self._events: deque[Event] = deque()
+        self._events: deque[JournalEvent] = deque()
         self._room_bytes = kept_bytes
 
     @property
@@ -46,7 +46,7 @@ class Journal:
     def add(self, audience: Hashable, topic: str, data: object) -> None:
         """Add an event, and forget the oldest ones."""
         self.last += 1
-        self._events.append(Event(audience, event_text(self.last, topic, data)))
+        self._events.append(JournalEvent(audience, event_text(self.last, topic, data)))
         self._room_bytes -= len(self._events[-1].text)
         while self._room_bytes < 0 and len(self._events) > 1:
             self._room_bytes += len(self._events.popleft().text)
@@ -57,6 +57,6 @@ class Journal:
         """Whether a reader can go on from this number."""
         return 0 <= self.last - number <= len(self._events)
 
-    def after(self, number: int) -> Event:
+    def after(self, number: int) -> JournalEvent:
         """The event that follows a number below `last`. Check `has_all_after` first."""
         return self._events[number - self.last]

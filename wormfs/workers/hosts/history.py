@@ -17,7 +17,7 @@ _NEW = reputation_of(())
 _HARMLESS = frozenset(("passed", "looks", "online_looks", "replies", "reply_ms"))
 
 
-class History:
+class HostHistory:
     """Of one mastership. Methods that log raise UnavailableError, NotMasterError and NoSpaceError."""
 
     def __init__(self, machine: Machine, nodes: Nodes) -> None:

@@ -13,14 +13,14 @@ from wormfs.core.errors import ConfigError, NoKeyError, SealBrokenError, WormErr
 from wormfs.core.layout.owners import chunk_key
 from wormfs.core.model.records import FileStripe
 from wormfs.hosting import proofs
-from wormfs.hosting.proofs import Answer, Challenge, Reply, Verdict
+from wormfs.hosting.proofs import Challenge, ProofAnswer, ProofVerdict, Reply
 from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.chunk_ids import id_from
 from wormfs.rpc.methods import PROOFS_PROVE
 from wormfs.rpc.v1 import hosts_pb2 as pb
-from wormfs.workers.hosts.history import History
+from wormfs.workers.hosts.history import HostHistory
 from wormfs.workers.repair import Repair
 
 TIMEOUT_S = 6.0
@@ -45,7 +45,7 @@ class Prover:
         nodes: Nodes,
         links: NodeLinks,
         repair: Repair,
-        history: History,
+        history: HostHistory,
         random: Random,
     ) -> None:
         """`random`: hosts must not be able to predict it."""
@@ -108,12 +108,12 @@ class Prover:
             return
         took_s = trio.current_time() - asked_s
         for (proof, index), each in zip(chunks, answers, strict=True):
-            answer = Answer(each.sample, each.digest) if each.sample else None
+            answer = ProofAnswer(each.sample, each.digest) if each.sample else None
             proof.replies[index] = Reply(name, answer, took_s, asked_s - began_s)
         for disk in {each.disk for each in request.challenges}:
             self._history.count(disk, replies=1, reply_ms=round(took_s * 1000))
 
-    async def _open(self, proof: _Proof) -> Mapping[int, Verdict]:
+    async def _open(self, proof: _Proof) -> Mapping[int, ProofVerdict]:
         """Read the stripe from the nodes that have answered, and compute their answers."""
         inode, stripe = proof.each
         left_out = [disk for index, disk in enumerate(stripe.disks) if index not in proof.replies]
@@ -125,14 +125,14 @@ class Prover:
             return proofs.judge_unchecked(proof.replies)
         chunks = dict(enumerate(found.chunks))
         verdicts = await trio.to_thread.run_sync(proofs.judge_opened, proof.challenge, chunks, proof.replies)
-        verdicts |= dict.fromkeys(found.forged, Verdict.WRONG)
+        verdicts |= dict.fromkeys(found.forged, ProofVerdict.WRONG)
         for index in found.unread:
-            if verdicts.get(index) is Verdict.PASSED:  # it answers proofs, and refuses reads
+            if verdicts.get(index) is ProofVerdict.PASSED:  # it answers proofs, and refuses reads
                 del verdicts[index]
                 proof.silent.add(index)
         return verdicts
 
-    def _note(self, proof: _Proof, verdicts: Mapping[int, Verdict]) -> None:
+    def _note(self, proof: _Proof, verdicts: Mapping[int, ProofVerdict]) -> None:
         inode, stripe = proof.each
         if not self._is_unchanged(proof.each):
             return
@@ -140,9 +140,9 @@ class Prover:
             self._history.count(stripe.disks[index], missed=1)
         for index, verdict in verdicts.items():
             disk = stripe.disks[index]
-            if verdict in (Verdict.PASSED, Verdict.LATE):
+            if verdict in (ProofVerdict.PASSED, ProofVerdict.LATE):
                 self._history.count(disk, **{verdict.name.lower(): 1})
                 continue
             log.warning("disk %d fails a proof of inode %d: %s", disk, inode, verdict.name.lower())
             key = chunk_key(inode, stripe, index)
-            self._repair.note_damaged(disk, key, stripe.index, is_forged=verdict is Verdict.WRONG)
+            self._repair.note_damaged(disk, key, stripe.index, is_forged=verdict is ProofVerdict.WRONG)

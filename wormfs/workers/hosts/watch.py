@@ -15,7 +15,7 @@ from random import Random
 import trio
 
 from wormfs.core.auth.identities import owner_of
-from wormfs.core.batches import Limit, batches
+from wormfs.core.batches import BatchLimit, batches
 from wormfs.core.errors import NotMasterError, WormError
 from wormfs.core.model.records import FileStripe
 from wormfs.core.placement.spreading import Levels, plan_moves
@@ -25,14 +25,14 @@ from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.settings.hosting import HostingConfig
 from wormfs.system.worker import Worker
-from wormfs.workers.hosts.history import History
+from wormfs.workers.hosts.history import HostHistory
 from wormfs.workers.hosts.prover import Prover
 from wormfs.workers.repair import Repair
 from wormfs.workers.walk import Page, StripeWalk, Task, work_through
 
 LOOKS_AN_HOUR = 12
 LOOK_MIN_S = 0.5
-PROVED_TOGETHER = Limit(items=32, length_bytes=1 << 40)
+PROVED_TOGETHER = BatchLimit(items=32, length_bytes=1 << 40)
 """So many reads take a spinning disk about 0.3 s of the 2 s that an answer may take."""
 REQUESTS_AT_ONCE = 4
 PACE = 0.9
@@ -58,7 +58,7 @@ class HostWatch:
         self._repair = repair
         self._config = config
         self._random = random
-        self.history = History(machine, nodes)
+        self.history = HostHistory(machine, nodes)
         self._prover = Prover(machine, nodes, links, repair, self.history, random)
         self._stripe_count = 0
         self._turn_s = trio.current_time()  # when the next proofs are due

@@ -6,8 +6,8 @@ from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.tokens import (
     SHOWN_NS,
     Certificate,
-    Joining,
     JoinToken,
+    JoinView,
     Token,
     decide_join,
     hash_secret,
@@ -17,7 +17,7 @@ from wormfs.core.auth.tokens import (
 from wormfs.core.errors import InvalidError, NotPermittedError
 
 TOKEN = Token("17", hash_secret("secret"), Kind.CLIENT, made_ns=0, until_ns=100)
-JOINING = Joining("17", "secret", Kind.CLIENT, "laptop", "key")
+JOINING = JoinView("17", "secret", Kind.CLIENT, "laptop", "key")
 
 
 class Known:
@@ -68,7 +68,7 @@ def test_a_token_is_used_by_one_key_which_may_ask_again() -> None:
         (TOKEN, JOINING._replace(kind=Kind.NODE), 1, "is for a client, not for a node"),
     ],
 )
-def test_who_is_not_admitted_is_told_why(token: Token, joining: Joining, now_ns: int, why: str) -> None:
+def test_who_is_not_admitted_is_told_why(token: Token, joining: JoinView, now_ns: int, why: str) -> None:
     with pytest.raises(NotPermittedError, match=why):
         decide_join(Known(token), joining, now_ns)
 

@@ -9,7 +9,7 @@ from wormfs.core import errors as er
 from wormfs.core.apply import apply
 from wormfs.core.content.writing import (
     FREE_BATCH_ROWS,
-    Placement,
+    AllocatedPlacement,
     WrittenStripe,
     decide_abandon,
     decide_allocate,
@@ -31,7 +31,7 @@ from wormfs.core.model.records import Extent, Span, Stripe
 from wormfs.core.namespace.changes import decide_remove_dir, decide_set_attr, decide_unlink
 from wormfs.core.types import Policy
 
-PLACEMENT = Placement(1, 4, 2, (1, 2, 3, 4, 5, 6))
+PLACEMENT = AllocatedPlacement(1, 4, 2, (1, 2, 3, 4, 5, 6))
 
 
 class FileWorld(World):
@@ -257,12 +257,12 @@ def test_allocation_gives_new_ids_and_takes_back_abandoned_ones(world: FileWorld
     [
         [],
         [PLACEMENT] * 65,
-        [Placement(1, 4, 2, (1, 2, 3))],
-        [Placement(1, 1, 1, (1, 1))],
-        [Placement(1, 0, 2, (1, 2))],
+        [AllocatedPlacement(1, 4, 2, (1, 2, 3))],
+        [AllocatedPlacement(1, 1, 1, (1, 1))],
+        [AllocatedPlacement(1, 0, 2, (1, 2))],
     ],
 )
-def test_impossible_placements_are_refused(world: FileWorld, placements: list[Placement]) -> None:
+def test_impossible_placements_are_refused(world: FileWorld, placements: list[AllocatedPlacement]) -> None:
     with pytest.raises(er.InvalidError):
         decide_allocate(world.state, session_id=world.session, inode=world.inode, placements=placements)
     with pytest.raises(er.SessionExpiredError):

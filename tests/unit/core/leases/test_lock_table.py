@@ -2,7 +2,7 @@
 
 import pytest
 
-from wormfs.core.leases.lock_table import HeldLocks, LockTable, Verdict, Waiter
+from wormfs.core.leases.lock_table import HeldLocks, LockTable, LockVerdict, Waiter
 from wormfs.core.leases.locks import LAST_BYTE, Lock, LockOwner
 
 FILE, OTHER = 10, 11
@@ -25,7 +25,7 @@ class Table(LockTable):
         posix: bool = True,
         in_turn: bool = False,
         first: int = 0,
-    ) -> Verdict:
+    ) -> LockVerdict:
         self.tickets += 1
         lock = locked(owner, shared=shared, first=first)
         waiter = Waiter(owner // 10, self.tickets, inode, lock, posix, in_turn)
@@ -46,10 +46,10 @@ def locked(owner: int, *, shared: bool = False, first: int = 0) -> Lock:
 
 def test_waiters_get_the_lock_in_the_order_they_came() -> None:
     table = Table()
-    assert table.want(11) is Verdict.GRANTED
-    assert table.want(21, wait=False) is Verdict.REFUSED
-    assert [table.want(owner) for owner in (21, 31)] == [Verdict.WAITS] * 2
-    assert [table.want(owner, shared=True) for owner in (22, 32)] == [Verdict.WAITS] * 2
+    assert table.want(11) is LockVerdict.GRANTED
+    assert table.want(21, wait=False) is LockVerdict.REFUSED
+    assert [table.want(owner) for owner in (21, 31)] == [LockVerdict.WAITS] * 2
+    assert [table.want(owner, shared=True) for owner in (22, 32)] == [LockVerdict.WAITS] * 2
     assert table.free(11) == [21]
     assert table.free(21) == [31]
     assert table.free(31) == [22, 32]
@@ -57,10 +57,10 @@ def test_waiters_get_the_lock_in_the_order_they_came() -> None:
 
 def test_steady_readers_do_not_starve_a_writer() -> None:
     table = Table()
-    assert table.want(11, shared=True) is Verdict.GRANTED
-    assert table.want(21) is Verdict.WAITS
-    assert table.want(31, shared=True, wait=False) is Verdict.GRANTED  # as on Linux
-    assert table.want(41, shared=True, in_turn=True) is Verdict.WAITS
+    assert table.want(11, shared=True) is LockVerdict.GRANTED
+    assert table.want(21) is LockVerdict.WAITS
+    assert table.want(31, shared=True, wait=False) is LockVerdict.GRANTED  # as on Linux
+    assert table.want(41, shared=True, in_turn=True) is LockVerdict.WAITS
     assert table.free(31) == []
     assert table.free(11) == [21]
     assert table.free(21) == [41]
@@ -69,20 +69,20 @@ def test_steady_readers_do_not_starve_a_writer() -> None:
 def test_a_lock_made_weaker_lets_others_in() -> None:
     table = Table()
     table.want(11)
-    assert table.want(21, shared=True) is Verdict.WAITS
+    assert table.want(21, shared=True) is LockVerdict.WAITS
     table.change(FILE, locked(11, shared=True))
     assert table.granted() == [21]
     table.change(FILE, locked(11))  # ignored: a stronger lock needs an AcquireLock request
-    assert table.want(21, shared=True, wait=False) is Verdict.GRANTED
-    assert table.want(11, wait=False) is Verdict.REFUSED
+    assert table.want(21, shared=True, wait=False) is LockVerdict.GRANTED
+    assert table.want(11, wait=False) is LockVerdict.REFUSED
 
 
 def test_two_that_upgrade_close_a_circle() -> None:
     table = Table()
     for owner in (11, 21):
-        assert table.want(owner, shared=True) is Verdict.GRANTED
-    assert table.want(11) is Verdict.WAITS
-    assert table.want(21) is Verdict.CIRCLE
+        assert table.want(owner, shared=True) is LockVerdict.GRANTED
+    assert table.want(11) is LockVerdict.WAITS
+    assert table.want(21) is LockVerdict.CIRCLE
     assert table.free(21) == [11]
 
 
@@ -92,9 +92,9 @@ def test_only_posix_locks_are_refused_for_a_circle(posix: bool) -> None:
     inodes = (FILE, OTHER, 12)
     for owner, inode in zip((11, 21, 31), inodes, strict=True):
         table.want(owner, inode, posix=posix)
-    assert table.want(11, OTHER, posix=posix) is Verdict.WAITS
-    assert table.want(21, 12, posix=posix) is Verdict.WAITS
-    assert table.want(31, FILE, posix=posix) is (Verdict.CIRCLE if posix else Verdict.WAITS)
+    assert table.want(11, OTHER, posix=posix) is LockVerdict.WAITS
+    assert table.want(21, 12, posix=posix) is LockVerdict.WAITS
+    assert table.want(31, FILE, posix=posix) is (LockVerdict.CIRCLE if posix else LockVerdict.WAITS)
 
 
 def test_a_lock_right_goes_to_who_is_alone_and_comes_back_with_its_locks() -> None:
@@ -105,8 +105,8 @@ def test_a_lock_right_goes_to_who_is_alone_and_comes_back_with_its_locks() -> No
     assert table.foreign_right(1, FILE) == 0
     table.met(FILE, now_s=0)
     table.return_right(1, HeldLocks(FILE, right=False, locks=(locked(12, shared=True),)))
-    assert table.want(21, wait=False) is Verdict.REFUSED
-    assert table.want(21, shared=True) is Verdict.GRANTED
+    assert table.want(21, wait=False) is LockVerdict.REFUSED
+    assert table.want(21, shared=True) is LockVerdict.GRANTED
     assert not table.give_right(2, FILE, now_s=5)  # two sessions hold locks
     table.free(12)
     assert not table.give_right(2, FILE, now_s=1)  # two sessions held locks a moment ago
@@ -117,14 +117,14 @@ def test_a_session_that_lapsed_keeps_what_nobody_else_wants() -> None:
     table = Table()
     table.want(11)
     table.want(12, OTHER)
-    assert table.want(21) is Verdict.WAITS
+    assert table.want(21) is LockVerdict.WAITS
     table.lapse(1)
     assert table.granted() == [21]
     claims = [HeldLocks(inode, right=False, locks=(locked(11),)) for inode in (FILE, OTHER)]
     assert table.resume(1, claims, known=True) == [FILE]
-    assert table.want(31, OTHER, wait=False) is Verdict.REFUSED
+    assert table.want(31, OTHER, wait=False) is LockVerdict.REFUSED
     table.end_session(1)
-    assert table.want(31, OTHER, wait=False) is Verdict.GRANTED
+    assert table.want(31, OTHER, wait=False) is LockVerdict.GRANTED
 
 
 def test_a_lapsed_session_loses_its_lock_right_to_who_asks() -> None:
@@ -145,7 +145,7 @@ def test_after_a_restart_claims_are_believed_unless_they_meet() -> None:
     assert table.resume(3, [HeldLocks(FILE, right=True, locks=())], known=False) == [FILE]
     # A session may resume twice. Its last list of locks replaces the one before.
     assert table.resume(1, [HeldLocks(OTHER, right=True, locks=())], known=False) == []
-    assert table.want(21, wait=False) is Verdict.GRANTED
+    assert table.want(21, wait=False) is LockVerdict.GRANTED
     assert table.rights == {OTHER: 1}
 
 
@@ -158,9 +158,9 @@ def test_who_was_silent_since_a_restart_has_lost_its_locks() -> None:
 def test_a_lock_asked_for_again_is_had_though_others_wait() -> None:
     """The first answer was lost. Queued behind requests that wait for this lock, it would wait for ever."""
     table = Table()
-    assert table.want(11) is Verdict.GRANTED
-    assert table.want(21) is Verdict.WAITS
-    assert table.want(11, in_turn=True) is Verdict.GRANTED
+    assert table.want(11) is LockVerdict.GRANTED
+    assert table.want(21) is LockVerdict.WAITS
+    assert table.want(11, in_turn=True) is LockVerdict.GRANTED
 
 
 def test_nothing_is_kept_of_sessions_that_ended() -> None:

@@ -4,7 +4,7 @@ import pytest
 
 from tests.unit.core.memory_state import STRIPE_BYTES, World
 from wormfs.core.content.writing import (
-    Placement,
+    AllocatedPlacement,
     WrittenStripe,
     decide_allocate,
     decide_commit_write,
@@ -26,7 +26,7 @@ class Moving(World):
         self.inode = self.file().inode
         session = self.state.sessions.next_id
         self.take(decide_open_session(self.state, "writer"))
-        placement = [Placement(1, 4, 2, DISKS)]
+        placement = [AllocatedPlacement(1, 4, 2, DISKS)]
         given = decide_allocate(self.state, session_id=session, inode=self.inode, placements=placement)
         self.take(given)
         self.stripe_id = given.events[-1].stripes[0].stripe_id  # type: ignore[attr-defined]
