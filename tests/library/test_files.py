@@ -14,6 +14,7 @@ import trio
 
 import wormfs
 from wormfs.fs import remote
+from wormfs.security import credentials
 
 pytestmark = pytest.mark.cluster
 
@@ -251,3 +252,13 @@ async def test_a_node_hears_of_idle_files_so_that_it_keeps_them_open(served, top
         with trio.fail_after(10):
             await used.wait()
         assert await file.write(b"late") == 4
+
+
+def test_a_process_has_one_identity_at_a_time(served, tmp_path):
+    (tmp_path / "client.yaml").write_text(f"cluster: [{served.addresses}]\nidentity: {tmp_path}/none")
+    before = credentials.own()
+    with wormfs.connect(config=served.config) as fs:
+        with pytest.raises(OSError, match="another identity"):
+            wormfs.connect(config=tmp_path / "client.yaml")
+        assert fs.isdir("/")
+    assert credentials.own() is before

@@ -1,8 +1,9 @@
 """Connects the library to a cluster, with the configuration and the identity that commands would use."""
 
 import os
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+import threading
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -23,11 +24,25 @@ from wormfs.fs.directory_cache import DirectoryCache
 from wormfs.fs.namespace import Namespace
 from wormfs.fs.nearby import find_again
 from wormfs.fs.remote import open_remote
-from wormfs.security.credentials import find_identity, own
+from wormfs.security.credentials import Credentials, find_identity, own, use
 from wormfs.settings.client import ClientConfig, identity_folders, load_client_config
 from wormfs.system.processes import current_umask
 
-_open_connections: set[object] = set()
+
+class _Connections:
+    """The open connections of this process."""
+
+    def __init__(self) -> None:
+        self.reset()
+
+    def reset(self) -> None:
+        self.lock = threading.Lock()
+        self.folders: dict[object, Path | None] = {}  # of each one's identity
+        self.before: Credentials | None = None
+
+
+_connections = _Connections()
+os.register_at_fork(after_in_child=_connections.reset)
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,22 +92,36 @@ async def open_library(
     with os_errors(None):
         load = partial(load_client_config, cluster=options.cluster, config=options.config)
         config = await trio.to_thread.run_sync(partial(load, find=partial(find_again, wait_s=0.0)))
-        _check_identity(config)
-        await show_identity(config)
         async with AsyncExitStack() as stack:
-            _open_connections.add(stack)
-            stack.callback(_open_connections.discard, stack)
+            stack.enter_context(_identity_in_use(config))
+            await show_identity(config)
             filesystem = await _open(stack, config, options, others_wait)
             stack.push_async_callback(filesystem.sync)
             stack.push_async_callback(filesystem.close_files)
             yield filesystem
 
 
-def _check_identity(config: ClientConfig) -> None:
-    """All connections of a process show the same certificate."""
-    folders = {each and each.folder for each in (find_identity(identity_folders(config)), own())}
-    if _open_connections and len(folders) > 1:
-        raise ConfigError("this process is connected with another identity: close that connection first")
+@contextmanager
+def _identity_in_use(config: ClientConfig) -> Iterator[None]:
+    """All connections of a process show the same certificate.
+
+    After the last one, it has the earlier one again.
+    """
+    found, key = find_identity(identity_folders(config)), object()
+    folder = None if found is None else found.folder
+    with _connections.lock:
+        if not _connections.folders:
+            _connections.before = own()
+        elif folder not in _connections.folders.values():
+            raise ConfigError("this process is connected with another identity: close that connection first")
+        _connections.folders[key] = folder
+    try:
+        yield
+    finally:
+        with _connections.lock:
+            del _connections.folders[key]
+            if not _connections.folders:
+                use(_connections.before)
 
 
 async def _open(
@@ -134,6 +163,3 @@ async def _open_direct(
     backend: Backend = client if user.is_root else UserFileSystem(client, user, None)
     quick_read = None if others_wait is None else partial(client.read_now, others_wait=others_wait)
     return AsyncFileSystem(Namespace(backend, user.uid, user.gid, cache=cache), current_umask(), quick_read)
-
-
-os.register_at_fork(after_in_child=_open_connections.clear)
