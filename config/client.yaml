@@ -22,17 +22,17 @@ cluster:
 # Every option may be left out; the values are the defaults.
 options:
   deadline: 30s          # an operation that had no answer by then fails with an error
-  no_master: 5s          # after so long with too few servers up, operations fail at once; saving data goes on
+  no_master: 5s          # after so long with too few servers up, operations fail at once; flushing data goes on
   cache: 64MiB           # file data kept for reading
-  dirty: 64MiB           # limit for written data that is not saved yet; writers wait at it, saving starts at 3/4
-  write_back: 2s         # written data is saved after this time, even while the file is open
-  packs: true            # new files of 16 KiB to 2 MiB may share stripes; needs own_answers and overlays
+  dirty: 64MiB           # limit for written data that is not flushed yet; writers wait at it, flushing starts at 3/4
+  write_back: 2s         # written data is flushed after this time, even while the file is open
+  packs: true            # new files of 16 KiB to 2 MiB may share stripes; needs delegated_operations and overlays
   overlays: true         # random writes go together into overlay stripes; false keeps the way back to 0.3.0 open
-  overlay_min: 512KiB    # fewer scattered bytes than this are saved in the metadata
+  overlay_min: 512KiB    # fewer scattered bytes than this are stored in the metadata
   readahead_stripes: 8   # how far a sequential read looks ahead at most
   hedge: 300ms           # a chunk that takes longer is rebuilt from the others meanwhile
-  early_answers: true    # false: with the engine etcd each change waits until most servers have it, not only fsync
-  own_answers: true      # false: each change waits for the master, also in directories that only this mount uses
+  speculative_replies: true    # false: with the engine etcd each change waits until most servers have it, not only fsync
+  delegated_operations: true      # false: each change waits for the master, also in directories that only this mount uses
   straggler: 2s          # how long a write waits for its slowest disks before it goes elsewhere
   # Seldom changed:
   # request_reader: true   # false: pyfuse3 handles all requests that it supports; slower

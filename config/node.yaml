@@ -20,7 +20,7 @@ mounted_disks: true
 
 # The folder where the node records its disks and their cluster; it must not be on one of these disks. When
 # the recorded disks are missing, the node waits for them, and does not form a new cluster. Empty: no records.
-# While no disk has room for the metadata's state, it is kept here (docs/running-out.md).
+# While no disk has space for the metadata's state, it is kept here (docs/running-out.md).
 # If this folder belongs to the user wormfs, as with the Debian package, the node runs as this user.
 home: /var/lib/wormfs
 
@@ -80,8 +80,8 @@ metadata:
   # failover would take seconds longer. true: the member may lead, which saves each commit one round trip.
   # local_leader: false
 
-  # Managed members use TLS with certificates of the cluster's own authority: there is nothing to set. These
-  # files are for members that others run, or for an authority of yours. A managed member shows the
+  # Managed members use TLS with certificates of the cluster's own CA: there is nothing to set. These
+  # files are for members that others run, or for a CA of yours. A managed member shows the
   # certificate to clients and to peers, and takes only those that ca_file signed: it must be one for servers and
   # for clients, and name (as subjectAltName) the address of `member` and the one that the server's connections
   # come from.
@@ -98,11 +98,11 @@ metadata:
   # user: wormfs
   # password_file: /etc/wormfs/etcd-password
 
-# A cluster forms its own authority, which gives each machine an identity.
+# A cluster forms its own CA, which gives each machine an identity.
 security:
   # Read when the cluster is formed. false: everybody who reaches a node may do everything.
   enforce: true
-  # Where this node keeps its identity, and the authority's key if it may be master. Not on a disk of the node.
+  # Where this node keeps its identity, and the CA's key if it may be master. Not on a disk of the node.
   # Default: the folder `security` in `home`.
   # folder: /var/lib/wormfs/security
 
@@ -124,7 +124,7 @@ alerts:
     # sender: wormfs@example.org     # default: wormfs@HOSTNAME
     server: localhost:25
     security: auto       # starttls, tls or plain. auto: tls for port 465, plain on this machine, else starttls
-    # ca_file: /etc/wormfs/mail-ca.pem   # default: the authorities that the system trusts
+    # ca_file: /etc/wormfs/mail-ca.pem   # default: the CAs that the system trusts
     # user: wormfs
     # password_file: /etc/wormfs/mail-password
   # URLs that get a POST with JSON. Keep this file for root only if a URL is secret.
@@ -149,7 +149,7 @@ log:
 admin:
   # host:port. Without it there is no page.
   # listen: 0.0.0.0:7443
-  # More host names and IP addresses that browsers use for this server. The cluster's authority certifies them.
+  # More host names and IP addresses that browsers use for this server. The cluster's CA certifies them.
   # names: [wormfs.example.org]
   # Or a certificate of your own, with its chain, and its key; PEM. New files count within ten seconds.
   # cert_file: /etc/letsencrypt/live/wormfs.example.org/fullchain.pem
@@ -203,7 +203,7 @@ hosting:
   relay_links: 2048
   # Bytes that it copies each second for all links together, at most; 0: as many as it can.
   relay_rate: 0
-  # Strangers make their own accounts, on the page or with a program (docs/rest.md). Set `enabled` and this section
+  # Unauthenticated clients make their own accounts, on the page or with a program (docs/rest.md). Set `enabled` and this section
   # on the servers with `admin.listen`, too.
   registration:
     # nobody, invited (who knows the code in `invitation_file`), or everybody who reaches the page.
@@ -234,8 +234,8 @@ repair_rate: 256MiB/s
 # Threads that encrypt, decrypt and copy chunks on their way to and from clients; 0: the node's main thread does it.
 # Default: two fewer than the server has cores, and at most 16.
 # link_threads: 6
-# Read on the master. When a file has not changed for so long, its overlays (random writes) are folded into its stripes.
-fold_after: 10m
+# Read on the master. When a file has not changed for so long, its overlays (random writes) are compacted into its stripes.
+compact_after: 10m
 # Read on the master. Small files that have not changed for so long are packed into shared stripes; 0s: never.
 # It begins only when the cluster cannot go back to release 0.3.0 any more (docs/dedup.md).
 pack_after: 30d

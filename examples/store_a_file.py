@@ -135,7 +135,7 @@ def main() -> int:
     parser.add_argument("url", help="https://HOST:PORT of a server with `admin.listen`")
     parser.add_argument("name", help="of the account")
     parser.add_argument("file", type=Path, help="what to upload")
-    parser.add_argument("--ca", metavar="FILE", help="the certificate of the cluster's authority")
+    parser.add_argument("--ca", metavar="FILE", help="the certificate of the cluster's CA")
     parser.add_argument("--part-size", type=int, metavar="BYTES", help="else the server chooses")
     given = parser.parse_args()
     password = os.environ.get("PASSWORD") or parser.error("set the variable PASSWORD")

@@ -16,7 +16,7 @@ from pyfuse3 import FUSEError
 
 from fuse_client import counters, interrupts
 from wormfs.core.errors import WormError
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.rpc import hops
 
 _Args = ParamSpec("_Args")

@@ -16,7 +16,10 @@ if TYPE_CHECKING:
 
 
 class FirstPages:
-    """See the module. `store(inode, content)` fills the inode's pages from offset 0; False if it failed."""
+    """Fills the page cache with a small file when it is opened.
+
+    `store(inode, content)` fills the inode's pages from offset 0; False if it failed.
+    """
 
     def __init__(self, filesystem: "FileSystem", store: Callable[[int, bytes], bool]) -> None:
         self._filesystem = filesystem

@@ -81,7 +81,7 @@ class MountOperations(pyfuse3.Operations):
             of_directories="nodiratime" not in flags,
         )
         self.entries_at_once = LISTING_PAGE_DEFAULT
-        """A reply to READDIRPLUS has no more entries, even if it has room for many pages."""
+        """A reply to READDIRPLUS has no more entries, even if it has space for many pages."""
 
     def _given(self, entry: "Entry") -> EntryAttributes:
         """Convert an entry for a reply that counts as one more lookup of the inode."""

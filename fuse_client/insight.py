@@ -11,7 +11,7 @@ import trio
 from fuse_client import counters
 from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import ConfigError
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.metrics.endpoint import JSON_TYPE, METRICS_TYPE, Endpoint, EndpointRoute
 from wormfs.metrics.page import new_page
 from wormfs.metrics.process import ProcessFigures

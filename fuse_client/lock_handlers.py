@@ -28,7 +28,7 @@ _LOOKS, _LOOK_PAUSE_S = 20, 0.0005  # while /proc shows the thread as running
 
 
 class LockHandlers:
-    """See the module."""
+    """The handlers of the kernel's lock requests."""
 
     def __init__(self, locks: FileLocks, pages: PageLeases, tables: KernelTables) -> None:
         self._pages = pages

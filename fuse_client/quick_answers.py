@@ -107,7 +107,7 @@ class QuickAnswers:
 
     @answers_at_once(Opcode.WRITE)
     def write(self, inode: int, body: bytes) -> Answer:
-        """Take bytes to be written if the client has the write lease and room for them."""
+        """Take bytes to be written if the client has the write lease and space for them."""
         number, offset_bytes = _WRITE_IN.unpack_from(body)
         opened = self._files.get(number)
         flags = flags_of_write()
@@ -129,7 +129,7 @@ class QuickAnswers:
 
     @answers_at_once(Opcode.RELEASE)
     def release(self, inode: int, body: bytes) -> Answer:
-        """Handle the last close of a file without unsaved bytes."""
+        """Handle the last close of a file without dirty data."""
         (number,) = _FH.unpack_from(body)
         if not self._filesystem.known_release(self._files.get(number).handle):
             return None

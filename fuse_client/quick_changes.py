@@ -1,4 +1,4 @@
-"""Answers changes as soon as they are read, if the mount may decide them by itself (docs/own-answers.md).
+"""Answers changes as soon as they are read, if the mount may decide them by itself.
 
 All other changes go to pyfuse3's handlers, which also ask for the leases. The structs are those of
 linux/fuse.h. A name in a request ends with a NUL.

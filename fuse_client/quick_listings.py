@@ -27,7 +27,7 @@ _THROUGH_PYFUSE3 = 8
 
 
 class QuickListings:
-    """See the module."""
+    """The fast path of READDIRPLUS."""
 
     def __init__(self, filesystem: "FileSystem", tables: KernelTables, operations: MountOperations) -> None:
         self._filesystem = filesystem

@@ -33,10 +33,10 @@ from fuse_client.quick_answers import QuickAnswers
 from fuse_client.quick_changes import QuickChanges
 from fuse_client.quick_listings import QuickListings
 from wormfs.client.filesystem import FileSystem, open_filesystem
-from wormfs.client.going_over import follow_closing
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.options import ClientOptions
 from wormfs.client.renewal import keep_renewed
+from wormfs.client.tls_migration import follow_closing
 from wormfs.core.errors import DeadlineError, UnavailableError, WormError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.settings.metrics import MetricsConfig
@@ -107,10 +107,10 @@ async def serve_mount(settings: MountSettings, on_ready: Callable[[], None]) -> 
             )
             try:
                 handlers = _raw_handlers(filesystem, tables, kernel, operations, settings.options)
-                upkeep = partial(_upkeep, filesystem, settings)
+                upkeep = partial(_maintenance, filesystem, settings)
                 await _serve(settings.point, kernel, on_ready, handlers, upkeep)
                 failure: Exception | None = None
-            except Exception as error:  # written bytes are saved below all the same
+            except Exception as error:  # written bytes are flushed below all the same
                 failure = error
             finally:
                 stopping()
@@ -148,7 +148,7 @@ def _raw_handlers(
     return handlers
 
 
-async def _upkeep(filesystem: FileSystem, settings: MountSettings) -> None:
+async def _maintenance(filesystem: FileSystem, settings: MountSettings) -> None:
     """Until cancelled: get an identity when the cluster is about to be closed, renew it, serve metrics."""
     peers = filesystem.peers
     async with trio.open_nursery() as nursery:

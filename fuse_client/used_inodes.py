@@ -31,7 +31,7 @@ _RECONFIGURE = 7
 
 
 class UsedInodes:
-    """See the module."""
+    """Asks the kernel which removed inodes are still in use."""
 
     def __init__(self, lookups: LookupCounts, point: Path, limiter: trio.CapacityLimiter) -> None:
         self._lookups = lookups

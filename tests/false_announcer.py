@@ -20,7 +20,7 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.authority import Authority
+from wormfs.security.ca import CertificateAuthority
 from wormfs.security.credentials import use
 
 PORT = 7400
@@ -54,7 +54,12 @@ async def main(host: str, folder: Path, trusted: bytes) -> None:
         return pb.IdentityReply()
 
     use(
-        make_machine(folder, Authority.form(CLUSTER, datetime.datetime.now(datetime.UTC)), Kind.NODE, "false")
+        make_machine(
+            folder,
+            CertificateAuthority.form(CLUSTER, datetime.datetime.now(datetime.UTC)),
+            Kind.NODE,
+            "false",
+        )
     )
     registry = Registry()
     registry.add(m.ENROLLMENT_GET_TRUSTED, get_trusted, permission=Permission.ENROLL)

@@ -28,7 +28,7 @@ from tests.packet_filter import Drop, Way
 from wormfs.core.auth.identities import Identity, Kind
 from wormfs.etcd.member.command import data_argument
 from wormfs.etcd.member.process import EtcdProcess, find_running
-from wormfs.security.authority import Authority
+from wormfs.security.ca import CertificateAuthority
 from wormfs.security.offline import give_identity
 
 STREAM_PORT, GRPC_PORT, ETCD_PORT, ETCD_PEER_PORT = 7400, 7401, 2379, 2380
@@ -42,7 +42,7 @@ from functools import partial
 from pathlib import Path
 from wormfs.etcd.queries import is_healthy
 from wormfs.etcd.tls import TlsFiles
-from wormfs.security.authority import NODE_DNS_NAME
+from wormfs.security.ca import NODE_DNS_NAME
 own = Path(sys.argv[2])
 tls = TlsFiles(own / "trusted.pem", own / "identity.pem", own / "identity.pem", NODE_DNS_NAME)
 sys.exit(not trio.run(partial(is_healthy, sys.argv[1], tls, timeout_s=5)))
@@ -304,7 +304,7 @@ class NetCluster:
 
     def _identify(self) -> None:
         now, cluster_id = datetime.datetime.now(datetime.UTC), str(uuid.uuid4())
-        authority = Authority.form(cluster_id, now)
+        authority = CertificateAuthority.form(cluster_id, now)
         for number in self.nodes:
             node = Identity(cluster_id, Kind.NODE, f"node-{number}")
             give_identity(self.identity(node.name), authority, node, now, may_be_master=True)

@@ -18,7 +18,7 @@ _FILES_EACH = 1_000
 _FAILOVER_FILES_MAX = 1_000_000
 """The cluster on etcd needs three more copies of the state, each filled by itself."""
 _CATALOG_FILES_MAX = 10_000_000
-"""The catalog needs room for three more copies of the state."""
+"""The catalog needs space for three more copies of the state."""
 _DIRECTORIES = 5_000
 _Step = Callable[[Cluster], None]
 

@@ -26,7 +26,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Nothing can be written to {{ $labels.job }}"
-          description: "Too few disks are online or have room. `wormfs status` says which."
+          description: "Too few disks are online or have free space. `wormfs status` says which."
 
       - alert: WormFSNoRedundancy
         expr: max by (job) (wormfs_cluster_endangered_stripes) > 0
@@ -74,7 +74,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} stripes of {{ $labels.job }} cannot be repaired"
-          description: "`wormfs status` says why. Repair needs enough disks with room."
+          description: "`wormfs status` says why. Repair needs enough disks with free space."
 
       - alert: WormFSJobStuck
         expr: max by (job, kind) (wormfs_jobs_stuck) > 0
@@ -179,7 +179,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within two weeks"
-          description: "The log of the process says why a renewal fails. `wormfs security rotate` replaces the authority."
+          description: "The log of the process says why a renewal fails. `wormfs security rotate` replaces the CA."
 
       - alert: WormFSReceiverFailing
         expr: max by (job) (wormfs_alert_receivers_failing) > 0

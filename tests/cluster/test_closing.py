@@ -11,7 +11,7 @@ import pytest
 from tests.etcd_members import free_ports
 from tests.harness import WORMFS, run, run_well, wait_until
 from tests.servers import NODE, Server, as_server, machine
-from wormfs.security.credentials import Credentials, is_authority_unknown
+from wormfs.security.credentials import Credentials, is_ca_unknown
 
 pytestmark = pytest.mark.timeout(240)
 OPEN = {"security": {"enforce": False}}
@@ -99,7 +99,7 @@ def test_a_cluster_on_etcd_is_closed_with_its_members(replicated: list[Server], 
 
 
 @pytest.mark.unsampled
-@pytest.mark.parametrize("file", ["identity.pem", "access"], ids=["authority formed", "closing logged"])
+@pytest.mark.parametrize("file", ["identity.pem", "access"], ids=["CA formed", "closing logged"])
 def test_the_closing_ends_although_its_master_was_killed(
     replicated: list[Server], tmp_path: Path, file: str
 ) -> None:
@@ -142,8 +142,8 @@ def test_servers_on_etcd_that_all_lost_the_authority_get_a_new_one(
         server.wait_served()
     wait_until(lambda: _online(as_server(third)) == 3, "all servers are online again", 60)
     wait_until(
-        lambda: not any(is_authority_unknown(server.security) for server in replicated),
-        "all servers know that the metadata name the new authority",
+        lambda: not any(is_ca_unknown(server.security) for server in replicated),
+        "all servers know that the metadata name the new CA",
     )
     assert {Credentials(server.security).trusted_pem for server in replicated} == {trusted_pem}
     with _mounted(as_server(third), tmp_path) as point:

@@ -73,7 +73,9 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Network]:
         with (folder / "stranger.log").open("wb") as log:
             command = [*hosts.within("stranger"), sys.executable, "-m", "tests.false_announcer", *given]
             stranger = subprocess.Popen(command, stdout=log, stderr=log)
-        wait_until(lambda: "ready" in (folder / "stranger.log").read_text(), "the stranger listens")
+        wait_until(
+            lambda: "ready" in (folder / "stranger.log").read_text(), "the unauthenticated client listens"
+        )
         yield Network(folder, hosts, servers)
     finally:
         if stranger is not None:

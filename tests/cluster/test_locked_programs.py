@@ -115,7 +115,7 @@ def test_who_lost_a_lock_is_told_and_writes_nothing(two: tuple[Path, Path]) -> N
         for program in (holder, other):
             assert program.do("open x lost") == "done"
         assert holder.do("lock x w 0 0") == "done"
-        assert holder.do("write x unsaved") == "done"
+        assert holder.do("write x dirty") == "done"
         mount = mount_pid(two[0])
         os.kill(mount, signal.SIGSTOP)
         try:

@@ -124,9 +124,9 @@ def test_every_way_to_grow_meets_the_quota(site: Site, tmp_path: Path) -> None:
     assert_refused(lambda: (folder / "third").hardlink_to(folder / "first"))
     (tmp_path / "local").write_bytes(data)
     put = run("put", tmp_path / "local", "/ways/third", "--config", site.cluster.config)
-    assert (put.returncode, "the quota of 6.0 MiB has no room" in put.stderr) == (1, True), put.stderr
+    assert (put.returncode, "the quota of 6.0 MiB has no space" in put.stderr) == (1, True), put.stderr
     clone = run("clone", "/outside", "/ways/third", "--config", site.cluster.config)
-    assert (clone.returncode, "has no room" in clone.stderr) == (1, True), clone.stderr
+    assert (clone.returncode, "has no space" in clone.stderr) == (1, True), clone.stderr
     (twin / "third").mkdir()
     assert_refused((folder / "fourth").touch)
     outside.rename(folder / "first")

@@ -90,7 +90,7 @@ def test_a_full_cluster_comes_back(short_folder, request, name):
         cluster.wormfs("snapshot delete", "empty")
         shutil.rmtree(mount / "first")
         wait_until(lambda: status(cluster)["garbage_chunk_count"] == 0, "the chunks are deleted", PATIENCE_S)
-        wait_until(lambda: has_room(cluster), "there is room again", PATIENCE_S)
+        wait_until(lambda: has_room(cluster), "there is space again", PATIENCE_S)
         refilled = []
 
         def is_full_again():  # a fast writer meets ENOSPC until a checkpoint without the old files is written

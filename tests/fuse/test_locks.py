@@ -51,7 +51,7 @@ CASES = {
     "who tests is told of others only": (
         "a lock x w 5 5|a test x w 0 0|b test x w 0 0|b test x w 0 5|b test x r 7 1"
     ),
-    "flock and fcntl are strangers": "a flock x w nb|b lock x w 0 0|b flock x w nb|b flock x r nb",
+    "flock and fcntl do not conflict": "a flock x w nb|b lock x w 0 0|b flock x w nb|b flock x r nb",
     "flock converts": (
         "a flock x w|b flock x r nb|a flock x r|b flock x r nb|a flock x w nb|b flock x u|a flock x w nb"
     ),

@@ -10,7 +10,7 @@ import pytest
 from tests.harness import wait_until
 from tests.hosting.hosted_cluster import hosted_cluster
 from tests.security.closed_node import free_ports
-from wormfs.security.authority import is_issued_by
+from wormfs.security.ca import is_issued_by
 from wormfs.security.credentials import Credentials
 
 pytestmark = [pytest.mark.cluster, pytest.mark.unsampled, pytest.mark.timeout(240)]

@@ -20,7 +20,7 @@ from wormfs.core.errors import CapabilityError, InvalidError, RefusedError, Unav
 from wormfs.rpc import methods as m
 from wormfs.rpc.access_messages import table_record
 from wormfs.rpc.v1 import cluster_pb2, metadata_pb2
-from wormfs.security.authority import hosted_dns_name
+from wormfs.security.ca import hosted_dns_name
 from wormfs.security.credentials import Credentials
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]

@@ -19,7 +19,7 @@ from tests.security.by_hand import connected
 from tests.unit.node.chunk_damage import flip
 from wormfs.core.errors import ProtocolError
 from wormfs.rpc import methods as m
-from wormfs.security.authority import hosted_dns_name
+from wormfs.security.ca import hosted_dns_name
 from wormfs.security.credentials import Credentials
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]

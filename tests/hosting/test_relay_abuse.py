@@ -32,8 +32,8 @@ from wormfs.rpc.stream_client import StreamConnection, open_connection
 from wormfs.rpc.tls import receive_some
 from wormfs.rpc.v1 import relay_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
-from wormfs.security.authority import hosted_dns_name
-from wormfs.security.credentials import Credentials, stranger_context, use
+from wormfs.security.ca import hosted_dns_name
+from wormfs.security.credentials import Credentials, unauthenticated_context, use
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 HONEST = hosted_dns_name("host/anna/box-1")
@@ -119,7 +119,7 @@ async def test_a_caller_that_gives_up_early_leaves_a_link_for_the_next(
 async def test_strangers_get_no_link_and_keep_nobody_out(cluster: HostedCluster) -> None:
     relay, laptop = relay_of(cluster), cluster.server.machine(Kind.CLIENT, "laptop")
     await reach_honest(cluster, laptop)
-    async with connected(cluster.server.streams, stranger_context(None)) as stranger:
+    async with connected(cluster.server.streams, unauthenticated_context(None)) as stranger:
         for method in (m.RELAYS_REACH, m.RELAYS_ATTACH, m.RELAYS_DIAL_BACK):
             with pytest.raises(RefusedError):
                 await stranger.call(method, method.request())

@@ -26,7 +26,7 @@ from wormfs.core.placement.disk_health import Day
 from wormfs.node.monitoring.forecast import DAY_S, sample_of
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1.monitoring_pb2 import Ledger
-from wormfs.security.authority import AUTHORITY_VALID_DAYS, Authority
+from wormfs.security.ca import CA_VALID_DAYS, CertificateAuthority
 from wormfs.security.offline import give_identity
 from wormfs.store.disk_history import DiskHistory
 from wormfs.store.layout import HEALTH_NAME
@@ -233,7 +233,7 @@ def _age(cluster: Cluster) -> None:
     )
     past.backup.taken_ns, past.backup.stale = past.backup_ns, "chunks that it may need were deleted"
     (cluster.folder / "node-1/audit/monitoring").write_bytes(past.SerializeToString())
-    old = Authority.form(cluster_id, now - datetime.timedelta(days=AUTHORITY_VALID_DAYS - 10))
+    old = CertificateAuthority.form(cluster_id, now - datetime.timedelta(days=CA_VALID_DAYS - 10))
     identity = Identity(cluster_id, Kind.NODE, "node-1")
     give_identity(cluster.folder / "node-1/security", old, identity, now, may_be_master=True)
     for count, disk in enumerate(status.map.disks[:2], 1):
@@ -263,7 +263,7 @@ def test_a_neglected_server(programs: Path, short_folder: Callable[[], Path]) ->
         assert "Full in" not in _empty_panels(prometheus)
         with prometheus.expecting(NEGLECT[1], cluster, 1):
             _fill(cluster.disk(1, 2), 60 * MIB)
-            wait_until(lambda: not ask(cluster, 1, m.CLUSTER_GET_STATUS).room_bytes, "no room is left")
+            wait_until(lambda: not ask(cluster, 1, m.CLUSTER_GET_STATUS).room_bytes, "no space is left")
             run_well("policy", "set", "/", "2+1", "--convert", "--cluster", cluster.addresses)
             for disk in (2, 3):
                 _hide(cluster.disk(1, disk))

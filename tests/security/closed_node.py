@@ -13,7 +13,7 @@ from pathlib import Path
 
 from tests.harness import run_well, spawn, wait_until
 from wormfs.core.auth.identities import Identity, Kind
-from wormfs.security.authority import Authority, key_pem, new_key, signing_request
+from wormfs.security.ca import CertificateAuthority, key_pem, new_key, signing_request
 from wormfs.security.credentials import Credentials, save_identity
 
 _NODE = str(Path(sys.executable).parent / "wormfs-node")
@@ -60,7 +60,7 @@ class ClosedNode:
         *,
         valid: datetime.timedelta = DAY,
         made: datetime.timedelta = datetime.timedelta(),
-        authority: Authority | None = None,
+        authority: CertificateAuthority | None = None,
     ) -> Credentials:
         """A machine with a certificate of this cluster's authority, or another one. `made`: so long ago."""
         own = Credentials(self.folder / "security")

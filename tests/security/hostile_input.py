@@ -15,7 +15,7 @@ from google.protobuf.message import Message
 
 from wormfs.rpc.frames import HEADER_BYTES, KIND_REQUEST, MAGIC, VERSION, FrameKind, pack_frame
 from wormfs.rpc.methods import ENROLLMENT_GET_TRUSTED, ENROLLMENT_JOIN, ENROLLMENT_RENEW, METHODS, Method
-from wormfs.security.authority import Authority, new_key, signing_request
+from wormfs.security.ca import CertificateAuthority, new_key, signing_request
 
 _EDGES = (0, 1, 2, 255, 4096, (1 << 31) - 1, 1 << 31, (1 << 32) - 1, 1 << 32, (1 << 63) - 1, (1 << 64) - 1)
 _RANGES = {
@@ -146,7 +146,7 @@ def _member(random: Random) -> Attack:
 @cache
 def _papers() -> tuple[bytes, ...]:
     """A certificate and a request for one, of a cluster that does not exist."""
-    authority = Authority.form("none", datetime.datetime.now(datetime.UTC))
+    authority = CertificateAuthority.form("none", datetime.datetime.now(datetime.UTC))
     return authority.certificate_pem, signing_request(new_key())
 
 

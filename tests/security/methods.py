@@ -23,7 +23,7 @@ FOR_BOUND_MACHINES = {
     "MakeNode OpenFile OpenSession PunchHole ReadDir ReadLink ReadTree RecallDone RemoveDir "
     "RemoveXattr Rename RenewSession SetAttr SetXattr ShareRange StatFs Sync TellReads "
     "ReadChanges TakeCredit TellUnsaved TellUsed Unlink RemoveDirIf RenameIf UnlinkIf "
-    # master/own_gate.py checks each own command in the same way.
+    # master/delegated_gate.py checks each own command in the same way.
     "ConfirmOwn TakeExclusive TellOwn",
 }
 """A machine that is bound to shares, and has no role, may call these."""

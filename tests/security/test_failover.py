@@ -57,7 +57,7 @@ def make_master(net: NetCluster, node: int) -> None:
 
 def authority_of(net: NetCluster, node: int) -> str:
     """The fingerprint of the authority whose key a node has."""
-    return Credentials(net.identity(f"node-{node}")).authority_sha256
+    return Credentials(net.identity(f"node-{node}")).ca_sha256
 
 
 def test_a_bound_machine_writes_on_under_other_masters_until_it_is_revoked(net: NetCluster) -> None:

@@ -19,7 +19,7 @@ from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.core.auth.identities import Kind
 from wormfs.rpc.v1 import cluster_pb2
-from wormfs.security.authority import Authority
+from wormfs.security.ca import CertificateAuthority
 from wormfs.security.credentials import Credentials, use
 
 NOBODY = 65534
@@ -55,7 +55,7 @@ def test_who_may_not_use_the_machines_identity_says_nothing_without_tls(
     short_folder: Callable[[], Path],
 ) -> None:
     folder = short_folder()
-    machine = make_machine(folder, Authority.form(CLUSTER, NOW), Kind.CLIENT, "laptop")
+    machine = make_machine(folder, CertificateAuthority.form(CLUSTER, NOW), Kind.CLIENT, "laptop")
     with false_server() as (address, heard):
         config = folder / "client.yaml"
         config.write_text(json.dumps({"cluster": [address], "identity": str(machine.folder)}), "utf-8")
@@ -68,7 +68,7 @@ def test_who_may_not_use_the_machines_identity_says_nothing_without_tls(
 
 
 async def test_a_machine_talks_plain_no_more_once_it_knows_that_the_cluster_is_closed(tmp_path: Path) -> None:
-    machine = make_machine(tmp_path, Authority.form(CLUSTER, NOW), Kind.CLIENT, "laptop")
+    machine = make_machine(tmp_path, CertificateAuthority.form(CLUSTER, NOW), Kind.CLIENT, "laptop")
     machine.allow_plain(True)  # it got its identity while the cluster was open
     use(machine)
     try:

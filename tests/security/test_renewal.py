@@ -16,7 +16,7 @@ from wormfs.client.joining import Joiner, join
 from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.tokens import JoinToken, parse_token
 from wormfs.core.errors import NotPermittedError
-from wormfs.security.authority import Authority, is_issued_by
+from wormfs.security.ca import CertificateAuthority, is_issued_by
 from wormfs.security.credentials import Credentials, use
 
 pytestmark = [pytest.mark.cluster]
@@ -49,10 +49,12 @@ def test_a_machine_that_was_off_for_a_year_gets_a_new_certificate(node: ClosedNo
 
 def test_an_expired_certificate_of_another_authority_is_refused(node: ClosedNode) -> None:
     now = datetime.datetime.now(datetime.UTC)
-    stranger = node.machine(Kind.CLIENT, "stranger", made=YEAR, authority=Authority.form("x", now - 2 * YEAR))
+    stranger = node.machine(
+        Kind.CLIENT, "stranger", made=YEAR, authority=CertificateAuthority.form("x", now - 2 * YEAR)
+    )
     done = run("status", "--config", config_of(node, stranger))
     assert (done.returncode, done.stdout) == (1, "")
-    assert "no authority of this cluster has issued the certificate: join with a token" in done.stderr
+    assert "no CA of this cluster has issued the certificate: join with a token" in done.stderr
 
 
 async def test_a_running_process_renews_its_certificate(
@@ -103,13 +105,13 @@ def test_the_authority_is_replaced_without_a_pause(node: ClosedNode) -> None:
         server.reload()
         return len(server.trusted()) == authorities and is_issued_by(server.certificate, server.trusted()[0])
 
-    wait_until(lambda: is_over(2), "the node has a certificate of the new authority")
+    wait_until(lambda: is_over(2), "the node has a certificate of the new CA")
     run_well("status", "--config", config_of(node, asleep))  # it trusts the old authority alone
     trio.run(renewal.renew, awake, [node.streams])
     assert awake.trusted() == server.trusted()
     assert "still trusted" in run_well("security", "status", "--cluster", node.local)
 
     run_well("security", "rotate", "--drop-old", "--cluster", node.local)
-    wait_until(lambda: is_over(1), "the node trusts only the new authority")
+    wait_until(lambda: is_over(1), "the node trusts only the new CA")
     run_well("status", "--config", config_of(node, awake))
     assert run("status", "--config", config_of(node, asleep)).returncode not in (0, 4)

@@ -204,4 +204,4 @@ def test_a_bound_machine_is_held_to_the_quota_of_its_share(node: ClosedNode, poi
     assert shutil.disk_usage(point) == (5 << 20, 5 << 20, 0)
     assert json.loads(run_well("du", "--json", "--config", config))[0]["bytes"] == 5 << 20
     assert run("quota", "unset", "--share", "limited", "--config", config).returncode == 1
-    assert "has no room" in run("put", node.folder / "bytes", "/more", "--config", config).stderr
+    assert "has no space" in run("put", node.folder / "bytes", "/more", "--config", config).stderr

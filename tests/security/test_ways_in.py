@@ -28,7 +28,7 @@ from wormfs.core.errors import (
 from wormfs.rpc import methods as m
 from wormfs.rpc.grpc_client import GrpcClient
 from wormfs.rpc.v1 import access_pb2, cluster_pb2, filesystem_pb2, metadata_pb2
-from wormfs.security.authority import Authority, PrivateKey
+from wormfs.security.ca import CertificateAuthority, PrivateKey
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 INSIDE, OUTSIDE = b"for the laptop " * 20_000, b"for nobody else " * 20_000
@@ -86,7 +86,7 @@ async def test_tls_1_2_is_refused(node: ClosedNode) -> None:
         ("expired", {"made": datetime.timedelta(days=3)}, "expired"),
         (
             "stranger",
-            {"authority": Authority.form("another", datetime.datetime.now(datetime.UTC))},
+            {"authority": CertificateAuthority.form("another", datetime.datetime.now(datetime.UTC))},
             "cluster",
         ),
     ],

@@ -21,16 +21,16 @@ from wormfs.client.caches.holdings import Holdings
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_leases import InodeLeases
 from wormfs.client.content.inode_state import InodeState
+from wormfs.client.delegated.operations import DelegatedOperations
 from wormfs.client.leases import recalls
 from wormfs.client.leases.session_events import SessionEvents
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master import lease as session_lease
+from wormfs.client.master.delegated_commands import DelegatedCommands
 from wormfs.client.master.kept_entries import KeptEntries
 from wormfs.client.master.lease import SessionLease
-from wormfs.client.master.own_commands import DelegatedCommands
 from wormfs.client.master.session import Session
-from wormfs.client.own.answers import DelegatedOperations
-from wormfs.client.requests.saving import FlushRequests
+from wormfs.client.requests.flushing import FlushRequests
 from wormfs.core import events as ev
 from wormfs.core.errors import NotMasterError
 from wormfs.core.layout import holes, overlays, owners
@@ -38,13 +38,13 @@ from wormfs.core.leases.lock_table import LockTable
 from wormfs.core.leases.read_leases import ReadLeases
 from wormfs.core.leases.table import LeaseTable
 from wormfs.etcd.types import Compare, compare_absent, compare_value
-from wormfs.master import admission, exclusive, own_queue
+from wormfs.master import admission, delegated_queue, exclusive
 from wormfs.master.admission import SessionAdmission
-from wormfs.master.early_answers import SpeculativeReplies
+from wormfs.master.delegated_commands import DelegatedCommandService
+from wormfs.master.delegated_order import DelegatedOrder
 from wormfs.master.exclusive import Exclusive
-from wormfs.master.own_commands import DelegatedCommandService
-from wormfs.master.own_order import DelegatedOrder
 from wormfs.master.requests import Requests
+from wormfs.master.speculative_replies import SpeculativeReplies
 from wormfs.master.takeover import Takeover
 from wormfs.metadata import replica
 from wormfs.metadata.keeper import StateKeeper
@@ -224,7 +224,7 @@ def _ask_again_without_bytes(commands: DelegatedCommands) -> Any:
     return request
 
 
-GIVE_PLACES = own_queue.give_places
+GIVE_PLACES = delegated_queue.give_places
 KEEP = KeptEntries.keep
 QUESTION = DelegatedCommands._question
 SEND = DelegatedOperations._send
@@ -293,7 +293,7 @@ PLANTED: dict[str, Bug] = {
     "entries adopted behind a gap": Bug(
         handover, "may_follow", _follows_always, ONE_WRITER, faults.MOUNT_MISSES_A_MASTER
     ),
-    "early answers over others' entries": Bug(
+    "speculative replies over others' entries": Bug(
         SpeculativeReplies, "_entries", _push_only_new, NAMES, faults.MASTER_DIES_WITH_ANSWERS
     ),
     "entries are not handed over": Bug(
@@ -366,7 +366,7 @@ PLANTED: dict[str, Bug] = {
         WriteLeases, "give_back", _at_once, CONTENT, faults.NO_FAULT
     ),
     "what is recalled is trusted on": Bug(recalls.RecallHandler, "arrived", _forget, NAMES, faults.NO_FAULT),
-    "what was cached before a lapse is trusted on": Bug(
+    "what was cached before an expiry is trusted on": Bug(
         SessionEvents, "_distrust", _forget, SCRIPTED, faults.WRITTEN_WHILE_A_READER_IS_AWAY
     ),
     "bytes are saved over others' changes": Bug(
@@ -382,16 +382,16 @@ PLANTED: dict[str, Bug] = {
     "exclusive leases are trusted after a resume": Bug(
         Holdings, "clear", _forget, OWN, faults.OWN_COMMANDS_LOST
     ),
-    "others are served before own commands come again": Bug(
+    "others are served before delegated commands come again": Bug(
         LeaseTable, "resume", _claim_no_exclusive, OWN, faults.OWN_COMMANDS_LOST
     ),
-    "requests pass own commands that come again": Bug(
+    "requests pass delegated commands that come again": Bug(
         Session, "_waited_for_own", _no_wait, OWN, faults.OWN_COMMANDS_LOST
     ),
-    "own commands are not performed again": Bug(
+    "delegated commands are not performed again": Bug(
         DelegatedCommandService, "_perform_again", _perform_nothing, OWN, faults.OWN_COMMANDS_LOST
     ),
-    "own answers pass ordinary commands": Bug(
+    "delegated operations pass ordinary commands": Bug(
         Holdings, "is_busy", lambda *_: False, OWN, faults.OWNERS_REPLIES_ARE_LATE
     ),
     "held inodes miss ordinary commands": Bug(Holdings, "_learn", _forget, OWN, faults.NO_FAULT),
@@ -403,7 +403,7 @@ PLANTED: dict[str, Bug] = {
         DelegatedCommands, "_question", _ask_again_without_bytes, OWN, faults.OWN_COMMANDS_LOST
     ),
     "a file gets another's place in its pack": Bug(
-        own_queue, "give_places", _give_first_place, OWN, faults.NO_FAULT
+        delegated_queue, "give_places", _give_first_place, OWN, faults.NO_FAULT
     ),
     "a truncation is not sent": Bug(DelegatedOperations, "_send", _send_no_truncation, OWN, faults.NO_FAULT),
     "requests pass commands that wait for a pack": Bug(

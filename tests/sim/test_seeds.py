@@ -61,9 +61,12 @@ def test_the_fixed_seeds_keep_every_promise() -> None:
             LOCKING_FROM, rounds(1, 3), rf"; \d{{{rounds(2, 3)},}} locks taken$", id="locks", marks=LONG
         ),
         pytest.param(
-            OWNING_FROM, rounds(1, 3), r"; \d{2,} own answers, [1-9]\d* with bytes;", id="own-answers"
+            OWNING_FROM,
+            rounds(1, 3),
+            r"; \d{2,} delegated operations, [1-9]\d* with bytes;",
+            id="own-answers",
         ),
-        pytest.param(OWNING_FROM + 2, 2, r"; \d{2,} own answers", id="pages", marks=LONG),
+        pytest.param(OWNING_FROM + 2, 2, r"; \d{2,} delegated operations", id="pages", marks=LONG),
         pytest.param(OVERLAYS_FROM, 1, r"; [1-9]\d* overlays", id="overlays"),
         pytest.param(SNAPSHOT_SEEDS[1], 1, r"; [1-9]\d* snapshots read again", id="snapshots", marks=LONG),
         pytest.param(
@@ -72,7 +75,7 @@ def test_the_fixed_seeds_keep_every_promise() -> None:
         pytest.param(
             COMPRESSED_FROM, rounds(1, 2), r"; [1-9]\d* compressed stripes", id="compression", marks=LONG
         ),
-        pytest.param(SHARE_SEEDS[1], rounds(1, 4), r"; \d{2,} own answers", id="share", marks=LONG),
+        pytest.param(SHARE_SEEDS[1], rounds(1, 4), r"; \d{2,} delegated operations", id="share", marks=LONG),
         pytest.param(
             SAVING_FROM, rounds(1, 2), r"; [1-9]\d* packs, [1-9]\d* stripes merged", id="packs-and-dedup"
         ),

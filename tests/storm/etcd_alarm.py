@@ -8,7 +8,7 @@ from tests.net_cluster import ETCD_PORT, MEMBERS
 from tests.storm.cluster import StormCluster
 from wormfs.etcd.tls import TlsFiles
 from wormfs.etcd.types import EtcdOptions
-from wormfs.security.authority import NODE_DNS_NAME
+from wormfs.security.ca import NODE_DNS_NAME
 
 QUOTA_BYTES = 32 << 20
 

@@ -23,7 +23,7 @@ from pathlib import Path
 
 from wormfs.audit import files
 from wormfs.audit.chain import read_line
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.core.wording import counted
 from wormfs.system.durable import write_file
 

@@ -18,7 +18,7 @@ from wormfs.audit.chain import REMOVED_THROUGH, START, ChainEnd, next_line
 from wormfs.audit.records import Record, RecordKind, Repeats, who_is
 from wormfs.audit.sending import Sender
 from wormfs.core.auth.access import Principal
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.core.wording import counted
 from wormfs.system.clocks import wall_time_ns
 

@@ -50,7 +50,7 @@ def _bench(arguments: argparse.Namespace) -> int:
         max(1, arguments.files // threads),
     )
     size_bytes, files = threads * block_count * BLOCK_BYTES, threads * file_count
-    _check_room(place, size_bytes + files * SMALL_BYTES)
+    _check_space(place, size_bytes + files * SMALL_BYTES)
     device = place.stat().st_dev
     is_ours = any(mount.device == f"{os.major(device)}:{os.minor(device)}" for mount in kernel_mounts())
 
@@ -82,7 +82,7 @@ def _bench(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _check_room(place: Path, needed_bytes: int) -> None:
+def _check_space(place: Path, needed_bytes: int) -> None:
     free_bytes = shutil.disk_usage(place).free
     if not place.is_dir():
         raise NotDirectoryError(f"{place} is not a directory: name a mount point")

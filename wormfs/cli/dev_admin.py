@@ -12,7 +12,7 @@ from wormfs.core.errors import DeadlineError, ExistsError
 from wormfs.rpc import methods
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import access_pb2, accounts_pb2
-from wormfs.security.credentials import stranger_context
+from wormfs.security.credentials import unauthenticated_context
 from wormfs.security.passwords import hash_password
 from wormfs.system.durable import write_file
 
@@ -55,7 +55,7 @@ async def _add_user(address: str, password_hash: str) -> None:
 
 
 def _is_ready(address: str) -> bool:
-    context = stranger_context(None)  # nothing secret is sent
+    context = unauthenticated_context(None)  # nothing secret is sent
     with (
         suppress(OSError, http.client.HTTPException),
         closing(http.client.HTTPSConnection(address, timeout=_WAIT_S, context=context)) as connection,

@@ -26,7 +26,7 @@ import yaml
 
 from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.errors import ConfigError, DeadlineError, NotDirectoryError, NotFoundError
-from wormfs.security.authority import Authority
+from wormfs.security.ca import CertificateAuthority
 from wormfs.security.offline import give_identity
 from wormfs.system.processes import Process, command_line, find_process
 
@@ -80,8 +80,8 @@ class DevNode:
     def process(self) -> Process | None:
         """The running process; None when it is down.
 
-        A process id may have been given to a stranger since: only a process that was started with
-        this node's configuration counts.
+        A process id may have been given to an unauthenticated client since: only a process that was started
+        with this node's configuration counts.
         """
         try:
             pid = int(self.pid_file.read_text(encoding="ascii"))
@@ -285,9 +285,9 @@ class DevFolder:
         _write_yaml(self.client_config, clients)
 
     def _identify(self, nodes: int, *, masters: int) -> None:
-        """Form the cluster's authority, and give each node its identity; the first ones may be master."""
+        """Form the cluster's CA, and give each node its identity; the first ones may be master."""
         now, cluster_id = datetime.datetime.now(datetime.UTC), str(uuid.uuid4())
-        authority = Authority.form(cluster_id, now)
+        authority = CertificateAuthority.form(cluster_id, now)
         for number in range(1, nodes + 1):
             node = DevNode(number, self.path / f"node-{number}")
             identity = Identity(cluster_id, Kind.NODE, node.name)

@@ -70,7 +70,7 @@ def build_parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--new-authority",
         action="store_true",
-        help="make a new authority for a closed cluster that lost the key of the old one, and end",
+        help="make a new CA for a closed cluster that lost the key of the old one, and end",
     )
     parser.add_argument("--version", action=VersionAction, nargs=0, help="show the version")
     return parser

@@ -19,7 +19,7 @@ from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.logging import set_up_logging
 from wormfs.node.node import run_node
 from wormfs.node.replica_role import etcd_options
-from wormfs.node.trust.lost_authority import replace_lost_authority
+from wormfs.node.trust.lost_ca import replace_lost_ca
 from wormfs.node.trust.nearby import announce_server
 from wormfs.node.user import become_node_user
 from wormfs.rpc.local_identity import as_node
@@ -47,7 +47,7 @@ def run(parsed: argparse.Namespace, flags: Mapping[str, str]) -> int:
             _forget_missing(config)
             return 0
         if parsed.new_authority:
-            _replace_authority(config)
+            _replace_ca(config)
             return 0
         raise_mmap_threshold()
         collect_rarely()
@@ -109,10 +109,10 @@ def _check(config: NodeConfig) -> None:
         config.check_advertised()
 
 
-def _replace_authority(config: NodeConfig) -> None:
-    made = replace_lost_authority(config, datetime.datetime.now(datetime.UTC))
+def _replace_ca(config: NodeConfig) -> None:
+    made = replace_lost_ca(config, datetime.datetime.now(datetime.UTC))
     print(
-        f"cluster {made.identity.cluster_id} has a new authority: start this node, and let all others join "
+        f"cluster {made.identity.cluster_id} has a new CA: start this node, and let all others join "
         "again with tokens of `wormfs token create`"
     )
 

@@ -5,7 +5,7 @@ import sys
 import time
 
 from wormfs.cli.acting_as import ROLES, files_text, rights_plain, user_message, user_text
-from wormfs.cli.authorities import add_actions
+from wormfs.cli.ca import add_actions
 from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.output import print_json, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
@@ -162,7 +162,7 @@ def _revoke(arguments: argparse.Namespace) -> int:
     print(f"{revoked.identity} is shut out; it can join again with a new token")
     if revoked.identity.startswith(f"{Kind.NODE}/"):
         print(
-            "it has the key of the cluster's authority: if it was stolen, keep it off your network, and run "
+            "it has the key of the cluster's CA: if it was stolen, keep it off your network, and run "
             "`wormfs security rotate`, a minute later `wormfs security rotate --drop-old`"
         )
     return 0

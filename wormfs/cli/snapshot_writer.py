@@ -25,7 +25,10 @@ from wormfs.rpc.v1.snapshots_pb2 import PathChange, Xattr
 
 
 class TreeWriter:
-    """See the module. Its methods raise what the file system does."""
+    """Applies the records of a snapshot stream to a directory.
+
+    Its methods raise what the file system does.
+    """
 
     def __init__(self, filesystem: FileSystem, top: int, base: int) -> None:
         """`base`: the directory `top` in the snapshot that the stream builds on; 0: there is none."""

@@ -63,7 +63,7 @@ def _figures(reply: cluster_pb2.StatusReply, say: Callable[[str, str], None]) ->
     if reply.HasField("encrypted_room_bytes"):
         room += f", in encrypted shares {human_bytes(reply.encrypted_room_bytes)}"
     say(
-        "room",
+        "free space",
         f"{room}"
         f" (policy {policy.k}+{policy.m}; {human_bytes(free)} of {human_bytes(total)} on disks are free)",
     )
@@ -120,7 +120,7 @@ def _backup_text(reply: cluster_pb2.StatusReply) -> str:
         return f"{text}; it is stale, so take a new one: {reply.backup_stale}"
     if reply.backup_kept_until_ns:
         return (
-            f"{text}; its chunks are kept until {time_text(reply.backup_kept_until_ns)}, while there is room"
+            f"{text}; its chunks are kept until {time_text(reply.backup_kept_until_ns)}, while there is space"
         )
     return text
 

@@ -15,13 +15,13 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.enrollment_messages import kind_number
 from wormfs.rpc.stream_client import StreamConnection, open_connection
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.authority import Authority, PrivateKey, identity_in, key_pem, pinned, signing_request
+from wormfs.security.ca import CertificateAuthority, PrivateKey, identity_in, key_pem, pinned, signing_request
 from wormfs.security.credentials import (
     Credentials,
     joining_key,
-    note_authority,
+    note_ca,
     save_identity,
-    stranger_context,
+    unauthenticated_context,
 )
 
 TIMEOUT_S = 5.0
@@ -58,7 +58,7 @@ async def join(joiner: Joiner, addresses: Sequence[str], folder: Path) -> Creden
             raise WrongClusterError(
                 f"the disks here belong to cluster {joiner.cluster_id}, and the join token is of {found}"
             )
-        note_authority(folder, unknown=reply.authority_unknown)
+        note_ca(folder, unknown=reply.authority_unknown)
         save_identity(
             folder, trusted_pem=reply.trusted, certificate_pem=reply.certificate, private_key_pem=key_pem(key)
         )
@@ -75,7 +75,7 @@ def _worst(failures: Sequence[WormError]) -> WormError:
 
 
 async def _ask(joiner: Joiner, address: str, key: PrivateKey) -> pb.IdentityReply:
-    authority = await _find_authority(joiner.token, address)
+    authority = await _find_ca(joiner.token, address)
     request = pb.JoinRequest(
         number=joiner.token.number,
         secret=joiner.token.secret,
@@ -84,14 +84,19 @@ async def _ask(joiner: Joiner, address: str, key: PrivateKey) -> pb.IdentityRepl
         signing_request=signing_request(key),
     )
     async with open_connection(
-        [address], timeout_s=TIMEOUT_S, tls=stranger_context(authority), as_root=joiner.token == NO_TOKEN
+        [address],
+        timeout_s=TIMEOUT_S,
+        tls=unauthenticated_context(authority),
+        as_root=joiner.token == NO_TOKEN,
     ) as connection:
         return (await connection.call(m.ENROLLMENT_JOIN, request, timeout_s=TIMEOUT_S)).message
 
 
-async def _find_authority(token: JoinToken, address: str) -> bytes:
+async def _find_ca(token: JoinToken, address: str) -> bytes:
     """The certificate that the token names. Any node may send it, because the hash proves it."""
-    async with open_connection([address], timeout_s=TIMEOUT_S, tls=stranger_context(None)) as connection:
+    async with open_connection(
+        [address], timeout_s=TIMEOUT_S, tls=unauthenticated_context(None)
+    ) as connection:
         trusted = await _trusted_by(connection)
         if token == NO_TOKEN and trusted:
             return trusted[0]
@@ -109,7 +114,7 @@ async def _trusted_by(connection: StreamConnection) -> Sequence[bytes]:
 
 
 async def fetch_authority(credentials: Credentials, addresses: Sequence[str], sha256: str) -> None:
-    """Get the key of the authority with this fingerprint from another node; only a node may.
+    """Get the key of the CA with this fingerprint from another node; only a node may.
 
     Raises WormError.
     """
@@ -124,9 +129,9 @@ async def fetch_authority(credentials: Credentials, addresses: Sequence[str], sh
             failure = error
             continue
         both = reply.message.authority
-        authority = Authority(both, both)
+        authority = CertificateAuthority(both, both)
         if authority.fingerprint == sha256:
-            credentials.keep_authority(authority)
+            credentials.keep_ca(authority)
             return
-        failure = UnavailableError(f"{address} has the key of an older authority")
+        failure = UnavailableError(f"{address} has the key of an older CA")
     raise failure

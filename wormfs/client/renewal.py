@@ -15,18 +15,18 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from wormfs.core.errors import UnavailableError, WormError
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.authority import key_pem, new_key, signing_request
+from wormfs.security.ca import key_pem, new_key, signing_request
 from wormfs.security.credentials import (
     Credentials,
     find_identity,
     hidden_identity,
     own,
     save_identity,
-    stranger_context,
+    unauthenticated_context,
     use,
 )
 from wormfs.security.renewal import sign_renewal
@@ -35,7 +35,7 @@ from wormfs.settings.client import ClientConfig, identity_folders
 TIMEOUT_S = 5.0
 CHECK_S = 60.0
 _ASKED = 3
-"""So many nodes are asked for the authorities until one answers."""
+"""So many nodes are asked for the CAs until one answers."""
 _SHARE_USED = 1 / 3
 """A certificate is replaced after this share of its time."""
 _BEHIND = datetime.timedelta(days=1)
@@ -56,7 +56,7 @@ async def renew(credentials: Credentials, addresses: Sequence[str]) -> None:
         certificate=credentials.certificate.public_bytes(Encoding.PEM), signing_request=signing_request(key)
     )
     request.signature = sign_renewal(credentials.identity_pem, request.signing_request)
-    tls = stranger_context(credentials.trusted_pem)
+    tls = unauthenticated_context(credentials.trusted_pem)
     failure: WormError = UnavailableError("no address of a node is known")
     for address in addresses:
         try:
@@ -100,7 +100,7 @@ async def show_identity(config: ClientConfig) -> None:
 
 
 async def _trusted_by_cluster(credentials: Credentials, addresses: Sequence[str]) -> Sequence[bytes]:
-    tls = stranger_context(credentials.trusted_pem)
+    tls = unauthenticated_context(credentials.trusted_pem)
     async with open_connection(addresses, timeout_s=TIMEOUT_S, tls=tls) as connection:
         request = pb.GetTrustedRequest()
         reply = await connection.call(m.ENROLLMENT_GET_TRUSTED, request, timeout_s=TIMEOUT_S)
@@ -110,7 +110,7 @@ async def _trusted_by_cluster(credentials: Credentials, addresses: Sequence[str]
 async def keep_renewed(addresses: Callable[[], Sequence[str]]) -> NoReturn:
     """Renew the certificate of this process's identity whenever it is due, until cancelled.
 
-    `addresses`: of nodes. It is also due when the cluster trusts other authorities than this machine.
+    `addresses`: of nodes. It is also due when the cluster trusts other CAs than this machine.
     """
     failing = RepeatFilter()
     asked_for: Sequence[bytes] = ()

@@ -13,7 +13,7 @@ from wormfs.core.content.copying import plan_copy
 from wormfs.core.content.packs import new_pack, plan_packed
 from wormfs.core.errors import DataLossError
 from wormfs.core.layout import owners
-from wormfs.core.layout.file_map import plan_fold, plan_truncate, plan_write
+from wormfs.core.layout.file_map import plan_compact, plan_truncate, plan_write
 from wormfs.core.layout.holes import plan_punch
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.bookings import Payment
@@ -313,7 +313,7 @@ def _new_format_used(state: State, _event: ev.NewFormatUsed, _at: At) -> None:
 def _patches_folded(
     state: State, event: ev.PatchesFolded, at: At, change: ContentChange | None = None
 ) -> None:
-    _content_changed(state, change or plan_fold(state, _inode(state, event.inode), event, at))
+    _content_changed(state, change or plan_compact(state, _inode(state, event.inode), event, at))
     state.allocations.delete(event.stripes[0].stripe_id)
 
 

@@ -189,7 +189,7 @@ class NoSpaceError(WormError):
 
 
 class QuotaError(WormError):
-    """The quota of a directory or of a user has no room for this."""
+    """The quota of a directory or of a user has no space for this."""
 
     errno = errno.EDQUOT
 

@@ -27,7 +27,7 @@ class Independent(Event):
     __slots__ = ()
 
 
-class Upkeep(Event):
+class Maintenance(Event):
     """The master logs it by itself, and no client observes it: sessions may keep it among their entries."""
 
     __slots__ = ()
@@ -65,7 +65,7 @@ class PolicyMade(Independent):
 
 @dataclass(frozen=True, slots=True)
 class PolicyGiven(Independent):
-    """A directory or a file has another policy. 0: the directory uses the one handed down to it again."""
+    """A directory or a file has another policy. 0: the directory uses the one inherited again."""
 
     inode: int
     policy_number: int
@@ -202,7 +202,7 @@ class FlagsSet(Event):
 
 
 @dataclass(frozen=True, slots=True)
-class AccessTimesSet(Upkeep):
+class AccessTimesSet(Maintenance):
     """New access times of inodes that were read. Nothing else changes, not even the `change` counter."""
 
     inodes: tuple[int, ...]
@@ -348,19 +348,19 @@ class NewerProgramNeeded(Event):
 class LongFileInlined(Event):
     """Changes nothing. Makes release 0.4.0 stop at this log entry, which it would take for damaged.
 
-    It precedes a FileWritten with the bytes of a file whose pack never came (core/content/own_packs.py).
+    It precedes a FileWritten with the bytes of a file whose pack never came (core/content/mount_packs.py).
     """
 
 
 @dataclass(frozen=True, slots=True)
-class OrphanFreed(Upkeep):
+class OrphanFreed(Maintenance):
     """An orphan that nobody holds open is gone for good."""
 
     inode: int
 
 
 @dataclass(frozen=True, slots=True)
-class ChunksCollected(Independent, Upkeep):
+class ChunksCollected(Independent, Maintenance):
     """A disk no longer holds these garbage chunks."""
 
     disk: int
@@ -558,7 +558,7 @@ class TokenRemoved(Independent):
 
 @dataclass(frozen=True, slots=True)
 class AuthoritiesSet(Independent):
-    """The cluster trusts these authorities from now on: certificates, PEM. The first one issues."""
+    """The cluster trusts these CAs from now on: certificates, PEM. The first one issues."""
 
     trusted: str
 
@@ -638,7 +638,7 @@ class MasterElected(Independent):
 
 @dataclass(frozen=True, slots=True)
 class NumbersSkipped(Event):
-    """Inode numbers up to `last_inode` are never used again: clients may have seen them in early answers."""
+    """Inode numbers up to `last_inode` are never reused: speculative replies may have shown them."""
 
     last_inode: int
 

@@ -1,4 +1,4 @@
-"""Settings that directories hand down.
+"""Settings that files and directories inherit.
 
 A setting of a directory holds for everything that is made below it, down to directories with a setting of
 their own. Nothing is copied to the directories below, so a change takes effect at once in all of them.
@@ -14,7 +14,7 @@ from wormfs.core.state import StateView
 def setting_directory(view: StateView, directory: Inode, has_own: Callable[[Inode], bool]) -> Inode:
     """The nearest directory with a setting of its own: `directory` or one above it; else the root.
 
-    Returns the root if no directory has one: the root hands down the cluster's default.
+    Returns the root if no directory has one: the root has the cluster's default.
     """
     while directory.inode != ROOT_INODE and not has_own(directory):
         above = view.inodes.get(directory.parent)

@@ -26,10 +26,10 @@ INLINE_MAX_BYTES = 64 * 1024
 
 A file no longer than this lives wholly inside the metadata.
 """
-OWN_PACKED_MAX_BYTES = 2 << 20
+MOUNT_PACKED_MAX_BYTES = 2 << 20
 """A mount puts new files up to this length into packs. Their bytes go to the master, too."""
 OWN_PART_MAX_BYTES = 768 * 1024
-"""One own command carries so much of such a file: a log entry must be able to take it."""
+"""One delegated command carries so much of such a file: a log entry must be able to take it."""
 SCATTERED_MAX_BYTES = 512 * 1024
 """The same limit for a long stripe. It is higher, because random writes would else rewrite many stripes."""
 PAGE_EXTENTS_MAX_BYTES = 28 << 20
@@ -39,7 +39,7 @@ So a page always fits into one reply.
 """
 
 RANGE_PATCHES_MAX = 2048
-"""Patches over one stripe. Clients fold them into the stripe at half of this."""
+"""Patches over one stripe. Clients compact them into the stripe at half of this."""
 PAGE_OVERLAYS_MAX = 2048
 """Overlays on a page of a file's map. Clients begin to empty the oldest ones at half of this."""
 
@@ -55,12 +55,15 @@ SMALL_DIRECTORY_MAX = 16_384
 """Up to so many names a mount may hold all of a directory before it has used any of them."""
 NAMES_END = b"\xff" * (NAME_MAX_BYTES + 1)
 """Sorts behind every name."""
-OWN_PACK_WAIT_S = 4.0
+PACK_WAIT_S = 4.0
 """How long the master waits for the pack of a file that a mount has closed."""
 UNCONFIRMED_MAX = 1024
-"""A mount has at most so many own commands that the master has not confirmed."""
+"""A mount has at most so many delegated commands that the master has not confirmed."""
 BOUND_MESSAGE_MAX_BYTES = 4 << 20
-"""The longest message of a client that is bound to shares. It must hold all unconfirmed own commands."""
+"""The longest message of a client that is bound to shares.
+
+It must hold all unconfirmed delegated commands.
+"""
 GRANTED_NUMBERS_MAX = 2048
 """Up to so many inode numbers a mount gets ahead at a time."""
 
@@ -68,5 +71,5 @@ LISTING_PAGE_DEFAULT = 1_000
 FILE_MAP_PAGE_DEFAULT = 256
 ALLOCATE_MAX = 64
 ROOT_INODE = 1
-OWN_CREDIT_BYTES = INLINE_MAX_BYTES
-"""The credit of a file that an own answer makes below a quota."""
+NEW_FILE_RESERVATION_BYTES = INLINE_MAX_BYTES
+"""The credit of a file that a delegated operation makes below a quota."""

@@ -285,7 +285,7 @@ class PoliciesView(Protocol):
 
     @property
     def root_number(self) -> int:
-        """The number of the policy that the root hands down."""
+        """The number of the policy that files inherit from the root."""
 
 
 class Policies(PoliciesView, Protocol):
@@ -295,7 +295,7 @@ class Policies(PoliciesView, Protocol):
         """Make a policy, or replace number 0."""
 
     def set_root_number(self, number: int) -> None:
-        """Set the policy that the root hands down."""
+        """Set the policy that files inherit from the root."""
 
 
 class TotalsView(Protocol):
@@ -441,7 +441,7 @@ class Access(AccessView, Protocol):
         """Number the table anew: nodes with another version fetch it. After each change of it."""
 
     def set_trusted(self, trusted: str) -> None:
-        """Replace the trusted authorities."""
+        """Replace the trusted CAs."""
 
     def set_enforced(self, *, enforced: bool, closing: bool) -> None:
         """Close or open the cluster: see AccessTable."""

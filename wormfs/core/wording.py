@@ -38,7 +38,7 @@ def human_latency(time_s: float) -> str:
 
 
 def printable(text: str, length_max: int) -> str:
-    """A stranger's text: short, and safe for logs and terminals."""
+    """An unauthenticated client's text: short, and safe for logs and terminals."""
     text = text[:length_max]
     return text if text.isprintable() else "".join(each if each.isprintable() else "?" for each in text)
 

@@ -11,7 +11,7 @@ from typing import NoReturn
 import trio
 
 from wormfs.core.errors import WormError
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdStatus
 

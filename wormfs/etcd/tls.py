@@ -5,20 +5,20 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from wormfs.core.errors import ConfigError
-from wormfs.security.authority import NODE_DNS_NAME
+from wormfs.security.ca import NODE_DNS_NAME
 from wormfs.security.credentials import own
 from wormfs.settings.node import MetadataConfig
 from wormfs.system.durable import write_file
 
 Pem = tuple[bytes, ...]
-"""What is in TLS files: the authorities, then the key and its certificate if they are given."""
+"""What is in TLS files: the CAs, then the key and its certificate if they are given."""
 
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
     """PEM files; the key has no password. Raises ConfigError for files that do not belong together.
 
-    `ca_file`: authorities that we trust. `cert_file` and `key_file` are shown to the other side, which may
+    `ca_file`: CAs that we trust. `cert_file` and `key_file` are shown to the other side, which may
     demand them. `server_name`: a name in the certificates of all members; "": each has its own address.
     """
 
@@ -27,7 +27,7 @@ class TlsFiles:
     key_file: Path | None = None
     server_name: str = ""
     plain_mark: Path | None = None
-    """While this file exists, members may still talk without TLS: the cluster is older than its authority."""
+    """While this file exists, members may still talk without TLS: the cluster is older than its CA."""
 
     def __post_init__(self) -> None:
         if (self.cert_file is None) != (self.key_file is None):
@@ -78,7 +78,10 @@ def files_of(metadata: MetadataConfig) -> TlsFiles | None:
 
 
 def plain_mark(security_folder: Path) -> Path:
-    """This file says that etcd's members may still talk without TLS. It goes when all have gone over."""
+    """This file says that etcd's members may still talk without TLS.
+
+    It goes when all have migrated to TLS.
+    """
     return security_folder / "plain-etcd"
 
 

@@ -80,16 +80,16 @@ def _with_tls(plain: socket.socket, host: str, tls: TlsFiles) -> str:
 def _unverified(error: ssl.SSLCertVerificationError, tls: TlsFiles) -> str:
     why = error.verify_message.rstrip(".")
     return (
-        f"its certificate is not accepted ({why}): it must be in date, signed by the authority in ca_file "
+        f"its certificate is not accepted ({why}): it must be in date, signed by the CA in ca_file "
         f"{tls.ca_file}, and name the endpoint's address"
     )
 
 
 def _refused(error: ssl.SSLError, tls: TlsFiles) -> str:
     if tls.cert_file is None:
-        return "it asks for a certificate: give cert_file and key_file, signed by an authority that it trusts"
+        return "it asks for a certificate: give cert_file and key_file, signed by a CA that it trusts"
     why = (error.reason or "").lower().replace("_", " ")
     return (
         f"it does not take the certificate in cert_file {tls.cert_file} ({why}): that must be in date, "
-        "signed by an authority that it trusts, and be one for clients"
+        "signed by a CA that it trusts, and be one for clients"
     )

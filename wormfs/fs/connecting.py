@@ -11,9 +11,9 @@ from pathlib import Path
 import trio
 
 from wormfs.client.filesystem import open_filesystem
-from wormfs.client.going_over import follow_closing
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.renewal import keep_renewed, show_identity
+from wormfs.client.tls_migration import follow_closing
 from wormfs.client.user_filesystem import UserFileSystem
 from wormfs.core.auth.permissions import User
 from wormfs.core.errors import ConfigError, RefusedError

@@ -13,7 +13,7 @@ from wormfs.settings.client import ClientConfig, identity_folders
 
 def find_by_token(token: JoinToken, wait_s: float) -> tuple[str, ...]:
     """Servers of the token's cluster. Raises UnavailableError after `wait_s`, or one search if it is less."""
-    return _find(WantedCluster(authority_sha256=token.authority), wait_s, [])
+    return _find(WantedCluster(ca_sha256=token.authority), wait_s, [])
 
 
 def find_again(config: ClientConfig, wait_s: float) -> tuple[str, ...]:

@@ -47,7 +47,7 @@ class Master(Protocol):
 
 
 class Bookkeeper:
-    """See the module. One for each mastership, and only if hosting is on."""
+    """Books storage credits in the ledger. One for each mastership, and only if hosting is on."""
 
     def __init__(
         self,

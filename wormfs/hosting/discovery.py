@@ -1,6 +1,6 @@
 """Finds the servers of one cluster on the local network (docs/discovery.md).
 
-An announcement is no proof. An address counts only if a node of the wanted authority answers there in TLS.
+An announcement is no proof. An address counts only if a node of the wanted CA answers there in TLS.
 This module sends no secret, and shows no identity.
 """
 
@@ -17,8 +17,8 @@ from wormfs.core.wording import counted, printable
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.authority import pinned
-from wormfs.security.credentials import has_identity, stranger_context
+from wormfs.security.ca import pinned
+from wormfs.security.credentials import has_identity, unauthenticated_context
 from wormfs.system.durable import write_file
 
 SEARCH_S = 5.0
@@ -26,7 +26,9 @@ FOUND_FILE = "found-nearby"
 """In the folder of an identity that joined without addresses: the addresses that were found last."""
 _CHECK_S = 3.0
 _MORE_S = 1.0
-"""The search goes on for this long after the first server. That one may be a stranger who passes TLS on to a
+"""The search goes on for this long after the first server.
+
+That one may be an unauthenticated client who passes TLS on to a
 true server, and stops later."""
 _CHECKS_AT_ONCE = 256
 log = logging.getLogger(__name__)
@@ -36,10 +38,10 @@ log = logging.getLogger(__name__)
 class WantedCluster:
     """The cluster to find. One of the fields is set."""
 
-    authority_sha256: str = ""
+    ca_sha256: str = ""
     """What a join token says."""
     trusted_pem: bytes = b""
-    """The authorities that a machine with an identity trusts."""
+    """The CAs that a machine with an identity trusts."""
 
 
 async def find_servers(
@@ -92,7 +94,7 @@ class _Search:
         return list(dict.fromkeys(self._found))
 
     def explain(self) -> UnavailableError:
-        whose = "the join token's" if self._wanted.authority_sha256 else "this machine's"
+        whose = "the join token's" if self._wanted.ca_sha256 else "this machine's"
         others = f" (only {counted(len(self._heard), 'other server')})" if self._heard else ""
         return UnavailableError(
             f"no server of {whose} cluster answers on the local network{others}: "
@@ -107,18 +109,18 @@ class _Search:
 
 
 async def _is_server(wanted: WantedCluster, address: str) -> bool:
-    """Whether a node of the cluster answers. The authority's certificate is public, so only TLS proves it."""
+    """Whether a node of the cluster answers. The CA's certificate is public, so only TLS proves it."""
     with trio.move_on_after(_CHECK_S):
         try:
-            trusted = wanted.trusted_pem or pinned(await _trusted_by(address, None), wanted.authority_sha256)
+            trusted = wanted.trusted_pem or pinned(await _trusted_by(address, None), wanted.ca_sha256)
             return trusted is not None and bool(await _trusted_by(address, trusted))
         except (WormError, OSError, ValueError) as error:
             log.debug("%s is no server of the cluster: %s", address, printable(str(error), 200))
     return False
 
 
-async def _trusted_by(address: str, authority_pem: bytes | None) -> list[bytes]:
-    tls = stranger_context(authority_pem)
+async def _trusted_by(address: str, ca_pem: bytes | None) -> list[bytes]:
+    tls = unauthenticated_context(ca_pem)
     async with open_connection([address], timeout_s=_CHECK_S, tls=tls) as connection:
         reply = await connection.call(m.ENROLLMENT_GET_TRUSTED, pb.GetTrustedRequest(), timeout_s=_CHECK_S)
     return list(reply.message.certificates)

@@ -113,11 +113,11 @@ def decide_settlement(
         if kept.host.startswith(f"{Kind.HOST}/") or _is_user(view, kept.host):
             figures = kept.chunk_bytes, earned_units(kept), kept.reputation, kept.uptime
             items.append(HourItem(kept.host, BookingKind.KEEPING, kept.disk, kept.node, *figures))
-    room_units = min(HOUR_MAX_UNITS, CIRCULATION_MAX_UNITS - _circulation_units(view))
+    space_units = min(HOUR_MAX_UNITS, CIRCULATION_MAX_UNITS - _circulation_units(view))
     fitting = []
     for item in items:
-        if abs(item.units) <= room_units and item.chunk_bytes < 1 << 63:
-            room_units -= abs(item.units)
+        if abs(item.units) <= space_units and item.chunk_bytes < 1 << 63:
+            space_units -= abs(item.units)
             fitting.append(item)
     return _logged(view, HourSettled(tuple(fitting), now_ns + KEPT_HOURS * hour_ns))
 
@@ -157,7 +157,7 @@ def decide_payment(view: StateView, payment: Payment) -> Decision:
     if payment.kind == BookingKind.TRANSFER:
         _check_giver(view, payment)
     elif _circulation_units(view) + payment.units > CIRCULATION_MAX_UNITS // 2:
-        raise PaymentError("the ledger has no room for so many more credits: ask for less")
+        raise PaymentError("the ledger has no space for so many more credits: ask for less")
     if payment.kind == BookingKind.PURCHASE and view.ledger.has_receipt(payment.note):
         raise ExistsError(f"the provider's payment {payment.note} is booked already: choose a new request id")
     if view.ledger.count_today(payment) >= DAILY_PAYMENTS_MAX:

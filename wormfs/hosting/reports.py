@@ -17,7 +17,7 @@ from wormfs.core.wording import printable
 from wormfs.rpc.relayed import VIA, RelayedAddress
 from wormfs.rpc.sockets import TcpAddress, parse_address
 from wormfs.rpc.v1 import cluster_pb2 as pb
-from wormfs.security.authority import hosted_dns_name
+from wormfs.security.ca import hosted_dns_name
 
 DISKS_MAX = 64
 """Of one hosted node, with those that it had before and that are not forgotten yet."""

@@ -1,4 +1,4 @@
-"""A stranger makes an account, with an encrypted share that this account pays for (docs/rest.md). Pure rules.
+"""Pure rules for sign-up: a visitor makes an account, with an encrypted share that it pays for.
 
 One log entry makes all of it, so no failure leaves a part behind.
 """
@@ -27,7 +27,10 @@ _NETWORKS_MAX = 10_000
 
 
 def check_new_name(name: str) -> None:
-    """Raise InvalidError unless a stranger may choose such a name. No `Anna` may pass for `anna`."""
+    """Raise InvalidError unless an unauthenticated client may choose such a name.
+
+    No `Anna` may pass for `anna`.
+    """
     if not _NAME.fullmatch(name):
         raise InvalidError(
             "this cannot name a user: use 2 to 32 small letters, digits, dots, hyphens and underscores, "

@@ -36,7 +36,9 @@ class Notes:
     identity: str = ""  # of the client, as in Rights; empty: it has none
     grants: Mapping[int, ShareGrant] | None = None  # as in Principal
     share: int = 0  # the number of the share that is its root; 0: it sees the cluster's root
-    numbers: GrantedNumbers = field(default_factory=GrantedNumbers)  # for own commands, if it has `grants`
+    numbers: GrantedNumbers = field(
+        default_factory=GrantedNumbers
+    )  # for delegated commands, if it has `grants`
     label: str = ""  # for people
     activity: bytes = b""  # of a mount: its last RenewSessionRequest.activity
     reads_holes: bool = True  # False: a mount of an older program, which ignores holes
@@ -48,7 +50,7 @@ class Notes:
     allocated: int = 0  # at least as many stripes as it has allocated and not committed
     done: set[int] = field(default_factory=set)  # operations executed, above `acknowledged`
     changed_by_others: dict[int, set[int]] = field(default_factory=dict)
-    """Inodes that own commands came too late for, by the last operation of those that were sent again."""
+    """Inodes that resent commands came too late for, by the last operation of these commands."""
 
 
 class SessionAdmission:

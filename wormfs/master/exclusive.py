@@ -1,4 +1,4 @@
-"""Grants and recalls exclusive leases (docs/own-answers.md)."""
+"""Grants and recalls exclusive leases (docs/delegated-operations.md)."""
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
@@ -17,9 +17,9 @@ from wormfs.core.quotas.subjects import uid_of
 from wormfs.core.shares.membership import share_of, share_with
 from wormfs.core.state import Decision
 from wormfs.master.admission import Notes, SessionAdmission
+from wormfs.master.delegated_queue import DelegatedQueues
 from wormfs.master.format_gate import FormatGate
 from wormfs.master.number_grants import GrantedNumbers, NumberGrants
-from wormfs.master.own_queue import DelegatedQueues
 from wormfs.master.quotas import Quotas
 from wormfs.master.recalls import Recalls
 from wormfs.master.takeover import Takeover, WantedPage, subdirectories_of, wanted_by
@@ -36,11 +36,14 @@ _NAMING_FIELDS = ("inode", "parent", "new_parent", "source")
 _NAMED_MAX = 2
 """A lookup names a directory and an entry, which may be a directory, too."""
 _NO_INODES = (0,)
-"""A recall of these takes no lease away. The holder only has its own commands confirmed."""
+"""A recall of these takes no lease away. The holder only has its delegated commands confirmed."""
 
 
 class Exclusive:
-    """See the module. A session gets only what nobody else uses, or what readers give up for it."""
+    """The master's handling of exclusive leases.
+
+    A session gets only what nobody else uses, or what readers give up for it.
+    """
 
     def __init__(
         self,
@@ -71,7 +74,7 @@ class Exclusive:
 
     @property
     def has_credit(self) -> bool:
-        """Whether this master, and any next one, can perform further own commands."""
+        """Whether this master, and any next one, can perform further delegated commands."""
         return not self._machine.keeper.short_of_space and not self._is_upgrading()
 
     async def take(
@@ -171,7 +174,7 @@ class Exclusive:
             listing.pop()
         if len(listing) > len(wanted.page):  # names were made while the readers gave way
             return
-        if not self._grant_room(state, session, row, reply):
+        if not self._grant_space(state, session, row, reply):
             return
         granted = [row.inode]
         in_use = self._in_use(request, {child.inode for _, child in listing})
@@ -191,10 +194,10 @@ class Exclusive:
         reply.compress = settings.compression != OFF
         self._leases.exclusive.grant(session, granted)
 
-    def _grant_room(
+    def _grant_space(
         self, state: SqliteState, session: int, row: Inode, reply: metadata_pb2.TakeExclusiveReply
     ) -> bool:
-        """Promise room in the quotas over a directory. False: the session cannot answer there.
+        """Promise space in the quotas over a directory. False: the session cannot answer there.
 
         An identity that is bound to shares learns neither which users have quotas, nor a directory outside.
         """
@@ -227,7 +230,7 @@ class Exclusive:
         return self.recall_inodes(session, self.reached_by(request))
 
     def reached_by(self, request: Any) -> tuple[int, ...]:
-        """The inodes whose own commands must come before a request. 0 stands for none."""
+        """The inodes whose delegated commands must come before a request. 0 stands for none."""
         return *[getattr(request, field, 0) for field in _NAMING_FIELDS], *self._machine.targets(request)
 
     def holder_ahead(self, session: int, request: Any, inode: int) -> int:
@@ -296,7 +299,7 @@ class Exclusive:
         while sessions := [each for each in sessions if each in holders]:
             await self._recalls.wait_answered([self._recall(each, ()) for each in sessions])
 
-    async def wait_own_commands(self) -> None:
+    async def wait_delegated_commands(self) -> None:
         """Return when the state has every change that mounts have answered so far. They keep their leases.
 
         Raises NotMasterError.
@@ -308,7 +311,7 @@ class Exclusive:
         await self._recalls.wait_answered(owed)
 
     async def wait_queued(self, session: int) -> None:
-        """Return when a session's own commands so far are performed. Raises NotMasterError."""
+        """Return when a session's delegated commands so far are performed. Raises NotMasterError."""
         end = self._queues.operations(session).stop
         while (waiting := self._queues.operations(session)) and waiting.start < end:
             await self._recalls.wait_answered([self._recall(session, _NO_INODES)])

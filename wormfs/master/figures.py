@@ -1,4 +1,4 @@
-"""Totals and quotas as programs see them, with all unsaved bytes: extended attributes and statfs(2)."""
+"""Totals and quotas as programs see them, with all dirty data: extended attributes and statfs(2)."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -12,7 +12,7 @@ from wormfs.core.model.totals import XATTR_PREFIX, Totals, xattr_value
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.quotas.subjects import quotas_over, uid_of, used, way_up
 from wormfs.master.admission import SessionAdmission
-from wormfs.master.unsaved import DirtyDataReports, UnsavedFile
+from wormfs.master.dirty_data import DirtyDataReports, UnsavedFile
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.registry import DataBuffer, RequestContext
@@ -21,8 +21,8 @@ from wormfs.rpc.v1 import filesystem_pb2
 COUNTING_WAIT_S = 5.0
 
 
-def unsaved_below(state: SqliteState, directory: int, files: Sequence[UnsavedFile]) -> Totals:
-    """What unsaved bytes add to a directory's totals."""
+def dirty_below(state: SqliteState, directory: int, files: Sequence[UnsavedFile]) -> Totals:
+    """What dirty data add to a directory's totals."""
     totals = Totals()
     for file in files:
         for home, names in state.totals.homes(file.row.inode).items():
@@ -32,24 +32,24 @@ def unsaved_below(state: SqliteState, directory: int, files: Sequence[UnsavedFil
 
 
 def used_now(state: SqliteState, subject: int, files: Sequence[UnsavedFile]) -> Amount:
-    """What is used of a quota, with unsaved bytes. The bytes fit 63 bits."""
+    """What is used of a quota, with dirty data. The bytes fit 63 bits."""
     if subject < 0:
         more_bytes = sum(file.more_bytes for file in files if file.row.uid == uid_of(subject))
     else:
-        more_bytes = unsaved_below(state, subject, files).bytes
+        more_bytes = dirty_below(state, subject, files).bytes
     saved = used(state, subject)
     return Amount(min(saved.bytes + more_bytes, NUMBER_MAX), saved.files)
 
 
 class Figures:
-    """See the module."""
+    """Directory totals and quota limits, as extended attributes and for statfs."""
 
     def __init__(self, machine: Machine, admission: SessionAdmission, unsaved: DirtyDataReports) -> None:
         self._machine = machine
         self._admission = admission
         self._unsaved = unsaved
 
-    async def unsaved_files(self) -> list[UnsavedFile]:
+    async def dirty_files(self) -> list[UnsavedFile]:
         """Complete the totals, and return what they lack. Raises UnavailableError."""
         if not await self._machine.keeper.count_totals(COUNTING_WAIT_S):
             raise UnavailableError("the master is still counting the totals of directories: try again soon")
@@ -79,12 +79,12 @@ class Figures:
         self, context: RequestContext, request: filesystem_pb2.GetXattrRequest, _: DataBuffer | None
     ) -> filesystem_pb2.GetXattrReply:
         await self._admission.admit(request.caller.session_id, context.connection)
-        files, inode = await self.unsaved_files(), request.inode
+        files, inode = await self.dirty_files(), request.inode
 
         def value_in(state: SqliteState) -> bytes | None:
             if not existing_inode(state, inode).is_dir or inode >= MADE_UP:
                 return None
-            totals = state.totals.of(inode).plus(unsaved_below(state, inode, files))
+            totals = state.totals.of(inode).plus(dirty_below(state, inode, files))
             return xattr_value(request.name, totals, state.quotas.all.get(inode, Amount()))
 
         value = self._machine.read(value_in)
@@ -93,10 +93,10 @@ class Figures:
         return filesystem_pb2.GetXattrReply(value=value)
 
     async def narrow(self, inode: int, reply: filesystem_pb2.StatFsReply) -> None:
-        """Show the quotas over an inode in the reply: for bytes and for files the one with the least room."""
+        """Show the quotas over an inode in the reply: the tightest one for bytes, and for files."""
         if not self._machine.read(lambda state: _quotas_of(state, inode)):
             return
-        files = await self.unsaved_files()
+        files = await self.dirty_files()
         found = self._machine.read(
             lambda state: [
                 (state.quotas.all[each], used_now(state, each, files)) for each in _quotas_of(state, inode)

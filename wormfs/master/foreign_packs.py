@@ -35,7 +35,7 @@ class WorkQueue:
 
 
 class ForeignPacks:
-    """See the module."""
+    """The files and directories that must leave a pack of another share."""
 
     def __init__(self) -> None:
         self.files = WorkQueue()

@@ -14,7 +14,7 @@ from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 
 
 class FormatGate:
-    """See the module."""
+    """Decides whether the cluster may use the format of overlays and packs."""
 
     def __init__(self, machine: Machine, nodes: Nodes, admission: SessionAdmission) -> None:
         self._machine = machine

@@ -171,7 +171,7 @@ class LockService:
     async def held(self, inode: int) -> list[Lock]:
         """All locks of an inode. A session with the lock right must return it first, and keeps its locks."""
         while holder := self.table.rights.get(inode):
-            if self.table.is_lapsed(holder):  # a look must not cost a mount that is cut off its locks
+            if self.table.is_expired(holder):  # a look must not cost a mount that is cut off its locks
                 break
             await self._recall_right(holder, inode)
         return self.table.held(inode)

@@ -7,10 +7,10 @@ import trio
 from wormfs.core.auth.access import Permission
 from wormfs.core.types import ChunkKey
 from wormfs.hosting.reports import is_hosted, table_for
-from wormfs.master.early_answers import confirming
 from wormfs.master.host_gate import HostGate
 from wormfs.master.nodes import Nodes
 from wormfs.master.share_keys import ShareKeyService
+from wormfs.master.speculative_replies import confirming
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc import methods as m
 from wormfs.rpc.access_copy import AccessCopy

@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 LATE_S = 1.5
 """No node is suspected sooner: heartbeats come every second, and one may be slow."""
 
-ROOM_FRESH_S = 1.0
+SPACE_FRESH_S = 1.0
 
 
 @dataclass(slots=True)
@@ -105,7 +105,7 @@ class Nodes:
         self.identities: dict[int, str | None] = {}
         """By node, its identity, such as `node/server-1`. Empty: it has none. None: its program is older."""
         self.authorities: dict[int, str] = {}
-        """By node, the SHA-256 of the authority whose key it has. Empty: it has none."""
+        """By node, the SHA-256 of the CA whose key it has. Empty: it has none."""
         self.plain: dict[int, tuple[str, ...]] = {}
         """By node, the machines that are connected to it without encryption."""
         self.access_versions: dict[int, int] = {}
@@ -472,7 +472,7 @@ class Nodes:
         policy = policy or self._machine.cluster.policy
         now_s = self._clock_s()
         computed_s, found_bytes = self._rooms.get((policy, hosted), (float("-inf"), 0))
-        if now_s >= computed_s + ROOM_FRESH_S:
+        if now_s >= computed_s + SPACE_FRESH_S:
             found_bytes = room_bytes(self.views(hosted=hosted), policy)
             self._rooms[policy, hosted] = now_s, found_bytes
         return found_bytes

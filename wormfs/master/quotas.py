@@ -1,8 +1,8 @@
-"""Holds changes to their quotas, and grants credits (docs/quotas.md).
+"""Holds changes to their quotas, and grants reservations (docs/quotas.md).
 
-`check` decides at once. If its answer depends on what sessions have used of their credits, it raises
-UnsettledError. `settling` then recalls these credits, and tries again. Until then the quotas in question are
-*tight*: sessions get no credit ahead, and no exclusive lease below them.
+`check` decides at once. If its answer depends on what sessions have used of their reservations, it raises
+UnsettledError. `settling` then recalls these reservations, and tries again. Until then the quotas in question
+are *tight*: sessions get no reservation ahead, and no exclusive lease below them.
 """
 
 from collections import Counter
@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 
 from wormfs.core.errors import QuotaError, TooLargeError, UnavailableError
 from wormfs.core.leases.table import LeaseTable
-from wormfs.core.limits import FILE_SIZE_MAX_BYTES, OWN_CREDIT_BYTES
+from wormfs.core.limits import FILE_SIZE_MAX_BYTES, NEW_FILE_RESERVATION_BYTES
 from wormfs.core.model.records import Amount
 from wormfs.core.model.snapshot_inodes import check_real
 from wormfs.core.namespace.changes import check_content, existing_inode
@@ -23,7 +23,7 @@ from wormfs.core.quotas.subjects import decide_set_quota, quotas_over, uid_of
 from wormfs.core.state import Decision
 from wormfs.core.wording import human_bytes
 from wormfs.master.admission import SessionAdmission
-from wormfs.master.unsaved import RECALL_WAIT_S, DirtyDataReports
+from wormfs.master.dirty_data import RECALL_WAIT_S, DirtyDataReports
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.registry import DataBuffer, RequestContext
@@ -33,19 +33,19 @@ T = TypeVar("T")
 ALL = 0
 """Among subjects: which quotas hold where is about to change, for many files."""
 _FIGURES = -(1 << 40)
-"""Among subjects: the totals are being counted, or own commands are sent again."""
+"""Among subjects: the totals are being counted, or delegated commands are sent again."""
 
 
 class UnsettledError(QuotaError):
-    """Sessions must give credits back first. `keys`: subjects, ALL, or files that come under a quota."""
+    """Sessions must give reservations back first. `keys`: subjects, ALL, or files that come under a quota."""
 
     def __init__(self, keys: Iterable[int], sessions: Iterable[int] = ()) -> None:
-        super().__init__("other mounts hold the room of the quota: try again")
+        super().__init__("other mounts hold the space of the quota: try again")
         self.keys, self.sessions = set(keys), set(sessions)
 
 
 class Quotas:
-    """See the module."""
+    """Enforces quotas, and grants reservations in them."""
 
     def __init__(self, machine: Machine, leases: LeaseTable, admission: SessionAdmission) -> None:
         self._machine = machine
@@ -61,13 +61,13 @@ class Quotas:
 
     @property
     def exist(self) -> bool:
-        """Whether sessions need credits."""
+        """Whether sessions need reservations."""
         return bool(self._machine.keeper.identity.quotas.all or self.tight)
 
     # --- checks -------------------------------------------------------------------------------
 
     def check(self, state: SqliteState, decision: Decision, settled: Collection[int] = ()) -> None:
-        """Check that a decision fits all quotas, and take its room. Log it without a task switch.
+        """Check that a decision fits all quotas, and take its space. Log it without a task switch.
 
         The machine calls this for every request. Raises QuotaError; UnsettledError, for `guarded`.
         """
@@ -82,38 +82,42 @@ class Quotas:
         amounts = growth.amounts()
         if growth.moves_tree and ALL not in settled:
             raise UnsettledError([ALL], [key for key, each in self._leases.sessions.items() if each.opens])
-        # The writer of an entering file has no limit yet. A moved credit may be larger than its writer needs.
+        # The writer of an entering file has no limit yet. A moved reservation may be larger than its writer
+        # needs.
         doubtful = growth.entering | (growth.changed if ledger.short(state, amounts) else set())
         for inode in doubtful.difference(settled):
             if openers := ledger.openers(inode):
                 raise UnsettledError([inode], openers)
-        self._check_room(state, amounts, settled)
+        self._check_space(state, amounts, settled)
         ledger.take(amounts)
 
     def _check_request(self, state: SqliteState, request: Message, decision: Decision) -> None:
-        """Never refuse what a mount has answered under its credits. One that is bound to shares may lie."""
+        """Never refuse what a mount has answered under its reservations.
+
+        One that is bound to shares may lie.
+        """
         session = request.caller.session_id  # type: ignore[attr-defined]
         if isinstance(request, metadata_pb2.OwnCommand):
             has_credit = request.make_node.open and bool(quotas_over(state, request.make_node.parent))
             notes = self._admission.notes.get(session)
             if notes is not None and notes.grants is not None and may_grow(decision.events):
-                self._check_own(state, session, decision, OWN_CREDIT_BYTES if has_credit else 0)
+                self._check_own(state, session, decision, NEW_FILE_RESERVATION_BYTES if has_credit else 0)
             self.ledger.note_nameless(state, decision.events)
             if has_credit:
-                self.ledger.give(session, request.made, OWN_CREDIT_BYTES)
+                self.ledger.give(session, request.made, NEW_FILE_RESERVATION_BYTES)
             return
         reporter = self.unsaved.reporters.get(session)
         if not isinstance(request, metadata_pb2.CommitWriteRequest) or reporter is None or reporter.is_bound:
             self.check(state, decision, self._settled.get(id(request), ()))
 
     def _check_own(self, state: SqliteState, session: int, decision: Decision, credit_bytes: int) -> None:
-        """Check that an own command fits into the free room, and the room that came with the leases."""
+        """Check that a delegated command fits into the free space plus what its leases reserved."""
         self._check_figures(state, (_FIGURES,))
         ledger = self.ledger
         grown = ledger.growth(state).add_events(decision.events).amounts()
         amounts = {each: Amount(amount.bytes + credit_bytes, amount.files) for each, amount in grown.items()}
         for subject in ledger.short(state, amounts):
-            room = ledger.counted_room(state, subject)
+            room = ledger.counted_space(state, subject)
             if subject in ledger.answering.get(session, ()):
                 room = room.minus(Amount(-OWN_AMOUNT.bytes, -OWN_AMOUNT.files))
             if not room.holds(amounts[subject]):
@@ -126,7 +130,7 @@ class Quotas:
         if not state.totals.are_counted:
             raise UnavailableError("the master is still counting what the quotas hold: try again soon")
 
-    def _check_room(
+    def _check_space(
         self, state: SqliteState, amounts: Mapping[int, Amount], settled: Collection[int]
     ) -> None:
         short = self.ledger.short(state, amounts)
@@ -140,9 +144,9 @@ class Quotas:
         limit, room = state.quotas.all[subject], self.ledger.room(state, subject, amount)
         whose = f"user {uid_of(subject)}" if subject < 0 else f"directory {subject}"
         if room.holds(Amount(amount.bytes)):
-            what = f"{limit.files} files has no room for {amount.files} more"
+            what = f"{limit.files} files has no space for {amount.files} more"
         else:
-            what = f"{human_bytes(limit.bytes)} has no room for {human_bytes(amount.bytes)} more"
+            what = f"{human_bytes(limit.bytes)} has no space for {human_bytes(amount.bytes)} more"
         return QuotaError(f"{whose}: the quota of {what}; remove files, or see `wormfs quota list`")
 
     # --- settling -----------------------------------------------------------------------------
@@ -164,7 +168,7 @@ class Quotas:
         return handle
 
     async def set_quota(self, subject: int, bytes_max: int | None, files_max: int | None) -> None:
-        """Change a quota, once no session can write there without credit. Raises as decide_set_quota."""
+        """Change a quota, once no session can write there without reservation. Raises as decide_set_quota."""
 
         async def attempt() -> None:
             self._machine.change(lambda state: decide_set_quota(state, subject, bytes_max, files_max))
@@ -196,12 +200,12 @@ class Quotas:
             answering = set(self._leases.exclusive.sessions)
         else:
             answering = {key for key, each in self.ledger.answering.items() if not keys.isdisjoint(each)}
-        await self.recall_exclusive(answering)  # first: own answers make files with credits
-        await self.unsaved.recall_credits(sessions | answering)
+        await self.recall_exclusive(answering)  # first: delegated operations make files with reservations
+        await self.unsaved.recall_reservations(sessions | answering)
 
-    # --- credits ------------------------------------------------------------------------------
+    # --- reservations ------------------------------------------------------------------------------
 
-    async def take_credit(
+    async def reserve(
         self, context: RequestContext, request: metadata_pb2.TakeCreditRequest, _: DataBuffer | None
     ) -> metadata_pb2.Credit:
         """Let a session make a file grow. Raises QuotaError."""
@@ -219,8 +223,8 @@ class Quotas:
 
         return self._machine.read(grant)
 
-    def add_credit(self, session: int, reply: metadata_pb2.FileMapReply) -> None:
-        """Give a new file its first credit, to save its session the question."""
+    def add_reservation(self, session: int, reply: metadata_pb2.FileMapReply) -> None:
+        """Give a new file its first reservation, to save its session the question."""
         state = self._machine.keeper.state
         if state.quotas.all and state.totals.are_counted and not self.unsaved.resending:
             inode = reply.attributes.inode
@@ -240,7 +244,7 @@ class Quotas:
             return credit
         if size_bytes > had_bytes:
             needed = {each: Amount(times * (size_bytes - had_bytes)) for each, times in weights.items()}
-            self._check_room(state, needed, settled)
+            self._check_space(state, needed, settled)
             ledger.take(needed)
             ledger.give(session, inode, size_bytes)
         credit.size_bytes = size_bytes
@@ -253,7 +257,7 @@ class Quotas:
         ledger.give(session, inode, credit.size_bytes)
         return credit
 
-    # --- own answers --------------------------------------------------------------------------
+    # --- delegated operations --------------------------------------------------------------------------
 
     def may_answer(self, state: SqliteState, session: int, *, gets_numbers: bool) -> bool:
         """Whether a session may get exclusive leases. False: it must lose those that it has, too."""
@@ -263,10 +267,13 @@ class Quotas:
         if ALL in self.tight or session not in self.unsaved.reporters or not state.totals.are_counted:
             return False
         below = self.ledger.answering.get(session, set()) & state.quotas.all.keys() if gets_numbers else ()
-        return all(min(self.ledger.counted_room(state, each)) >= 0 for each in below)
+        return all(min(self.ledger.counted_space(state, each)) >= 0 for each in below)
 
     def may_answer_in(self, state: SqliteState, session: int, directory: int) -> int | None:
-        """Promise room for own answers in a directory. Returns its nearest quota, or 0; None: no room."""
+        """Promise space for delegated operations in a directory.
+
+        Returns its nearest quota, or 0; None: no space.
+        """
         subjects = quotas_over(state, directory) if state.quotas.all else []
         if not subjects:
             return 0

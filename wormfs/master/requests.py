@@ -13,7 +13,7 @@ docs/internals.md, "Leases", has the reasons. The steps:
 4. The reply leaves when all these recalls are answered, or their sessions have ended. Until then other
    replies and errors that show the change wait, too: no client may see it while another client's
    cache still shows the old state. With the log in etcd, replies also wait until etcd has all entries
-   that they show, except early answers.
+   that they show, except speculative replies.
 
 A request that meets no lease of another session does 1 to 4 without waiting, which makes it cheap.
 """

@@ -29,7 +29,10 @@ from wormfs.core.types import Policy
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.capabilities import Capabilities
 from wormfs.master.change_feed import ChangeFeed
-from wormfs.master.early_answers import EarlyAnswer, SpeculativeReplies, confirming
+from wormfs.master.delegated_commands import DelegatedCommandService
+from wormfs.master.delegated_gate import DelegatedGate
+from wormfs.master.delegated_order import DelegatedOrder
+from wormfs.master.delegated_queue import DelegatedQueues
 from wormfs.master.exclusive import Exclusive
 from wormfs.master.figures import Figures
 from wormfs.master.format_gate import FormatGate
@@ -37,10 +40,6 @@ from wormfs.master.gates import Gates
 from wormfs.master.locks import LockService
 from wormfs.master.nodes import Nodes
 from wormfs.master.number_grants import NumberGrants
-from wormfs.master.own_commands import DelegatedCommandService
-from wormfs.master.own_gate import DelegatedGate
-from wormfs.master.own_order import DelegatedOrder
-from wormfs.master.own_queue import DelegatedQueues
 from wormfs.master.placing import disks_expected_s, place
 from wormfs.master.quotas import Quotas
 from wormfs.master.recalls import Recalls
@@ -49,9 +48,10 @@ from wormfs.master.requests import Requests
 from wormfs.master.sessions import SessionService
 from wormfs.master.share_gate import ShareGate
 from wormfs.master.share_keys import ShareKeyService
+from wormfs.master.speculative_replies import SpeculativeReplies, SpeculativeReply, confirming
 from wormfs.master.unpaid import UnpaidShares
 from wormfs.metadata.machine.machine import Machine
-from wormfs.metadata.operations import attributes, content, names, own, saving_space, sessions
+from wormfs.metadata.operations import attributes, content, delegated, names, saving_space, sessions
 from wormfs.metadata.operations.index import OPERATIONS
 from wormfs.metadata.operations.record import Operation
 from wormfs.rpc.methods import METHODS, Reply, Request
@@ -68,7 +68,7 @@ _OURSELVES = RequestContext(None, "stream", Principal("this node's repair", perm
 
 
 class MasterService:
-    """See the module. `run` must be running for sessions to end."""
+    """The handlers of the Metadata service. `run` must be running for sessions to end."""
 
     def __init__(
         self,
@@ -94,7 +94,9 @@ class MasterService:
         connections = self._admission.connections
         gates = Gates(self.leases)
         self.recalls = recalls = Recalls(self.leases, self._admission, gates)
-        self._early = SpeculativeReplies(machine, connections, lambda: nodes.is_upgrading, capability_keys)
+        self._speculative = SpeculativeReplies(
+            machine, connections, lambda: nodes.is_upgrading, capability_keys
+        )
         self.quotas = quotas = Quotas(machine, self.leases, self._admission)
         self.figures = Figures(machine, self._admission, quotas.unsaved)
         self.changes = ChangeFeed(machine)
@@ -104,7 +106,7 @@ class MasterService:
         own_gate = DelegatedGate(
             machine, self._admission, capabilities, self._unpaid, lambda: nodes.is_upgrading
         )
-        self.own_queues = queues = DelegatedQueues(machine, self._admission, own_gate)
+        self.delegated_queues = queues = DelegatedQueues(machine, self._admission, own_gate)
         self._exclusive = Exclusive(
             machine,
             self.leases,
@@ -136,7 +138,7 @@ class MasterService:
             self._admission,
             recalls,
             self.locks,
-            self._early,
+            self._speculative,
             self.removed,
             self._gate,
             quotas,
@@ -163,7 +165,7 @@ class MasterService:
         self._take_lease = self._requests.handler(content.ACQUIRE_WRITE_LEASE)
         self._replace = self._requests.handler(content.REPLACE_STRIPE)
         self._move = self._requests.handler(content.MOVE_CHUNKS)
-        self._fold = self._requests.handler(content.FOLD_PATCHES)
+        self._compact = self._requests.handler(content.COMPACT_PATCHES)
         self._pack = self._requests.handler(saving_space.PACK_FILES)
         self._merge = self._requests.handler(saving_space.MERGE_STRIPES)
         self._get_attr = self._requests.handler(attributes.GET_ATTR)
@@ -182,8 +184,8 @@ class MasterService:
             sessions.CLOSE_SESSION: self.sessions.close,
             sessions.RECALL_DONE: self.sessions.recall_done,
             sessions.TELL_USED: self.sessions.tell_used,
-            sessions.TELL_UNSAVED: self.quotas.unsaved.tell,
-            sessions.TAKE_CREDIT: self.quotas.guarded(self.quotas.take_credit),
+            sessions.TELL_DIRTY: self.quotas.unsaved.tell,
+            sessions.TAKE_CREDIT: self.quotas.guarded(self.quotas.reserve),
             attributes.GET_XATTR: self.figures.getting(self._requests.handler(attributes.GET_XATTR)),
             attributes.SET_XATTR: self.figures.setting(self._requests.handler(attributes.SET_XATTR)),
             sessions.SYNC: self._sync,
@@ -193,8 +195,8 @@ class MasterService:
             content.GET_SHARE_KEYS: self.share_keys.get,
             attributes.STAT_FS: self._stat_fs,
             attributes.READ_CHANGES: self._read_changes,
-            own.TAKE_EXCLUSIVE: self._exclusive.take,
-            own.CONFIRM_OWN: self._own.confirm,
+            delegated.TAKE_EXCLUSIVE: self._exclusive.take,
+            delegated.CONFIRM_OWN: self._own.confirm,
         }
         for operation in OPERATIONS:
             handler = special.get(operation)
@@ -204,24 +206,26 @@ class MasterService:
                 if operation.decide is not None:
                     handler = self.quotas.guarded(handler)
                 if confirmed and operation.shows_state:
-                    handler = confirming(self._machine, handler, self._early_answer(operation))
+                    handler = confirming(self._machine, handler, self._speculative_reply(operation))
                 self._serve(registry, operation, handler)
-        self._serve(registry, own.TELL_OWN, self._own.tell)  # it has no reply that could wait
+        self._serve(registry, delegated.TELL_OWN, self._own.tell)  # it has no reply that could wait
         for operation, handler in self.locks.handlers().items():
             self._serve(registry, operation, handler)
 
-    def _early_answer(self, operation: Operation[Any, Any]) -> EarlyAnswer | None:
+    def _speculative_reply(self, operation: Operation[Any, Any]) -> SpeculativeReply | None:
         if operation is content.ALLOCATE_STRIPES:
-            return self._allocates_early
-        return self._early.answers if operation.early else None
+            return self._allocates_speculatively
+        return self._speculative.answers if operation.early else None
 
-    def _allocates_early(self, context: RequestContext, request: metadata_pb2.AllocateStripesRequest) -> bool:
+    def _allocates_speculatively(
+        self, context: RequestContext, request: metadata_pb2.AllocateStripesRequest
+    ) -> bool:
         """Not if the next master may run an older program, which skips no stripe ids."""
         self._machine.log.hurry()  # if master and mount die before the commit, nobody deletes the chunks
-        return self._nodes.have_one_version and self._early.answers(context, request)
+        return self._nodes.have_one_version and self._speculative.answers(context, request)
 
     def _serve(self, registry: Registry, operation: Operation[Any, Any], handler: Any) -> None:
-        # In this order: the gate must see the inodes that waiting own commands make.
+        # In this order: the gate must see the inodes that waiting delegated commands make.
         guarded = self._order.guarded(operation, self._gate.guarded(operation, handler))
         registry.add(operation.method, guarded, permission=Permission.MOUNT | operation.permission)
 
@@ -244,7 +248,7 @@ class MasterService:
     async def admit_to_content(self) -> None:
         """As `admit`, and wait until the state has all changes and bytes that mounts have answered so far."""
         await self.admit()
-        await self._exclusive.wait_own_commands()
+        await self._exclusive.wait_delegated_commands()
         now_s = trio.current_time()
         owed: set[int] = set()
         for inode in list(self.leases.writers):
@@ -281,7 +285,7 @@ class MasterService:
         self._unpaid.set(reasons)
 
     async def watch_unpaid(self) -> None:
-        """Have mounts save their bytes when shares become read-only, until cancelled."""
+        """Have mounts flush their bytes when shares become read-only, until cancelled."""
 
         async def recall_all() -> None:
             await self.admit_to_names()
@@ -303,7 +307,7 @@ class MasterService:
             return reply
         if reply.created and self.leases.writers.get(inode) == session:
             reply.write_lease = True
-            self.quotas.add_credit(session, reply)
+            self.quotas.add_reservation(session, reply)
             return reply
         # The file existed before, or this is a retry: get its write lease and its newest map first.
         query = metadata_pb2.AcquireWriteLeaseRequest(caller=request.caller, inode=inode)
@@ -332,7 +336,7 @@ class MasterService:
             raise InvalidError(f"between 1 and {ALLOCATE_MAX} stripes can be allocated at once")
         if request.HasField("pack") and context.principal.grants is not None:
             self.formats.require("packs")
-        if Permission.SERVE not in context.principal.permissions:  # upkeep goes on in read-only shares
+        if Permission.SERVE not in context.principal.permissions:  # maintenance goes on in read-only shares
             self._unpaid.check(content.ALLOCATE_STRIPES, request)
         outcome = self._machine.remembered(request)
         if outcome is None:
@@ -403,7 +407,7 @@ class MasterService:
         self, context: RequestContext, request: metadata_pb2.SyncRequest, _: DataBuffer | None
     ) -> types_pb2.Empty:
         if request.session_id:
-            # The session must have replayed its early answers before it may hear that its changes are
+            # The session must have replayed its speculative replies before it may hear that its changes are
             # durable.
             self._admission.hear(request.session_id, context.connection)
             self._admission.check(request.session_id, context.connection)
@@ -440,10 +444,10 @@ class MasterService:
         request.caller.SetInParent()
         await self._move(_OURSELVES, request, None)
 
-    async def fold_patches(self, request: metadata_pb2.FoldPatchesRequest) -> None:
+    async def compact_patches(self, request: metadata_pb2.FoldPatchesRequest) -> None:
         """Replace a stripe and its patches by a new stripe. Raises StaleError if the file has changed."""
         request.caller.SetInParent()
-        await self._fold(_OURSELVES, request, None)
+        await self._compact(_OURSELVES, request, None)
 
     async def pack_files(self, request: metadata_pb2.PackFilesRequest) -> None:
         """Let small files use a new pack, except those that have changed since they were read."""
@@ -456,7 +460,7 @@ class MasterService:
         await self._merge(_OURSELVES, request, None)
 
     async def recall_writer(self, inode: int) -> None:
-        """Have the session that writes a file save its bytes. It asks for new placements after that."""
+        """Have the session that writes a file flush its bytes. It asks for new placements after that."""
         if inode in self.leases.writers:
             request = filesystem_pb2.GetAttrRequest(inode=inode)
             request.caller.SetInParent()

@@ -13,14 +13,14 @@ from wormfs.core.leases.table import LeaseTable
 from wormfs.core.shares.membership import share_named
 from wormfs.core.wording import printable
 from wormfs.master.admission import Notes, SessionAdmission
-from wormfs.master.early_answers import SpeculativeReplies
+from wormfs.master.delegated_queue import DelegatedQueues
 from wormfs.master.locks import LockService
 from wormfs.master.number_grants import GrantedNumbers, NumberGrants
-from wormfs.master.own_queue import DelegatedQueues
 from wormfs.master.quotas import Quotas
 from wormfs.master.recalls import Recalls
 from wormfs.master.removed_inodes import RemovedInodes
 from wormfs.master.share_gate import ShareGate
+from wormfs.master.speculative_replies import SpeculativeReplies
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.lock_messages import to_held
 from wormfs.rpc.registry import Connection, DataBuffer, RequestContext
@@ -74,7 +74,7 @@ class SessionService:
         self._admission = admission
         self._recalls = recalls
         self._locks = locks
-        self._early = early
+        self._speculative = early
         self._removed = removed
         self._gate = gate
         self._quotas = quotas
@@ -117,8 +117,8 @@ class SessionService:
                     identity = self._admission.notes[session].identity
                     self._ignored.setdefault(identity, []).append(now_s)
                 self._queues.finish(session)
-                self._leases.lapse(session, now_s)
-                self._locks.table.lapse(session)
+                self._leases.expire(session, now_s)
+                self._locks.table.expire(session)
                 self._locks.wake()
                 self._recalls.wake()
                 self._admission.grace_changed()
@@ -158,7 +158,7 @@ class SessionService:
         share = self._mount(principal, request, reply)
         kept = request.kept_entries[:]
         if principal.grants is not None:
-            kept = self._early.genuine(request.session_id, kept)
+            kept = self._speculative.genuine(request.session_id, kept)
         are_logged = not kept or self._admission.adopt(request.session_id, kept)
         reply.entries_lost = not are_logged or len(kept) < kept_count
         numbers = self._numbers.verified(request.session_id, request.number_grants)
@@ -266,9 +266,9 @@ class SessionService:
         notes.reads_sealed, notes.reads_patches = request.reads_sealed, request.reads_patches
         notes.gives_way = request.gives_way
         notes.done = set()  # the request lists all open files: an open that is repeated now is a new one
-        self._early.end(number)
+        self._speculative.end(number)
         if request.keeps_entries:
-            self._early.begin(
+            self._speculative.begin(
                 number, keeps_others=request.keeps_others, is_bound=principal.grants is not None
             )
         if request.has_kernel:
@@ -344,7 +344,7 @@ class SessionService:
         self._locks.wake()
         self._admission.connections.pop(session, None)
         self._admission.notes.pop(session, None)
-        self._early.end(session)
+        self._speculative.end(session)
         self._removed.end(session)
         self._close_in_log(session)
         self._recalls.wake()

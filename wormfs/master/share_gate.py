@@ -3,7 +3,7 @@
 MasterService puts every operation of the Metadata service behind it. The check reads the operation's record:
 the inodes that the request names, those that it reaches by name, and whether it changes them. So a request
 that asks for a lease is checked before the lease is granted. Identities that may use all files pass.
-Own commands are checked one by one, when they are performed (own_gate.py).
+Delegated commands are checked one by one, when they are performed (delegated_gate.py).
 Stripes in the replies get capabilities, because the nodes that have the chunks ask for them.
 
 A gateway serves such an identity through a session of its own: the connection speaks for the identity then.
@@ -51,7 +51,7 @@ Handler = Callable[[RequestContext, Any, DataBuffer | None], Coroutine[Any, Any,
 
 
 class ShareGate:
-    """See the module."""
+    """Keeps the requests of a bound identity inside its shares."""
 
     def __init__(self, machine: Machine, leases: LeaseTable, capabilities: Capabilities) -> None:
         self._machine = machine
@@ -155,7 +155,7 @@ class ShareGate:
     ) -> list[int]:
         """Remove from a session's report what its client may not use. Returns the inodes of lost locks.
 
-        `numbers`: granted to the session, whose own commands may still make these inodes.
+        `numbers`: granted to the session, whose delegated commands may still make these inodes.
         """
         if principal.grants is None:
             return []
@@ -286,14 +286,14 @@ def _check_length(operation: Operation[Any, Any], request: Any) -> None:
             if len(value) > (INODES_MAX if names_inodes else ROWS_MAX):
                 raise InvalidError(f"a request with {len(value)} {field.name}")
         elif isinstance(value, metadata_pb2.Unsaved) and len(value.files) > INODES_MAX:
-            raise InvalidError(f"a request with {len(value.files)} unsaved files")
-    if operation.has_own_commands:
+            raise InvalidError(f"a request with {len(value.files)} dirty files")
+    if operation.has_delegated_commands:
         _check_commands(getattr(request, "again", request).commands)
 
 
 def _check_commands(commands: Sequence[metadata_pb2.OwnCommand]) -> None:
     if len(commands) > UNCONFIRMED_MAX or any(len(each.touched) > _TOUCHED_MAX for each in commands):
-        raise InvalidError("more own commands, or more inodes in one, than a mount sends")
+        raise InvalidError("more delegated commands, or more inodes in one, than a mount sends")
 
 
 def _inodes_at(message: Any, path: Sequence[str]) -> Iterator[int]:

@@ -8,8 +8,8 @@ import trio
 
 from wormfs.core.errors import ConfigError, NoKeyError, NotSupportedError, UnavailableError
 from wormfs.core.events import ShareKeySet
-from wormfs.core.lasting import RepeatFilter
 from wormfs.core.model.records import WrappedKey
+from wormfs.core.repeats import RepeatFilter
 from wormfs.core.shares.share_keys import decide_encrypt, decide_new_key, decide_set_key
 from wormfs.core.state import Decision
 from wormfs.master.admission import SessionAdmission

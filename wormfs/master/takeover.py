@@ -1,6 +1,7 @@
 """Finds the pages of names that a session wants, and asks their readers to give up their leases.
 
-One recall names all the directories, where each change there would else need its own (docs/own-answers.md).
+One recall names all the directories, where each change there would else need its own
+(docs/delegated-operations.md).
 """
 
 from bisect import bisect_right
@@ -80,7 +81,7 @@ def _wanted_page(state: SqliteState, request: metadata_pb2.TakeExclusiveRequest)
     if len(page) > limit:
         page.pop()
         last = page[-1][0]
-    elif after > asked.after:  # there is room for earlier names
+    elif after > asked.after:  # there is space for earlier names
         after = max(asked.after, names.before(inode, asked.name, limit - len(page)))
         page = names.page(inode, after, limit)
         del page[bisect_right(page, last, key=itemgetter(0)) :]
@@ -108,7 +109,7 @@ def _lies_below(state: SqliteState, inode: int, top: int) -> bool:
 
 
 class Takeover:
-    """See the module."""
+    """Asks readers to give up the leases of a directory that one session wants."""
 
     def __init__(self, leases: LeaseTable, admission: SessionAdmission, recalls: Recalls) -> None:
         self._leases = leases

@@ -3,9 +3,9 @@
 A share becomes read-only in two steps, so that no byte is lost that a mount has taken from a program:
 
 1. The master refuses all that begins a change, and recalls the write leases and exclusive leases.
-2. When the mounts have saved their bytes, it refuses commits, too.
+2. When the mounts have flushed their bytes, it refuses commits, too.
 
-Deleting stays allowed, and so do the changes of modes and flags that must come before it. So do upkeep,
+Deleting stays allowed, and so do the changes of modes and flags that must come before it. So do maintenance,
 and an administrator's restores and clones.
 """
 
@@ -36,7 +36,10 @@ _SAVING = frozenset({content.COMMIT_WRITE, content.ALLOCATE_STRIPES})
 
 
 class UnpaidShares:
-    """See the module. Without hosting there are none, and `run` is not needed."""
+    """The shares that are read-only for lack of storage credits.
+
+    Without hosting there are none, and `run` is not needed.
+    """
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
@@ -68,7 +71,7 @@ class UnpaidShares:
     def check(self, operation: Operation[Any, Any], request: Any, *, is_answered: bool = False) -> None:
         """Raise ReadOnlyError if a client's request would change a read-only share.
 
-        `is_answered`: it is an own command, which only step 2 refuses.
+        `is_answered`: it is a delegated command, which only step 2 refuses.
         """
         if not self.reasons or not operation.changes(request) or operation in _ALLOWED:
             return

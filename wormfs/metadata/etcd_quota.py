@@ -11,7 +11,7 @@ from dataclasses import replace
 import trio
 
 from wormfs.core.errors import WormError
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.core.wording import human_bytes
 from wormfs.etcd.space import EtcdSpace, MemberSpace
 from wormfs.metadata.etcd_trim import LogTrimmer, TrimLimits
@@ -25,7 +25,7 @@ FULL_UNTIL = 0.70
 IDLE_S = 2.0
 BUSY_S = 0.05
 WAIT_S = 3.0
-"""A batch waits at most so long for room. Replies wait behind it, also those to reads."""
+"""A batch waits at most so long for space. Replies wait behind it, also those to reads."""
 UNMEASURED_S = 30.0
 """After so long without a measurement no batch waits: some versions of etcd tell their size only to root."""
 BATCHES_IN_QUOTA = 64
@@ -66,7 +66,7 @@ class QuotaGuard:
         self._refuse = refuse
         self._clear_alarm = clear_alarm
         self.low = ""
-        """For the alert: how full etcd is. Empty while it has room."""
+        """For the alert: how full etcd is. Empty while it has space."""
         self._full = False
         self.batch_max_bytes = BATCH_MAX_BYTES
         self._allowance_bytes = _FIRST_ALLOWANCE_BYTES  # what may be written until the next measurement
@@ -82,7 +82,7 @@ class QuotaGuard:
         self._wanted.set()
 
     async def admit(self, size_bytes: int) -> None:
-        """Return when etcd has room for a batch, or after WAIT_S."""
+        """Return when etcd has space for a batch, or after WAIT_S."""
         if size_bytes >= SMALL_BATCH_BYTES and trio.current_time() < self._measured_s + UNMEASURED_S:
             with trio.move_on_after(WAIT_S) as waiting:
                 while self._written_bytes >= self._allowance_bytes:

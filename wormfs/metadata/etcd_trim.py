@@ -15,7 +15,7 @@ from dataclasses import dataclass
 import trio
 
 from wormfs.core.errors import UnavailableError, WormError
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import compare_value, delete, prefix_end, put
 from wormfs.metadata.log.etcd import PAGE_BATCHES

@@ -2,8 +2,8 @@
 
 The keeper decides which SQLite file is live. When that file is lost, callers go on: the keeper copies the
 state from its open connection, or rebuilds it from checkpoint and log, on the first healthy metadata disk.
-When no disk has room for a state, it goes to the node's spill folder. Without that, every use of the state
-raises UnavailableError, the log still takes entries, and a care round rebuilds the state once there is room.
+When no disk has space for a state, it goes to the node's spill folder. Without that, every use of the state
+raises UnavailableError, the log still takes entries, and a care round rebuilds the state once there is space.
 """
 
 import logging
@@ -25,7 +25,7 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.metadata import late_checks
 from wormfs.metadata.database import is_checked_at_start
 from wormfs.metadata.log import spare_disks
@@ -72,7 +72,7 @@ def _require_descriptors() -> None:
 
 
 class StateKeeper:
-    """The live state, and the care for its disks. There is no state while no disk has room for one."""
+    """The live state, and the care for its disks. There is no state while no disk has space for one."""
 
     def __init__(self, log: EmbeddedLog, disks: Sequence[Path], places: NodeFolders = NO_PLACES) -> None:
         self._log = log
@@ -84,12 +84,12 @@ class StateKeeper:
         self._needs_checkpoint = False  # a copy of the last one, or of an increment, is damaged
         self._no_rebuild_before_s = 0.0  # the last attempt failed just now
         self.log_full = ""
-        """Set from outside while the shared log has no room, as "WHAT: REMEDY"; see `short_of_space`."""
+        """Set from outside while the shared log has no space, as "WHAT: REMEDY"; see `short_of_space`."""
         self.replicas_full: Callable[[], str] = str
-        """Likewise, while other replicas have no room."""
+        """Likewise, while other replicas have no space."""
         self.has_room = True  # False: something else has filled the disks, and another node should be master
         self.on_loss: Callable[[str], None] | None = None
-        """Called with the reason when the state is lost, or has no room left."""
+        """Called with the reason when the state is lost, or has no space left."""
         self._state: SqliteState | None = None
         self._last: SqliteState | None = None  # the newest state, maybe closed; its memory can be read
         self._problem = ""  # why there is no state
@@ -134,7 +134,7 @@ class StateKeeper:
         left, self.disk = self.disk, disk
         if left != disk:
             if self.space.is_spilled:
-                logger.warning("no metadata disk has room for the state: it is kept in %s for now", disk)
+                logger.warning("no metadata disk has space for the state: it is kept in %s for now", disk)
             else:
                 self.space.remove_spill()
         self._identity = (0, 0)
@@ -250,7 +250,7 @@ class StateKeeper:
             self._no_rebuild_before_s = now_s + 4 * (now_s - begun_s)
 
     def _make_again(self) -> None:
-        """Rebuild the lost state, if a disk has room now."""
+        """Rebuild the lost state, if a disk has space now."""
         if time.monotonic() < self._no_rebuild_before_s:
             return
         checkpoint = self._log.checkpoint
@@ -348,7 +348,7 @@ class StateKeeper:
             return
         self._install(moved, disk)
         if left != disk:
-            logger.warning("metadata state left %s for %s, which has more room", left, disk)
+            logger.warning("metadata state left %s for %s, which has more space", left, disk)
             state_files.discard([left])
 
     # --- disks --------------------------------------------------------------------------------
@@ -409,7 +409,7 @@ class StateKeeper:
         self.is_copying = True
         try:
             try:
-                self._require_room()
+                self._require_space()
                 async with self.source.settled():
                     self._log.begin_segment()
                     self.commit()
@@ -423,12 +423,12 @@ class StateKeeper:
         finally:
             self.is_copying = False
 
-    def _require_room(self) -> None:
+    def _require_space(self) -> None:
         """A checkpoint that cannot succeed would fill the disks for a moment, and make deletes fail."""
         self.space.budget.size = self.read(SqliteState.size)
         disks = self._log.used_disks()
         if disks and not any(map(self.space.budget.fits, disks)):
-            raise NoSpaceError(f"no metadata disk has room for a checkpoint: {REMEDY}")
+            raise NoSpaceError(f"no metadata disk has space for a checkpoint: {REMEDY}")
 
     # --- background ---------------------------------------------------------------------------
 
@@ -557,7 +557,7 @@ class StateKeeper:
     async def _move_wal(self) -> None:
         """Move the write-ahead log into the database: the bulk in a thread, the rest here."""
         path = state_files.state_path(self.disk)
-        room = self.space.budget.room_of(self.disk)
+        room = self.space.budget.space_of(self.disk)
         is_tight = room is not None and room.headroom_bytes < 8 * self._log.segment_bytes
         if is_tight:  # the file itself takes space that writers need
             if wal_path(path).stat().st_size < self._log.segment_bytes // 8:

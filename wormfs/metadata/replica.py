@@ -140,7 +140,7 @@ class Replica:
             self.log.append_all(records)
         except NoSpaceError as error:
             raise UnavailableError(f"{error.message}; this replica goes on when there is space") from error
-        finally:  # what the log took is applied, also when it has no room for the rest
+        finally:  # what the log took is applied, also when it has no space for the rest
             for record in records:
                 if record.sequence <= self.sequence and not self.keeper.is_lost:
                     self._apply(record)
@@ -158,8 +158,8 @@ class Replica:
             kind = NewerProgramError if isinstance(error, NewerProgramError) else DataLossError
             raise kind(f"entry {record.sequence} of the metadata log: {error.message}") from error
         except sqlite3.Error as error:
-            # The log has the entry, so the rebuilt state has it, too; without room now, a care round rebuilds
-            # the state.
+            # The log has the entry, so the rebuilt state has it, too; without space now, a care round
+            # rebuilds the state.
             with suppress(UnavailableError):
                 self.keeper.rebuild_state(str(error))
 

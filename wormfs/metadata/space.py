@@ -33,7 +33,7 @@ ETCD_FOLDER_BYTES = 512 << 20
 class NodeFolders:
     """A node's folders apart from its disks.
 
-    `spill`: holds the state while no disk has room for it. `etcd`: the folder of the node's etcd member.
+    `spill`: holds the state while no disk has space for it. `etcd`: the folder of the node's etcd member.
     """
 
     spill: Path | None = None
@@ -134,11 +134,11 @@ class SpaceBudget:
         """The reserve of a disk with a copy of the log."""
         return spare_disks.RESERVE_SEGMENTS * self._log.segment_bytes + self.size.used_bytes // RESERVE_PART
 
-    def room_of(self, folder: Path) -> FileSystemSpace | None:
+    def space_of(self, folder: Path) -> FileSystemSpace | None:
         """None for a folder that was not measured."""
         return self.rooms.get(self._devices.get(folder, -1))
 
-    def shares_room(self, folder: Path) -> bool:
+    def shares_space(self, folder: Path) -> bool:
         """Whether a folder is on a file system that was measured. Raises OSError."""
         return spare_disks.device(folder) in self.rooms
 
@@ -157,7 +157,7 @@ class SpaceBudget:
         return is_much and room is not None and room.headroom_bytes < segment_bytes + 8 * gain_bytes
 
     def fits(self, folder: Path) -> bool:
-        """Whether a copy of the state can be written into a folder now, with room left for a new segment."""
+        """Whether a copy of the state can be written into a folder now, with space left for a new segment."""
         needed_bytes = self.size.used_bytes + self._log.segment_bytes // 16
         with suppress(OSError):
             return spare_disks.free_bytes(folder) >= needed_bytes and files.free_inodes(folder) > 1

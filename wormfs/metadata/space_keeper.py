@@ -58,7 +58,7 @@ class SpaceKeeper:
         self.budget = SpaceBudget(self._log, places)
         self._measure_at_bytes = 0
         self._rest_until_s = 0.0
-        self._stuck = ""  # the state has no room, and the last care round could not change that
+        self._stuck = ""  # the state has no space, and the last care round could not change that
         self._told = ""
 
     # --- what others ask ----------------------------------------------------------------------
@@ -89,12 +89,12 @@ class SpaceKeeper:
             return self._full(room)
         return f"{self._called(room)} has only {human_bytes(room.headroom_bytes)} left for more metadata"
 
-    def require_room_for_copy(self) -> None:
+    def require_space_for_copy(self) -> None:
         """Raise NoSpaceError unless a further copy of the state fits beside it, outside of the reserve."""
         self._measure()
-        disk, room = self._keeper.disk, self.budget.room_of(self._keeper.disk)
+        disk, room = self._keeper.disk, self.budget.space_of(self._keeper.disk)
         if self.is_spilled or (room is not None and room.headroom_bytes < self.budget.size.total_bytes):
-            raise NoSpaceError(f"{disk} has no room for a copy of the metadata state: {REMEDY}")
+            raise NoSpaceError(f"{disk} has no space for a copy of the metadata state: {REMEDY}")
 
     def _called(self, room: FileSystemSpace) -> str:
         return f"the disk of {'etcd' if room.folder == self.places.etcd else 'the metadata'}, {room.folder},"
@@ -105,7 +105,7 @@ class SpaceKeeper:
     # --- the spill folder ---------------------------------------------------------------------
 
     def spill_folder(self) -> Iterator[Path]:
-        """The spill folder, made ready, if it has room for a state."""
+        """The spill folder, made ready, if it has space for a state."""
         folder, checkpoint = self.places.spill, self._log.checkpoint
         if folder is None:
             return
@@ -153,25 +153,25 @@ class SpaceKeeper:
 
     def _judge(self) -> None:
         """A master with etcd whose disk was filled by others gives way once; if elected again, it refuses."""
-        keeper, room = self._keeper, self.budget.room_of(self._keeper.disk)
+        keeper, room = self._keeper, self.budget.space_of(self._keeper.disk)
         stuck = ""
         if self.is_spilled:
-            stuck = f"no metadata disk has room for the state, which is in {keeper.disk} for now"
+            stuck = f"no metadata disk has space for the state, which is in {keeper.disk} for now"
         elif room is not None and room.is_short and not room.filled_gradually:
             stuck = self._full(room)
-        had_room, keeper.has_room = keeper.has_room, not stuck
-        if stuck and had_room and keeper.on_loss is not None:  # another replica may have room
+        had_space, keeper.has_room = keeper.has_room, not stuck
+        if stuck and had_space and keeper.on_loss is not None:  # another replica may have space
             keeper.on_loss(stuck)
             return
         self._stuck = stuck
         if self.shortage and not self._told:
             logger.error("%s: no new metadata", self.shortage)
         elif self._told and not self.shortage:
-            logger.info("the metadata have room again")
+            logger.info("the metadata have space again")
         self._told = self.shortage
 
     def _is_tight(self, disk: Path) -> bool:
-        room = self.budget.room_of(disk)
+        room = self.budget.space_of(disk)
         return room is not None and (room.is_short or room.headroom_bytes < self._log.segment_bytes)
 
     async def _drop_past(self) -> bool:
@@ -186,9 +186,9 @@ class SpaceKeeper:
         """Take a checkpoint early if that frees space, as it does after deletes."""
         budget, log = self.budget, self._log
         stored_bytes = log.log_bytes + (log.checkpoint.length_bytes if log.checkpoint is not None else 0)
-        rooms = {disk: budget.room_of(disk) for disk in log.copy_disks()}
+        rooms = {disk: budget.space_of(disk) for disk in log.copy_disks()}
         fitting = [disk for disk in rooms if budget.fits(disk)]
-        # A disk that cannot take the checkpoint loses its copy. Wait for more deletes while it has any room.
+        # A disk that cannot take the checkpoint loses its copy. Wait for more deletes while it has any space.
         if any(room and not room.is_exhausted for disk, room in rooms.items() if disk not in fitting):
             return False
         if not any(budget.is_worth(stored_bytes - budget.size.used_bytes, rooms[disk]) for disk in fitting):
@@ -197,9 +197,9 @@ class SpaceKeeper:
         return True
 
     async def _place_state(self) -> bool:
-        """Move the state to a disk with more room, shrink its file, or as a last resort spill it."""
+        """Move the state to a disk with more space, shrink its file, or as a last resort spill it."""
         budget, disk = self.budget, self._keeper.disk
-        room, size = budget.room_of(disk), budget.size
+        room, size = budget.space_of(disk), budget.size
         if room is None:
             return False
         targets = []
@@ -207,7 +207,7 @@ class SpaceKeeper:
             wanted_bytes = size.used_bytes + self._log.segment_bytes // 2
             wanted_bytes += 0 if self.is_spilled or not room.has_inodes else max(0, room.headroom_bytes)
             for other in self._log.copy_disks():
-                there = budget.room_of(other)
+                there = budget.space_of(other)
                 if there is not None and there.has_inodes and there.headroom_bytes >= wanted_bytes:
                     targets.append(other)
         free_bytes = size.total_bytes - size.used_bytes
@@ -221,7 +221,7 @@ class SpaceKeeper:
         return bool(targets)
 
     async def _replace_copy(self) -> bool:
-        """Move a copy of the log from a disk that is nearly full to a spare disk with more room."""
+        """Move a copy of the log from a disk that is nearly full to a spare disk with more space."""
         log, budget = self._log, self.budget
         disks = log.copy_disks()
         leaving = next(filter(self._is_tight, disks), None)
@@ -229,7 +229,7 @@ class SpaceKeeper:
             return False
         # A checkpoint, the next one, the state, and as much log: with less, the new disk is soon full, too.
         wanted_bytes = 4 * budget.size.used_bytes + budget.reserve_bytes + 3 * log.segment_bytes
-        spares = [each for each in self._spares.with_room(wanted_bytes) if not budget.shares_room(each)]
+        spares = [each for each in self._spares.with_space(wanted_bytes) if not budget.shares_space(each)]
         if not spares or not log.begin_join(spares[0]):
             return False
         await self._keeper.checkpoint(spares[:1])

@@ -40,7 +40,7 @@ class StateCopies:
         """Copy the state; returns the copy's id and sequence. Raises UnavailableError, NoSpaceError."""
         async with self._busy:
             keeper = self._replica().keeper
-            keeper.space.require_room_for_copy()
+            keeper.space.require_space_for_copy()
             async with keeper.source.settled():
                 keeper.commit()
             folder = copy_folder(keeper.disk)

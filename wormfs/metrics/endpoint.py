@@ -14,7 +14,7 @@ from typing import NamedTuple, NoReturn
 import trio
 
 from wormfs.core.errors import ConfigError
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.rpc.sockets import listen
 from wormfs.settings.loader import read_secret
 from wormfs.settings.metrics import MetricsConfig

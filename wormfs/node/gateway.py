@@ -56,7 +56,7 @@ class _Held:
 
     @contextmanager
     def saving(self) -> Iterator[None]:
-        """For a block that commits: bytes written before it count as saved, unless the block raises."""
+        """For a block that commits: bytes written before it count as flushed, unless the block raises."""
         written_bytes = self.written_bytes
         yield
         self.saved_bytes = max(self.saved_bytes, written_bytes)
@@ -86,7 +86,7 @@ class Gateway:
         self._filesystem: FileSystem | None = None  # the one that the handles belong to
         self._handles: dict[int, _Held] = {}
         self._reached: dict[int, Reached] = {}  # by user
-        self._unsaved_why = "the session ended before they were committed"
+        self._dirty_why = "the session ended before they were committed"
         self._drain = Drain()  # counts writes; releases, too, because `finish` saves only open handles
         # A random start: a handle from before a restart, or of another node, must not match another caller's.
         self._numbers = itertools.count(1 + secrets.randbits(62))
@@ -159,10 +159,10 @@ class Gateway:
             with held.saving():
                 await filesystem.flush(held.handle)
         except WormError as error:
-            self._unsaved_why = error.message
+            self._dirty_why = error.message
 
     def _tell_lost(self) -> None:
-        """Log one line about all bytes that may be lost with the session, or were saved by the client."""
+        """Log one line about all bytes that may be lost with the session, or were flushed by the client."""
         lost: Counter[int] = Counter()
         for held in self._handles.values():
             if held.unsaved_bytes:
@@ -176,7 +176,7 @@ class Gateway:
                 len(lost),
                 which,
                 ", ..." if len(lost) > LOST_SHOWN else "",
-                self._unsaved_why,
+                self._dirty_why,
             )
 
     async def _close_idle_handles(self, filesystem: FileSystem) -> None:

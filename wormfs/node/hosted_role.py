@@ -19,7 +19,7 @@ from wormfs.node.chunks.proving import register_proofs
 from wormfs.node.chunks.service import ChunkService
 from wormfs.node.parts import node_info
 from wormfs.node.registration import NodeRegistration
-from wormfs.node.trust.upkeep import IdentityUpkeep
+from wormfs.node.trust.maintenance import IdentityMaintenance
 from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.registry import Registry
@@ -78,7 +78,7 @@ class HostedRole:
         services = trio.CancelScope(shield=True)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._serve, services)
-            upkeep = IdentityUpkeep(self._config, known=lambda: self._registration.map)
+            upkeep = IdentityMaintenance(self._config, known=lambda: self._registration.map)
             nursery.start_soon(upkeep.run, lambda: self._access.table.trusted)
             nursery.start_soon(self._disks.watch, lambda: self._store)
             try:

@@ -37,7 +37,7 @@ class TextFormatter(logging.Formatter):
         self._node = node
 
     def format(self, record: logging.LogRecord) -> str:
-        """One line; a traceback is folded into the `trace` field."""
+        """One line; a traceback is compacted into the `trace` field."""
         fields = _fields(record, self, self._node)
         return " ".join(f"{key}={_quoted(value)}" for key, value in fields.items())
 

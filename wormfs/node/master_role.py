@@ -21,7 +21,7 @@ from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin import witness
 from wormfs.node.admin.audit import fill_history
-from wormfs.node.admin.authorities import mind_authorities
+from wormfs.node.admin.authorities import mind_cas
 from wormfs.node.admin.enrollment import take_over
 from wormfs.node.admin.logins import LoginService
 from wormfs.node.admin.operations import Cluster, register_operations
@@ -30,7 +30,7 @@ from wormfs.node.parts import NodeParts
 from wormfs.node.registration import HEARTBEAT_S, disk_info, heartbeat_message, take_number
 from wormfs.node.replica.status import ReplicationStatus
 from wormfs.node.trust.file_records import hand_over
-from wormfs.node.trust.going_over import form_authority
+from wormfs.node.trust.tls_migration import form_ca
 from wormfs.rpc.access_copy import changes_after_restore
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.v1 import cluster_pb2
@@ -40,9 +40,9 @@ from wormfs.workers import mover, space_work
 from wormfs.workers.backup_retention import BackupRetention
 from wormfs.workers.catalog import Catalog
 from wormfs.workers.collector import Collector
+from wormfs.workers.compaction import Compactor
 from wormfs.workers.dedup import Dedup
 from wormfs.workers.disk_watch import DiskWatch
-from wormfs.workers.folding import Compactor
 from wormfs.workers.health import Health
 from wormfs.workers.hosts.watch import HostWatch
 from wormfs.workers.jobs import Jobs
@@ -126,7 +126,7 @@ class MasterRole:
         for session in machine.sessions.all():
             if session.label == parts.gateway_label and not confirmed:
                 machine.sessions.close(session.session_id)  # of this node's earlier process
-        # The stripes that the upkeep of an earlier master left unfinished become garbage.
+        # The stripes that the maintenance of an earlier master left unfinished become garbage.
         machine.sessions.close_labelled(mover.SESSION_LABEL, space_work.SESSION_LABEL)
         if machine.cluster.access.version <= machine.cluster.restored.sequence:
             lacking = changes_after_restore(parts.access.table, machine.cluster.access)
@@ -158,7 +158,7 @@ class MasterRole:
                 nursery.start_soon(master.changes.run)
             await nursery.start(master.run)
             task_status.started()
-            self._start_upkeep(cluster, nursery)
+            self._start_maintenance(cluster, nursery)
 
     def _make_parts(self, nursery: trio.Nursery) -> Cluster:
         parts, machine, nodes = self._parts, self._machine, self.nodes
@@ -218,12 +218,12 @@ class MasterRole:
             access=parts.access,
             past=parts.past,
             complete_status=parts.monitoring.complete_status,
-            form_authority=partial(form_authority, parts.config, machine.cluster.id),
+            form_ca=partial(form_ca, parts.config, machine.cluster.id),
             resign=self._resign,
             workers=self._workers,
         )
 
-    def _start_upkeep(self, cluster: Cluster, nursery: trio.Nursery) -> None:
+    def _start_maintenance(self, cluster: Cluster, nursery: trio.Nursery) -> None:
         parts, machine, nodes, master = self._parts, self._machine, self.nodes, cluster.master
         nursery.start_soon(cluster.health.run)
         parts.monitoring.lead(master, nursery, cluster.retention)
@@ -296,11 +296,11 @@ class MasterRole:
             await trio.sleep(HEARTBEAT_S)
 
     async def _keep_trust(self) -> None:
-        """Take over what this node enrolled without a master; give up an old authority in time."""
+        """Take over what this node enrolled without a master; give up an old CA in time."""
         while True:
             try:
                 await hand_over(partial(take_over, self._machine))
-                await mind_authorities(self._machine)
+                await mind_cas(self._machine)
             except (WormError, OSError) as error:
                 log.debug("what was enrolled is not in the metadata yet: %s", error)
             await trio.sleep(HEARTBEAT_S)

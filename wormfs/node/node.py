@@ -27,11 +27,11 @@ from wormfs.node.replica_role import ReplicaRole
 from wormfs.node.space import places_of, reserve_for_metadata
 from wormfs.node.standing_role import StandingRole, is_of_newer_program
 from wormfs.node.trust.first_start import own_credentials
-from wormfs.node.trust.going_over import follow_closing
 from wormfs.node.trust.joining import join_with_token
-from wormfs.node.trust.lost_authority import refuse_lost_identity
+from wormfs.node.trust.lost_ca import refuse_lost_identity
+from wormfs.node.trust.maintenance import IdentityMaintenance
 from wormfs.node.trust.nearby import with_found_cluster
-from wormfs.node.trust.upkeep import IdentityUpkeep
+from wormfs.node.trust.tls_migration import follow_closing
 from wormfs.node.trust.waiting import READY_S, tell_waiting
 from wormfs.rpc.registry import Registry
 from wormfs.security.credentials import Credentials, use
@@ -76,7 +76,7 @@ async def _run_once(config: NodeConfig) -> None:
         if credentials is not None and config is not given:
             note_found(credentials.folder, config.join)
         use(credentials)
-        await IdentityUpkeep(config).wait_usable()
+        await IdentityMaintenance(config).wait_usable()
         if credentials is not None and credentials.identity.kind is Kind.HOST:
             await HostedRole(config, disks, credentials.identity.short, trail).run()
         else:
@@ -140,7 +140,7 @@ class _Node:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._run_services, services, listening)
             nursery.start_soon(self._tell_ready, listening)
-            upkeep = IdentityUpkeep(self.config, self.config.stream_addresses())
+            upkeep = IdentityMaintenance(self.config, self.config.stream_addresses())
             nursery.start_soon(upkeep.run, lambda: self.parts.access.table.trusted)
             nursery.start_soon(self.watched.watch, lambda: self.parts.store)
             nursery.start_soon(keep_admin_running, self.config)

@@ -100,7 +100,7 @@ class NodeParts:
         self.found_damaged(disk, key)
 
     def new_cluster_id(self) -> str:
-        """The id for a cluster that has no metadata yet: its authority chose one."""
+        """The id for a cluster that has no metadata yet: its CA chose one."""
         return self.credentials.identity.cluster_id if self.credentials else str(uuid.uuid4())
 
     def keep_past(self, nursery: trio.Nursery, keeper: Callable[[], StateKeeper]) -> None:

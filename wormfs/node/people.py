@@ -80,7 +80,7 @@ class People:
         table = self._access.table
         found = resolve(Principal(address, user_uri(name), link=Link.TLS, issued_s=issued_s), table)
         key = table.api_keys.get(name)
-        if found.is_stranger or (key is not None and wall_time_ns() >= key.until_ns):
+        if found.is_unauthenticated or (key is not None and wall_time_ns() >= key.until_ns):
             raise RefusedError(f"{found.short} has no access any more")
         return found
 

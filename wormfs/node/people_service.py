@@ -20,7 +20,7 @@ from wormfs.rpc.v1.types_pb2 import Empty
 
 
 class PeopleService:
-    """See the module."""
+    """The handlers that check a login or an API key for the web process."""
 
     def __init__(self, people: People, registry: Registry) -> None:
         self._people = people

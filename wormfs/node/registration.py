@@ -23,7 +23,7 @@ from wormfs.core.errors import (
     WormError,
     WrongClusterError,
 )
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.core.types import ChunkKey
 from wormfs.master.node_service import GOODBYE_WAIT_S, STOPPED
 from wormfs.node.admin.forwarding import forwarded
@@ -320,7 +320,8 @@ class NodeRegistration:
 def take_number(disk: Disk, cluster_id: str, node: int, given: pb.DiskInfo) -> None:
     """Record the master's answer about a disk. A disk that the master has forgotten goes offline.
 
-    So does a disk that cannot be written; a full one comes back when it has room. The other disks are served.
+    So does a disk that cannot be written; a full one comes back when it has space. The other disks are
+    served.
     """
     try:
         disk.check_cluster(cluster_id)

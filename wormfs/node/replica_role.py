@@ -48,7 +48,7 @@ from wormfs.node.replica.status import ReplicationStatus
 from wormfs.node.space import places_of, reserve_for_metadata
 from wormfs.node.trust.first_servers import enrolls_alone
 from wormfs.node.trust.first_start import was_formed
-from wormfs.node.trust.lost_authority import refuse_lost_identity
+from wormfs.node.trust.lost_ca import refuse_lost_identity
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.v1 import cluster_pb2, replication_pb2
 from wormfs.security.cluster_keys import ClusterKeys
@@ -86,7 +86,7 @@ class ReplicaRole:
         parts = self._parts
         opening = partial(Replica.open, [disk.path for disk in parts.disks], places=places_of(parts.config))
         self._replica = await trio.to_thread.run_sync(opening)
-        with suppress(UnavailableError):  # without room for its state it follows the master's table
+        with suppress(UnavailableError):  # without space for its state it follows the master's table
             refuse_lost_identity(parts.config, self._replica.keeper.identity.access.table)
         member = etcd_member(parts.config, has_run=self._replica.sequence > 0)
         try:
@@ -228,7 +228,7 @@ class ReplicaRole:
 
     def _check_cluster(self) -> None:
         own = ""
-        with suppress(UnavailableError):  # without room for its state it follows, and never leads
+        with suppress(UnavailableError):  # without space for its state it follows, and never leads
             own = self._replica.cluster_id
         for disk in self._parts.disks:
             if own and disk.cluster_id and disk.cluster_id != own:
@@ -278,7 +278,7 @@ class ReplicaRole:
         if not await self._may_begin():
             return
         if own() is None and parts.access.table.closing:
-            await trio.sleep(_HEAD_START_S)  # only a master with the authority can finish the closing
+            await trio.sleep(_HEAD_START_S)  # only a master with the CA can finish the closing
         if not replica.keeper.has_room:
             await trio.sleep(_HEAD_START_S)  # as master it would refuse all that makes the metadata grow
         await self._name_replica()

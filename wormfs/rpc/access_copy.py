@@ -32,7 +32,7 @@ AfterRestore = RightsSet | AccessEnforced | AccountRemoved | ApiKeyRemoved | Aut
 def changes_after_restore(kept: AccessTable, found: AccessTable) -> list[AfterRestore]:
     """What restored metadata lack: a backup must not open a cluster, nor let revoked identities in again.
 
-    Nor may the cluster trust an authority again that it gave up: its key may be stolen, and no node has it.
+    Nor may the cluster trust a CA again that it gave up: its key may be stolen, and no node has it.
 
     `kept`: what a node had before. `found`: what the backup has. Access to shares must be granted anew: their
     numbers may mean others now. So must accounts that were made after the backup.
@@ -87,9 +87,9 @@ class AccessCopy:
 
     @property
     def authority(self) -> str:
-        """The fingerprint of the authority whose key the node has; empty: it has none."""
+        """The fingerprint of the CA whose key the node has; empty: it has none."""
         credentials = self._admission.credentials
-        return credentials.authority_sha256 if credentials is not None else ""
+        return credentials.ca_sha256 if credentials is not None else ""
 
     def plain_machines(self) -> list[str]:
         """Names or IP addresses of machines that are connected without encryption."""
@@ -114,7 +114,7 @@ class AccessCopy:
     def _with_keys(self, table: AccessTable) -> AccessTable:
         """Add the keys of capabilities to a table from the metadata: only the master does that.
 
-        The keys stay when the cluster's authority is replaced.
+        The keys stay when the cluster's CA is replaced.
         """
         newest = table.capability_key
         if table.keys or not newest:

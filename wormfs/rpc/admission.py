@@ -57,7 +57,10 @@ class Admission:
         self.admitted: set[Cuttable] = set()
         self.local_callers = LocalCallers()
         self.meet: Callable[[socket.socket, Callable[[], None]], Awaitable[None]] | None = None
-        """Set when this node is a relay. It gets the socket, and what to call when that is no stranger's."""
+        """Set when this node is a relay.
+
+        It gets the socket, and what to call when that is no unauthenticated client's.
+        """
         self.take: Callable[[socket.socket], None] = socket.socket.close
         """Serves a connection that no listener accepted. The stream server sets it."""
 

@@ -13,7 +13,7 @@ from cryptography import x509
 
 from wormfs.core.auth.access import NEEDS_IDENTITY
 from wormfs.core.errors import RefusedError
-from wormfs.security.authority import NODE_DNS_NAME, issued_s
+from wormfs.security.ca import NODE_DNS_NAME, issued_s
 from wormfs.security.credentials import Credentials
 
 _PROBE_S = 5.0

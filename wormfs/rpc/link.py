@@ -166,7 +166,7 @@ class FrameLink:
         """As `poll`, but also look into the socket. Raises as `receive`."""
         frame = self.poll()
         if frame is None:
-            self._make_room()
+            self._make_space()
             self._end += self._receive_now(self._view[self._end :])
             return self.poll()
         return frame
@@ -177,7 +177,7 @@ class FrameLink:
             frame = self.poll()
             if frame is not None:
                 return frame
-            self._make_room()
+            self._make_space()
             self._between_frames = True
             try:
                 if self._drained:
@@ -251,9 +251,9 @@ class FrameLink:
             self._end += self._receive_now(self._view[self._end :])
             while frame := self.poll():
                 is_done |= handle(frame)
-            self._make_room()
+            self._make_space()
 
-    def _make_room(self) -> None:
+    def _make_space(self) -> None:
         """Make room for the frame that begins at `start`. A buffer that grew for a long message shrinks."""
         if self._wanted_bytes > HEADER_BYTES + self._message_max_bytes:
             raise ProtocolError(f"a message of {self._wanted_bytes - HEADER_BYTES} bytes is too large")
@@ -506,7 +506,7 @@ class FrameLink:
         """The writer's step. False: wait until the socket is writable."""
         return self.flush()
 
-    async def wait_for_room(self) -> None:
+    async def wait_for_space(self) -> None:
         """Wait until some of the queue was sent, or the connection is lost."""
         if self._queue and self.lost is None:
             if self._room is None:

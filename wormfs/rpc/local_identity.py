@@ -30,7 +30,7 @@ from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.rights import AccessTable
 from wormfs.rpc.tls import receive_some, shake_hands
 from wormfs.rpc.tls_errors import plain_error
-from wormfs.security.authority import identity_in, issued_s
+from wormfs.security.ca import identity_in, issued_s
 from wormfs.security.credentials import Credentials
 
 FIRST_BYTE = b"I"

@@ -95,7 +95,7 @@ async def meet(relay: TcpAddress, ticket: bytes) -> Rendezvous:
         own = TcpAddress(*stream.getsockname()[:2])
         sock = adopt(stream)
     try:
-        sock.send(pack_greeting(ticket, own))  # a new socket has room for it
+        sock.send(pack_greeting(ticket, own))  # a new socket has space for it
         answer = await receive_exactly(sock, 2 * _ADDRESS.size)
     except BaseException:
         sock.close()

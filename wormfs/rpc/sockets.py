@@ -28,7 +28,7 @@ from wormfs.rpc import local_users
 from wormfs.rpc.link import LinkSocket
 from wormfs.rpc.patience import Traffic
 from wormfs.rpc.tls import TlsSocket, shake_hands
-from wormfs.security.authority import issued_s
+from wormfs.security.ca import issued_s
 from wormfs.security.credentials import own, why_not_plain
 
 _BUFFER_BYTES = 4 << 20

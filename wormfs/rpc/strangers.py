@@ -1,6 +1,7 @@
 """Connections of clients that have shown no identity yet: they get little memory, and little time.
 
-Strangers who keep connections open would otherwise use up the node's descriptors, and disks need these, too.
+Unauthenticated clients who keep connections open would otherwise use up the node's descriptors, and disks
+need these, too.
 """
 
 import logging
@@ -12,13 +13,13 @@ import trio
 log = logging.getLogger(__name__)
 
 MESSAGE_MAX_BYTES = 64 * 1024
-"""The longest message that a stranger may send."""
-_STRANGERS_MAX = 256
+"""The longest message that an unauthenticated client may send."""
+_UNAUTHENTICATED_MAX = 256
 _STAY_S = 30.0
 _LOG_PAUSE_S = 1.0
 
 
-class Strangers:
+class UnauthenticatedClients:
     """All of them at one server. When there are too many, the one that came first must leave."""
 
     def __init__(self) -> None:
@@ -31,7 +32,7 @@ class Strangers:
         """Serve a new client inside this block, which is cancelled when the client must leave."""
         with trio.CancelScope(deadline=trio.current_time() + _STAY_S) as scope:
             self._scopes[scope] = None
-            if len(self._scopes) > _STRANGERS_MAX:
+            if len(self._scopes) > _UNAUTHENTICATED_MAX:
                 oldest = next(iter(self._scopes))
                 del self._scopes[oldest]
                 oldest.cancel()
@@ -46,7 +47,10 @@ class Strangers:
             scope.deadline = float("inf")
 
     def tell(self, message: str) -> None:
-        """Log what a stranger did. Strangers cannot fill the disk with log lines: one a second is written."""
+        """Log what an unauthenticated client did.
+
+        Unauthenticated clients cannot fill the disk with log lines: one a second is written.
+        """
         now_s = trio.current_time()
         if now_s < self._log_again_s:
             self._unlogged += 1

@@ -264,7 +264,7 @@ class StreamConnection:
         link = self._link
         while link.lost is None and (self.has_unsent or self.kernel_has_unsent):
             if self.has_unsent:
-                await link.wait_for_room()
+                await link.wait_for_space()
             else:
                 await trio.sleep(_UNSENT_LOOK_S)  # the kernel has no event for it
         return link.lost is None
@@ -406,7 +406,7 @@ class StreamConnection:
         sink = call.sink if call is not None and call.sink is not None else DataSink()
         await self._link.receive_data(header.data_bytes, sink)
         if call is not None and sink.received_bytes < header.data_bytes:
-            too_long = f"{call.method}: {header.data_bytes} bytes came, more than there is room for"
+            too_long = f"{call.method}: {header.data_bytes} bytes came, more than there is space for"
             self._fail(header.request_id, ProtocolError(too_long))
         else:
             self._deliver(frame, header.data_bytes, pushes_seen)

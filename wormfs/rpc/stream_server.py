@@ -30,8 +30,8 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
-from wormfs.core.lasting import RepeatFilter
 from wormfs.core.limits import BOUND_MESSAGE_MAX_BYTES
+from wormfs.core.repeats import RepeatFilter
 from wormfs.rpc import strangers
 from wormfs.rpc.admission import Admission, admit, is_local_grpc, is_meeting, relay_grpc
 from wormfs.rpc.errors_wire import to_reply
@@ -187,7 +187,7 @@ class ServerConnection:
                 try:
                     await self._read_until_handler_waits(scope)
                 except (ProtocolError, DecodeError) as error:
-                    level = logging.DEBUG if self.principal.is_stranger else logging.WARNING
+                    level = logging.DEBUG if self.principal.is_unauthenticated else logging.WARNING
                     log.log(level, "closing the connection of %s: %s", self.principal, error)
                     self._link.flush()
                     self.end()
@@ -225,7 +225,7 @@ class ServerConnection:
             if kind == KIND_REQUEST:
                 self._streak = max(0, self._streak - _STREAK_PER_REQUEST)
                 if self._too_much(frame.header.data_bytes):
-                    await self._wait_for_room(frame.header.data_bytes)
+                    await self._wait_for_space(frame.header.data_bytes)
                 if await self._serve(frame, scope):
                     return
             elif kind == KIND_NOTICE:
@@ -273,13 +273,13 @@ class ServerConnection:
             )
         )
 
-    async def _wait_for_room(self, data_bytes: int) -> None:
+    async def _wait_for_space(self, data_bytes: int) -> None:
         """Backpressure: read nothing more until handlers end and replies leave."""
         while self._too_much(data_bytes):
             if not self._link.flush():
                 self._link.wake()
             if self._link.queued_bytes > _QUEUED_MAX_BYTES:
-                await self._link.wait_for_room()
+                await self._link.wait_for_space()
             elif self._too_much(data_bytes):
                 await self._handler_ends()
 
@@ -293,7 +293,7 @@ class ServerConnection:
         while self._in_flight:
             await self._handler_ends()
         while self._link.queued_bytes and self._link.lost is None:
-            await self._link.wait_for_room()
+            await self._link.wait_for_space()
         self.end()
 
     async def _serve(self, frame: Frame, scope: trio.CancelScope) -> bool:
@@ -388,7 +388,7 @@ class ServerConnection:
 
     async def _receive_data(self, entry: RegistryEntry, data_bytes: int) -> DataBuffer | WormError:
         """Receive the raw data of a request. Returns an error if it was refused; the data is dropped then."""
-        if self.principal.is_stranger:
+        if self.principal.is_unauthenticated:
             raise ProtocolError("a client without an identity sent raw data")
         buffer: DataBuffer | None = None
         refusal = WormError("refused")
@@ -490,7 +490,7 @@ class _Clients:
         self._admission = admission
         self._registry = registry
         self._connections: dict[ServerConnection, None] = {}  # the oldest first
-        self._strangers = strangers.Strangers()
+        self._strangers = strangers.UnauthenticatedClients()
         self._nursery: trio.Nursery
 
     async def run(self, *, task_status: trio.TaskStatus[None]) -> None:
@@ -529,12 +529,12 @@ class _Clients:
             except OSError as error:
                 self._note_refused(address, error)
                 return
-            if principal.is_stranger:
+            if principal.is_unauthenticated:
                 frames = FrameLink(link, message_max_bytes=strangers.MESSAGE_MAX_BYTES)
             else:
                 self._strangers.welcome(scope)
                 frames = self._frames_of(link, principal)
-                self._make_room(principal)
+                self._make_space(principal)
             if principal.identity:
                 self._registry.trail.logged_in(principal)
             # No task switch since its rights were looked up: if they change, `cut` finds the connection.
@@ -546,7 +546,7 @@ class _Clients:
             return FrameLink(link, message_max_bytes=most_bytes)
         return ThreadedLink(link, self._threads, message_max_bytes=most_bytes)
 
-    def _make_room(self, principal: Principal) -> None:
+    def _make_space(self, principal: Principal) -> None:
         """End the oldest connection of a client that has too many. Nodes may have any number."""
         if not principal.identity or Permission.SERVE in principal.permissions:
             return

@@ -9,7 +9,7 @@ import trio
 
 from wormfs.rpc.ssl_records import SslRecords
 from wormfs.rpc.tls_errors import plain_error, refusal
-from wormfs.security.authority import NODE_DNS_NAME
+from wormfs.security.ca import NODE_DNS_NAME
 
 try:
     from wormfs.rpc import native_records

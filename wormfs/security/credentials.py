@@ -2,13 +2,13 @@
 
 | file | content |
 |---|---|
-| `trusted.pem` | certificates of the authorities that this machine trusts; two while one replaces the other |
+| `trusted.pem` | certificates of the CAs that this machine trusts; two while one replaces the other |
 | `identity.pem` | this machine's private key and its certificate |
-| `authority.pem` | only on nodes that may be master: private key and certificate of the cluster's authority |
+| `authority.pem` | only on nodes that may be master: private key and certificate of the cluster's CA |
 | `open` | exists while the cluster is open: it may have nodes without an identity, which speak no TLS |
 | `joining.pem` | only while the machine joins: its private key |
 | `found-nearby` | only if the machine joined without addresses: where it found the cluster last |
-| `unknown-to-cluster` | exists while the authority replaces a lost one, and the metadata do not name it yet |
+| `unknown-to-cluster` | exists while the CA replaces a lost one, and the metadata do not name it yet |
 
 Only their owner may read the files with private keys. The folder is on no disk of a node, and in no backup.
 """
@@ -24,7 +24,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_pem_priv
 
 from wormfs.core.auth.identities import Identity
 from wormfs.core.errors import ConfigError, NotFoundError
-from wormfs.security.authority import Authority, PrivateKey, identity_in, key_pem, new_key, pinned
+from wormfs.security.ca import CertificateAuthority, PrivateKey, identity_in, key_pem, new_key, pinned
 from wormfs.system.durable import write_file
 
 _TRUSTED = "trusted.pem"
@@ -42,13 +42,13 @@ class Credentials:
     """Whom the certificate names."""
     certificate: x509.Certificate
     trusted_pem: bytes
-    """Certificates of the authorities that this machine trusts."""
+    """Certificates of the CAs that this machine trusts."""
     identity_pem: bytes
     """This machine's private key and certificate."""
     plain_allowed: bool
     """Whether a node that speaks no TLS may be called without: only while the cluster is open."""
-    authority_sha256: str
-    """The fingerprint of the authority whose key is here. Empty: there is none."""
+    ca_sha256: str
+    """The fingerprint of the CA whose key is here. Empty: there is none."""
 
     def __init__(self, folder: Path) -> None:
         """Raises NotFoundError when the folder has no identity yet, ConfigError when it cannot be used."""
@@ -75,18 +75,18 @@ class Credentials:
         self.identity = identity_in(self.certificate)
         self.plain_allowed = (self.folder / _OPEN).exists()
         authority = self.authority()
-        self.authority_sha256 = authority.fingerprint if authority is not None else ""
+        self.ca_sha256 = authority.fingerprint if authority is not None else ""
         self._server, self._client = server, client
 
     def trust(self, trusted_pem: bytes) -> None:
-        """Trust these authorities from now on, and no others."""
+        """Trust these CAs from now on, and no others."""
         write_file(self.folder / _TRUSTED, trusted_pem, keep_owner=True)
         self.reload()
 
-    def keep_authority(self, authority: Authority) -> None:
-        """Keep the key of the cluster's authority here. Raises OSError."""
-        save_authority(self.folder, authority)
-        self.authority_sha256 = authority.fingerprint
+    def keep_ca(self, authority: CertificateAuthority) -> None:
+        """Keep the key of the cluster's CA here. Raises OSError."""
+        save_ca(self.folder, authority)
+        self.ca_sha256 = authority.fingerprint
 
     def allow_plain(self, allowed: bool) -> None:
         """Note, also for the next start, whether the cluster is open. Raises OSError."""
@@ -98,7 +98,7 @@ class Credentials:
 
     @property
     def trusted_file(self) -> Path:
-        """The authorities that this machine trusts, for programs that read files."""
+        """The CAs that this machine trusts, for programs that read files."""
         return self.folder / _TRUSTED
 
     @property
@@ -115,7 +115,7 @@ class Credentials:
         return self._client
 
     def trusted(self) -> list[bytes]:
-        """Certificates of the authorities that this machine trusts, PEM; the one that issues comes first."""
+        """Certificates of the CAs that this machine trusts, PEM; the one that issues comes first."""
         return split_pem(self.trusted_pem)
 
     def ends_s(self) -> dict[str, int]:
@@ -124,9 +124,9 @@ class Credentials:
         ends = {"identity": self.certificate.not_valid_after_utc, "authority": newest}
         return {kind: int(end.timestamp()) for kind, end in ends.items()}
 
-    def authority(self) -> Authority | None:
-        """The cluster's authority, on nodes that may be master; else None."""
-        return _authority_in(self.folder)
+    def authority(self) -> CertificateAuthority | None:
+        """The cluster's CA, on nodes that may be master; else None."""
+        return _ca_in(self.folder)
 
 
 def _load_identity(file: Path, contexts: Iterable[ssl.SSLContext]) -> bytes:
@@ -154,12 +154,12 @@ def split_pem(certificates_pem: bytes) -> list[bytes]:
     return [each.public_bytes(Encoding.PEM) for each in x509.load_pem_x509_certificates(certificates_pem)]
 
 
-def _authority_in(folder: Path) -> Authority | None:
+def _ca_in(folder: Path) -> CertificateAuthority | None:
     try:
         both = (folder / _AUTHORITY).read_bytes()
     except FileNotFoundError:
         return None
-    return Authority(both, both)
+    return CertificateAuthority(both, both)
 
 
 _own: Credentials | None = None
@@ -216,8 +216,8 @@ def note_open(folder: Path) -> None:
     write_file(folder / _OPEN, b"")
 
 
-def note_authority(folder: Path, *, unknown: bool) -> None:
-    """Set what is_authority_unknown() returns. Call it before the identity is saved."""
+def note_ca(folder: Path, *, unknown: bool) -> None:
+    """Set what is_ca_unknown() returns. Call it before the identity is saved."""
     if unknown:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         write_file(folder / _UNKNOWN, b"")
@@ -225,8 +225,8 @@ def note_authority(folder: Path, *, unknown: bool) -> None:
         (folder / _UNKNOWN).unlink(missing_ok=True)
 
 
-def is_authority_unknown(folder: Path) -> bool:
-    """Whether this node's authority replaces a lost one, and the metadata may still name the lost one."""
+def is_ca_unknown(folder: Path) -> bool:
+    """Whether this node's CA replaces a lost one, and the metadata may still name the lost one."""
     return (folder / _UNKNOWN).exists()
 
 
@@ -242,14 +242,14 @@ def _context(protocol: int) -> ssl.SSLContext:
     return context
 
 
-def stranger_context(authority_pem: bytes | None) -> ssl.SSLContext:
-    """For a machine without a certificate, to dial nodes of this authority. None: to dial anybody."""
+def unauthenticated_context(ca_pem: bytes | None) -> ssl.SSLContext:
+    """For a machine without a certificate, to dial nodes of this CA. None: to dial anybody."""
     context = _context(ssl.PROTOCOL_TLS_CLIENT)
-    if authority_pem is None:
+    if ca_pem is None:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     else:
-        context.load_verify_locations(cadata=authority_pem.decode("ascii"))
+        context.load_verify_locations(cadata=ca_pem.decode("ascii"))
     return context
 
 
@@ -269,18 +269,18 @@ def joining_key(folder: Path) -> PrivateKey:
 def save_identity(
     folder: Path, *, trusted_pem: bytes, certificate_pem: bytes, private_key_pem: bytes
 ) -> None:
-    """Make or replace a machine's identity. The key of an authority that is not trusted now is removed."""
+    """Make or replace a machine's identity. The key of a CA that is not trusted now is removed."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     # A mount of root may renew the identity of a node that runs as another user.
     write_file(folder / _TRUSTED, trusted_pem, keep_owner=True)
     write_file(folder / _IDENTITY, private_key_pem + certificate_pem, mode=0o600, keep_owner=True)
     (folder / _JOINING).unlink(missing_ok=True)
-    authority = _authority_in(folder)
+    authority = _ca_in(folder)
     if authority is not None and pinned(split_pem(trusted_pem), authority.fingerprint) is None:
         (folder / _AUTHORITY).unlink()
 
 
-def save_authority(folder: Path, authority: Authority) -> None:
-    """Keep the cluster's authority, private key included."""
+def save_ca(folder: Path, authority: CertificateAuthority) -> None:
+    """Keep the cluster's CA, private key included."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     write_file(folder / _AUTHORITY, authority.pem, mode=0o600)

@@ -1,4 +1,4 @@
-"""Identities without a network: who has the authority's key writes them into folders."""
+"""Identities without a network: who has the CA's key writes them into folders."""
 
 import datetime
 from collections.abc import Sequence
@@ -6,13 +6,13 @@ from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 
 from wormfs.core.auth.identities import Identity
-from wormfs.security.authority import Authority, key_pem, new_key, signing_request
-from wormfs.security.credentials import Credentials, save_authority, save_identity
+from wormfs.security.ca import CertificateAuthority, key_pem, new_key, signing_request
+from wormfs.security.credentials import Credentials, save_ca, save_identity
 
 
 def give_identity(
     folder: Path,
-    authority: Authority,
+    authority: CertificateAuthority,
     identity: Identity,
     now: datetime.datetime,
     *,
@@ -20,15 +20,15 @@ def give_identity(
     trusted_pem: bytes = b"",
     addresses: Sequence[IPv4Address | IPv6Address] = (),
 ) -> Credentials:
-    """Make or replace the identity in a folder; a node that may be master gets the authority's key, too.
+    """Make or replace the identity in a folder; a node that may be master gets the CA's key, too.
 
-    `trusted_pem`: the authorities to trust, if not only this one. `addresses`: where a node serves; etcd
+    `trusted_pem`: the CAs to trust, if not only this one. `addresses`: where a node serves; etcd
     looks at them.
     """
     key = new_key()
     certificate = authority.issue(signing_request(key), identity, now, addresses=addresses)
     if may_be_master:
-        save_authority(folder, authority)
+        save_ca(folder, authority)
     save_identity(
         folder,
         trusted_pem=trusted_pem or authority.certificate_pem,

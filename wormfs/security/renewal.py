@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from wormfs.core.auth.identities import Identity
 from wormfs.core.errors import ConfigError, InvalidError, RefusedError
-from wormfs.security.authority import PrivateKey, identity_in, is_issued_by
+from wormfs.security.ca import PrivateKey, identity_in, is_issued_by
 
 _ALGORITHM = ec.ECDSA(hashes.SHA256())
 
@@ -28,14 +28,14 @@ def verify_renewal(
 ) -> tuple[Identity, x509.Certificate]:
     """Who sent the request, by a certificate that may have expired. Raises RefusedError, InvalidError.
 
-    `trusted`: certificates of the authorities, PEM.
+    `trusted`: certificates of the CAs, PEM.
     """
     try:
         certificate = x509.load_pem_x509_certificate(certificate_pem)
     except ValueError as error:
         raise InvalidError("this is no certificate") from error
     if not any(is_issued_by(certificate, each) for each in trusted):
-        raise RefusedError("no authority of this cluster has issued the certificate: join with a token")
+        raise RefusedError("no CA of this cluster has issued the certificate: join with a token")
     key = certificate.public_key()
     try:
         if not isinstance(key, ec.EllipticCurvePublicKey):

@@ -28,7 +28,7 @@ class ClientOptions:
     """A metadata operation fails if the master does not answer within this time."""
     no_master_s: float = setting(duration(0, 3600), default=5.0)
     """When too few servers have been up for this long, operations fail at once. Data written before is still
-    saved if there is a master again within `deadline_s`."""
+    flushed if there is a master again within `deadline_s`."""
     chunk_read_s: float = setting(duration(0.1, 600), default=4.0)
     """A chunk counts as missing for this read when its connection has stood still for this long."""
     chunk_write_s: float = setting(duration(0.1, 600), default=8.0)
@@ -38,14 +38,14 @@ class ClientOptions:
     other disks are used."""
     hedge_s: float = setting(duration(0.001, 600), default=0.3)
     """A read that has waited for a chunk for this long fetches parity, too."""
-    early_answers: bool = setting(BOOLEAN, default=True)
+    early_answers: bool = setting(BOOLEAN, default=True, keys=("speculative_replies", "early_answers"))
     """Accept replies before the log has them on several servers, and keep their log entries for the next
     master. A change that was not synced is lost only if the master and this client fail together."""
-    own_answers: bool = setting(BOOLEAN, default=True)
+    own_answers: bool = setting(BOOLEAN, default=True, keys=("delegated_operations", "own_answers"))
     """In directories that only this mount uses, answer changes when they are sent, without waiting for the
-    master (docs/own-answers.md). Needs `early_answers`."""
+    master (docs/delegated-operations.md). Needs `speculative_replies`."""
     packs: bool = setting(BOOLEAN, default=True)
-    """With own answers and `overlays`, new files of 64 KiB to 2 MiB share stripes (docs/own-answers.md)."""
+    """With delegated operations and `overlays`, new files of 64 KiB to 2 MiB share stripes."""
     request_reader: bool = setting(BOOLEAN, default=True)
     """Answer the kernel's requests from memory as soon as they are read. False: pyfuse3 gets them all."""
     local_reads: bool = setting(BOOLEAN, default=True)
@@ -65,17 +65,17 @@ class ClientOptions:
     stores_in_flight: int = setting(integer(1, 64), default=12)
     """The most stripes that are encoded and sent at one time; fewer on a slow link. More writers wait."""
     dirty_bytes: int = setting(size(1 << 20, 1 << 40), default=64 << 20)
-    """Memory for unsaved bytes. When 3/4 of it is used, bytes are written back at once; when all is used,
+    """Memory for dirty data. When 3/4 of it is used, bytes are written back at once; when all is used,
     writers wait.
 
     Stripes that sequential writers are filling do not count until they take four times as much.
     """
     write_back_s: float = setting(duration(0.1, 3600), default=2.0)
-    """Bytes that are unsaved for this long are written back, even while the file is open."""
+    """Bytes that are dirty for this long are written back, even while the file is open."""
     overlays: bool = setting(BOOLEAN, default=True)
     """Scattered writes go together into overlay stripes. Release 0.3.0 cannot run a cluster that had some."""
     overlay_min_bytes: int = setting(size(1, 1 << 30), default=512 << 10)
-    """Fewer scattered bytes than this are saved in the metadata, if they fit there."""
+    """Fewer scattered bytes than this are stored in the metadata, if they fit there."""
     pack_cache_bytes: int = setting(size(0, 1 << 40), default=128 << 20)
     """Whole packs, while programs read many of their files."""
 

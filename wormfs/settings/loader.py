@@ -25,6 +25,7 @@ _KIND = "wormfs.kind"
 _REQUIRED = "wormfs.required"
 _SECTION = "wormfs.section"
 _SHORT = "wormfs.short"
+_KEYS = "wormfs.keys"
 _NO_BREAK_SPACE = re.compile(r"^[ -]*(?:\w+: *)?\xa0", re.MULTILINE)
 _YAML_1_1_NUMBER = re.compile(r"[-+]?(0[0-9_]+|.*:.*)")
 """PyYAML would read 010 as 8, and 1:30 as 90. The kinds get such numbers as they were typed."""
@@ -38,9 +39,14 @@ class Short:
     keys: tuple[str, ...]
 
 
-def setting(kind: ValueKind, *, default: Any = MISSING, required: bool = False) -> Any:
-    """A field of a schema. Without `default` it must be given; `required` demands it be not empty."""
-    metadata = {_KIND: kind, _REQUIRED: required or default is MISSING}
+def setting(
+    kind: ValueKind, *, default: Any = MISSING, required: bool = False, keys: tuple[str, ...] = ()
+) -> Any:
+    """A field of a schema. Without `default` it must be given; `required` demands it be not empty.
+
+    `keys`: for a setting that was renamed, its current key and then the old ones, which stay valid.
+    """
+    metadata = {_KIND: kind, _REQUIRED: required or default is MISSING, _KEYS: keys}
     return field(default=() if kind.many and default is MISSING else default, metadata=metadata)
 
 
@@ -112,7 +118,7 @@ def load(
     unknown variable with the prefix is a problem. Raises ConfigError, one line for each problem.
     """
     sources = _Sources(str(file) if file else "")
-    kinds = dict(_leaves(schema, ()))
+    kinds, current = dict(_leaves(schema, ())), _old_paths(schema)
     if file is not None:
         root = _compose(file, sources)
         if sources.problems:
@@ -120,8 +126,13 @@ def load(
         if root is not None:
             _walk(root, schema, (), sources)
     if prefix:
-        _read_environment(kinds, environment or {}, prefix, sources, strict=strict_environment)
-    for override in overrides:
+        variables = {
+            prefix + "_".join(name).upper(): path
+            for name, path in ({each: each for each in kinds} | current).items()
+        }
+        _read_environment(kinds, variables, environment or {}, prefix, sources, strict=strict_environment)
+    for given in overrides:
+        override = dataclasses.replace(given, path=current.get(given.path, given.path))
         if override.path not in kinds:
             name = _dotted(override.path)
             sources.problem(override.source, f"unknown setting {name}{_suggest(name, map(_dotted, kinds))}")
@@ -152,6 +163,22 @@ def key_of(name: str) -> str:
     return name.removesuffix("_bytes").removesuffix("_s")
 
 
+def _keys_of(item: dataclasses.Field[Any]) -> tuple[str, ...]:
+    """The current key of a field, then its old ones."""
+    return item.metadata.get(_KEYS) or (key_of(item.name),)
+
+
+def _old_paths(schema: type[Any], path: tuple[str, ...] = ()) -> dict[tuple[str, ...], tuple[str, ...]]:
+    """The current path of each setting that was renamed, by its old path."""
+    found = {}
+    for item in dataclasses.fields(schema):
+        key, *old = _keys_of(item)
+        found |= {(*path, each): (*path, key) for each in old}
+        if _SECTION in item.metadata:
+            found |= _old_paths(item.metadata[_SECTION], (*path, key))
+    return found
+
+
 def _as_list(kind: ValueKind | Short, value: object) -> object:
     """Variables and flags have no lists, so every comma in them separates items."""
     return (
@@ -163,10 +190,10 @@ def _leaves(schema: type[Any], path: tuple[str, ...]) -> Iterable[tuple[tuple[st
     for item in dataclasses.fields(schema):
         if _SECTION in item.metadata:
             if item.metadata[_SHORT]:
-                yield (*path, key_of(item.name)), item.metadata[_SHORT]
-            yield from _leaves(item.metadata[_SECTION], (*path, key_of(item.name)))
+                yield (*path, _keys_of(item)[0]), item.metadata[_SHORT]
+            yield from _leaves(item.metadata[_SECTION], (*path, _keys_of(item)[0]))
         else:
-            yield (*path, key_of(item.name)), item.metadata[_KIND]
+            yield (*path, _keys_of(item)[0]), item.metadata[_KIND]
 
 
 def _compose(file: Path, sources: _Sources) -> yaml.Node | None:
@@ -197,16 +224,18 @@ def _compose(file: Path, sources: _Sources) -> yaml.Node | None:
 def _walk(node: yaml.Node, schema: type[Any], path: tuple[str, ...], sources: _Sources) -> None:
     file = sources.file
     where = f"{file}:{node.start_mark.line + 1}"
-    fields = {key_of(item.name): item for item in dataclasses.fields(schema)}
+    fields = {_keys_of(item)[0]: item for item in dataclasses.fields(schema)}
     if not isinstance(node, yaml.MappingNode):
         if isinstance(node, yaml.ScalarNode) and node.tag.endswith(":null"):
             return
         sources.problem(where, f"{_name(path)}expected a mapping with some of {', '.join(sorted(fields))}")
         return
     seen: dict[str, int] = {}
+    current = _old_paths(schema)
     for key_node, value_node in node.value:
         line = key_node.start_mark.line + 1
         key = key_node.value if isinstance(key_node, yaml.ScalarNode) else "?"
+        key = current.get((key,), (key,))[0]
         here = f"{file}:{line}"
         if key in seen:
             sources.problem(here, f"{_dotted((*path, key))} is given twice, first in line {seen[key]}")
@@ -263,13 +292,13 @@ def _name(path: tuple[str, ...]) -> str:
 
 def _read_environment(
     kinds: dict[tuple[str, ...], ValueKind | Short],
+    variables: Mapping[str, tuple[str, ...]],
     environment: Mapping[str, str],
     prefix: str,
     sources: _Sources,
     *,
     strict: bool,
 ) -> None:
-    variables = {prefix + "_".join(path).upper(): path for path in kinds}
     for variable in sorted(environment):
         if not variable.startswith(prefix):
             continue
@@ -287,7 +316,7 @@ def _build(schema: type[Schema], path: tuple[str, ...], sources: _Sources) -> Sc
     values: dict[str, Any] = {}
     sound = True
     for item in dataclasses.fields(schema):  # type: ignore[arg-type]
-        here = (*path, key_of(item.name))
+        here = (*path, _keys_of(item)[0])
         if _SECTION in item.metadata:
             values[item.name] = _build(item.metadata[_SECTION], here, sources)
             sound = sound and values[item.name] is not None
@@ -313,7 +342,7 @@ def _build(schema: type[Schema], path: tuple[str, ...], sources: _Sources) -> Sc
     try:
         return schema(**values)
     except ConfigError as error:  # a rule over several settings, raised by __post_init__
-        keys = [(*path, key_of(name)) for name in values]
+        keys = [(*path, _keys_of(item)[0]) for item in dataclasses.fields(schema) if item.name in values]  # type: ignore[arg-type]
         places = [sources.found[key].where for key in keys if key in sources.found]
         where = places[0] if places and path not in sources.lines else sources.place(path)
         named = sources.found.get((*path, re.split("[: ]", error.message)[0]))

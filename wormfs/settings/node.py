@@ -150,7 +150,7 @@ class MetadataConfig:
         if (self.cert_file is None) != (self.key_file is None):
             return "cert_file and key_file belong together: give both or none"
         if self.cert_file is not None and self.ca_file is None:
-            return "cert_file needs ca_file too: the authority that signed the certificates of etcd's members"
+            return "cert_file needs ca_file too: the CA that signed the certificates of etcd's members"
         if self.plain and (self.managed or self.ca_file is not None):
             return "plain is for members that others run without TLS: leave out managed and ca_file, or plain"
         if bool(self.user) != (self.password_file is not None):
@@ -295,7 +295,9 @@ class NodeConfig:
     silent_after_s: float = setting(duration(1, 600), default=3.0)
     drain_s: float = setting(duration(0, 600), default=10.0)
     repair_after_s: float = setting(duration(1, 30 * 86400), default=300.0)
-    fold_after_s: float = setting(duration(1, 30 * 86400), default=600.0)
+    fold_after_s: float = setting(
+        duration(1, 30 * 86400), default=600.0, keys=("compact_after", "fold_after")
+    )
     pack_after_s: float = setting(duration(0, 3650 * 86400), default=30 * 86400.0)
     dedup_after_s: float = setting(duration(1, 30 * 86400), default=600.0)
     backup_keep_s: float = setting(duration(0, 3650 * 86400), default=2 * 86400.0)

@@ -62,12 +62,12 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
     print(
         f"{ran} seeds, {commands} commands, {faults} faults, {simulated_s / 3600:.1f} simulated hours "
         f"in {took_s:.0f} s ({ran / max(took_s, 1e-9):.1f} seeds/s); {undecided} undecided\n"
-        f"{adopted} entries that were answered early were replayed; {losses} mounts lost answers; "
-        f"{cached} answers from caches; {overlays} overlays, {folds} folded when cold; "
+        f"{adopted} entries that were answered speculatively were replayed; {losses} mounts lost answers; "
+        f"{cached} answers from caches; {overlays} overlays, {folds} compacted when cold; "
         f"{compressed} compressed stripes; "
         f"{packs} packs, {merges} stripes merged; "
         f"{snapshots} snapshots read again; "
-        f"{own} own answers, {own_commits} with bytes; {locks} locks taken"
+        f"{own} delegated operations, {own_commits} with bytes; {locks} locks taken"
     )
     if failed is None:
         return 0

@@ -35,7 +35,7 @@ from wormfs.store.disk_threads import DiskThreads
 from wormfs.system import clocks
 
 THREAD_MAX_S = 0.02
-UPKEEP_INTERVALS_S = {"COMMIT_INTERVAL_S": 0.7, "SYNC_INTERVAL_S": 1.1, "CARE_INTERVAL_S": 3.0}
+MAINTENANCE_INTERVALS_S = {"COMMIT_INTERVAL_S": 0.7, "SYNC_INTERVAL_S": 1.1, "CARE_INTERVAL_S": 3.0}
 """The keeper's duties, less often than on a node: simulated hours pass in minutes."""
 
 
@@ -107,7 +107,7 @@ def deterministic(seed: int) -> Iterator[None]:
             (chunk_store, "perf_counter", trio.current_time),
             (chunk_store, "PATIENCE_S", 0.0),
             (chunk_reader, "perf_counter", trio.current_time),
-            *((keeper, name, value) for name, value in UPKEEP_INTERVALS_S.items()),
+            *((keeper, name, value) for name, value in MAINTENANCE_INTERVALS_S.items()),
         ):
             stack.enter_context(replaced(owner, name, value))
         trio_run._r.seed(seed)

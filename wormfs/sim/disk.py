@@ -23,7 +23,7 @@ from wormfs.sim.seams import replaced
 from wormfs.store.disk import Disk
 
 SECTOR_BYTES = 512
-ROOMY_BYTES = 1 << 40
+AMPLE_BYTES = 1 << 40
 
 
 class SimDisk:
@@ -44,7 +44,7 @@ class SimDisk:
         self.is_full = self.was_full = True
 
     def free(self) -> None:
-        """The disk has room again."""
+        """The disk has space again."""
         self.is_full = False
 
     def synced(self, segment: SegmentFile) -> None:
@@ -162,11 +162,11 @@ def faked_disks(disks: list[SimDisk]) -> Iterator[None]:
         commit(state)
 
     def measure_space(disk: Disk) -> None:
-        disk.total_bytes, disk.free_bytes = ROOMY_BYTES, free_bytes(disk.path)
+        disk.total_bytes, disk.free_bytes = AMPLE_BYTES, free_bytes(disk.path)
 
     def free_bytes(path: Path) -> int:
         disk = holding(path)
-        return 0 if disk is not None and disk.is_full else ROOMY_BYTES
+        return 0 if disk is not None and disk.is_full else AMPLE_BYTES
 
     fakes: tuple[tuple[Any, str, Any], ...] = (
         (SegmentFile, "sync", sync_noted),

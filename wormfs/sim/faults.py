@@ -14,7 +14,7 @@ from wormfs.sim.node import SimNode
 
 FAULTS_MEAN = 12
 USURP_MAX_S = 6.0
-OWN_ANSWER_MAX_S = 15.0
+DELEGATED_MAX_S = 15.0
 STIR_EVERY_S = 0.12
 ALL_CLIENTS = -1
 LEASE_S = 6.0
@@ -157,7 +157,7 @@ class Faults:
         self._clients[fault.client].die()
 
     async def _die_with_answers(self, fault: Fault, _: SimNode) -> None:
-        """Kill a master whose early answers never reach etcd, and perhaps its successors and clients.
+        """Kill a master whose speculative replies never reach etcd, and perhaps its successors and clients.
 
         The clients act at once; the last one killed stays away for the fault's time.
         """
@@ -263,14 +263,14 @@ class Faults:
         """A firewall between a client and a node restarts: only new connections work."""
         self._network.lost(self._clients[fault.client].name, node.name)
 
-    async def _lose_own_commands(self, fault: Fault, node: SimNode) -> None:
-        """Cut the first client off right after an own answer, and perhaps kill the master.
+    async def _lose_delegated_commands(self, fault: Fault, node: SimNode) -> None:
+        """Cut the first client off right after a delegated operation, and perhaps kill the master.
 
-        The client comes back at once, when its caches have expired, or when its session has lapsed. Meanwhile
-        all mounts ask for the entries that this client changed.
+        The client comes back at once, when its caches have expired, or when its session has expired.
+        Meanwhile all mounts ask for the entries that this client changed.
         """
         client, random = self._clients[0], self._random
-        with trio.move_on_after(OWN_ANSWER_MAX_S):
+        with trio.move_on_after(DELEGATED_MAX_S):
             await client.answered_itself.wait()
         links = [
             link for each in self._nodes for link in ((client.name, each.name), (each.name, client.name))

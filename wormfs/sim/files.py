@@ -53,7 +53,7 @@ class FilesMount(SimMount):
             self._handle = await self._fs.open(self.inode, os.O_RDWR)
             self._originals = await self._fs.open(self.originals, os.O_RDONLY)
 
-    def leases_lapsed(self) -> None:
+    def leases_expired(self) -> None:
         """Other mounts may read the old content now, although this mount may save its bytes later."""
         self._history.doubt(self.alias)
 

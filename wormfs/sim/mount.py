@@ -60,7 +60,7 @@ class _Events:
         self._owner.on_lost(inodes, in_log=in_log)
 
     def on_lapse(self) -> None:
-        _mount().leases_lapsed()
+        _mount().leases_expired()
         self._owner.on_lapse()
 
     def on_changed(self, request: Message, reply: Message | None) -> None:
@@ -73,7 +73,7 @@ class _FileSystem(FileSystem):
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
-        if isinstance(current_process(), MountProcess):  # else the master folds patches
+        if isinstance(current_process(), MountProcess):  # else the master compacts patches
             self.session.owner = cast("SessionOwner", _Events(self.session.owner))
 
 
@@ -208,7 +208,10 @@ class SimMount:
     # --- events of the file system ------------------------------------------------------------
 
     def changes_lost(self) -> None:
-        """Changes are lost that were answered early. This may only happen to a mount that was cut off."""
+        """Changes are lost that were answered speculatively.
+
+        This may only happen to a mount that was cut off.
+        """
         self._trace.note(self.name, "loses changes")
         if not self.may_lose_changes():
             self._problems.append(f"{self.alias} loses what it was answered, and has its leases still")
@@ -219,7 +222,7 @@ class SimMount:
         """Whether the mount was cut off for so long that a loss keeps the promises."""
         return self._fs.session.lease_left_s() <= 0
 
-    def leases_lapsed(self) -> None:
+    def leases_expired(self) -> None:
         """The mount was cut off for long: others may have been given its leases."""
 
     def changed(self, request: Any) -> None:

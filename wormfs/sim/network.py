@@ -167,7 +167,7 @@ class Stream:
         self._target = target
         self._sent = 0
         self._next = 0  # the number of the one that arrives next
-        self._early: dict[int, Arrive] = {}
+        self._speculative: dict[int, Arrive] = {}
 
     def send(self, arrive: Arrive) -> None:
         """Send a packet."""
@@ -176,8 +176,8 @@ class Stream:
         self._network.carry(self._source, self._target, lambda: self._come(number, arrive))
 
     def _come(self, number: int, arrive: Arrive) -> None:
-        self._early[number] = arrive
-        while self._next in self._early:
-            arrive = self._early.pop(self._next)
+        self._speculative[number] = arrive
+        while self._next in self._speculative:
+            arrive = self._speculative.pop(self._next)
             self._next += 1
             arrive()

@@ -11,8 +11,8 @@ import trio
 from wormfs.core.errors import UnavailableError, WormError
 from wormfs.etcd.member.changes import MemberState
 from wormfs.etcd.types import EtcdMember
-from wormfs.master import early_answers
 from wormfs.master import service as master_service
+from wormfs.master import speculative_replies
 from wormfs.metadata.log.etcd import EtcdLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.machine.machine import Machine
@@ -208,7 +208,7 @@ def _node_process() -> NodeProcess:
 @contextmanager
 def faked_surroundings(etcd: SimEtcd, answered: Callable[[str, int], None]) -> Iterator[None]:
     """Let nodes use this etcd. `answered` is called for each answer of a master to a client."""
-    open_replica, confirming = Replica.open, early_answers.confirming
+    open_replica, confirming = Replica.open, speculative_replies.confirming
     lead, follow = Replica.lead, Replica.follow
 
     def open_noted(disks: Any, **given: Any) -> Replica:

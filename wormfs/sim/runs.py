@@ -12,7 +12,7 @@ SAVING_FROM = 3 << 27
 OVERLAYS_FROM = 1 << 29
 OWNING_FROM = 1 << 30
 LOCKING_FROM = 1 << 31
-_OWN_FAULTS = (*KINDS, *["lose_own_commands"] * 20)  # about a quarter of all
+_DELEGATION_FAULTS = (*KINDS, *["lose_own_commands"] * 20)  # about a quarter of all
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,9 @@ class Size:
         if OVERLAYS_FROM <= seed < OWNING_FROM:
             return cls(names=1, reads=2, files=3, changes=40, overlays=True)
         if OWNING_FROM <= seed < LOCKING_FROM:  # the others come seldom: else nobody gets exclusive leases
-            size = cls(owners=2, names=0, operations=3, reads=1, files=0, faults=_OWN_FAULTS, fault_mean=5)
+            size = cls(
+                owners=2, names=0, operations=3, reads=1, files=0, faults=_DELEGATION_FAULTS, fault_mean=5
+            )
             return replace(size, pages=True, reads=8) if seed % 4 >= 2 else size
         return cls(names=1, reads=1, files=0, locks=3) if seed >= LOCKING_FROM else cls()
 

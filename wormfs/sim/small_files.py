@@ -49,7 +49,7 @@ class SmallFiles:
 
 
 class SmallFilesMount(NamesMount):
-    """See the module. `small` is set before it runs."""
+    """A simulated mount whose programs also write and read small files. `small` is set before it runs."""
 
     small: SmallFiles
 

@@ -22,7 +22,10 @@ CALL_S = 30.0
 
 
 class SnapshotAdmin:
-    """See the module. Each step has a new session, so nothing that it reads comes from a cache."""
+    """A simulated administrator of snapshots.
+
+    Each step has a new session, so nothing that it reads comes from a cache.
+    """
 
     def __init__(self, addresses: Sequence[str], random: Random, problems: list[str]) -> None:
         self._addresses = addresses

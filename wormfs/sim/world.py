@@ -33,6 +33,7 @@ from wormfs.sim import content_model, shares, small_files
 from wormfs.sim.checks import LogWatcher
 from wormfs.sim.clocks import MachineClock, Timeline
 from wormfs.sim.content_model import Block
+from wormfs.sim.delegate import DelegateMount, eager_owners
 from wormfs.sim.determinism import deterministic
 from wormfs.sim.disk import SimDisk, faked_disks
 from wormfs.sim.etcd import SimEtcd
@@ -46,7 +47,6 @@ from wormfs.sim.names import NamesMount
 from wormfs.sim.names_model import initial
 from wormfs.sim.network import Network
 from wormfs.sim.node import SEGMENT_BYTES, SimNode, faked_surroundings
-from wormfs.sim.owner import OwnerMount, eager_owners
 from wormfs.sim.processes import SimulatedProcess, owned_by, stoppable
 from wormfs.sim.promises import broken_promises
 from wormfs.sim.reader import ReaderMount
@@ -76,8 +76,8 @@ class _Mounts(NamedTuple):
     files: list[FilesMount]
     reader: ReaderMount
 
-    def owners(self) -> list[OwnerMount]:
-        return [mount for mount in self.names if isinstance(mount, OwnerMount)]
+    def owners(self) -> list[DelegateMount]:
+        return [mount for mount in self.names if isinstance(mount, DelegateMount)]
 
     def all(self) -> list[SimMount]:
         return [*self.names, *self.locks, *self.files, self.reader]
@@ -188,7 +188,7 @@ class World:
 
         size = self.size
         mounts = _Mounts(
-            [*make(OwnerMount, size.owners, self._names), *make(NamesMount, size.names, self._names)],
+            [*make(DelegateMount, size.owners, self._names), *make(NamesMount, size.names, self._names)],
             make(LocksMount, size.locks, self._names),
             make(FilesMount, size.files, self._contents),
             *make(ReaderMount, 1, self._names),

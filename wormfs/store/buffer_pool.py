@@ -1,7 +1,7 @@
 """Page-aligned buffers that are used again and again.
 
 The first touch of a fresh page costs about 12 us on a virtual machine, so a fresh 1 MiB buffer
-costs more than writing it to disk. Every buffer has head room before its data, where the store
+costs more than writing it to disk. Every buffer has head space before its data, where the store
 puts the chunk's header: header and data then leave in one O_DIRECT write.
 """
 
@@ -13,7 +13,7 @@ from wormfs.codec.chunk_format import CHUNK_LENGTH_MAX_BYTES, HEADER_MAX_BYTES
 from wormfs.core.errors import TooLargeError
 
 PAGE_BYTES: Final = 4096
-HEAD_ROOM_BYTES: Final = HEADER_MAX_BYTES
+HEADROOM_BYTES: Final = HEADER_MAX_BYTES
 _CLASS_MIN_BYTES: Final = 64 * 1024
 IDLE_MAX_DEFAULT_BYTES: Final = 64 << 20
 IDLE_KEPT_DEFAULT_BYTES: Final = 8 << 20
@@ -33,15 +33,15 @@ class ChunkBuffer:
         self._pool: BufferPool | None = pool
         self._memory = memory
         self.length_bytes = length_bytes
-        self.data = memory[HEAD_ROOM_BYTES : HEAD_ROOM_BYTES + length_bytes]
+        self.data = memory[HEADROOM_BYTES : HEADROOM_BYTES + length_bytes]
 
     def region(self, head_bytes: int, length_bytes: int) -> memoryview:
-        """Return `head_bytes` of head room followed by `length_bytes` of data memory.
+        """Return `head_bytes` of head space followed by `length_bytes` of data memory.
 
         The data part may pass the buffer's length up to the next page border: padding of
         O_DIRECT, its bytes are undefined.
         """
-        return self._memory[HEAD_ROOM_BYTES - head_bytes : HEAD_ROOM_BYTES + length_bytes]
+        return self._memory[HEADROOM_BYTES - head_bytes : HEADROOM_BYTES + length_bytes]
 
     def shorten(self, length_bytes: int) -> None:
         """Make `data` shorter than it is."""
@@ -86,7 +86,7 @@ class BufferPool:
         size = _CLASS_MIN_BYTES
         while size < length_bytes:
             size *= 2
-        size += HEAD_ROOM_BYTES
+        size += HEADROOM_BYTES
         with self._lock:
             idle = self._idle.pop(size, None)
             if idle is None:

@@ -13,7 +13,7 @@ from contextvars import ContextVar
 import trio
 
 from wormfs.core.errors import NotMasterError, WormError
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 
 _listed: ContextVar[dict[str, "Worker"]] = ContextVar("workers")
 

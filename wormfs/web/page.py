@@ -1,4 +1,4 @@
-"""What lies outside /api/v1: the web page, metrics, probes, and the certificate of the authority."""
+"""What lies outside /api/v1: the web page, metrics, probes, and the certificate of the CA."""
 
 import hashlib
 from functools import cache

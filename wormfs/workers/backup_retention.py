@@ -155,11 +155,11 @@ class BackupRetention:
     def _kept_through(self, disk: int) -> int:
         """The highest stripe id whose garbage stays on this disk."""
         is_writing = self._keep_ns and trio.current_time() < self._writing_until_s
-        if not (is_writing or self.kept_until_ns) or self._why_no_room(disk):
+        if not (is_writing or self.kept_until_ns) or self._why_no_space(disk):
             return 0
         return NUMBER_MAX if is_writing else self._records.backup.next_stripe_id - 1
 
-    def _why_no_room(self, disk: int) -> str:
+    def _why_no_space(self, disk: int) -> str:
         if disk in self._nodes.drained:
             return f"disk {disk} was drained"
         keeper = self._machine.keeper
@@ -179,7 +179,7 @@ class BackupRetention:
             if not self._is_tracked(record):
                 why = "it is from before an upgrade or a restore, or an older program made it"
             elif self.kept_until_ns:
-                why = self._why_no_room(disk) or f"disk {disk} ran short of space"
+                why = self._why_no_space(disk) or f"disk {disk} ran short of space"
             else:
                 why = "they are kept only for the time in `backup_keep`"
             self._set_stale(f"chunks that it may need were deleted: {why}")

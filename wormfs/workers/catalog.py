@@ -224,8 +224,8 @@ class Catalog:
     async def _store_copy(self) -> None:
         """Store a whole copy of the state. The stripes from before it began are then not needed."""
         stripes, keeper = self._stripes, self._machine.keeper
-        stripes.require_room(self._state_bytes)
-        keeper.space.require_room_for_copy()
+        stripes.require_space(self._state_bytes)
+        keeper.space.require_space_for_copy()
         written = Written()
         async with self._machine.log.settled():
             keeper.commit()
@@ -275,7 +275,7 @@ def _copy_state(disk: Path) -> _StateCopy:
     """A copy of the committed state. Blocks."""
     database = state_path(disk)
     if free_bytes(disk) < database.stat().st_size + SPARE_BYTES:
-        raise NoSpaceError(f"{disk} has no room for a copy of the metadata state: free some space")
+        raise NoSpaceError(f"{disk} has no space for a copy of the metadata state: free some space")
     with NamedTemporaryFile(dir=disk / TEMPORARY_NAME, prefix="catalog-") as copy:
         copy_compact(database, Path(copy.name))
         with closing(connect(Path(copy.name))) as copied:

@@ -74,8 +74,8 @@ class CatalogStripes:
             self._chosen = (choice, *place_catalog(disks, m, self._random))
         return self._chosen[1:]
 
-    def require_room(self, content_bytes: int) -> None:
-        """Raise NoSpaceError unless so much content takes at most half of the room on the usable disks."""
+    def require_space(self, content_bytes: int) -> None:
+        """Raise NoSpaceError unless so much content takes at most half of the space on the usable disks."""
         placement, _ = self.placement()
         needed_bytes = 2 * content_bytes * len(placement.disks) // placement.k
         if needed_bytes > spare_bytes(usable(self._nodes.views(self._avoided_now()))):

@@ -89,7 +89,7 @@ async def _digest(fs: FileSystem, each: FileStripe, data: bytearray) -> bytes:
 
 
 class Dedup:
-    """See the module."""
+    """The worker that stores equal stripes once."""
 
     def __init__(
         self, machine: Machine, nodes: Nodes, master: MasterService, copier: StripeCopier, connect: Connect

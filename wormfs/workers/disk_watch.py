@@ -39,7 +39,7 @@ UNKNOWN = "unknown"
 
 
 class DiskWatch:
-    """See the module."""
+    """The worker that judges disks and drains failing ones."""
 
     def __init__(
         self,

@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 
 class MovedChunks:
-    """See the module."""
+    """Finds the chunks that moved after a backup, and updates their stripes."""
 
     def __init__(
         self,

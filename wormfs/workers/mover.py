@@ -132,7 +132,7 @@ class Mover:
         (placement,) = place_stripes(disks, policy, 1, self._random)
         if wider and placement.k <= stripe.k:
             raise NoSpaceError(
-                f"stripe {stripe.stripe_id} stays {stripe.k}+{stripe.m}: too few disks have room for more"
+                f"stripe {stripe.stripe_id} stays {stripe.k}+{stripe.m}: too few disks have space for more"
             )
         return placement
 

@@ -42,7 +42,7 @@ from wormfs.metadata.operations.replies import map_reply
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.system.worker import Worker
-from wormfs.workers.folding import fold_stripes
+from wormfs.workers.compaction import compact_stripes
 from wormfs.workers.space_work import Connect, FilesBelow, InlineFiles, Shift, shift
 from wormfs.workers.tally import JobTally
 
@@ -64,7 +64,7 @@ class _Wanted(NamedTuple):
 
     row: Inode
     is_worn: bool  # it is in a pack that it should leave
-    to_fold: tuple[int, ...] = ()  # if no pack can take it: its stripes that have patches in such a pack
+    to_compact: tuple[int, ...] = ()  # if no pack can take it: its stripes that have patches in such a pack
     compresses: bool = False
 
 
@@ -89,7 +89,7 @@ class _Chooser:
             if not worn and not (self._is_due(state, row) and packs.gains(state, row)):
                 return None
             return _Wanted(row, bool(worn), compresses=settings_for(state, row).compression != OFF)
-        to_fold = [
+        to_compact = [
             index
             for first in [page_of(each.index) * FILE_MAP_PAGE_DEFAULT for each in worn]
             for index, packed in state.content.patches(
@@ -97,7 +97,7 @@ class _Chooser:
             ).items()
             if PACK_NUMBER in overlays_in(packed)
         ]
-        return _Wanted(row, True, tuple(to_fold)) if to_fold else None
+        return _Wanted(row, True, tuple(to_compact)) if to_compact else None
 
     def _is_due(self, state: SqliteState, row: Inode) -> bool:
         """A pack without parity is less safe than the metadata, so only a job makes one."""
@@ -146,9 +146,9 @@ class _Pass:
 
     async def take(self, wanted: Iterable[_Wanted]) -> None:
         """Add files. Writes the packs that become full."""
-        for row, is_worn, to_fold, compresses in wanted:
-            if to_fold:
-                await self._fold(row, to_fold)
+        for row, is_worn, to_compact, compresses in wanted:
+            if to_compact:
+                await self._compact(row, to_compact)
                 continue
             kind = row.share, row.policy, row.stripe_size_bytes, compresses
             if kind in self._groups and not self._groups[kind].has_room(row):
@@ -165,10 +165,10 @@ class _Pass:
             if group.gains(least_bytes):
                 await self._write(group)
 
-    async def _fold(self, row: Inode, indexes: tuple[int, ...]) -> None:
+    async def _compact(self, row: Inode, indexes: tuple[int, ...]) -> None:
         try:
             with suppress(NotFoundError, StaleError):  # a program removed or changed the file
-                await fold_stripes(await self._work.client(), self._master, row.inode, row.change, indexes)
+                await compact_stripes(await self._work.client(), self._master, row.inode, row.change, indexes)
         except (DataLossError, NoKeyError) as error:
             self._work.skip(row.inode, error.message)
         self._work.advance(min(row.size_bytes, packs.FILE_MAX_BYTES))
@@ -240,7 +240,7 @@ class _Pass:
 
 
 class Packer:
-    """See the module."""
+    """The worker that moves small files into packs."""
 
     def __init__(self, machine: Machine, nodes: Nodes, master: MasterService, connect: Connect) -> None:
         self._machine = machine

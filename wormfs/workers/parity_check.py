@@ -37,7 +37,7 @@ class ParityResult(NamedTuple):
 
 
 class ParityCheck:
-    """See the module."""
+    """Compares the parity of stripes with their data."""
 
     def __init__(self, machine: Machine, nodes: Nodes, links: NodeLinks, copier: StripeCopier) -> None:
         self._copier = copier

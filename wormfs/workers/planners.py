@@ -77,7 +77,7 @@ def _moves(page: Page, *, job: Job, levels: Levels, even: bool, mover: Mover) ->
 
 
 def _give_policy(view: StateView, page: NamePage) -> Decision:
-    """Give files the policy that their directory hands down now."""
+    """Give files the policy that their directory has now."""
     directory = view.inodes.get(page.directory)
     if directory is None:
         return Decision(())

@@ -1,6 +1,6 @@
 """Repair: rebuilds lost and damaged chunks, and widens narrow stripes, by itself.
 
-A disk that is offline for `after_s` is given up: its chunks count as lost. Work goes in rounds: a survey
+A disk that is offline for `after_s` is marked out: its chunks count as lost. Work goes in rounds: a survey
 (survey.py) counts what there is to do, and one pass for each degree of urgency (the stripes with the fewest
 chunks left first) works at it, `AT_ONCE` tasks side by side. Passes do not wait for a long survey: they begin
 with what it has found, and give way if it finds something more urgent. Memory holds only the counts and the
@@ -36,7 +36,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.system.worker import Worker
 from wormfs.workers.comparison import Comparison
-from wormfs.workers.given_up import MarkedOutDisks
+from wormfs.workers.marked_out import MarkedOutDisks
 from wormfs.workers.mover import Mover
 from wormfs.workers.rebuilder import ChunkReplacement, Rebuilder
 from wormfs.workers.survey import Damage, Survey
@@ -72,7 +72,7 @@ class RepairProgress:
 
 
 class Repair:
-    """See the module."""
+    """The worker that rebuilds lost and damaged chunks."""
 
     def __init__(
         self,
@@ -94,7 +94,7 @@ class Repair:
         self.mover = Mover(machine, nodes, master, links, random)
         self._rebuilder = Rebuilder(machine, nodes, links, self.mover)
         self._after_s = after_s
-        self._given_up = MarkedOutDisks(nodes, after_s)
+        self._marked_out = MarkedOutDisks(nodes, after_s)
         self._rate_bytes = rate_bytes
         self._changed = trio.Event()
         self._changed_s = trio.current_time()
@@ -159,7 +159,7 @@ class Repair:
     def status(self) -> cluster_pb2.RepairStatus:
         """For GetStatus."""
         now = self.progress
-        pending = self._given_up.pending()
+        pending = self._marked_out.pending()
         return cluster_pb2.RepairStatus(
             waiting_stripes=now.waiting,
             waiting_bytes=now.waiting_bytes,
@@ -178,9 +178,9 @@ class Repair:
 
     def start_now(self) -> list[int]:
         """Rebuild the chunks of all offline disks now; returns the disks that were still waited for."""
-        disks = self._given_up.give_up_now()
+        disks = self._marked_out.give_up_now()
         if disks:
-            log.warning("given up now, as asked: disk %s", ", ".join(map(str, disks)))
+            log.warning("marked out now, as asked: disk %s", ", ".join(map(str, disks)))
             self._changed.set()
         return disks
 
@@ -253,7 +253,7 @@ class Repair:
         return min(SETTLE_S, self._after_s)
 
     def _next_look_s(self, began_s: float) -> float:
-        """Seconds until time alone makes new work: a disk is given up, or the disks have settled.
+        """Seconds until time alone makes new work: a disk is marked out, or the disks have settled.
 
         Almost 0 if that happened after `began_s`: the round may have looked before.
         """
@@ -273,7 +273,7 @@ class Repair:
         return Situation(
             self._machine.cluster.policies,
             offline,
-            self._given_up.disks(),
+            self._marked_out.disks(),
             trusted_count,
             owner_counts=owner_counts,
             widen=trio.current_time() >= self._changed_s + self._settle_s(),
@@ -309,7 +309,10 @@ class Repair:
         return survey
 
     async def _work(self, survey: Survey) -> bool:
-        """Run the survey, and beside it the passes. False: another disk was given up, so both ended early."""
+        """Run the survey, and beside it the passes.
+
+        False: another disk was marked out, so both ended early.
+        """
         surveyed, report_s = trio.Event(), trio.current_time() + HEAD_START_S
         failures: list[WormError] = []  # raised behind the nursery, which would wrap them in a group
 
@@ -340,11 +343,14 @@ class Repair:
         return is_done
 
     async def _passes(self, survey: Survey, surveyed: trio.Event) -> bool:
-        """Make a pass for each degree of urgency that the survey finds. False: another disk was given up."""
+        """Make a pass for each degree of urgency that the survey finds.
+
+        False: another disk was marked out.
+        """
         done: set[tuple[Need, int]] = set()
 
         def is_current() -> bool:
-            return self._given_up.disks() <= survey.gone
+            return self._marked_out.disks() <= survey.gone
 
         def is_next(degree: tuple[Need, int]) -> bool:
             return is_current() and degree == min(survey.degrees - done)

@@ -31,7 +31,7 @@ def savings_message(tally: UsageTally) -> space_pb2.Savings:
 
 
 class ClusterSavings:
-    """See the module."""
+    """Counts the space that sharing stripes saves in the whole cluster."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine

@@ -171,7 +171,7 @@ async def test_bytes_given_up_for_another_are_told_to_their_owner(tmp_path: Path
         change_by_another(tmp_path, handle.inode)
         await one.lapsed()
         await made.lead(1)
-        await until(lambda: handle.state.leases.in_doubt, "the client knows that its session had lapsed")
+        await until(lambda: handle.state.leases.in_doubt, "the client knows that its session had expired")
         with trio.fail_after(10):
             with pytest.raises(DataLossError):
                 await one.fs.leases.ensure(handle.state)  # as a recall does

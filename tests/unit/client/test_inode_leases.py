@@ -152,7 +152,7 @@ def answer(world: World) -> World:
     return new
 
 
-def lapse(world: World) -> World:
+def expire(world: World) -> World:
     new = world.then(is_holder=False)
     new.leases.session_changed(new.known_change, keeps_write=False, unsaved=new.unsaved)
     return new
@@ -208,7 +208,7 @@ EVENTS: tuple[Callable[[World], World | None], ...] = (
     save,
     commit_some,
     answer,
-    lapse,
+    expire,
     resume_in_time,
     drop_unsaved,
     lose_locks,

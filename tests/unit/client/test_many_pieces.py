@@ -12,7 +12,7 @@ from wormfs.client.content.pieces import PIECES_MAX, DirtyStripe
 from wormfs.client.filesystem import FileSystem, Handle
 from wormfs.core.limits import INLINE_MAX_BYTES, ROOT_INODE
 from wormfs.metadata.log.embedded import EmbeddedLog
-from wormfs.metadata.log.etcd import EARLY_MAX_BYTES
+from wormfs.metadata.log.etcd import SPECULATIVE_MAX_BYTES
 
 pytestmark = pytest.mark.timeout(30)
 STEP_BYTES = 3
@@ -51,7 +51,7 @@ async def test_what_a_mount_commits_at_once_fits_the_log_in_etcd(
         entries.clear()
         await one.fs.fsync(handle)
         assert sum(entries) > 1 << 20
-        assert max(entries) <= EARLY_MAX_BYTES
+        assert max(entries) <= SPECULATIVE_MAX_BYTES
 
 
 async def test_what_frames_a_piece_counts_as_its_bytes_do(

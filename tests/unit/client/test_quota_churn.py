@@ -8,15 +8,15 @@ import pytest
 import trio
 
 from tests.sampling import rounds
-from tests.unit.client.test_own_answers import mkdir
+from tests.unit.client.test_delegated_operations import mkdir
 from tests.unit.client.test_quotas import LIMIT, begin, close, fill, limited
 from wormfs.client.content.entries import Handle
 from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import QuotaError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.quotas.subjects import user_subject
+from wormfs.master.dirty_data import UnsavedFile
 from wormfs.master.figures import used_now
-from wormfs.master.unsaved import UnsavedFile
 
 pytestmark = pytest.mark.timeout(180)
 

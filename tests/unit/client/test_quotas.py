@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from tests.unit.client.masters import Masters, masters
-from tests.unit.client.test_own_answers import mkdir, write
+from tests.unit.client.test_delegated_operations import mkdir, write
 from tests.waiting import until
 from wormfs.client.content.entries import Handle
 from wormfs.client.filesystem import FileSystem
@@ -23,7 +23,7 @@ from wormfs.core.model.records import Amount
 from wormfs.core.model.totals import XATTR_ALL, parse_figures
 from wormfs.core.quotas.reservations import OWN_AMOUNT
 from wormfs.core.quotas.subjects import used, user_subject
-from wormfs.master import unsaved
+from wormfs.master import dirty_data
 from wormfs.metadata.operations.attributes import SET_ATTR
 from wormfs.rpc.methods import METADATA_CONFIRM_OWN, METADATA_TAKE_CREDIT, Method
 from wormfs.rpc.v1 import metadata_pb2
@@ -138,7 +138,7 @@ async def test_a_mount_that_lapsed_keeps_room_for_its_unsaved_bytes(tmp_path: Pa
     async with limited(tmp_path) as site:
         first = await begin(site.one, site.limited, b"first", 30_000)
         second = await begin(site.two, site.limited, b"second")
-        site.made.service.leases.lapse(site.one.session.session_id, trio.current_time())
+        site.made.service.leases.expire(site.one.session.session_id, trio.current_time())
         await fill(site.two, second)
         await close(site.one, first)
         await fill(site.two, second)
@@ -197,7 +197,7 @@ async def test_holes_count_and_an_open_file_without_a_name_keeps_its_room(tmp_pa
             lambda: site.one.write(handle, LIMIT, b"x"),
             lambda: site.one.setattr(handle.inode, size_bytes=LIMIT + 1),
         ):
-            with pytest.raises(QuotaError, match=r"the quota of 39\.1 KiB has no room"):
+            with pytest.raises(QuotaError, match=r"the quota of 39\.1 KiB has no space"):
                 await grow()
         await site.one.setattr(handle.inode, size_bytes=30_000)
         await site.one.unlink(site.limited, b"sparse")
@@ -293,12 +293,12 @@ async def test_a_client_that_asks_for_no_credit_is_refused_at_its_commit(tmp_pat
 async def test_a_session_that_never_answers_delays_only_one_question(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(unsaved, "FIGURES_WAIT_S", 0.5)
+    monkeypatch.setattr(dirty_data, "FIGURES_WAIT_S", 0.5)
     async with limited(tmp_path, 0) as site:
         await begin(site.one, site.limited, b"file", 100)
         monkeypatch.setattr(site.one.session.owner, "on_asked_unsaved", lambda _: None)
         assert (await figures(site.two, site.limited))["bytes"] == 0
-        monkeypatch.setattr(unsaved, "FIGURES_WAIT_S", 60.0)
+        monkeypatch.setattr(dirty_data, "FIGURES_WAIT_S", 60.0)
         with trio.fail_after(9):
             await figures(site.two, site.limited)
 

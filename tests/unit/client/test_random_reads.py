@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from tests.unit.client.test_own_packs import mounted, photos, read_now_from_disks
+from tests.unit.client.test_mount_packs import mounted, photos, read_now_from_disks
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 
 MIB = 1 << 20

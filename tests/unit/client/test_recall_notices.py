@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from tests.unit.client.masters import masters
-from tests.unit.client.test_own_answers import mkdir
+from tests.unit.client.test_delegated_operations import mkdir
 from wormfs.client.master.lease import LEASE_MARGIN_S, LEASE_S, SessionLease
 from wormfs.core.limits import RECALL_LIMIT_S, ROOT_INODE
 from wormfs.rpc.methods import METADATA_RECALL_DONE

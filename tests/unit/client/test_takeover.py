@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from tests.unit.client.masters import masters
-from tests.unit.client.test_own_answers import contents, mkdir, write
+from tests.unit.client.test_delegated_operations import contents, mkdir, write
 from tests.waiting import until
 from wormfs.core.errors import NotFoundError
 from wormfs.core.limits import ROOT_INODE

@@ -8,7 +8,7 @@ from tests.unit.client.masters import masters
 from tests.unit.master.test_share_gate import shared
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.namespace.xattrs import check_xattr_room
+from wormfs.core.namespace.xattrs import check_xattr_space
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 
@@ -32,17 +32,17 @@ async def test_an_inode_takes_256_kib_and_freed_room_is_used_again(tmp_path):
 @pytest.mark.parametrize(("name_bytes", "count"), [(9, 1024), (255, 256)])
 def test_the_count_is_limited_and_listxattr_always_fits(name_bytes, count):
     *sizes, last, extra = (b"%0*d" % (name_bytes, number) for number in range(count + 1))
-    check_xattr_room(dict.fromkeys(sizes, 0), last, b"")
+    check_xattr_space(dict.fromkeys(sizes, 0), last, b"")
     with pytest.raises(NoSpaceError):
-        check_xattr_room(dict.fromkeys([*sizes, last], 0), extra, b"")
+        check_xattr_space(dict.fromkeys([*sizes, last], 0), extra, b"")
 
 
 def test_an_inode_past_the_limits_can_rewrite_and_shrink_its_values():
     sizes = {b"%d" % number: 65536 for number in range(2000)}
-    check_xattr_room(sizes, b"7", VALUE)
-    check_xattr_room(sizes, b"7", b"")
+    check_xattr_space(sizes, b"7", VALUE)
+    check_xattr_space(sizes, b"7", b"")
     with pytest.raises(NoSpaceError):
-        check_xattr_room(sizes | {b"7": 0}, b"7", b"x")
+        check_xattr_space(sizes | {b"7": 0}, b"7", b"x")
 
 
 async def test_a_machine_with_a_share_cannot_ask_to_pass_the_limits(tmp_path):

@@ -21,7 +21,7 @@ from wormfs.etcd.member.turns import restart_in_turn
 from wormfs.etcd.queries import is_healthy
 from wormfs.etcd.tls import files_of, note_plain_etcd, plain_mark
 from wormfs.etcd.types import EtcdOptions, put
-from wormfs.security.authority import Authority
+from wormfs.security.ca import CertificateAuthority
 from wormfs.security.credentials import Credentials, use
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import MetadataConfig, peer_address
@@ -33,12 +33,12 @@ NOW = datetime.datetime.now(datetime.UTC)
 
 
 @pytest.fixture
-def authority() -> Authority:
-    return Authority.form(CLUSTER, NOW)
+def authority() -> CertificateAuthority:
+    return CertificateAuthority.form(CLUSTER, NOW)
 
 
 @pytest.fixture
-def credentials(tmp_path: Path, authority: Authority) -> Iterator[Credentials]:
+def credentials(tmp_path: Path, authority: CertificateAuthority) -> Iterator[Credentials]:
     identity = Identity(CLUSTER, Kind.NODE, "server-1")
     made = give_identity(tmp_path / "security", authority, identity, NOW, may_be_master=True)
     use(made)
@@ -62,13 +62,13 @@ def answer(address: str, context: ssl.SSLContext) -> bytes:
 
 
 async def test_members_let_in_nodes_of_their_cluster_and_nobody_else(
-    tmp_path: Path, credentials: Credentials, authority: Authority
+    tmp_path: Path, credentials: Credentials, authority: CertificateAuthority
 ) -> None:
     endpoints = free_endpoints(3)
     nodes = [Node(settings(tmp_path, endpoints, number)) for number in range(3)]
     laptop = give_identity(tmp_path / "laptop", authority, Identity(CLUSTER, Kind.CLIENT, "laptop"), NOW)
     stranger = Identity(CLUSTER, Kind.NODE, "server-1")
-    other = give_identity(tmp_path / "other", Authority.form(CLUSTER, NOW), stranger, NOW)
+    other = give_identity(tmp_path / "other", CertificateAuthority.form(CLUSTER, NOW), stranger, NOW)
     async with living(*nodes):
         states = await member_states(nodes[0].metadata)
         assert [state.problem for state in states] == ["", "", ""]
@@ -97,7 +97,7 @@ async def test_members_let_in_nodes_of_their_cluster_and_nobody_else(
 
 
 async def test_a_client_goes_on_when_its_identity_was_renewed(
-    tmp_path: Path, credentials: Credentials, authority: Authority
+    tmp_path: Path, credentials: Credentials, authority: CertificateAuthority
 ) -> None:
     """The old certificate ends meanwhile: only one that is read anew lets the client in again."""
     node = Node(settings(tmp_path, free_endpoints(1)))
@@ -114,7 +114,7 @@ async def test_a_client_goes_on_when_its_identity_was_renewed(
 
 
 def test_a_certificate_is_issued_again_when_a_third_of_its_time_is_left(
-    tmp_path: Path, credentials: Credentials, authority: Authority
+    tmp_path: Path, credentials: Credentials, authority: CertificateAuthority
 ) -> None:
     metadata = settings(tmp_path, free_endpoints(1))
     assert not certify(metadata, tmp_path, NOW, first=False)
@@ -123,7 +123,7 @@ def test_a_certificate_is_issued_again_when_a_third_of_its_time_is_left(
     assert certify(metadata, tmp_path, NOW + datetime.timedelta(days=61), first=False)
     (credentials.folder / "authority.pem").unlink()
     later = NOW + datetime.timedelta(days=150)
-    with pytest.raises(ConfigError, match="the key of the cluster's authority"):
+    with pytest.raises(ConfigError, match="the key of the cluster's CA"):
         certify(metadata, tmp_path, later, first=False)
     addresses = [IPv4Address("127.0.0.1")]
     give_identity(credentials.folder, authority, credentials.identity, later, addresses=addresses)
@@ -161,10 +161,10 @@ async def test_a_client_finds_out_which_members_talk_without_tls(
 
 
 async def test_a_member_is_restarted_to_trust_another_authority(
-    tmp_path: Path, credentials: Credentials, authority: Authority
+    tmp_path: Path, credentials: Credentials, authority: CertificateAuthority
 ) -> None:
     node = Node(settings(tmp_path, free_endpoints(1)))
-    next_one = Authority.form(CLUSTER, NOW)
+    next_one = CertificateAuthority.form(CLUSTER, NOW)
     async with living(node):
         assert not node.member.is_outdated
         credentials.trusted_file.write_bytes(authority.certificate_pem + next_one.certificate_pem)

@@ -56,7 +56,7 @@ def filesystem(point: Path, monkeypatch: pytest.MonkeyPatch) -> ClusterFileSyste
 
     monkeypatch.setattr(serving, "open_filesystem", opened)
     monkeypatch.setattr(serving, "_raw_handlers", lambda *_: ())
-    monkeypatch.setattr(serving, "_upkeep", upkeep)
+    monkeypatch.setattr(serving, "_maintenance", upkeep)
     monkeypatch.setattr(pyfuse3, "main", broken)
     return made
 

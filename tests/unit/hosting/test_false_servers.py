@@ -20,8 +20,8 @@ from wormfs.hosting import mdns
 from wormfs.rpc import methods as m
 from wormfs.rpc.frames import KIND_REPLY, pack_frame
 from wormfs.rpc.stream_client import open_connection
-from wormfs.security.authority import Authority, new_key, pinned, public_key_hash, signing_request
-from wormfs.security.credentials import stranger_context
+from wormfs.security.ca import CertificateAuthority, new_key, pinned, public_key_hash, signing_request
+from wormfs.security.credentials import unauthenticated_context
 
 pytestmark = pytest.mark.timeout(60)
 NOW = datetime.datetime.now(datetime.UTC)
@@ -35,7 +35,7 @@ def with_version_9(pem: bytes, version: bytes) -> bytes:
 
 
 def test_an_unknown_version_of_x509_is_an_ordinary_error() -> None:
-    authority = Authority.form(CLUSTER, NOW)
+    authority = CertificateAuthority.form(CLUSTER, NOW)
     with pytest.raises(InvalidError):
         pinned([with_version_9(authority.certificate_pem, b"\xa0\x03\x02\x01\x02")], authority.fingerprint)
     request = with_version_9(signing_request(new_key()), b"\x02\x01\x00")
@@ -49,7 +49,9 @@ async def test_a_server_that_has_proved_nothing_gets_little_memory(
     tmp_path: Path, nursery: trio.Nursery
 ) -> None:
     """The header alone makes a caller set the memory aside."""
-    context = make_machine(tmp_path, Authority.form(CLUSTER, NOW), Kind.NODE, "false").server_context()
+    context = make_machine(
+        tmp_path, CertificateAuthority.form(CLUSTER, NOW), Kind.NODE, "false"
+    ).server_context()
 
     async def answer(stream: trio.SSLStream[trio.SocketStream]) -> None:
         await stream.receive_some()
@@ -58,7 +60,7 @@ async def test_a_server_that_has_proved_nothing_gets_little_memory(
 
     (listener,) = await nursery.start(partial(trio.serve_ssl_over_tcp, answer, 0, context, host="127.0.0.1"))
     address = f"127.0.0.1:{listener.transport_listener.socket.getsockname()[1]}"
-    async with open_connection([address], timeout_s=10, tls=stranger_context(None)) as server:
+    async with open_connection([address], timeout_s=10, tls=unauthenticated_context(None)) as server:
         with pytest.raises(UnavailableError, match="too large"):
             await server.call(m.ENROLLMENT_GET_TRUSTED, m.ENROLLMENT_GET_TRUSTED.request(), timeout_s=10)
 

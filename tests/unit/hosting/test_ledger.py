@@ -176,7 +176,7 @@ def test_the_disks_of_a_removed_user_earn_nothing(books: Books) -> None:
 def test_no_sum_passes_63_bits(books: Books) -> None:
     books.settle({1: 1 << 62, 2: 1 << 70}, hours=1100)
     assert (books.units(ANNA), books.units(BEN)) == (-ledger.CIRCULATION_MAX_UNITS, 0)
-    with pytest.raises(PaymentError, match="no room"):
+    with pytest.raises(PaymentError, match="no space"):
         books.pay(PROVIDER, CEM, 1)
 
 

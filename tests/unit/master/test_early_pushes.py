@@ -9,7 +9,7 @@ from tests.unit.node.serving import CAPABILITY_KEYS
 from wormfs.client.master.kept_entries import KeptEntries
 from wormfs.core.auth.access import Principal
 from wormfs.core.errors import UnavailableError
-from wormfs.master.early_answers import SpeculativeReplies
+from wormfs.master.speculative_replies import SpeculativeReplies
 from wormfs.metadata.log.port import LogRecord
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.registry import RequestContext
@@ -29,8 +29,8 @@ class Unsettled:
         self.settled_sequence = sequence
         self.records = [record for record in self.records if record.sequence > sequence]
 
-    def answers_early(self, _: int, *, with_upkeep: bool = True) -> bool:
-        return not self.has_others and (with_upkeep or not self.has_upkeep)
+    def replies_speculatively(self, _: int, *, with_maintenance: bool = True) -> bool:
+        return not self.has_others and (with_maintenance or not self.has_upkeep)
 
     def answers_with_others(self, _: int) -> bool:
         return True

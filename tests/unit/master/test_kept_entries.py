@@ -217,7 +217,7 @@ async def test_only_a_client_that_may_write_replays_entries(kept, may_write):
 async def test_a_machine_with_a_share_replays_only_what_a_master_gave_to_its_session(kept, signed_for, names):
     """0: the entry has no MAC. -1: the client has changed it."""
     async with serving(kept.folder) as served, served.mount(session=False) as mine:
-        machine, early = served.machine, served.master._early
+        machine, early = served.machine, served.master._speculative
         entries = [
             early._with_mac(abs(session), each) if session else each
             for session, each in zip(signed_for, kept.entries, strict=True)

@@ -176,7 +176,7 @@ async def test_a_session_that_was_silent_comes_back_for_its_answers(tmp_path: Pa
         async with served.mount() as one:
             inode = (await one.create(b"f")).attributes.inode
             done = await one.commit(inode, b"hello")
-            await until(lambda: served.master.leases.lapsed, "the session's leases lapse")
+            await until(lambda: served.master.leases.lapsed, "the session's leases expire")
             with pytest.raises(UnavailableError, match="resume it"):
                 await one.getattr(inode)
             renewal = metadata_pb2.RenewSessionRequest(session_id=one.session)

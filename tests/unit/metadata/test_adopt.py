@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from wormfs.core.errors import InvalidError, NotMasterError, StaleError, TooLargeError, UnavailableError
-from wormfs.core.leases.ordering import EARLY_MAX_ENTRIES, SKIPPED_INODES, EntryOrigin
+from wormfs.core.leases.ordering import SKIPPED_INODES, SPECULATIVE_MAX_ENTRIES, EntryOrigin
 from wormfs.core.limits import ALLOCATE_MAX
 from wormfs.core.types import Policy
 from wormfs.metadata.machine.machine import Machine
@@ -187,7 +187,7 @@ def test_a_new_master_gives_out_no_stripe_id_that_an_early_answer_may_have_told(
     second, _ = made.lead(lost.folder)
     before = second.content.next_stripe_id
     second.handover.begin_serving()
-    assert second.content.next_stripe_id >= before + EARLY_MAX_ENTRIES * ALLOCATE_MAX
+    assert second.content.next_stripe_id >= before + SPECULATIVE_MAX_ENTRIES * ALLOCATE_MAX
 
 
 def test_nothing_is_adopted_behind_a_master_that_only_answered_questions(made: Masters, lost: Lost) -> None:
@@ -219,7 +219,7 @@ def test_a_number_told_of_what_is_lost_never_names_another_file(made: Masters, l
                 attributes(machine, inode)
         told |= mine
         folder = left
-    assert SKIPPED_INODES > EARLY_MAX_ENTRIES
+    assert SKIPPED_INODES > SPECULATIVE_MAX_ENTRIES
 
 
 def test_a_master_that_never_served_skips_nothing_for_the_next(made: Masters, lost: Lost) -> None:

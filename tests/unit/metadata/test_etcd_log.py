@@ -261,7 +261,7 @@ async def test_numbers_told_early_and_lost_are_not_given_out_again(nodes: list[N
         request = fs.MakeNodeRequest(caller=caller, parent=1, name=b"lost", mode=0o100644)
         told = machine.execute(request).reply
         assert isinstance(told, metadata_pb2.FileMapReply)
-        assert machine.answers_early(session)
+        assert machine.replies_speculatively(session)
         async with two.writing(newer) as other:
             other.handover.begin_serving()
             made = other.execute(fs.MakeNodeRequest(parent=1, name=b"other", mode=0o100644)).reply
@@ -282,13 +282,16 @@ async def test_a_session_is_answered_over_few_entries_of_others_but_not_over_an_
         machine.handover.begin_serving()
         await machine.log.confirm()
         machine.garbage.collected(1, [1])
-        assert (machine.answers_early(one), machine.answers_early(one, with_upkeep=False)) == (True, False)
+        assert (
+            machine.replies_speculatively(one),
+            machine.replies_speculatively(one, with_maintenance=False),
+        ) == (True, False)
         await machine.log.confirm()
         for number in range(1, OTHERS_MAX_ENTRIES + 2):
             assert machine.answers_with_others(0)
             caller = types_pb2.Caller(session_id=one, operation=number)
             machine.execute(fs.MakeNodeRequest(caller=caller, parent=1, name=b"%d" % number, mode=0o100644))
-        assert not machine.answers_early(other)
+        assert not machine.replies_speculatively(other)
         assert not machine.answers_with_others(0)
         assert machine.answers_with_others(machine.sequence - 1)
         make(machine, "of an admin")

@@ -12,7 +12,7 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 
 from wormfs.core.auth.access import Permission
 from wormfs.fs.sessions import SessionKey
-from wormfs.metadata.operations import cloning, content, own, saving_space
+from wormfs.metadata.operations import cloning, content, delegated, saving_space
 from wormfs.metadata.operations.index import BY_REQUEST, OPERATIONS
 from wormfs.metadata.operations.record import Operation
 from wormfs.node.gateway import Gateway
@@ -22,9 +22,9 @@ from wormfs.rpc.v1 import metadata_pb2 as md
 INTERNAL = {
     content.REPLACE_STRIPE,
     content.MOVE_CHUNKS,
-    content.FOLD_PATCHES,
+    content.COMPACT_PATCHES,
     cloning.CLONE_STEP,
-    own.OWN_COMMAND,
+    delegated.DELEGATED_COMMAND,
 }
 """Operations that no client can ask for."""
 INTERNAL |= {saving_space.PACK_FILES, saving_space.MERGE_STRIPES}
@@ -125,7 +125,7 @@ def _numbers_in(message: Descriptor, within: str = "") -> Iterator[str]:
 
 @pytest.mark.parametrize(
     "operation",
-    [each for each in OPERATIONS if not each.has_own_commands],
+    [each for each in OPERATIONS if not each.has_delegated_commands],
     ids=lambda each: each.method.name.rpartition("/")[2],
 )
 def test_a_record_lists_all_inodes_that_the_request_can_name(operation: Operation[Any, Any]) -> None:

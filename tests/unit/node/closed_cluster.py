@@ -21,7 +21,7 @@ from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_client import StreamConnection, open_connection
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2
-from wormfs.security.authority import Authority
+from wormfs.security.ca import CertificateAuthority
 from wormfs.security.credentials import Credentials
 from wormfs.store.disk import Disk
 
@@ -45,7 +45,7 @@ class Closed:
     second: Credentials
     """Of the other node."""
     laptop: Credentials
-    authority: Authority
+    authority: CertificateAuthority
     people: People
     """Those who talk to the master."""
     other_people: People
@@ -59,7 +59,7 @@ class Closed:
 @asynccontextmanager
 async def closed_cluster(folder: Path) -> AsyncIterator[Closed]:
     """Run it; the laptop has an identity, and no rights of its own."""
-    authority = Authority.form("c", datetime.datetime.now(datetime.UTC))
+    authority = CertificateAuthority.form("c", datetime.datetime.now(datetime.UTC))
     first, second = (make_machine(folder, authority, Kind.NODE, name) for name in ("one", "two"))
     laptop = make_machine(folder, authority, Kind.CLIENT, "laptop")
     trail = Noted()

@@ -63,7 +63,7 @@ class Records:
         self.flushed = self.backup
 
 
-class Upkeep:
+class Maintenance:
     """The parts, connected as the master connects them."""
 
     def __init__(self, world, records=None, keep_s=86400):

@@ -25,7 +25,7 @@ from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import access_pb2, cluster_pb2, metadata_pb2, types_pb2
-from wormfs.security.authority import Authority
+from wormfs.security.ca import CertificateAuthority
 from wormfs.security.offline import give_identity
 from wormfs.store.disk import Disk
 
@@ -150,7 +150,7 @@ async def test_an_open_cluster_names_who_would_be_shut_out(tmp_path: Path) -> No
     async with serving(tmp_path) as served, trio.open_nursery() as nursery:
         admission = Admission()
         parts = cluster_parts(served.machine, served.nodes, served.master, nursery)
-        registry = cluster_registry(replace(parts, access=AccessCopy(admission), form_authority=lambda: None))
+        registry = cluster_registry(replace(parts, access=AccessCopy(admission), form_ca=lambda: None))
         serve = partial(serve_streams, admission=admission)
         local, public = await nursery.start(serve, registry, [f"unix:{tmp_path}/master", "127.0.0.1:0"])
         own = cluster_pb2.NodeInfo(name="one", addresses=["192.0.2.1:1"])
@@ -178,7 +178,7 @@ async def test_an_open_cluster_names_who_would_be_shut_out(tmp_path: Path) -> No
             served.nodes.identities[own.number] = "node/one"  # an earlier master certified it
             reply = (await plain.call(m.ACCESS_ENFORCE, request, timeout_s=CALL_S)).message
             assert [each.partition(",")[0] for each in reply.left] == [
-                "one: it has an identity of an authority that the master does not know: stop the node"
+                "one: it has an identity of a CA that the master does not know: stop the node"
             ]
             assert not served.machine.cluster.access.closing
             await report()
@@ -212,13 +212,13 @@ def test_restored_metadata_let_nobody_in_who_was_shut_out() -> None:
         RightsSet(bound._replace(shares=())),
     ]
     assert changes_after_restore(kept, kept) == []
-    rotated = AccessTable(9, trusted="the new authority")
-    assert changes_after_restore(rotated, AccessTable(2)) == [AuthoritiesSet("the new authority")]
+    rotated = AccessTable(9, trusted="the new CA")
+    assert changes_after_restore(rotated, AccessTable(2)) == [AuthoritiesSet("the new CA")]
     assert changes_after_restore(AccessTable(2), rotated) == []
 
 
 def test_without_a_table_a_node_with_an_identity_is_closed(tmp_path: Path) -> None:
-    authority = Authority.form("c", datetime.datetime.now(datetime.UTC))
+    authority = CertificateAuthority.form("c", datetime.datetime.now(datetime.UTC))
     node = make_machine(tmp_path, authority, Kind.NODE, "one")
     assert AccessCopy(Admission(node)).table.enforced
     assert not AccessCopy(Admission()).table.enforced

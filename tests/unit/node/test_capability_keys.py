@@ -9,21 +9,23 @@ from wormfs.core.auth.rights import AccessTable
 from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.access_messages import table_message, table_record
 from wormfs.rpc.admission import Admission
-from wormfs.security.authority import Authority
-from wormfs.security.credentials import Credentials, save_authority
+from wormfs.security.ca import CertificateAuthority
+from wormfs.security.credentials import Credentials, save_ca
 
 NOW = datetime.datetime.now(datetime.UTC)
 
 
-def copy_of(folder: Path, name: str, authority: Authority, *, may_be_master: bool = True) -> AccessCopy:
+def copy_of(
+    folder: Path, name: str, authority: CertificateAuthority, *, may_be_master: bool = True
+) -> AccessCopy:
     own = make_machine(folder, authority, Kind.NODE, name)
     if may_be_master:
-        save_authority(own.folder, authority)
+        save_ca(own.folder, authority)
     return AccessCopy(Admission(own))
 
 
 def test_every_master_knows_the_same_keys_and_the_metadata_know_none(tmp_path: Path) -> None:
-    authority = Authority.form(CLUSTER, NOW)
+    authority = CertificateAuthority.form(CLUSTER, NOW)
     one, two = (copy_of(tmp_path, name, authority) for name in ("one", "two"))
     third = copy_of(tmp_path, "third", authority, may_be_master=False)
     of_metadata = AccessTable(9, enforced=True, capability_key=4)
@@ -41,11 +43,11 @@ def test_every_master_knows_the_same_keys_and_the_metadata_know_none(tmp_path: P
 
 
 def test_keys_stay_when_the_authority_is_replaced(tmp_path: Path) -> None:
-    one = copy_of(tmp_path, "one", Authority.form(CLUSTER, NOW))
+    one = copy_of(tmp_path, "one", CertificateAuthority.form(CLUSTER, NOW))
     one.take(AccessTable(capability_key=3))
     before = one.table.keys
-    new = Authority.form(CLUSTER, NOW)
-    save_authority(tmp_path / "one", new)
+    new = CertificateAuthority.form(CLUSTER, NOW)
+    save_ca(tmp_path / "one", new)
     one.take(AccessTable(capability_key=4))
     assert one.table.keys[:2] == before[1:]
     assert one.table.keys[2].secret == new.secret_for("capability key 4")

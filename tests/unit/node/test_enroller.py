@@ -13,7 +13,7 @@ from wormfs.node.trust.enroller import Enroller
 from wormfs.node.trust.file_records import FileRecords
 from wormfs.rpc.enrollment_messages import kind_number
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.authority import Authority
+from wormfs.security.ca import CertificateAuthority
 from wormfs.security.credentials import Credentials, use
 
 NOW = datetime.datetime.now(datetime.UTC)
@@ -22,9 +22,9 @@ NOW = datetime.datetime.now(datetime.UTC)
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Credentials]:
     """This process is a node with the key of the old authority."""
-    old = Authority.form(CLUSTER, NOW)
+    old = CertificateAuthority.form(CLUSTER, NOW)
     made = make_machine(tmp_path, old, Kind.NODE, "node")
-    made.keep_authority(old)
+    made.keep_ca(old)
     use(made)
     yield made
     use(None)
@@ -36,9 +36,9 @@ async def test_an_old_authority_certifies_nobody(node: Credentials) -> None:
     await enroller.create_token(request)
     old = node.authority()
     assert old is not None
-    new = Authority.form(CLUSTER, NOW, old)
+    new = CertificateAuthority.form(CLUSTER, NOW, old)
     node.trust(new.certificate_pem + old.certificate_pem)
-    with pytest.raises(UnavailableError, match="does not have the key of the cluster's new authority yet"):
+    with pytest.raises(UnavailableError, match="does not have the key of the cluster's new CA yet"):
         await enroller.create_token(request)
-    node.keep_authority(new)
+    node.keep_ca(new)
     assert new.fingerprint in (await enroller.create_token(request)).text

@@ -18,7 +18,7 @@ from wormfs.etcd.member.changes import is_plain, member_states, options_of
 from wormfs.etcd.tls import note_plain_etcd, plain_mark
 from wormfs.etcd.types import put
 from wormfs.node.replica import etcd_trust
-from wormfs.security.authority import Authority
+from wormfs.security.ca import CertificateAuthority
 from wormfs.security.credentials import use
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import NodeConfig
@@ -49,7 +49,7 @@ async def test_members_go_over_to_tls_one_by_one(tmp_path: Path, monkeypatch: py
                 nursery.start_soon(etcd_trust.keep_etcd_trust, own, client, node.member, asked)
             await client.txn([], [put(b"key", b"before")])
             note_plain_etcd(tmp_path / "security")
-            authority, identity = Authority.form("c1", NOW), Identity("c1", Kind.NODE, "server-1")
+            authority, identity = CertificateAuthority.form("c1", NOW), Identity("c1", Kind.NODE, "server-1")
             use(give_identity(tmp_path / "security", authority, identity, NOW, may_be_master=True))
             await until(
                 lambda: len(looks) == 3 and min(looks.values()) > 3, "each node has looked repeatedly"

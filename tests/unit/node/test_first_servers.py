@@ -11,13 +11,13 @@ from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.errors import RefusedError
 from wormfs.node.trust.first_servers import serve_first
 from wormfs.node.trust.first_start import note_formed
-from wormfs.node.trust.going_over import form_authority
 from wormfs.node.trust.service import register_trust
+from wormfs.node.trust.tls_migration import form_ca
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import Registry, RequestContext
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.authority import Authority, PrivateKey, new_key, signing_request
-from wormfs.security.credentials import Credentials, note_authority, use
+from wormfs.security.ca import CertificateAuthority, PrivateKey, new_key, signing_request
+from wormfs.security.credentials import Credentials, note_ca, use
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import NodeConfig
 
@@ -29,7 +29,7 @@ def registry(tmp_path: Path) -> Iterator[Registry]:
     """That of the first server."""
     now = datetime.datetime.now(datetime.UTC)
     identity = Identity("c1", Kind.NODE, "server-1")
-    use(give_identity(tmp_path, Authority.form("c1", now), identity, now, may_be_master=True))
+    use(give_identity(tmp_path, CertificateAuthority.form("c1", now), identity, now, may_be_master=True))
     made = Registry()
     serve_first(made, ENDPOINTS)
     yield made
@@ -80,7 +80,7 @@ def test_an_older_cluster_that_gets_an_authority_admits_nobody_by_address(tmp_pa
     config = NodeConfig(disks=(tmp_path / "disk",), name="server-1", home=tmp_path)
     registry = Registry()
     try:
-        form_authority(config, "c1")
+        form_ca(config, "c1")
         serve_first(registry, ENDPOINTS)
     finally:
         use(None)
@@ -90,7 +90,7 @@ def test_an_older_cluster_that_gets_an_authority_admits_nobody_by_address(tmp_pa
 @pytest.mark.usefixtures("registry")
 async def test_a_cluster_that_replaced_a_lost_authority_admits_nobody_by_address(tmp_path: Path) -> None:
     note_formed(tmp_path)
-    note_authority(tmp_path, unknown=True)
+    note_ca(tmp_path, unknown=True)
     again = Registry()
     serve_first(again, ENDPOINTS)
     with pytest.raises(RefusedError, match="this server needs a token"):
@@ -99,7 +99,7 @@ async def test_a_cluster_that_replaced_a_lost_authority_admits_nobody_by_address
 
 @pytest.mark.usefixtures("registry")
 async def test_a_server_shows_the_new_authority_while_the_metadata_name_the_lost_one(tmp_path: Path) -> None:
-    lost = Authority.form("c1", datetime.datetime.now(datetime.UTC))
+    lost = CertificateAuthority.form("c1", datetime.datetime.now(datetime.UTC))
     identity = Identity("c1", Kind.NODE, "server-1")
     old = give_identity(tmp_path / "lost", lost, identity, datetime.datetime.now(datetime.UTC))
     served = Registry()
@@ -113,5 +113,5 @@ async def test_a_server_shows_the_new_authority_while_the_metadata_name_the_lost
         return b"".join(reply.certificates)
 
     assert await shown() == old.trusted_pem
-    note_authority(tmp_path, unknown=True)
+    note_ca(tmp_path, unknown=True)
     assert await shown() == Credentials(tmp_path).trusted_pem

@@ -16,7 +16,7 @@ from wormfs.hosting.discovery import note_found
 from wormfs.node.node import tell_when_served
 from wormfs.node.trust.joining import join_with_token
 from wormfs.node.trust.nearby import with_found_cluster
-from wormfs.security.authority import Authority
+from wormfs.security.ca import CertificateAuthority
 from wormfs.settings.node import NodeConfig, SecurityConfig
 
 NOW = datetime.datetime.now(datetime.UTC)
@@ -50,7 +50,7 @@ async def test_a_node_that_waited_for_other_servers_says_when_it_serves(
 
 
 async def without_mdns_answer(folder: Path) -> None:
-    machine = make_machine(folder, Authority.form(CLUSTER, NOW), Kind.HOST, "box")
+    machine = make_machine(folder, CertificateAuthority.form(CLUSTER, NOW), Kind.HOST, "box")
     note_found(machine.folder, [NOBODY])
     await with_found_cluster(NodeConfig(security=SecurityConfig(folder=machine.folder)))
 

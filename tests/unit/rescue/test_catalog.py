@@ -151,7 +151,7 @@ async def test_records_do_not_pile_up_while_no_copy_can_be_made(
             patch.setattr(disk_care, "CATALOG_LATE_S", 0.0)
             (problem,) = disk_care.catalog_problems(one.catalog)
             assert problem.alert == "CatalogOld"
-            assert "no room for a copy" in problem.remedy
+            assert "no space for a copy" in problem.remedy
         await one.current()
         monkeypatch.setattr(disk_care, "CATALOG_LATE_S", 0.0)
         assert not list(disk_care.catalog_problems(one.catalog))

@@ -16,7 +16,7 @@ from wormfs.rpc.admission import Admission
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import filesystem_pb2
-from wormfs.security.authority import Authority
+from wormfs.security.ca import CertificateAuthority
 
 pytestmark = pytest.mark.timeout(30)
 NOW = datetime.datetime.now(datetime.UTC)
@@ -24,10 +24,12 @@ ASK = filesystem_pb2.GetAttrRequest(inode=7)
 
 
 async def test_logins_and_refused_clients_are_noted(tmp_path: Path) -> None:
-    authority = Authority.form(CLUSTER, NOW)
+    authority = CertificateAuthority.form(CLUSTER, NOW)
     node = make_machine(tmp_path, authority, Kind.NODE, "server-1")
     laptop = make_machine(tmp_path, authority, Kind.CLIENT, "laptop").client_context()
-    stranger = make_machine(tmp_path, Authority.form(CLUSTER, NOW), Kind.CLIENT, "x").client_context()
+    stranger = make_machine(
+        tmp_path, CertificateAuthority.form(CLUSTER, NOW), Kind.CLIENT, "x"
+    ).client_context()
     stranger.load_verify_locations(node.folder / "trusted.pem")
     trail = Noted()
     registry = make_registry(Server([]))

@@ -736,7 +736,7 @@ async def test_what_is_wrong_with_tls_is_told_in_one_line(tmp_path: Path) -> Non
 
     with EtcdMembers(tmp_path / "etcd", tls=tls) as members:
         for user in ("", "root"):
-            assert "signed by the authority in ca_file" in await told(members, other.ca_file, tls, user)
+            assert "signed by the CA in ca_file" in await told(members, other.ca_file, tls, user)
             assert "does not take the certificate in cert_file" in await told(
                 members, tls.ca_file, other, user
             )

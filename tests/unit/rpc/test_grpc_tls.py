@@ -22,7 +22,7 @@ from wormfs.rpc.grpc_client import GrpcClient
 from wormfs.rpc.grpc_server import serve_grpc
 from wormfs.rpc.grpc_tls import speaks_tls
 from wormfs.rpc.v1 import filesystem_pb2
-from wormfs.security.authority import NODE_DNS_NAME, Authority
+from wormfs.security.ca import NODE_DNS_NAME, CertificateAuthority
 from wormfs.security.credentials import Credentials
 
 pytestmark = pytest.mark.timeout(60)
@@ -31,17 +31,17 @@ ASK = filesystem_pb2.GetAttrRequest(inode=7)
 
 
 @pytest.fixture
-def authority() -> Authority:
-    return Authority.form(CLUSTER, NOW)
+def authority() -> CertificateAuthority:
+    return CertificateAuthority.form(CLUSTER, NOW)
 
 
 @pytest.fixture
-def node(tmp_path: Path, authority: Authority) -> Credentials:
+def node(tmp_path: Path, authority: CertificateAuthority) -> Credentials:
     return make_machine(tmp_path, authority, Kind.NODE, "server-1")
 
 
 @pytest.fixture
-def laptop(tmp_path: Path, authority: Authority) -> Credentials:
+def laptop(tmp_path: Path, authority: CertificateAuthority) -> Credentials:
     return make_machine(tmp_path, authority, Kind.CLIENT, "laptop")
 
 
@@ -69,7 +69,7 @@ async def ask(address: str, credentials: Credentials | None) -> int:
 async def test_the_server_knows_who_calls_and_refuses_who_has_no_identity(
     tmp_path: Path, node: Credentials, laptop: Credentials
 ) -> None:
-    other_cluster = make_machine(tmp_path, Authority.form(CLUSTER, NOW), Kind.CLIENT, "stranger")
+    other_cluster = make_machine(tmp_path, CertificateAuthority.form(CLUSTER, NOW), Kind.CLIENT, "stranger")
     async with serving(Admission(node)) as (server, address):
         for stranger, reason in ((None, "needs an identity"), (other_cluster, "no node of this machine's")):
             with pytest.raises(UnavailableError, match=reason):
@@ -81,7 +81,7 @@ async def test_the_server_knows_who_calls_and_refuses_who_has_no_identity(
 
 
 async def test_a_client_calls_no_server_that_is_not_a_node(
-    tmp_path: Path, authority: Authority, laptop: Credentials
+    tmp_path: Path, authority: CertificateAuthority, laptop: Credentials
 ) -> None:
     impostor = make_machine(tmp_path, authority, Kind.CLIENT, "impostor")
     async with serving(Admission(impostor)) as (server, address):
@@ -91,14 +91,14 @@ async def test_a_client_calls_no_server_that_is_not_a_node(
 
 
 async def test_a_running_server_shows_its_renewed_certificate(
-    tmp_path: Path, authority: Authority, node: Credentials, laptop: Credentials
+    tmp_path: Path, authority: CertificateAuthority, node: Credentials, laptop: Credentials
 ) -> None:
     """The old one has expired, and a new authority signed the new one."""
     expired = make_machine(tmp_path, authority, Kind.NODE, "server-1", datetime.timedelta(minutes=-1))
     async with serving(Admission(expired)) as (_, address):
         with pytest.raises(UnavailableError):
             await ask(address, laptop)
-        successor = Authority.form(CLUSTER, NOW)
+        successor = CertificateAuthority.form(CLUSTER, NOW)
         make_machine(tmp_path, successor, Kind.NODE, "server-1")
         expired.reload()
         assert await ask(address, make_machine(tmp_path, successor, Kind.CLIENT, "laptop")) == 7

@@ -18,7 +18,7 @@ from wormfs.rpc.grpc_client import call
 from wormfs.rpc.grpc_server import serve_grpc
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import chunk_pb2, filesystem_pb2
-from wormfs.security.authority import Authority
+from wormfs.security.ca import CertificateAuthority
 
 LIMIT_S = 30.0
 
@@ -26,7 +26,7 @@ LIMIT_S = 30.0
 @asynccontextmanager
 async def closed_servers(folder: Path, server: Server, *, grpc: bool = True) -> AsyncIterator[Admission]:
     """A node's two servers, which refuse everybody without an identity over TCP."""
-    authority = Authority.form(CLUSTER, datetime.now(UTC))
+    authority = CertificateAuthority.form(CLUSTER, datetime.now(UTC))
     admission = Admission(make_machine(folder, authority, Kind.NODE, "node-1"))
     registry = make_registry(server)
     async with trio.open_nursery() as nursery:

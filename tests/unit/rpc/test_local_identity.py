@@ -22,7 +22,7 @@ from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_client import open_connection, renew_plain_connections
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import filesystem_pb2
-from wormfs.security.authority import Authority
+from wormfs.security.ca import CertificateAuthority
 from wormfs.security.credentials import use
 
 LIMIT_S = 30.0
@@ -33,7 +33,7 @@ TV = Rights("client/tv", Role.NONE, all_files=False, shares=(ShareGrant(3, read_
 class Node:
     def __init__(self, folder):
         self.folder, self.address = folder, unix_address(folder)
-        self.authority = Authority.form(CLUSTER, datetime.now(UTC))
+        self.authority = CertificateAuthority.form(CLUSTER, datetime.now(UTC))
         self.admission = Admission(make_machine(folder, self.authority, Kind.NODE, "node-1"))
         self.access, self.server = AccessCopy(self.admission), Server([])
         self.give(TV)
@@ -91,7 +91,7 @@ async def test_the_kernel_names_servers_and_machines_of_other_clusters(tmp_path,
     async with running(tmp_path) as node:
         node.become(Kind.NODE, "node-1")
         assert Permission.SERVE in (await ask(node)).permissions
-        other = Authority.form("other", datetime.now(UTC))
+        other = CertificateAuthority.form("other", datetime.now(UTC))
         use(make_machine(tmp_path, other, Kind.CLIENT, "tv", cluster="other"))
         assert not (await ask(node)).identity
 
@@ -112,7 +112,11 @@ async def test_a_node_shows_its_identity_to_other_nodes_only(tmp_path):
 @pytest.mark.parametrize("ask", [Node.over_streams, Node.over_grpc])
 async def test_an_identity_that_the_node_does_not_trust_gets_nothing(tmp_path, ask):
     async with running(tmp_path) as node:
-        use(make_machine(tmp_path, Authority.form(CLUSTER, datetime.now(UTC)), Kind.CLIENT, "dropped"))
+        use(
+            make_machine(
+                tmp_path, CertificateAuthority.form(CLUSTER, datetime.now(UTC)), Kind.CLIENT, "dropped"
+            )
+        )
         with pytest.raises(UnavailableError):
             await ask(node)
         assert node.server.asked_by is None

@@ -218,9 +218,9 @@ async def test_more_data_than_room_is_an_error_of_that_call_alone(tmp_path: Path
     ):
         room = bytearray(100)
         request = chunk_pb2.GetChunkRequest(length_bytes=1 << 20)
-        with pytest.raises(ProtocolError, match="more than there is room"):
+        with pytest.raises(ProtocolError, match="more than there is space"):
             await connection.call(GET, request, timeout_s=TIMEOUT_S, into=[memoryview(room)])
-        with pytest.raises(ProtocolError, match="more than there is room"):
+        with pytest.raises(ProtocolError, match="more than there is space"):
             await connection.call(GET, request, timeout_s=TIMEOUT_S)
         assert await echo(connection, 3) == 3
 

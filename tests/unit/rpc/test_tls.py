@@ -31,7 +31,7 @@ from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.tls import TlsSocket
 from wormfs.rpc.v1 import chunk_pb2, filesystem_pb2
 from wormfs.security import credentials
-from wormfs.security.authority import Authority
+from wormfs.security.ca import CertificateAuthority
 from wormfs.security.credentials import Credentials
 
 pytestmark = pytest.mark.timeout(30)
@@ -49,17 +49,17 @@ def records(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @pytest.fixture
-def authority() -> Authority:
-    return Authority.form(CLUSTER, NOW)
+def authority() -> CertificateAuthority:
+    return CertificateAuthority.form(CLUSTER, NOW)
 
 
 @pytest.fixture
-def node(tmp_path: Path, authority: Authority) -> Credentials:
+def node(tmp_path: Path, authority: CertificateAuthority) -> Credentials:
     return make_machine(tmp_path, authority, Kind.NODE, "server-1")
 
 
 @pytest.fixture
-def laptop(tmp_path: Path, authority: Authority) -> Credentials:
+def laptop(tmp_path: Path, authority: CertificateAuthority) -> Credentials:
     return make_machine(tmp_path, authority, Kind.CLIENT, "laptop")
 
 
@@ -242,11 +242,13 @@ async def test_a_machine_without_a_certificate_may_only_enroll(node: Credentials
     ],
 )
 async def test_a_client_sends_nothing_to_a_server_that_is_no_node_of_its_cluster(
-    tmp_path: Path, authority: Authority, laptop: Credentials, who: str, reason: str
+    tmp_path: Path, authority: CertificateAuthority, laptop: Credentials, who: str, reason: str
 ) -> None:
     impostor = {
         "client": lambda: make_machine(tmp_path, authority, Kind.CLIENT, "x"),
-        "other cluster": lambda: make_machine(tmp_path, Authority.form(CLUSTER, NOW), Kind.NODE, "x"),
+        "other cluster": lambda: make_machine(
+            tmp_path, CertificateAuthority.form(CLUSTER, NOW), Kind.NODE, "x"
+        ),
         "late": lambda: make_machine(tmp_path, authority, Kind.NODE, "x", datetime.timedelta(minutes=-1)),
     }[who]()
     async with serving(Admission(impostor)) as server:
@@ -258,10 +260,10 @@ async def test_a_client_sends_nothing_to_a_server_that_is_no_node_of_its_cluster
 
 @pytest.mark.parametrize("valid_h", [24, -0.5])
 async def test_a_server_refuses_certificates_that_are_not_valid(
-    tmp_path: Path, authority: Authority, node: Credentials, valid_h: float
+    tmp_path: Path, authority: CertificateAuthority, node: Credentials, valid_h: float
 ) -> None:
     """One of another authority, and one that has expired."""
-    issuer = authority if valid_h < 0 else Authority.form(CLUSTER, NOW)
+    issuer = authority if valid_h < 0 else CertificateAuthority.form(CLUSTER, NOW)
     valid = datetime.timedelta(hours=valid_h)
     stranger = make_machine(tmp_path, issuer, Kind.CLIENT, "stranger", valid).client_context()
     stranger.load_verify_locations(node.folder / "trusted.pem")
@@ -273,7 +275,7 @@ async def test_a_server_refuses_certificates_that_are_not_valid(
 
 
 async def test_connections_of_an_identity_are_cut(
-    tmp_path: Path, authority: Authority, node: Credentials, laptop: Credentials
+    tmp_path: Path, authority: CertificateAuthority, node: Credentials, laptop: Credentials
 ) -> None:
     other = make_machine(tmp_path, authority, Kind.CLIENT, "desktop")
     admission = Admission(node)

@@ -5,7 +5,7 @@ import ssl
 from pathlib import Path
 
 from wormfs.core.auth.identities import Identity, Kind
-from wormfs.security.authority import NODE_DNS_NAME, Authority, key_pem, new_key, signing_request
+from wormfs.security.ca import NODE_DNS_NAME, CertificateAuthority, key_pem, new_key, signing_request
 from wormfs.security.credentials import Credentials, save_identity
 
 CLUSTER = "b9f6a0de-0000-4000-8000-000000000001"
@@ -14,12 +14,12 @@ DAY = datetime.timedelta(days=1)
 
 def make_machine(
     folder: Path,
-    authority: Authority,
+    authority: CertificateAuthority,
     kind: Kind,
     name: str,
     valid: datetime.timedelta = DAY,
     *,
-    trusted: Authority | None = None,
+    trusted: CertificateAuthority | None = None,
     cluster: str = CLUSTER,
 ) -> Credentials:
     """The identity of a machine of CLUSTER, in a folder below `folder`.

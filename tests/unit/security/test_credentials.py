@@ -10,19 +10,21 @@ import pytest
 from tests.unit.security.machines import CLUSTER, make_machine, shake_hands
 from wormfs.core.auth.identities import Identity, Kind, parse_identity
 from wormfs.core.errors import ConfigError, InvalidError, NotFoundError
-from wormfs.security.authority import Authority
-from wormfs.security.credentials import Credentials, save_authority, split_pem
+from wormfs.security.ca import CertificateAuthority
+from wormfs.security.credentials import Credentials, save_ca, split_pem
 
 NOW = datetime.datetime.now(datetime.UTC)
 
 
 @pytest.fixture
-def authority() -> Authority:
+def authority() -> CertificateAuthority:
     """An authority of CLUSTER."""
-    return Authority.form(CLUSTER, NOW)
+    return CertificateAuthority.form(CLUSTER, NOW)
 
 
-def test_a_client_and_a_node_know_each_other_by_tls_1_3(tmp_path: Path, authority: Authority) -> None:
+def test_a_client_and_a_node_know_each_other_by_tls_1_3(
+    tmp_path: Path, authority: CertificateAuthority
+) -> None:
     node = make_machine(tmp_path, authority, Kind.NODE, "server-1")
     client = make_machine(tmp_path, authority, Kind.CLIENT, "laptop")
     here, there = shake_hands(node, client.client_context())
@@ -32,7 +34,7 @@ def test_a_client_and_a_node_know_each_other_by_tls_1_3(tmp_path: Path, authorit
     assert parse_identity(str(client.identity)) == client.identity
 
 
-def test_a_client_cannot_serve_as_a_node(tmp_path: Path, authority: Authority) -> None:
+def test_a_client_cannot_serve_as_a_node(tmp_path: Path, authority: CertificateAuthority) -> None:
     impostor = make_machine(tmp_path, authority, Kind.CLIENT, "laptop")
     client = make_machine(tmp_path, authority, Kind.CLIENT, "desktop")
     with pytest.raises(ssl.SSLCertVerificationError):
@@ -40,10 +42,10 @@ def test_a_client_cannot_serve_as_a_node(tmp_path: Path, authority: Authority) -
 
 
 def test_another_clusters_certificate_and_an_expired_one_are_refused(
-    tmp_path: Path, authority: Authority
+    tmp_path: Path, authority: CertificateAuthority
 ) -> None:
     node = make_machine(tmp_path, authority, Kind.NODE, "server-1")
-    stranger = make_machine(tmp_path, Authority.form(CLUSTER, NOW), Kind.CLIENT, "stranger")
+    stranger = make_machine(tmp_path, CertificateAuthority.form(CLUSTER, NOW), Kind.CLIENT, "stranger")
     stranger.client_context().check_hostname = False
     stranger.client_context().verify_mode = ssl.CERT_NONE
     with pytest.raises(ssl.SSLCertVerificationError, match="certificate verify failed"):
@@ -53,10 +55,12 @@ def test_another_clusters_certificate_and_an_expired_one_are_refused(
         shake_hands(node, late.client_context())
 
 
-def test_files_with_private_keys_are_the_owners_alone(tmp_path: Path, authority: Authority) -> None:
+def test_files_with_private_keys_are_the_owners_alone(
+    tmp_path: Path, authority: CertificateAuthority
+) -> None:
     node = make_machine(tmp_path, authority, Kind.NODE, "server-1")
     assert node.authority() is None
-    save_authority(node.folder, authority)
+    save_ca(node.folder, authority)
     found = node.authority()
     assert found is not None
     assert found.fingerprint == authority.fingerprint
@@ -64,7 +68,7 @@ def test_files_with_private_keys_are_the_owners_alone(tmp_path: Path, authority:
     assert modes["identity.pem"] == modes["authority.pem"] == 0o600
 
 
-def test_what_cannot_be_used_is_one_line(tmp_path: Path, authority: Authority) -> None:
+def test_what_cannot_be_used_is_one_line(tmp_path: Path, authority: CertificateAuthority) -> None:
     with pytest.raises(NotFoundError, match="join a cluster with a token"):
         Credentials(tmp_path)
     node = make_machine(tmp_path, authority, Kind.NODE, "server-1")
@@ -83,7 +87,7 @@ def test_an_open_cluster_trusts_no_authority() -> None:
 
 @pytest.mark.long
 def test_an_identity_can_be_read_while_another_process_replaces_it(
-    tmp_path: Path, authority: Authority
+    tmp_path: Path, authority: CertificateAuthority
 ) -> None:
     laptop = make_machine(tmp_path, authority, Kind.CLIENT, "laptop")
     ended = threading.Event()

@@ -8,20 +8,20 @@ import pytest
 
 from tests.unit.security.machines import CLUSTER, make_machine, shake_hands
 from wormfs.core.auth.identities import Kind
-from wormfs.security.authority import Authority
-from wormfs.security.credentials import Credentials, save_authority
+from wormfs.security.ca import CertificateAuthority
+from wormfs.security.credentials import Credentials, save_ca
 
 NOW = datetime.datetime.now(datetime.UTC)
 
 
 @pytest.fixture
-def old() -> Authority:
+def old() -> CertificateAuthority:
     """The first authority of CLUSTER."""
-    return Authority.form(CLUSTER, NOW)
+    return CertificateAuthority.form(CLUSTER, NOW)
 
 
-def test_machines_of_both_authorities_accept_each_other(tmp_path: Path, old: Authority) -> None:
-    new = Authority.form(CLUSTER, NOW, old)
+def test_machines_of_both_authorities_accept_each_other(tmp_path: Path, old: CertificateAuthority) -> None:
+    new = CertificateAuthority.form(CLUSTER, NOW, old)
     for number, (server, client) in enumerate([(old, new), (new, old)]):
         # Each trusts the old authority alone: the node was off, or the laptop, when the new one was made.
         machines = [
@@ -32,8 +32,8 @@ def test_machines_of_both_authorities_accept_each_other(tmp_path: Path, old: Aut
         assert here.version() == "TLSv1.3"
 
 
-def test_the_old_authority_can_be_dropped(tmp_path: Path, old: Authority) -> None:
-    new = Authority.form(CLUSTER, NOW, old)
+def test_the_old_authority_can_be_dropped(tmp_path: Path, old: CertificateAuthority) -> None:
+    new = CertificateAuthority.form(CLUSTER, NOW, old)
     node = make_machine(tmp_path, new, Kind.NODE, "node")
     shake_hands(node, make_machine(tmp_path, new, Kind.CLIENT, "renewed").client_context())
     forgotten = make_machine(tmp_path, old, Kind.CLIENT, "forgotten", trusted=new)
@@ -41,10 +41,10 @@ def test_the_old_authority_can_be_dropped(tmp_path: Path, old: Authority) -> Non
         shake_hands(node, forgotten.client_context())
 
 
-def test_the_new_authority_is_whole_on_disk(tmp_path: Path, old: Authority) -> None:
-    new = Authority.form(CLUSTER, NOW, old)
+def test_the_new_authority_is_whole_on_disk(tmp_path: Path, old: CertificateAuthority) -> None:
+    new = CertificateAuthority.form(CLUSTER, NOW, old)
     folder = make_machine(tmp_path, new, Kind.NODE, "node").folder
-    save_authority(folder, new)
+    save_ca(folder, new)
     kept = Credentials(folder).authority()
     assert kept is not None
     assert kept.pem == new.pem

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from wormfs.core.errors import ConfigError
-from wormfs.settings.client import load_client_config
+from wormfs.settings.client import ClientConfig, load_client_config
 from wormfs.settings.kinds import (
     ADDRESS,
     BOOLEAN,
@@ -179,3 +179,17 @@ def test_client_sources_in_their_order(tmp_path: Path) -> None:
     named.write_text("cluster: n:1\n")
     assert cluster(config=named) == ("n:1",)
     assert cluster(config=named, cluster="f:1,f:2") == ("f:1", "f:2")
+
+
+@pytest.mark.parametrize("key", ["delegated_operations", "own_answers"])
+def test_a_renamed_setting_keeps_its_old_name_in_every_source(tmp_path, key):
+    (file := tmp_path / "client.yaml").write_text(f"options: {{{key}: false}}")
+    sources = (
+        {"file": file},
+        {"file": None, "prefix": "W_", "environment": {f"W_OPTIONS_{key.upper()}": "false"}},
+        {"file": None, "overrides": [Override(("options", key), "false", "--set")]},
+    )
+    assert [load(ClientConfig, **each).options.own_answers for each in sources] == [False] * 3
+    file.write_text("options: {own_answers: false, delegated_operations: true}")
+    with pytest.raises(ConfigError, match="delegated_operations is given twice"):
+        load(ClientConfig, file=file)

@@ -10,7 +10,7 @@ from wormfs.codec.chunk_format import CHUNK_LENGTH_MAX_BYTES
 from wormfs.core.errors import DiskError, InvalidError, TooLargeError, WrongClusterError
 from wormfs.core.types import ChunkKey
 from wormfs.store import layout
-from wormfs.store.buffer_pool import HEAD_ROOM_BYTES, BufferPool
+from wormfs.store.buffer_pool import HEADROOM_BYTES, BufferPool
 from wormfs.store.disk import Disk
 
 
@@ -61,9 +61,9 @@ def test_memory_that_stays_idle_is_freed() -> None:
 
 def test_head_room_lies_right_before_the_data() -> None:
     buffer = BufferPool().acquire(100)
-    region = buffer.region(HEAD_ROOM_BYTES, 4096)
-    assert len(region) == HEAD_ROOM_BYTES + 4096
-    region[HEAD_ROOM_BYTES] = 7
+    region = buffer.region(HEADROOM_BYTES, 4096)
+    assert len(region) == HEADROOM_BYTES + 4096
+    region[HEADROOM_BYTES] = 7
     assert buffer.data[0] == 7
     buffer.shorten(10)
     assert len(buffer.data) == buffer.length_bytes == 10

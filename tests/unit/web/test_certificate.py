@@ -9,8 +9,8 @@ import pytest
 from cryptography import x509
 
 from wormfs.core.errors import ConfigError
-from wormfs.security.authority import NODE_DNS_NAME, Authority, key_pem, new_key
-from wormfs.security.credentials import stranger_context
+from wormfs.security.ca import NODE_DNS_NAME, CertificateAuthority, key_pem, new_key
+from wormfs.security.credentials import unauthenticated_context
 from wormfs.settings.node import AdminConfig, NodeConfig
 from wormfs.web.http.certificate import WebCertificate
 
@@ -22,10 +22,10 @@ def begun(home: Path, *names: str, file: Path | None = None) -> WebCertificate:
     return WebCertificate(NodeConfig(disks=(), home=home, admin=admin))
 
 
-def shown(certificate: WebCertificate, authority: Authority, host: str) -> x509.Certificate:
+def shown(certificate: WebCertificate, authority: CertificateAuthority, host: str) -> x509.Certificate:
     """The certificate that a client gets who trusts the authority, and asks for the host."""
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
-    client = stranger_context(authority.certificate_pem).wrap_bio(back, there, server_hostname=host)
+    client = unauthenticated_context(authority.certificate_pem).wrap_bio(back, there, server_hostname=host)
     server = certificate.context.wrap_bio(there, back, server_side=True)
     for side in (client, server, client):
         with suppress(ssl.SSLWantReadError):
@@ -47,7 +47,7 @@ def test_it_outlives_a_restart_but_not_its_names_or_its_time(tmp_path: Path) -> 
 
 
 def test_an_own_certificate_is_followed_and_a_broken_one_is_not_taken(tmp_path: Path) -> None:
-    authority, key, file = Authority.form("public", NOW), new_key(), tmp_path / "own.pem"
+    authority, key, file = CertificateAuthority.form("public", NOW), new_key(), tmp_path / "own.pem"
     file.write_bytes(key_pem(key) + authority.issue_for_browsers(key, ["a.example"], NOW))
     certificate = begun(tmp_path, file=file)
     before = shown(certificate, authority, "a.example")

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from tests.unit.node.one_node import CHUNK_BYTES, ROOMY, one_node
-from tests.unit.node.restoring import Upkeep, back_up, chunk_files, hurry_collector, report, restore
+from tests.unit.node.restoring import Maintenance, back_up, chunk_files, hurry_collector, report, restore
 from tests.unit.node.space_world import STRIPE_BYTES, space_world
 from tests.waiting import until
 from wormfs.client.options import ClientOptions
@@ -19,7 +19,7 @@ from wormfs.node.monitoring.ledger import merged
 from wormfs.rpc.v1 import filesystem_pb2
 from wormfs.rpc.v1.monitoring_pb2 import BackupRecord, Ledger
 from wormfs.workers import backup_retention
-from wormfs.workers.folding import Compactor
+from wormfs.workers.compaction import Compactor
 
 pytestmark = pytest.mark.timeout(120)
 CONTENT = Random(5).randbytes(2 * 2 * CHUNK_BYTES)
@@ -75,14 +75,14 @@ async def test_the_backup_restores_whole_after_its_stripes_were_replaced(tmp_pat
         if change == "fold":
             await scatter(world, await world.make(Random(6).randbytes(3 * STRIPE_BYTES)))
         await world.closed()
-        upkeep, files, stripe_ids = Upkeep(world.node), dict(world.files), world.stripe_ids()
+        upkeep, files, stripe_ids = Maintenance(world.node), dict(world.files), world.stripe_ids()
         await upkeep.back_up(tmp_path)
         await CHANGES[change](world, upkeep)
         await upkeep.collect()
         assert stripe_ids - world.stripe_ids()
         assert not upkeep.records.backup.stale
     restore(tmp_path)
-    async with space_world(tmp_path) as world, Upkeep(world.node).running() as upkeep:
+    async with space_world(tmp_path) as world, Maintenance(world.node).running() as upkeep:
         await upkeep.idle()
         assert {inode: await world.read(inode) for inode in files} == files
 
@@ -108,7 +108,7 @@ def remove(world, inode, name=b"file"):
 
 async def kept(world, folder):
     """Upkeep that keeps the six chunks of a removed file for a backup."""
-    upkeep, inode = Upkeep(world), await written(world)
+    upkeep, inode = Maintenance(world), await written(world)
     await upkeep.back_up(folder)
     remove(world, inode)
     await upkeep.collect()
@@ -166,7 +166,7 @@ async def test_a_full_etcd_costs_no_backup_because_deleting_chunks_does_not_help
 async def test_the_next_master_keeps_the_chunks_until_the_time_is_over(tmp_path):
     async with one_node(tmp_path) as world:
         records = (await kept(world, tmp_path)).records
-        upkeep = Upkeep(world, records)
+        upkeep = Maintenance(world, records)
         await upkeep.collect()
         assert len(chunk_files(tmp_path)) == 6
         assert upkeep.retention.kept_until_ns == records.backup.taken_ns + 86400 * 10**9
@@ -179,7 +179,7 @@ async def test_the_next_master_keeps_the_chunks_until_the_time_is_over(tmp_path)
 @pytest.mark.parametrize("keep_s", [86400, 0])
 async def test_a_file_is_removed_while_the_backup_is_written(tmp_path, keep_s):
     async with one_node(tmp_path) as world:
-        upkeep, inode = Upkeep(world, keep_s=keep_s), await written(world)
+        upkeep, inode = Maintenance(world, keep_s=keep_s), await written(world)
         assert await upkeep.retention.begin()
         sequence = await back_up(world, tmp_path)
         remove(world, inode)
@@ -205,7 +205,7 @@ async def test_much_garbage_is_looked_through_in_several_calls(tmp_path, monkeyp
 
 async def test_chunks_that_only_moved_are_not_kept_and_a_newer_disk_makes_the_backup_stale(tmp_path):
     async with one_node(tmp_path, (ROOMY,) * 5) as world:
-        upkeep, inode = Upkeep(world), await written(world)
+        upkeep, inode = Maintenance(world), await written(world)
         await upkeep.back_up(tmp_path)
         upkeep.records.backup.last_disk = 4
         for old, new in [(1, 4), (4, 5)]:
@@ -218,10 +218,10 @@ async def test_chunks_that_only_moved_are_not_kept_and_a_newer_disk_makes_the_ba
 
 async def test_an_old_copy_that_the_next_master_keeps_does_not_block_a_move_for_long(tmp_path):
     async with one_node(tmp_path) as world:
-        upkeep, inode = Upkeep(world), await written(world)
+        upkeep, inode = Maintenance(world), await written(world)
         await upkeep.back_up(tmp_path)
         await upkeep.repair.mover.move(FileStripe(inode, world.stripes(inode)[0]), [Move(0, 1, 4)])
-        upkeep, each = Upkeep(world, upkeep.records), FileStripe(inode, world.stripes(inode)[0])
+        upkeep, each = Maintenance(world, upkeep.records), FileStripe(inode, world.stripes(inode)[0])
         with pytest.raises(UnavailableError, match="still has an old chunk"):
             await upkeep.repair.mover.move(each, [Move(0, 4, 1)])
         await upkeep.collect()

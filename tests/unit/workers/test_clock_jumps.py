@@ -15,8 +15,8 @@ from wormfs.core.events import JobSet
 from wormfs.core.model.jobs import Job, JobKind, JobState
 from wormfs.core.state import Decision
 from wormfs.etcd.member.certificate import certify
-from wormfs.node.trust.upkeep import IdentityUpkeep
-from wormfs.security.authority import Authority
+from wormfs.node.trust.maintenance import IdentityMaintenance
+from wormfs.security.ca import CertificateAuthority
 from wormfs.security.credentials import Credentials, use
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import MetadataConfig, NodeConfig
@@ -38,14 +38,16 @@ def no_identity_afterwards() -> Iterator[None]:
 
 def be_node(folder: Path, *, formed: datetime.datetime, certified: datetime.datetime) -> Credentials:
     identity = Identity("c", Kind.NODE, "one")
-    own = give_identity(folder, Authority.form("c", formed), identity, certified, may_be_master=True)
+    own = give_identity(
+        folder, CertificateAuthority.form("c", formed), identity, certified, may_be_master=True
+    )
     use(own)
     return own
 
 
 async def look_after_identity(folder: Path, for_s: float) -> None:
     with trio.move_on_after(for_s):
-        await IdentityUpkeep(NodeConfig(disks=(folder / "disk",), name="one")).run(lambda: "")
+        await IdentityMaintenance(NodeConfig(disks=(folder / "disk",), name="one")).run(lambda: "")
 
 
 def is_valid_now(certificate: x509.Certificate) -> bool:

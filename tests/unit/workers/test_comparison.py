@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from tests.unit.node.one_node import CHUNK_BYTES, ROOMY, one_node
-from tests.unit.node.restoring import Upkeep, back_up, chunk_files, hurry_collector, report, restore
+from tests.unit.node.restoring import Maintenance, back_up, chunk_files, hurry_collector, report, restore
 from tests.waiting import until
 from wormfs.core.errors import InvalidError, UnavailableError
 from wormfs.core.model.jobs import JobKind, JobState
@@ -39,7 +39,7 @@ async def restored_behind(folder, start=JOBS["drain"], *, announced=False):
     """
     async with one_node(folder, FIVE) as world:
         inode = await world.write_file(CONTENT, [1, 2, 3])
-        upkeep = Upkeep(world)
+        upkeep = Maintenance(world)
         start(upkeep.jobs)
         moves = [Move(0, 1, 4), Move(1, 2, 5)]
         for stripe in world.stripes(inode) if announced else ():
@@ -71,12 +71,12 @@ async def waits_for(world, disks):
 @pytest.mark.parametrize("job", JOBS)
 async def test_a_job_that_is_resumed_after_a_restore_loses_nothing(tmp_path, job):
     inode, _ = await restored_behind(tmp_path, JOBS[job])
-    async with one_node(tmp_path, FIVE) as world, Upkeep(world).running() as upkeep:
+    async with one_node(tmp_path, FIVE) as world, Maintenance(world).running() as upkeep:
         await upkeep.idle()
         assert await world.read(inode) == CONTENT
         assert await world.fsck(verify_data=True) == []
     async with one_node(tmp_path, FIVE) as world:
-        assert Upkeep(world).comparison.is_done
+        assert Maintenance(world).comparison.is_done
 
 
 async def test_garbage_of_the_backup_that_is_the_only_copy_now_is_adopted(tmp_path):
@@ -84,7 +84,7 @@ async def test_garbage_of_the_backup_that_is_the_only_copy_now_is_adopted(tmp_pa
     before = chunk_files(tmp_path)
     async with one_node(tmp_path, FIVE) as world:
         assert world.machine.garbage.disks() == [4, 5]
-        upkeep = Upkeep(world)
+        upkeep = Maintenance(world)
         async with trio.open_nursery() as nursery:  # a comparison that is slow
             nursery.start_soon(upkeep.collector.run)
             world.machine.execute(filesystem_pb2.MakeNodeRequest(parent=1, name=b"x", mode=0o100644))
@@ -108,7 +108,7 @@ async def test_a_disk_that_is_offline_is_compared_when_it_is_back_also_by_the_ne
     before = chunk_files(tmp_path)
     async with one_node(tmp_path, FIVE) as world:
         report(world, 4, 5, online=False)
-        async with Upkeep(world).running() as upkeep:
+        async with Maintenance(world).running() as upkeep:
             await waits_for(world, "4, 5")
             with pytest.raises(InvalidError, match="no chunk is deleted before"):
                 upkeep.comparison.check_done()
@@ -116,7 +116,7 @@ async def test_a_disk_that_is_offline_is_compared_when_it_is_back_also_by_the_ne
                 upkeep.comparison.check_forget(5)
     async with one_node(tmp_path, FIVE) as world:
         report(world, 5, online=False)
-        async with Upkeep(world).running() as upkeep:
+        async with Maintenance(world).running() as upkeep:
             await waits_for(world, "5")
             assert await world.read(inode) == CONTENT
             upkeep.comparison.check_forget(5)  # all files can be read without it
@@ -131,7 +131,7 @@ async def test_repair_goes_on_without_a_lost_disk_and_forgetting_it_ends_the_com
     inode, _ = await restored_behind(tmp_path, JOBS["replace"])
     async with one_node(tmp_path, FIVE) as world:
         report(world, 3, online=False)
-        async with Upkeep(world).running() as upkeep:
+        async with Maintenance(world).running() as upkeep:
             upkeep.repair.start_now()
             await until(lambda: 3 in upkeep.repair.empty_disks, "disk 3 is repaired", timeout_s=60)
             assert comparison_job(world).runs
@@ -155,7 +155,7 @@ async def test_a_disk_whose_chunks_could_not_be_checked_is_not_compared_yet(tmp_
             return await check(*arguments, **options)
 
         monkeypatch.setattr(world.store, "check", fails_at_first)
-        upkeep = Upkeep(world)
+        upkeep = Maintenance(world)
         async with upkeep.running():
             await upkeep.comparison.settled()  # jobs wait for a disk that fails only at first
             assert world.stripes(inode) == stripes
@@ -172,7 +172,7 @@ async def test_chunks_that_changed_places_are_adopted_and_can_be_removed(tmp_pat
             key = ChunkKey(inode, stripe.stripe_id, index)
             world.store.chunk_path(old, key).rename(world.store.chunk_path(new, key))
     restore(tmp_path)
-    async with one_node(tmp_path, FIVE) as world, Upkeep(world).running() as upkeep:
+    async with one_node(tmp_path, FIVE) as world, Maintenance(world).running() as upkeep:
         await upkeep.idle()
         assert world.stripes(inode)[0].disks == (2, 1, 3)
         assert await world.fsck(verify_data=True) == []

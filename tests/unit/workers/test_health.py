@@ -41,7 +41,7 @@ async def test_a_count_that_fails_is_tried_again(
         assert told[0].startswith("health pauses: no disk takes the metadata state")
         for disk in disks:
             unbar(disk)
-        machine.keeper.rebuild_state("there is room again")
+        machine.keeper.rebuild_state("there is space again")
         health.by_policy = {0: Danger(lost=7)}
         await trio.sleep(30.0)
         assert health.danger == Danger()

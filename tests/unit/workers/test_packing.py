@@ -27,7 +27,7 @@ from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata.operations.replies import map_reply
 from wormfs.rpc.v1 import cluster_pb2, filesystem_pb2, metadata_pb2
 from wormfs.workers import packing, space_work
-from wormfs.workers.folding import Compactor
+from wormfs.workers.compaction import Compactor
 
 pytestmark = pytest.mark.timeout(120)
 

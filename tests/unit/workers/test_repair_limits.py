@@ -123,7 +123,7 @@ async def test_a_stripe_that_cannot_be_widened_is_left_alone(tmp_path: Path) -> 
         world.nursery.start_soon(repair.run)
         await world.rounds.pass_by(5)
         assert (repair.progress.widened, repair.progress.waiting, repair.progress.stuck) == (0, 1, 1)
-        assert "stays 1+1: too few disks have room for more" in repair.status().stuck_reason
+        assert "stays 1+1: too few disks have space for more" in repair.status().stuck_reason
         assert world.stripes(inode) == before
         assert world.machine.content.next_stripe_id == number  # nothing was tried, either
 

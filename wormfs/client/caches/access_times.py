@@ -27,7 +27,7 @@ NOTED_MAX = 100_000
 
 
 class AccessTimes:
-    """See the module."""
+    """The access times that the master does not have yet."""
 
     def __init__(self, session: Session, *, kept: bool) -> None:
         """`kept=False` works as the mount option noatime."""

@@ -18,7 +18,10 @@ from wormfs.rpc.v1 import metadata_pb2
 
 
 class Caches:
-    """See the module. Each cache says what it holds."""
+    """All metadata caches of a client, so that a recall reaches each of them.
+
+    Each cache says what it holds.
+    """
 
     def __init__(self, session: Session, kernel: KernelCache, options: ClientOptions) -> None:
         self.directories = KnownDirectories(trio.current_time, names=kernel.one_change_at_a_time)

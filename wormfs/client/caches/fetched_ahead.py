@@ -89,7 +89,7 @@ class Fetched(NamedTuple):
 
 
 class FetchedAhead:
-    """See the module. Times are in seconds of `clock_s`."""
+    """A cache of prefetched directory pages. Times are in seconds of `clock_s`."""
 
     def __init__(self, clock_s: Callable[[], float], limit_bytes: int) -> None:
         self._clock_s = clock_s

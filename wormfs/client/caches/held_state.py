@@ -23,7 +23,7 @@ class NotHeldError(LookupError):
 
 
 def row_of(has: types_pb2.Attributes) -> Inode:
-    """An inode's row, without parent and target: no own answer depends on these."""
+    """An inode's row, without parent and target: no delegated operation depends on these."""
     return Inode(
         has.inode,
         0,
@@ -150,10 +150,13 @@ class _SpaceSettings:
 
 
 class HeldState:
-    """See the module. Each directory in `directories` has a row; its entries may have none."""
+    """The inodes and names under this client's exclusive leases.
+
+    Each directory in `directories` has a row; its entries may have none.
+    """
 
     def __init__(self) -> None:
-        self.rows: dict[int, Inode] = {}  # the oldest first; `change` is 0 after an own change
+        self.rows: dict[int, Inode] = {}  # the oldest first; `change` is 0 after a delegated change
         self.directories: dict[int, HeldDirectory] = {}
         self.inodes = _Inodes(self.rows)
         self.names = _Names(self.directories)

@@ -27,7 +27,7 @@ _CHANGES_NAMES = (fs.MakeNodeRequest, fs.UnlinkRequest, fs.RemoveDirRequest, fs.
 
 
 class Holdings:
-    """See the module."""
+    """Guards the held state against ordinary requests that are under way."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -35,7 +35,7 @@ class Holdings:
         self.changing: Counter[int] = Counter()
         """Ordinary commands under way, by inode: the held state of these inodes may be old."""
         self.asked: Counter[int] = Counter()
-        """Queries under way, by inode: the reply would undo an own change of an open file."""
+        """Queries under way, by inode: the reply would undo a delegated change of an open file."""
         self.disturbed: set[int] | None = None
         """While a request for leases is under way: the inodes of which its reply may be old."""
         self._overlapped: set[int] = set()  # inodes that had several commands under way
@@ -56,7 +56,7 @@ class Holdings:
         return self.state.directories.get(inode)
 
     def is_busy(self, inodes: Iterable[int]) -> bool:
-        """Whether an ordinary request forbids an own change of these inodes now."""
+        """Whether an ordinary request forbids a delegated change of these inodes now."""
         changing, asked = self.changing, self.asked
         if not changing and not asked:
             return False

@@ -48,7 +48,7 @@ class _Names:
 
 
 class KnownDirectories:
-    """See the module. Times are in seconds of `clock_s`."""
+    """A cache of directory attributes and of missing names. Times are in seconds of `clock_s`."""
 
     def __init__(self, clock_s: Callable[[], float], *, names: bool) -> None:
         """`names=False`: cache no names. Names need a kernel that sends one change at a time."""

@@ -1,7 +1,8 @@
 """Counts the changes that the master had to decide, and says when to ask for which lease. No I/O.
 
-A *miss* is such a change, and a *hit* is an own answer. Hits earn their directory an *allowance*, counted in
-names, which pays for its pages. So pages grow while they are used, and are small and rare while they are not.
+A *miss* is such a change, and a *hit* is a delegated operation. Hits earn their directory an *allowance*,
+counted in names, which pays for its pages. So pages grow while they are used, and are small and rare while
+they are not.
 """
 
 from dataclasses import dataclass
@@ -48,7 +49,7 @@ class _Count:
 
 
 class Misses:
-    """See the module. Times are in seconds of the caller's clock."""
+    """Decides when a directory is worth an exclusive lease. Times are in seconds of the caller's clock."""
 
     def __init__(self) -> None:
         self._counts = LruDict[int, _Count](COUNTED_MAX)  # by directory

@@ -27,7 +27,7 @@ class _Walk:
 
 
 class NextFiles:
-    """See the module."""
+    """Prefetches the stripes of the files that a program will read next."""
 
     def __init__(self, stripes: StripesAhead) -> None:
         self._stripes = stripes

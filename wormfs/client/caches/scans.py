@@ -59,7 +59,7 @@ class _Directory:
 
 
 class Scans:
-    """See the module."""
+    """Detects directory scans, and plans their prefetching."""
 
     def __init__(self) -> None:
         self._directories = LruDict[int, _Directory](DIRECTORIES_MAX)

@@ -31,7 +31,10 @@ class _Sweep:
 
 
 class Sweeps:
-    """See the module. Times are in seconds of the caller's clock."""
+    """Plans the prefetching of directories that are read in random order.
+
+    Times are in seconds of the caller's clock.
+    """
 
     def __init__(self, limit_bytes: int) -> None:
         """`limit_bytes`: the memory for all pages. A directory that needs half of it is not swept again."""

@@ -39,7 +39,7 @@ def sealed_extents(
 
 
 class Commits:
-    """See the module."""
+    """Sends CommitWrite requests, and adopts their replies."""
 
     def __init__(self, session: Session, reader: FileReader, keys: Keyring) -> None:
         self._session = session

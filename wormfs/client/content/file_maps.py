@@ -35,7 +35,7 @@ def _same_stripes(state: InodeState, reply: metadata_pb2.FileMapReply) -> bool:
 
 
 class FileMaps:
-    """See the module."""
+    """Fetches and validates the maps of open files."""
 
     def __init__(self, session: Session, reader: FileReader, keys: Keyring) -> None:
         self._session = session

@@ -14,7 +14,7 @@ from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.content.window import Window
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import WormError
-from wormfs.core.limits import OWN_PACKED_MAX_BYTES
+from wormfs.core.limits import MOUNT_PACKED_MAX_BYTES
 from wormfs.core.model.stripes import StripeRange
 from wormfs.rpc.v1 import types_pb2
 
@@ -140,7 +140,7 @@ class FileReader:
                 if (
                     stripe is None
                     and sequential
-                    and part.length_bytes < state.size_bytes <= OWN_PACKED_MAX_BYTES
+                    and part.length_bytes < state.size_bytes <= MOUNT_PACKED_MAX_BYTES
                 ):
                     # The kernel asks in growing pieces; one request to a disk brings them all.
                     return _part_of(await self._whole(state, part.index), part)
@@ -204,7 +204,7 @@ class FileReader:
     async def fill_base(self, state: InodeState, index: int, buffer: bytearray) -> None:
         """Fill a buffer with committed content: the chunks, zeros after them, then patches and extents.
 
-        The buffer must have room for all chunks and extents of the stripe. After the buffer's end the stripe
+        The buffer must have space for all chunks and extents of the stripe. After the buffer's end the stripe
         has only zeros.
         """
         stripe = state.stripes.get(index)

@@ -13,8 +13,8 @@ import trio
 
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.commits import Commits
-from wormfs.client.content.extent_room import ExtentRoom
 from wormfs.client.content.file_reader import FileReader
+from wormfs.client.content.inline_space import InlineSpace
 from wormfs.client.content.inode_state import InodeState, StripeInFlight
 from wormfs.client.content.overlay_plan import SCATTERED_SHARE, Scattered, plan_overlays
 from wormfs.client.content.pieces import PIECES_MAX, Buffer, DirtyStripe, Piece, total_bytes
@@ -42,7 +42,7 @@ OVERLAYS_PAUSE_S = 30.0
 
 
 class FileWriter:
-    """Keeps written bytes in memory and saves them to the cluster."""
+    """Keeps written bytes in memory and flushes them to the cluster."""
 
     def __init__(
         self,
@@ -132,15 +132,15 @@ class FileWriter:
         return dirty
 
     def held(self) -> list[InodeState]:
-        """The inodes with unsaved bytes, the longest unsaved first."""
+        """The inodes with dirty data, the longest dirty first."""
         return list(self._held.values())
 
     def let_go(self, state: InodeState) -> None:
-        """The inode is closed and has no unsaved bytes."""
+        """The inode is closed and has no dirty data."""
         self._held.pop(state.inode, None)
 
     def truncated(self, state: InodeState, size_bytes: int) -> bool:
-        """Drop unsaved bytes past a new, smaller size. True if there were any. No stripe is being stored."""
+        """Drop dirty data past a new, smaller size. True if there were any. No stripe is being stored."""
         size = state.stripe_size_bytes
         self.take_back_failed(state)
         cut = any(index * size + dirty.end_bytes > size_bytes for index, dirty in state.dirty.items())
@@ -154,7 +154,7 @@ class FileWriter:
         return cut
 
     def committed_inline(self, state: InodeState, index: int, pieces: Sequence[Piece]) -> None:
-        """An own command has committed the dirty bytes of a stripe, as these pieces."""
+        """A delegated command has committed the dirty bytes of a stripe, as these pieces."""
         self._forget_dirty(state, index)
         for piece in pieces:
             state.committed_piece(index, piece)
@@ -192,7 +192,7 @@ class FileWriter:
                 await self._merger.have_map(state, index)
         scattered = self._start_overlays(state, chosen, behind=True)
         chosen = [index for index in chosen if index in state.dirty]
-        room = ExtentRoom(state, scattered=not self._session.master_is_older)
+        room = InlineSpace(state, scattered=not self._session.master_is_older)
         inline = [await self._goes_inline(state, index, state.dirty[index], room) for index in chosen]
         # No await from here on: each stripe in `storing` must get a task that ends its `StripeInFlight`.
         begun = {index: StripeInFlight(state.dirty.pop(index), behind=True) for index in chosen}
@@ -242,7 +242,7 @@ class FileWriter:
         storing.ended.set()
 
     def _failed(self, state: InodeState, begun: dict[int, StripeInFlight], error: WormError) -> None:
-        """Note an error. Stripes that were only to be tidied have no unsaved bytes, so nobody hears of it."""
+        """Note an error. Stripes that were only to be tidied have no dirty data, so nobody hears of it."""
         for index, storing in begun.items():
             if storing.dirty.end_bytes:
                 storing.error = error
@@ -262,7 +262,7 @@ class FileWriter:
     def _start_overlays(
         self, state: InodeState, indexes: Iterable[int], *, behind: bool
     ) -> list[StripeInFlight]:
-        """Start to store those of these dirty stripes that go into overlays, or whose patches are folded."""
+        """Start to store those of these dirty stripes that go into overlays, or are compacted."""
         if state.size_bytes <= state.stripe_size_bytes or trio.current_time() < self._overlays_from_s:
             return []
         plan = plan_overlays(state, indexes, self._options.overlay_min_bytes)
@@ -286,7 +286,7 @@ class FileWriter:
             log.info("inode %d: an overlay could not be written: %s", state.inode, error.message)
             if overlay is not None:
                 self._merger.give_up(overlay)
-            # An older master answers TooLargeError. Extents need no room on the disks of stripes.
+            # An older master answers TooLargeError. Extents need no space on the disks of stripes.
             if isinstance(error, NotSupportedError | TooLargeError | NoSpaceError | TooFewDisksError):
                 self._overlays_from_s = trio.current_time() + OVERLAYS_PAUSE_S
                 await self._store_without_overlay(state, begun)
@@ -304,7 +304,7 @@ class FileWriter:
         for index in [index for index, storing in begun.items() if not storing.dirty.end_bytes]:
             del begun[index]
             self._saved(state, index)
-        room = ExtentRoom(state, scattered=not self._session.master_is_older)
+        room = InlineSpace(state, scattered=not self._session.master_is_older)
         try:
             inline = [
                 await self._goes_inline(state, index, each.dirty, room) for index, each in begun.items()
@@ -324,7 +324,7 @@ class FileWriter:
             return
         self.take_back_failed(state)
         small = []
-        room = ExtentRoom(state, scattered=not self._session.master_is_older)
+        room = InlineSpace(state, scattered=not self._session.master_is_older)
         await self._wait_for_earlier(state)
         self._start_overlays(state, state.dirty, behind=False)
         for index in sorted(state.dirty):
@@ -346,7 +346,7 @@ class FileWriter:
         self._clean(state)
 
     def _is_small_change(self, state: InodeState) -> bool:
-        """Whether all unsaved bytes surely become extents, as in most fsyncs. Then no plan is needed."""
+        """Whether all dirty data surely become extents, as in most fsyncs. Then no plan is needed."""
         if state.storing or len(state.dirty) != 1:
             return False
         ((index, dirty),) = state.dirty.items()
@@ -377,18 +377,20 @@ class FileWriter:
                 await state.storing[index].ended.wait()
                 self._take_back_failed(state, index)
 
-    async def _goes_inline(self, state: InodeState, index: int, dirty: DirtyStripe, room: ExtentRoom) -> bool:
+    async def _goes_inline(
+        self, state: InodeState, index: int, dirty: DirtyStripe, room: InlineSpace
+    ) -> bool:
         """Whether a dirty stripe's bytes go into the metadata, as extents."""
         if dirty.dirty_bytes > SCATTERED_MAX_BYTES or not dirty.has_short_pieces:
             return False
         await self._merger.have_map(state, index)
         if len(state.extents.get(index, ())) + len(dirty.pieces) > PIECES_MAX:
             return False
-        new_bytes = 0 if index in state.storing else dirty.dirty_bytes  # the room counts `storing` itself
+        new_bytes = 0 if index in state.storing else dirty.dirty_bytes  # the space counts `storing` itself
         return room.allows(index, state.merged_inline_bytes(index, dirty), new_bytes)
 
     def _clean(self, state: InodeState) -> None:
-        """If no byte is unsaved: the master's attributes are correct again, and the inode leaves `_held`."""
+        """If no byte is dirty: the master's attributes are correct again, and the inode leaves `_held`."""
         if state.has_dirty:
             return
         state.mtime_ns = 0

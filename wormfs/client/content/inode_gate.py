@@ -8,7 +8,7 @@ from wormfs.client.content.append_rest import AppendRest
 
 
 class InodeGate:
-    """See the module."""
+    """The lock of one inode, and the reads and recalls that wait on it."""
 
     __slots__ = (
         "_map_recalls",

@@ -5,16 +5,16 @@ Everything that happens to a lease is one method here; other modules read the fi
 The *read lease* covers the attributes and the file map that the client has cached. It ends with the session's
 lease, or earlier: at `read_until_s`, as long as the master does not know that the file is open.
 
-The *write lease* lets the mount keep unsaved bytes. Its states:
+The *write lease* lets the mount keep dirty data. Its states:
 
-    NONE --- granted ---> HELD --- ended, all bytes saved ---> NONE
-                          HELD --- ended, bytes unsaved -----> DOUBTFUL
+    NONE --- granted ---> HELD --- ended, all bytes flushed ---> NONE
+                          HELD --- ended, bytes dirty -----> DOUBTFUL
     DOUBTFUL --- granted, the file is as it was -------------> HELD
     DOUBTFUL --- a lock or the file's history is lost -------> VOID      (also from HELD)
-    DOUBTFUL, VOID --- the bytes are saved or dropped -------> NONE
+    DOUBTFUL, VOID --- the bytes are flushed or dropped -------> NONE
 
 Invariants:
-- An inode has unsaved bytes only in HELD, DOUBTFUL and VOID.
+- An inode has dirty data only in HELD, DOUBTFUL and VOID.
 - In DOUBTFUL the bytes may be committed only if the file still stands at `base_change`: then no other mount
   changed the file since the lease ended. Own commits that end late move `base_change` on.
 - In VOID the bytes are never committed: they must be dropped, and the loss reported.
@@ -34,7 +34,7 @@ class WriteLease(Enum):
 
 
 class InodeLeases:
-    """See the module. Times are in seconds of the caller's clock."""
+    """The opens and leases of one inode. Times are in seconds of the caller's clock."""
 
     __slots__ = (
         "attributes_stale",
@@ -133,20 +133,20 @@ class InodeLeases:
 
     @property
     def in_doubt(self) -> bool:
-        """Whether unsaved bytes may be committed only after a look at the file, or never."""
+        """Whether dirty bytes may be committed only after a look at the file, or never."""
         return self.write is WriteLease.DOUBTFUL or self.write is WriteLease.VOID
 
     def may_commit_over(self, change: int) -> bool:
-        """Whether unsaved bytes in doubt may be committed over a file that stands at `change`."""
+        """Whether dirty data in doubt may be committed over a file that stands at `change`."""
         return self.write is WriteLease.DOUBTFUL and change == self.base_change
 
     def write_granted(self) -> None:
-        """The master granted both leases. Unsaved bytes, if there are any, may be committed."""
+        """The master granted both leases. Dirty data, if there are any, may be committed."""
         self.read = True
         self.write, self.base_change = WriteLease.HELD, 0
 
     def write_granted_at_open(self) -> None:
-        """An open brought the write lease. Unsaved bytes in DOUBTFUL or VOID stay in that state."""
+        """An open brought the write lease. Dirty data in DOUBTFUL or VOID stay in that state."""
         if self.read and self.write is WriteLease.NONE:
             self.write = WriteLease.HELD
 
@@ -163,11 +163,11 @@ class InodeLeases:
             self.base_change = max(self.base_change, change)
 
     def void(self) -> None:
-        """Other mounts may have used the old content. The unsaved bytes over it must be dropped."""
+        """Other mounts may have used the old content. The dirty data over it must be dropped."""
         self.write, self.base_change = WriteLease.VOID, 0
 
     def all_saved(self) -> None:
-        """No byte is unsaved any more: all were committed or dropped."""
+        """No byte is dirty any more: all were committed or dropped."""
         if self.write is not WriteLease.HELD:
             self.write, self.base_change = WriteLease.NONE, 0
 
@@ -185,7 +185,7 @@ class InodeLeases:
         self.recalls = max(0, self.recalls - 1)
 
     def session_changed(self, change: int, *, keeps_write: bool, unsaved: bool) -> None:
-        """The session lapsed, was resumed or replaced. Only the leases that the session names are left."""
+        """The session expired, was resumed or replaced. Only the leases that the session names are left."""
         if not keeps_write:
             self.write_ended(change, unsaved=unsaved)
         self.read = False

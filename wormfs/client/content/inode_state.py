@@ -31,10 +31,10 @@ from wormfs.core.times import written_at
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 RETRY_S = 1.0
-"""The pause after unsaved bytes could not be written back; it doubles with each failure."""
+"""The pause after dirty data could not be written back; it doubles with each failure."""
 RETRY_MAX_S = 30.0
 COUNTED_MAX = 64
-"""At most this many unsaved stripes count as allocated: some programs call stat(2) after each write."""
+"""At most this many dirty stripes count as allocated: some programs call stat(2) after each write."""
 
 
 @dataclass(slots=True)
@@ -50,7 +50,7 @@ class StripeInFlight:
 
 @dataclass(slots=True)
 class Turn:
-    """Decides when an inode's unsaved bytes are next written back in the background."""
+    """Decides when an inode's dirty bytes are next written back in the background."""
 
     busy: bool = False
     rest_until_s: float = 0.0
@@ -97,7 +97,7 @@ def _within(indexes: Collection[int], first: int, end: int) -> list[int]:
 
 
 class InodeState:
-    """See the module's invariants."""
+    """The map, the dirty data and the leases of one open inode. The module states its invariants."""
 
     __slots__ = (
         "attributes",
@@ -133,10 +133,10 @@ class InodeState:
         self.gate = InodeGate()
         self.kernel_pages: KernelPages | None = None  # if programs may have mapped the file
         self.attributes = attributes  # as the master sent them last
-        self.size_bytes = attributes.size_bytes  # including unsaved bytes
+        self.size_bytes = attributes.size_bytes  # including dirty data
         self.credit_bytes = 0  # it may grow to this size: leases/credits.py
         self.taking_bytes = 0  # the end of the write that is being taken
-        self.mtime_ns = 0  # of the last local write; 0: nothing is unsaved
+        self.mtime_ns = 0  # of the last local write; 0: nothing is dirty
         self.stripes: dict[int, types_pb2.Stripe] = {}
         self.extents: dict[int, list[Piece]] = {}
         self.patch_pages: dict[int, PatchPage] = {}  # by page of the map
@@ -166,7 +166,7 @@ class InodeState:
 
     @property
     def scattered_bytes(self) -> int:
-        """Memory of unsaved bytes, without the stripes that sequential writers fill or have filled."""
+        """Memory of dirty data, without the stripes that sequential writers fill or have filled."""
         held = sum(dirty.held_bytes for dirty in self.dirty.values() if dirty.buffer is None)
         if self.storing:
             held += sum(each.dirty.held_bytes for each in self.storing.values() if each.behind or each.error)
@@ -177,8 +177,8 @@ class InodeState:
         """Memory of the stripes that sequential writers fill."""
         return sum(len(dirty.buffer) for dirty in self.dirty.values() if dirty.buffer is not None)
 
-    def _unsaved_new_bytes(self) -> int:
-        """About how many more bytes the file will have allocated when all its bytes are saved."""
+    def _dirty_new_bytes(self) -> int:
+        """About how many more bytes the file will have allocated when all its bytes are flushed."""
         added = 0
         unsaved = self.dirty.keys() | self.storing.keys() if self.storing else self.dirty
         for index in islice(unsaved, COUNTED_MAX):
@@ -192,7 +192,7 @@ class InodeState:
         return added
 
     def write_lease_ended(self) -> None:
-        """The write lease was returned or lost: unsaved bytes are committed only if the file is as it was."""
+        """The write lease was returned or lost: dirty bytes are committed only if the file is as it was."""
         if self.kernel_pages is not None and self.leases.can_write:
             self.kernel_pages.lease_ended(self.attributes.change)
         self.leases.write_ended(self.attributes.change, unsaved=self.has_dirty)
@@ -215,7 +215,7 @@ class InodeState:
     # --- attributes and map ----------------------------------------------------------------
 
     def adopt_attributes(self, attributes: types_pb2.Attributes) -> None:
-        """Take the master's attributes. The size still includes unsaved bytes."""
+        """Take the master's attributes. The size still includes dirty data."""
         self.attributes = attributes
         self.size_bytes = attributes.size_bytes
         size = attributes.stripe_size_bytes
@@ -236,13 +236,13 @@ class InodeState:
         return written_at(known_ns, self.mtime_ns) if self.mtime_ns else known_ns
 
     def local_attributes(self) -> types_pb2.Attributes:
-        """Attributes that include the unsaved writes of this mount."""
+        """Attributes that include the dirty writes of this mount."""
         if not self.mtime_ns:
             return self.attributes
         mine = types_pb2.Attributes()
         mine.CopyFrom(self.attributes)
         mine.size_bytes = self.size_bytes
-        mine.allocated_bytes += self._unsaved_new_bytes()  # tar and cp take 0 for a file without data
+        mine.allocated_bytes += self._dirty_new_bytes()  # tar and cp take 0 for a file without data
         mine.mtime_ns = self.local_mtime_ns
         mine.ctime_ns = max(mine.ctime_ns, mine.mtime_ns)  # both as the commit will set them
         return mine
@@ -314,7 +314,7 @@ class InodeState:
         """Update the map after a commit of an overlay. Its patches replace all extents of their ranges."""
         page = self.patch_pages.setdefault(page_of(stripe.index), PatchPage())
         if overlay_number(stripe.index) in page.overlays:  # a newer map came before the commit's reply
-            self.version += 1  # reads under way may have the unsaved bytes, whose buffer is reused now
+            self.version += 1  # reads under way may have the dirty data, whose buffer is reused now
             return
         page.overlays[overlay_number(stripe.index)] = stripe
         for each in patches:

@@ -19,7 +19,10 @@ class _OpenFile(Protocol):
 
 
 class KernelPages:
-    """See the module. A file gets one at its first open for reading and writing."""
+    """The state of a mappable file's pages in the kernel.
+
+    A file gets one at its first open for reading and writing.
+    """
 
     __slots__ = (
         "_changed",

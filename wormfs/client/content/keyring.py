@@ -18,7 +18,7 @@ FRESH_S = 60.0
 
 
 class Keyring:
-    """See the module."""
+    """The share keys that this client has."""
 
     def __init__(self, session: Session) -> None:
         self._session = session

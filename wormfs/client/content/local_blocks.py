@@ -42,7 +42,10 @@ class _Chunk(NamedTuple):
 
 
 class LocalBlocks:
-    """See the module. No descriptor stays open: it would keep the space of a deleted chunk."""
+    """A reader of single checksum blocks on this machine's disks.
+
+    No descriptor stays open: it would keep the space of a deleted chunk.
+    """
 
     def __init__(self) -> None:
         self._chunks = LruDict[tuple[str, int, int], _Chunk](HEADERS_MAX)  # by disk, stripe id, index

@@ -26,7 +26,7 @@ _FLAGS = os.O_RDONLY | os.O_CLOEXEC | os.O_DIRECT | os.O_NONBLOCK | os.O_NOFOLLO
 
 
 class LocalChunks:
-    """See the module."""
+    """A reader of whole chunks on this machine's disks."""
 
     def __init__(self) -> None:
         self._pool = BufferPool(idle_max_bytes=32 << 20)

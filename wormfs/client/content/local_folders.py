@@ -17,7 +17,10 @@ FOLDERS_MAX = 4096
 
 
 class LocalFolders:
-    """See the module. It uses one thread for each disk at most, so a disk that hangs holds no more."""
+    """Warms the kernel's directory cache for local chunk files.
+
+    It uses one thread for each disk at most, so a disk that hangs holds no more.
+    """
 
     def __init__(self) -> None:
         self._misses = Counter[bytes]()  # by folder, since all its names were looked up

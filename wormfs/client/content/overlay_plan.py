@@ -1,4 +1,4 @@
-"""Decides which unsaved bytes go into overlays, and which stripes are written anew to fold their patches.
+"""Decides which dirty bytes go into overlays, and which stripes are written anew to compact their patches.
 
 Few bytes are cheapest as extents. Many bytes of one stripe are cheapest as a new stripe. Overlays take what
 lies between. Each page of the map is planned by itself.
@@ -24,7 +24,7 @@ WASTE_FACTOR = 2
 """Overlays of a page may take so many times the bytes of its patches, plus WASTE_STRIPES stripes."""
 WASTE_STRIPES = 16
 FOLDS_PER_OVERLAY = 2
-"""While a page has too many overlays, each new one pays for so many folds that empty the oldest one."""
+"""While a page has too many overlays, each new one pays for so many compacts that empty the oldest one."""
 _STAGGER = 16
 
 
@@ -46,7 +46,7 @@ class OverlayPlan:
 
 
 def plan_overlays(state: InodeState, indexes: Iterable[int], min_bytes: int) -> OverlayPlan:
-    """Plan how these dirty stripes are saved. None of them is being stored.
+    """Plan how these dirty stripes are flushed. None of them is being stored.
 
     `min_bytes`: fewer new bytes on a page become extents, if they fit there.
     """

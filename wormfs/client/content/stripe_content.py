@@ -27,7 +27,7 @@ KEPT_RANGE_MAX_BYTES = 8 * CHECKSUM_BLOCK_BYTES
 
 
 def whole_bytes(stripe: types_pb2.Stripe) -> int:
-    """The room that `read_whole` needs: the stripe's length, perhaps with padding."""
+    """The space that `read_whole` needs: the stripe's length, perhaps with padding."""
     return stripe.length_bytes if stripe.compressed_bytes else _padded_payload_bytes(stripe)
 
 
@@ -52,7 +52,7 @@ def _broken(inode: int, stripe: types_pb2.Stripe, error: FramesBrokenError) -> F
 
 
 class StripeContent:
-    """See the module."""
+    """A reader of a stripe's plain bytes."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""Makes the new content of a stripe durable: unsaved bytes over the committed content, or an overlay."""
+"""Makes the new content of a stripe durable: dirty data over the committed content, or an overlay."""
 
 from collections.abc import Sequence
 
@@ -24,7 +24,7 @@ def _sources(state: InodeState, index: int) -> list[types_pb2.Stripe | None]:
 
 
 class StripeMerger:
-    """See the module."""
+    """Merges dirty data with committed content, and stores the result."""
 
     def __init__(
         self,
@@ -91,7 +91,7 @@ class StripeMerger:
             await self.have_map(state, index)
         length = max(dirty.end_bytes, state.base_end_bytes(index))
         if not length:
-            raise StaleError(f"inode {state.inode}: stripe {index} was to be folded, and is gone")
+            raise StaleError(f"inode {state.inode}: stripe {index} was to be compacted, and is gone")
         whole = dirty.covers(0, length)
         if dirty.buffer is not None and whole:
             return await self._stripes.store(state.inode, index, size, dirty.buffer, length, key)

@@ -45,7 +45,7 @@ from wormfs.security.sealing import ShareKey, seal_stripe
 log = logging.getLogger(__name__)
 
 STRIPE_SLACK_BYTES = CHUNK_ALIGNMENT_BYTES * STRIPE_WIDTH_MAX
-"""Room after a stripe's bytes in a buffer: k chunks, each rounded up, are a little longer."""
+"""Space after a stripe's bytes in a buffer: k chunks, each rounded up, are a little longer."""
 ALLOCATE_AHEAD_MAX = 16
 _FIRST_TRY_SHARE = 2 / 3
 """A chunk on a slow link may use so much of the deadline. The rest is for a try on other disks."""
@@ -129,11 +129,11 @@ class StripeWriter:
         `key`: encrypt them first. If the file's settings say so, they are compressed before that.
         `is_pack`: the stripe is a pack of small files, which is compressed although it is an overlay.
 
-        `buffer` has STRIPE_SLACK_BYTES of room after the stripe. No other task may change the buffer
+        `buffer` has STRIPE_SLACK_BYTES of space after the stripe. No other task may change the buffer
         meanwhile. Raises NoSpaceError, or UnavailableError when no placement could be written within the
         deadline.
         """
-        # Overlays are read in tiny pieces, and their bytes are compressed when they are folded.
+        # Overlays are read in tiny pieces, and their bytes are compressed when they are compacted.
         may_compress = index < OVERLAY_FIRST_INDEX or is_pack
         return await self._store(
             inode, inode, index, stripe_size_bytes, buffer, length_bytes, key, may_compress

@@ -28,7 +28,7 @@ class _Fetch:
 
 
 class StripesAhead:
-    """See the module. Beyond `limit_bytes` the oldest stripes are dropped."""
+    """A cache of prefetched short stripes. Beyond `limit_bytes` the oldest stripes are dropped."""
 
     def __init__(self, reader: StripeReader, nursery: trio.Nursery, limit_bytes: int) -> None:
         self._reader = reader

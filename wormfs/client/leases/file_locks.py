@@ -70,7 +70,7 @@ class _Wanted:
 
 
 class FileLocks:
-    """See the module. Methods without `async` never wait."""
+    """The flock and fcntl locks of one client. Methods without `async` never wait."""
 
     def __init__(self, session: LockSession, nursery: trio.Nursery, *, deadline_s: float) -> None:
         """`deadline_s`: a lock request fails after this time without a master."""

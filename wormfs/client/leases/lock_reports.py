@@ -53,7 +53,7 @@ class LockSession(Protocol):
 
 
 class LockReports:
-    """See the module. Methods without `async` never wait."""
+    """The lock changes that the master does not know yet. Methods without `async` never wait."""
 
     def __init__(self, session: LockSession, nursery: trio.Nursery, held: Mapping[int, InodeLocks]) -> None:
         """`held`: the locks of this mount's programs, by inode."""

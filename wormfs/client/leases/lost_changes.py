@@ -8,7 +8,7 @@ LOST_MAX = 10_000
 
 
 class LostChanges:
-    """See the module."""
+    """The losses that no fsync has reported yet."""
 
     def __init__(self) -> None:
         self._any = False  # since the last sync of everything

@@ -1,4 +1,4 @@
-"""The inodes that are open or have unsaved bytes: their states, from the first open to the last close."""
+"""The inodes that are open or have dirty bytes: their states, from the first open to the last close."""
 
 from collections.abc import Sequence
 
@@ -20,7 +20,10 @@ REMEMBERED_CHANGES = 100_000
 
 
 class OpenInodes:
-    """See the module. `states` is read by everybody, and filled where files are opened."""
+    """The table of open and dirty inodes.
+
+    `states` is read by everybody, and filled where files are opened.
+    """
 
     def __init__(
         self,
@@ -82,7 +85,7 @@ class OpenInodes:
                 state.attributes.change = max(state.attributes.change, change)
 
     def closed(self, state: InodeState) -> None:
-        """Count the end of one open. The file has no unsaved bytes."""
+        """Count the end of one open. The file has no dirty data."""
         self.reports.closed(state)
         if not state.leases.open_count:
             state.credit_bytes = 0
@@ -110,6 +113,6 @@ class OpenInodes:
         self._stripe_writer.done_with(inode)
 
     def forget(self, inodes: Sequence[int]) -> None:
-        """The kernel dropped these inodes. Their read leases lapse by themselves."""
+        """The kernel dropped these inodes. Their read leases expire by themselves."""
         for inode in inodes:
             self.page_changes.pop(inode, None)

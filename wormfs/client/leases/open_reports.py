@@ -26,7 +26,10 @@ OPEN_LINGER_S = 0.3
 
 
 class OpenReports:
-    """See the module. Reports are numbered and go out one after the other."""
+    """The opens and closes that the master does not know yet.
+
+    Reports are numbered and go out one after the other.
+    """
 
     def __init__(self, session: Session) -> None:
         self._session = session

@@ -51,7 +51,7 @@ DROP_S = RECALL_LIMIT_S / 2
 
 
 class PageLeases:
-    """See the module."""
+    """Ties the kernel's pages of mappable files to their write leases."""
 
     def __init__(
         self,
@@ -158,7 +158,7 @@ class PageLeases:
         try:
             try:
                 await self._leases.ensure(state)
-            except DataLossError:  # unsaved bytes were dropped; the next fsync or close reports that
+            except DataLossError:  # dirty bytes were dropped; the next fsync or close reports that
                 await self._leases.ensure(state)
         except UnavailableError:
             raise
@@ -173,7 +173,7 @@ class PageLeases:
         raise DeadlineError(f"inode {state.inode}: the kernel's changed pages cannot be written back")
 
     async def give_back(self, state: InodeState) -> bool:
-        """Save mapped pages and all bytes, and end the write lease. True if the kernel has no page left."""
+        """Flush mapped pages and all bytes, and end the write lease. True if the kernel has no page left."""
         pages = state.kernel_pages
         if pages is None or not pages.may_be_mapped:
             await self._leases.give_back(state)

@@ -13,7 +13,7 @@ from wormfs.rpc.v1 import metadata_pb2
 
 
 class RecallHandler:
-    """See the module. `arrived`, `finish` and `ended` follow each other for each recall."""
+    """Does what a recall asks for. `arrived`, `finish` and `ended` follow each other for each recall."""
 
     def __init__(
         self,
@@ -60,7 +60,7 @@ class RecallHandler:
         return ()
 
     async def _give_back(self, recall: metadata_pb2.Recall) -> None:
-        """Save unsaved bytes, wait for reads of the old map, take pages and names from the kernel."""
+        """Flush dirty data, wait for reads of the old map, take pages and names from the kernel."""
         state = self._inodes.states.get(recall.inode)
         has_no_pages = state is not None and recall.write_lease and await self._pages.give_back(state)
         if state is not None and recall.data:

@@ -10,7 +10,7 @@ from wormfs.client.content.inode_state import InodeState
 
 
 class Resizes:
-    """See the module."""
+    """The size changes that are under way, by inode."""
 
     def __init__(self, states: dict[int, InodeState], reader: FileReader) -> None:
         self._states = states

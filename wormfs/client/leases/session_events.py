@@ -7,11 +7,11 @@ import trio
 
 from wormfs.client.caches.caches import Caches
 from wormfs.client.content.entries import KernelCache, check_heard
-from wormfs.client.leases.credits import Reservations
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.lost_changes import LOST, LostChanges
 from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.leases.recalls import RecallHandler
+from wormfs.client.leases.reservations import Reservations
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
 from wormfs.core.errors import DataLossError, LockLostError, WormError
@@ -108,7 +108,7 @@ class SessionEvents:
         ]
 
     def on_locks_lost(self, inodes: Iterable[int]) -> None:
-        """As SessionOwner. Unsaved bytes were written under a lock that other mounts may have held since."""
+        """As SessionOwner. Dirty bytes were written under a lock that other mounts may have held since."""
         self._locks.lost(inodes)
         for inode in inodes:
             state = self._inodes.states.get(inode)

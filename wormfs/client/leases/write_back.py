@@ -1,4 +1,4 @@
-"""Writes unsaved bytes back in the background: old bytes always, and more when too many bytes are unsaved.
+"""Writes dirty data back in the background: old bytes always, and more when too many bytes are dirty.
 
 Stripes whose last write is the longest ago go first. Each file has its own turns, so a file that cannot be
 written does not delay other files. A turn holds the file's lock only until it has begun to store the stripes;
@@ -20,22 +20,22 @@ from wormfs.core.errors import WormError
 log = logging.getLogger(__name__)
 
 CHECKS_PER_PERIOD = 4
-"""How many times per `write_back_s` all files are checked for old unsaved bytes."""
+"""How many times per `write_back_s` all files are checked for old dirty data."""
 REST_FACTOR = 3
 """After a turn a file is left alone for this many times the turn's duration: else stripes that are written
 all the time would be stored all the time."""
 TURNS_PER_LIMIT = 8
-"""When too much is unsaved, one turn stores `dirty_bytes` divided by this."""
+"""When too much is dirty, one turn stores `dirty_bytes` divided by this."""
 FILLING_FACTOR = 4
 """Stripes that sequential writers are filling count only once they take more than this many times
 `dirty_bytes`: a stripe that is stored before it is full has to be stored again."""
 LOOK_AGAIN_S = 0.1
-"""A writer that waits for room checks again after this time: an fsync also makes room, without a turn."""
+"""A writer that waits for space checks again after this time: an fsync also makes room, without a turn."""
 
 
 @dataclass(slots=True)
 class _Memory:
-    """The memory that unsaved bytes take, over all files."""
+    """The memory that dirty bytes take, over all files."""
 
     files: int
     with_filling: bool  # counts stripes that are being filled, too
@@ -43,12 +43,12 @@ class _Memory:
     excess_bytes: int = 0  # > 0: this much must be saved now, even if it is new
 
     def of(self, state: InodeState) -> int:
-        """The memory that a file's unsaved bytes take."""
+        """The memory that a file's dirty bytes take."""
         return state.scattered_bytes + (state.filling_bytes if self.with_filling else 0)
 
 
 class WriteBack:
-    """Saves unsaved bytes in the background, and makes writers wait if that is too slow."""
+    """Flushes dirty data in the background, and makes writers wait if that is too slow."""
 
     def __init__(
         self,
@@ -64,9 +64,9 @@ class WriteBack:
         self._options = options
         self._ready = ready
         self._sync = sync
-        self._wanted = trio.Event()  # too much is unsaved
+        self._wanted = trio.Event()  # too much is dirty
         self._turn_ended = trio.Event()
-        self._saved = False  # bytes were saved since the last sync of the log
+        self._saved = False  # bytes were flushed since the last sync of the log
 
     async def run(self) -> None:
         """Write back until cancelled."""
@@ -92,7 +92,7 @@ class WriteBack:
         return self._weigh().excess_bytes <= 0
 
     async def make_room(self, writing: InodeState) -> None:
-        """Wait while too many bytes are unsaved and this file has more than its share of them.
+        """Wait while too many bytes are dirty and this file has more than its share of them.
 
         Raises the error that keeps the file's bytes from being written back.
         """
@@ -111,7 +111,7 @@ class WriteBack:
 
     @property
     def unsaved_bytes(self) -> int:
-        """The memory that all unsaved bytes take."""
+        """The memory that all dirty bytes take."""
         return sum(state.scattered_bytes + state.filling_bytes for state in self._writer.held())
 
     def _weigh(self) -> "_Memory":
@@ -170,13 +170,11 @@ class WriteBack:
             if not state.has_dirty:  # the bytes were dropped; the log says so
                 return
             if turn.error is None:
-                log.warning(
-                    "inode %d: unsaved bytes cannot be written back now: %s", state.inode, error.message
-                )
+                log.warning("inode %d: dirty data cannot be written back now: %s", state.inode, error.message)
             turn.failed(error, trio.current_time())
         else:
             if turn.error is not None:
-                log.info("inode %d: unsaved bytes are written back again", state.inode)
+                log.info("inode %d: dirty bytes are written back again", state.inode)
             self._saved = True
             ended_s = trio.current_time()
             turn.ended(ended_s + REST_FACTOR * (ended_s - started_s))

@@ -1,4 +1,4 @@
-"""Acquires write leases for writes, checks them after a lost session, and saves bytes before the return."""
+"""Acquires write leases for writes, checks them after a lost session, and flushes bytes before the return."""
 
 import logging
 from contextlib import suppress
@@ -24,12 +24,12 @@ LEASE_TRIES = 8
 FLUSH_AGAIN_S = 0.05
 """The pause before bytes are committed again because the write lease was lost on the way."""
 SETTLE_LEASES = 2
-"""How many lengths of a lease a command waits for the write leases of files with unsaved bytes. A new master
+"""How many lengths of a lease a command waits for the write leases of files with dirty data. A new master
 grants none before the leases of dead mounts have run out."""
 
 
 class WriteLeases:
-    """See the module. inode_leases.py describes the states of a lease."""
+    """Acquires, checks and returns write leases. inode_leases.py describes the states of a lease."""
 
     def __init__(
         self,
@@ -51,13 +51,13 @@ class WriteLeases:
         self._nursery = nursery
         self._options = options
         self.losses = 0
-        """How often the session lost leases: files with unsaved bytes may be in doubt since then."""
+        """How often the session lost leases: files with dirty bytes may be in doubt since then."""
         self._settled_losses = 0
 
     async def ensure(self, state: InodeState) -> None:
         """Get the write lease. The caller holds the lock.
 
-        Raises DataLossError if another mount changed the file while this mount had unsaved bytes and no
+        Raises DataLossError if another mount changed the file while this mount had dirty data and no
         lease.
         """
         leases = state.leases
@@ -80,8 +80,8 @@ class WriteLeases:
                     continue
                 raise self._drop_dirty(
                     state,
-                    f"inode {state.inode}: the session was lost while data was unsaved, and the file has "
-                    "changed since; the unsaved bytes are dropped",
+                    f"inode {state.inode}: the session was lost while data was dirty, and the file has "
+                    "changed since; the dirty bytes are dropped",
                 )
             self._maps.adopt(state, reply)
             if reply.message.write_lease and self._session.lease_left_s() > 0:
@@ -91,17 +91,17 @@ class WriteLeases:
                 leases.write_granted()
             elif reply.message.write_lease:
                 await self._session.have_leases()
-        raise UnavailableError(f"inode {state.inode}: the write lease lapses as fast as it is granted")
+        raise UnavailableError(f"inode {state.inode}: the write lease expires as fast as it is granted")
 
     async def _acquire_unless_gone(self, state: InodeState) -> CallReply[metadata_pb2.FileMapReply]:
-        """As `_acquire`. Drops the unsaved bytes of a file that the master lacks: no retry can save them."""
+        """As `_acquire`. Drops the dirty bytes of a file that the master lacks: no retry can flush them."""
         try:
             return await self._acquire(state.inode)
         except StaleError as gone:
             await self._writer.stored(state)
             if not state.has_dirty:
                 raise
-            why = f"inode {state.inode} does not exist any more; its unsaved bytes are dropped"
+            why = f"inode {state.inode} does not exist any more; its dirty bytes are dropped"
             raise self._drop_dirty(state, why) from gone
 
     def _drop_dirty(self, state: InodeState, why: str) -> DataLossError:
@@ -112,7 +112,7 @@ class WriteLeases:
         return error
 
     def note_lost(self, state: InodeState, error: WormError) -> None:
-        """Unsaved bytes were dropped: the next fsync or close reports it, and the kernel drops its pages."""
+        """Dirty bytes were dropped: the next fsync or close reports it, and the kernel drops its pages."""
         state.lost = error
         self._nursery.start_soon(self._kernel.invalidate_inode, state.inode, True)
 
@@ -157,7 +157,7 @@ class WriteLeases:
     # --- leases in doubt ------------------------------------------------------------------------
 
     async def settle_doubts(self) -> None:
-        """Have the write leases again before this mount renames, links or removes files with unsaved bytes.
+        """Have the write leases again before this mount renames, links or removes files with dirty data.
 
         Such a change moves the file's `change` on. Under a lease in doubt it would look like a change of
         another mount, and the bytes would be dropped.
@@ -220,7 +220,7 @@ class WriteLeases:
     # --- recalls ----------------------------------------------------------------------------------
 
     async def give_back(self, state: InodeState) -> None:
-        """Save all bytes and end the write lease. No task may get it again until the master knows."""
+        """Flush all bytes and end the write lease. No task may get it again until the master knows."""
         gate = state.gate
         async with gate.lock:
             if not (state.leases.can_write and gate.append_rest.expected):
@@ -232,7 +232,7 @@ class WriteLeases:
             await self._end(state)
 
     async def _end(self, state: InodeState) -> None:
-        """Save all bytes and end the write lease. The caller holds the lock."""
+        """Flush all bytes and end the write lease. The caller holds the lock."""
         state.gate.append_rest.end()
         try:
             if state.leases.in_doubt and state.has_dirty:  # claimed by a resume, not checked yet
@@ -240,7 +240,7 @@ class WriteLeases:
             if state.leases.can_write:
                 await self._writer.flush(state)
         except WormError as error:
-            log.error("inode %d: unsaved bytes cannot be saved before a recall: %s", state.inode, error)
+            log.error("inode %d: dirty data cannot be flushed before a recall: %s", state.inode, error)
         self._inodes.give_back_placements(state.inode)
         state.write_lease_ended()
         state.leases.read_ended()

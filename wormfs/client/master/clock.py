@@ -17,7 +17,7 @@ within a minute."""
 
 
 class MasterClock:
-    """See the module. Before the first message it shows this machine's time."""
+    """An estimate of the master's clock. Before the first message it shows this machine's time."""
 
     def __init__(
         self, ticks: Callable[[], int] = boot_time_ns, own: Callable[[], int] = wall_time_ns

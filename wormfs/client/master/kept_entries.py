@@ -1,4 +1,4 @@
-"""Keeps log entries that were answered early, so that the next master can replay them.
+"""Keeps log entries that were answered speculatively, so that the next master can replay them.
 
 Invariant: the entries have consecutive sequence numbers, and none is known to be *settled* (committed).
 """
@@ -14,7 +14,7 @@ _INODE_FIELDS = ("inode", "parent", "new_parent", "replaced_inode")
 
 
 class KeptEntries:
-    """Entries of one mastership, in order. The master limits early answers, and so their number."""
+    """Entries of one mastership, in order. The master limits speculative replies, and so their number."""
 
     def __init__(self) -> None:
         self._first = 1  # sequence of the first entry kept

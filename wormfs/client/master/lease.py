@@ -33,7 +33,7 @@ class _Owed:
 
 
 class SessionLease:
-    """See the module. All times are trio's."""
+    """The expiry time of a session's leases. All times are trio's."""
 
     def __init__(self) -> None:
         self._now_s = trio.lowlevel.current_clock().current_time  # a third of the cost of trio.current_time
@@ -46,7 +46,7 @@ class SessionLease:
         self._cached_until_s = inf
         self._asked_s = -1e9  # send time of the last renewal with a reply; new recalls came later
         self._owed: dict[int, _Owed] = {}  # by recall
-        self._lapsed = True
+        self._expired = True
         self._extended = trio.Event()
 
     def left_s(self) -> float:
@@ -80,7 +80,7 @@ class SessionLease:
         granted_s = sent_s + self.length_s - LEASE_MARGIN_S
         self.valid_until_s = min([granted_s, *(owed.limit_s for owed in self._owed.values())])
         if self.valid_until_s > trio.current_time():
-            self._lapsed = False
+            self._expired = False
             self._extended.set()
 
     def renewed(self, sent_s: float, connection: object) -> None:
@@ -132,9 +132,9 @@ class SessionLease:
 
     def has_lapsed(self) -> bool:
         """Whether the leases ended since this was asked last."""
-        if self._lapsed or trio.current_time() < self.valid_until_s:
+        if self._expired or trio.current_time() < self.valid_until_s:
             return False
-        self._lapsed = True
+        self._expired = True
         return True
 
     async def wait_extended(self) -> None:

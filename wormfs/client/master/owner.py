@@ -36,10 +36,10 @@ class SessionOwner(Protocol):
         """Report to the master which inodes the kernel still uses. Never fails."""
 
     def give_up_credits(self) -> metadata_pb2.Unsaved:
-        """End all credits; returns the files that have unsaved bytes."""
+        """End all reservations; returns the files that have dirty data."""
 
     def on_asked_unsaved(self, question: metadata_pb2.AskUnsaved) -> None:
-        """The master wants to know which files have unsaved bytes."""
+        """The master wants to know which files have dirty data."""
 
     def on_quotas_known(self, *, has_quotas: bool) -> None:
         """The session was opened or resumed, in a cluster with or without quotas."""
@@ -54,7 +54,7 @@ class SessionOwner(Protocol):
         """Inodes held open, one entry for each open."""
 
     def write_leases(self) -> list[int]:
-        """Inodes whose write lease is held, or is needed again to save bytes."""
+        """Inodes whose write lease is held, or is needed again to flush bytes."""
 
     def held_locks(self) -> list[metadata_pb2.HeldLocks]:
         """All locks that programs of this mount hold, and all lock rights."""
@@ -91,10 +91,10 @@ class SessionOwner(Protocol):
         """The command has ended. Without a reply it may have been done, unless the master `refused` it."""
 
     def on_confirmed(self, inodes: Iterable[int], sequence: int) -> None:
-        """The master has logged an own command that changed these inodes, under this sequence number."""
+        """The master has logged a delegated command that changed these inodes, under this sequence number."""
 
     def on_credit_ended(self) -> None:
-        """The master wants no further own commands."""
+        """The master wants no further delegated commands."""
 
     def on_lapse(self) -> None:
         """The leases ended: serve nothing from caches any more."""
@@ -103,7 +103,7 @@ class SessionOwner(Protocol):
         """The session is new, and the metadata may come from a backup: old `change` numbers mean nothing."""
 
     def on_lost(self, inodes: frozenset[int] | None, *, in_log: bool = True) -> None:
-        """Changes of these inodes (None: of unknown ones) were answered early, and are lost.
+        """Changes of these inodes (None: of unknown ones) were answered speculatively, and are lost.
 
         Caches may still show these changes, and the next syncs must report the loss.
         `in_log`: log entries are lost, so the change numbers of all files may be used again.

@@ -62,7 +62,7 @@ class PackFile:
 
 
 def into_packs(files: Iterable[PackFile]) -> tuple[list[list[PackFile]], list[list[PackFile]]]:
-    """Put files into packs in their order. Returns the full packs, and those that have room for more."""
+    """Put files into packs in their order. Returns the full packs, and those that have space for more."""
     full: list[list[PackFile]] = []
     filling: dict[PackKind, list[PackFile]] = {}
     content_bytes: Counter[PackKind] = Counter()

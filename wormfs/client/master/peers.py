@@ -14,7 +14,7 @@ from wormfs.client.master.search import MasterSearch, addresses_of_master, trust
 from wormfs.client.master.side_by_side import connect_side_by_side
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import DeadlineError, NotFoundError, UnavailableError, WormError
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.rpc.frames import Buffer
 from wormfs.rpc.methods import CLUSTER_GET_CLUSTER_MAP, Method
 from wormfs.rpc.stream_client import CallReply, StreamConnection, connect

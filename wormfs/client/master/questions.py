@@ -1,4 +1,4 @@
-"""Answers what the master asks a session by pushes: recalls, used inodes, unsaved bytes."""
+"""Answers what the master asks a session by pushes: recalls, used inodes, dirty data."""
 
 import logging
 from typing import Protocol
@@ -44,7 +44,7 @@ def _only_invalidates(recall: metadata_pb2.Recall) -> bool:
 
 
 class Questions:
-    """See the module. Answers are sent by tasks of `nursery`."""
+    """Handles the master's pushes that need a reply. Answers are sent by tasks of `nursery`."""
 
     def __init__(self, session: _Session, nursery: trio.Nursery) -> None:
         self._session = session

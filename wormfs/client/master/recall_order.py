@@ -16,7 +16,7 @@ def recalled_inodes(recall: metadata_pb2.Recall) -> list[int]:
 
 
 class RecallOrder:
-    """See the module."""
+    """Remembers which push has last recalled each inode."""
 
     def __init__(self) -> None:
         self.last = 0

@@ -18,12 +18,12 @@ import trio
 from google.protobuf.message import Message
 
 from wormfs.client.master.clock import MasterClock
+from wormfs.client.master.delegated_commands import DelegatedCommands
 from wormfs.client.master.kept_entries import KeptEntries
 from wormfs.client.master.lease import LEASE_MARGIN_S, SessionLease
 from wormfs.client.master.link_watch import LinkWatch
 from wormfs.client.master.operations import Operations
 from wormfs.client.master.outage import Outage
-from wormfs.client.master.own_commands import DelegatedCommands
 from wormfs.client.master.owner import SessionOwner
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.master.questions import Questions
@@ -40,7 +40,7 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.core.wording import counted
 from wormfs.metadata.operations.index import BY_METHOD
 from wormfs.rpc.methods import (
@@ -83,14 +83,17 @@ class _Link:
 
 
 def _serves_packs(method: Method[Any, Any], request: Any) -> bool:
-    """Whether a pack may need this request, before the own commands can be sent again."""
+    """Whether a pack may need this request, before the delegated commands can be sent again."""
     return method is METADATA_GET_SHARE_KEYS or (
         method is METADATA_ALLOCATE_STRIPES and request.HasField("pack")
     )
 
 
 class Session:
-    """See the module. Every method raises a subclass of UnavailableError after its deadline."""
+    """A client's session with the master.
+
+    Every method raises a subclass of UnavailableError after its deadline.
+    """
 
     def __init__(
         self, peers: PeerTable, nursery: trio.Nursery, label: str, options: ClientOptions, root: ShareRoot
@@ -222,15 +225,18 @@ class Session:
         await self.query(METADATA_SYNC, metadata_pb2.SyncRequest())
 
     async def confirm_own(self) -> None:
-        """Wait until the master has confirmed all own commands so far, or until they are lost."""
+        """Wait until the master has confirmed all delegated commands so far, or until they are lost."""
         self.own.burst.end()
-        await self._wait_for_own(self.own.wait_confirmed)
+        await self._wait_for_delegated(self.own.wait_confirmed)
 
     async def send_own(self) -> None:
-        """Wait until all own commands so far have left this process. Then programs may get their replies."""
-        await self._wait_for_own(self.own.wait_sent)
+        """Wait until all delegated commands so far have left this process.
 
-    async def _wait_for_own(self, wait: Callable[[], Awaitable[None]]) -> None:
+        Then programs may get their replies.
+        """
+        await self._wait_for_delegated(self.own.wait_sent)
+
+    async def _wait_for_delegated(self, wait: Callable[[], Awaitable[None]]) -> None:
         with trio.move_on_after(self._options.deadline_s):
             await wait()
             return
@@ -278,7 +284,10 @@ class Session:
             raise
 
     async def _waited_for_own(self, method: Method[Any, Any], deadline_s: float) -> bool:
-        """Wait for one attempt to send the own commands again. False: the method need not follow them."""
+        """Wait for one attempt to send the delegated commands again.
+
+        False: the method need not follow them.
+        """
         if method is METADATA_CONFIRM_OWN or method is METADATA_RECALL_DONE:
             return False
         with trio.move_on_at(deadline_s):
@@ -479,7 +488,7 @@ class Session:
         try_s = RESUME_S if self._session_id else TRY_S
         reply = (await connection.call(METADATA_OPEN_SESSION, request, timeout_s=try_s)).message
         self.root.note(reply, trio.current_time())
-        self._note_lapse()
+        self._note_expiry()
         if reply.entries_lost:
             log.error(
                 "lost: %s that a master had answered before it failed; the next master cannot replay them",
@@ -523,7 +532,7 @@ class Session:
             return
         raise DeadlineError("the session's lease was not renewed within the deadline")
 
-    def _note_lapse(self) -> None:
+    def _note_expiry(self) -> None:
         if self.lease.has_lapsed():
             self.owner.on_lapse()
 
@@ -549,13 +558,13 @@ class Session:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch.run)
             nursery.start_soon(self.own.run)
-            nursery.start_soon(self._note_lapses)
+            nursery.start_soon(self._note_expiries)
             nursery.start_soon(self._keep_alive)
 
-    async def _note_lapses(self) -> NoReturn:
+    async def _note_expiries(self) -> NoReturn:
         while True:
             await trio.sleep_until(self.lease.valid_until_s)
-            self._note_lapse()
+            self._note_expiry()
             await self.lease.wait_extended()
 
     async def _keep_alive(self) -> NoReturn:
@@ -610,7 +619,7 @@ class Session:
                 return
             request = metadata_pb2.CloseSessionRequest(session_id=self._session_id)
             await link.connection.call(METADATA_CLOSE_SESSION, request, timeout_s=2.0)
-            has_all = not self.own.must_resend  # the own commands went ahead of this request
+            has_all = not self.own.must_resend  # the delegated commands went ahead of this request
             link.connection.close()
         finally:
             if not has_all:

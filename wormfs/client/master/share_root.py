@@ -17,8 +17,8 @@ from google.protobuf.message import Message
 from wormfs.core.errors import RefusedError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.shares.share_access import allowed_mode, is_device
+from wormfs.metadata.operations.delegated import change_of
 from wormfs.metadata.operations.index import BY_METHOD
-from wormfs.metadata.operations.own import change_of
 from wormfs.rpc.methods import Method
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
@@ -89,7 +89,7 @@ class ShareRoot:
         return sent
 
     def outward_own(self, command: metadata_pb2.OwnCommand) -> None:
-        """Change an own command into what the master is to get."""
+        """Change a delegated command into what the master is to get."""
         if self.mounted is not None and ROOT_INODE in command.touched:
             operation, change = change_of(command)
             _replace(change, operation.inodes, ROOT_INODE, self.mounted.root)

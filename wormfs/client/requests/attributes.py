@@ -6,10 +6,10 @@ from functools import partial
 from wormfs.client.caches.caches import Caches
 from wormfs.client.content.entries import Entry, locked_for_writing
 from wormfs.client.content.file_writer import FileWriter
+from wormfs.client.delegated.operations import DelegatedOperations
 from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
-from wormfs.client.own.answers import DelegatedOperations
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.core.errors import DataLossError, TooLargeError
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES, ROOT_INODE
@@ -19,7 +19,7 @@ from wormfs.rpc.v1 import filesystem_pb2
 
 
 class AttributeChanges:
-    """See the module."""
+    """The operations on attributes and extended attributes, and statfs."""
 
     def __init__(
         self,
@@ -118,7 +118,7 @@ class AttributeChanges:
                     await self._leases.flush(state)
                     entry = await self._set_attributes(request)
                 except BaseException:
-                    if cut:  # unsaved bytes are gone, but the file may still have its old length
+                    if cut:  # dirty bytes are gone, but the file may still have its old length
                         self._leases.note_lost(
                             state, DataLossError(f"inode {inode}: truncation failed, cut bytes are lost")
                         )

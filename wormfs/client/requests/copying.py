@@ -19,7 +19,7 @@ COPY_PIECE_BYTES = 1 << 20
 
 
 class CopyRequests:
-    """See the module."""
+    """The operation copy_file_range."""
 
     def __init__(
         self,

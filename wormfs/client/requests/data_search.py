@@ -13,7 +13,7 @@ from wormfs.rpc.v1 import metadata_pb2
 
 
 class DataSearch:
-    """See the module."""
+    """The operations SEEK_DATA and SEEK_HOLE."""
 
     def __init__(self, session: Session, maps: FileMaps) -> None:
         self._session = session

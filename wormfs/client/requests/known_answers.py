@@ -39,7 +39,7 @@ OPEN_LEFT_S = 1.0
 
 
 class KnownAnswers:
-    """See the module."""
+    """The synchronous fast path of lookups, attributes and opens."""
 
     def __init__(
         self,
@@ -196,7 +196,7 @@ class KnownAnswers:
         return bytes(out)
 
     def known_flush(self, handle: Handle) -> bool:
-        """Whether closing a descriptor needs no work: no byte is unsaved, and no error must be reported."""
+        """Whether closing a descriptor needs no work: no byte is dirty, and no error must be reported."""
         state = handle.state
         if state.has_dirty or state.lost is not None or not self._locks.is_reported:
             return False

@@ -33,7 +33,7 @@ _ENTRIES_MAX = 512
 
 
 class KnownListings:
-    """See the module."""
+    """Prefetches directory listings, and answers from them."""
 
     def __init__(
         self,

@@ -8,11 +8,11 @@ from functools import partial
 from wormfs.client.caches.caches import Caches
 from wormfs.client.caches.known_directories import PendingChange
 from wormfs.client.content.entries import DirPage, Entry
+from wormfs.client.delegated.operations import DelegatedOperations
 from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.leases.open_inodes import OpenInodes
-from wormfs.client.master.own_commands import Place
+from wormfs.client.master.delegated_commands import Place
 from wormfs.client.master.session import Session
-from wormfs.client.own.answers import DelegatedOperations
 from wormfs.client.requests.attributes import AttributeChanges
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.client.requests.known_listings import KnownListings, page_of
@@ -39,7 +39,7 @@ async def resolve_entry(path: bytes, root: Entry, lookup: Callable[[int, bytes],
 
 
 class NameRequests:
-    """See the module. Answers from the caches where they can; else the master decides.
+    """The operations on names. Answers from the caches where they can; else the master decides.
 
     The master checks each `condition`. Raises ConditionError, or ProtocolError if the master is too old.
     """
@@ -81,7 +81,9 @@ class NameRequests:
                 await self._learn_names(parent, count)
             raise
         if parent in changed and reply.message.attributes.inode in changed:
-            return await self.lookup(parent, name)  # an own answer may have removed the name meanwhile
+            return await self.lookup(
+                parent, name
+            )  # a delegated operation may have removed the name meanwhile
         self._known.looked_up(reply.message.attributes.inode, parent, name)
         return self._found(reply.message.attributes, reply.pushes_seen, parent, changed)
 
@@ -112,7 +114,7 @@ class NameRequests:
     def _found(
         self, attributes: types_pb2.Attributes, pushes_seen: int, parent: int, changed: dict[int, Inode]
     ) -> Entry:
-        """The entry for a reply, unless an own answer has `changed` the inode since the request."""
+        """The entry for a reply, unless a delegated operation has `changed` the inode since the request."""
         if changed and attributes.inode in changed:
             return self._own.entry(changed[attributes.inode], 0.0)
         return self._inodes.entry(attributes, pushes_seen, parent)
@@ -288,7 +290,7 @@ class NameRequests:
     async def _done_here(
         self, condition: Condition | None, change: Callable[[], Inode | None], *places: Place
     ) -> bool:
-        """Try an own answer. A change with a condition is left to the master."""
+        """Try a delegated operation. A change with a condition is left to the master."""
         if condition is not None:
             return False
         changed = await self._own.attempt(change, *places)

@@ -10,13 +10,13 @@ import trio
 from wormfs.client.content.entries import Entry, Handle, locked_for_writing
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_state import InodeState
-from wormfs.client.leases.credits import Reservations
+from wormfs.client.delegated.operations import DelegatedOperations
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.leases.open_inodes import OpenInodes
+from wormfs.client.leases.reservations import Reservations
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
-from wormfs.client.own.answers import DelegatedOperations
 from wormfs.client.requests.attributes import AttributeChanges
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.client.requests.names import NameRequests
@@ -27,7 +27,7 @@ from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 
 
 class OpenRequests:
-    """See the module."""
+    """The operations open, create and release."""
 
     def __init__(
         self,
@@ -54,7 +54,7 @@ class OpenRequests:
         self._locks = locks
         self._losses = losses
         self._own = own
-        self._credits = credits
+        self._reservations = credits
         self._nursery = nursery
 
     async def create(
@@ -79,8 +79,8 @@ class OpenRequests:
         returned = self._inodes.returns.count
         reply = await self._names.make(request)
         handle = await self._resized(self._inodes.opened(reply, flags, returned))
-        if self._credits.are_needed:
-            self._credits.adopt(handle.state, reply.message.credit)
+        if self._reservations.are_needed:
+            self._reservations.adopt(handle.state, reply.message.credit)
         if not reply.message.created:
             try:
                 if handle.writable:
@@ -111,7 +111,7 @@ class OpenRequests:
     async def open(self, inode: int, flags: int) -> Handle:
         """Open a file; `flags` as open(2). O_APPEND and O_TRUNC are honoured."""
         truncates = bool(flags & os.O_TRUNC)
-        if truncates and inode in self._inodes.states:  # after the unsaved bytes are committed
+        if truncates and inode in self._inodes.states:  # after the dirty bytes are committed
             await self._setattr(inode, size_bytes=0)
             truncates = False
         if truncates and flags & os.O_ACCMODE != os.O_RDONLY:

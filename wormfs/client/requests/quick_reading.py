@@ -34,7 +34,7 @@ FRAMES_MAX_BYTES = 2 * CHECKSUM_BLOCK_BYTES
 
 
 class QuickReader:
-    """See the module."""
+    """The synchronous fast path of reads."""
 
     def __init__(
         self,

@@ -17,7 +17,7 @@ from wormfs.rpc.v1 import metadata_pb2
 
 
 class StripeSharer:
-    """See the module."""
+    """Copies ranges by sharing their stripes."""
 
     def __init__(self, session: Session, leases: WriteLeases, sparse: SparseFiles, locks: FileLocks) -> None:
         self._session = session

@@ -27,7 +27,7 @@ LEASE_AGAIN_S = 0.05
 
 
 class SparseFiles:
-    """See the module."""
+    """The operation fallocate."""
 
     def __init__(
         self,

@@ -7,8 +7,8 @@ from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.pieces import Buffer
-from wormfs.client.leases.credits import Reservations
 from wormfs.client.leases.file_locks import FileLocks
+from wormfs.client.leases.reservations import Reservations
 from wormfs.client.leases.write_back import WriteBack
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
@@ -18,8 +18,8 @@ from wormfs.core.limits import FILE_SIZE_MAX_BYTES
 from wormfs.core.model.inode_flags import check_writable
 
 DIRTY_CHECKS = 64
-"""Writers check for too many unsaved bytes once per `dirty_bytes` / DIRTY_CHECKS written bytes, and not at
-each write, because a check goes through all unsaved stripes."""
+"""Writers check for too many dirty data once per `dirty_bytes` / DIRTY_CHECKS written bytes, and not at
+each write, because a check goes through all dirty stripes."""
 
 _FLAGS_THAT_WAIT = os.O_SYNC | os.O_DSYNC | os.O_APPEND
 
@@ -56,7 +56,7 @@ def _note_pages(state: InodeState, *, written_back: bool) -> None:
 
 
 class WriteRequests:
-    """See the module."""
+    """The write operation."""
 
     def __init__(
         self,
@@ -76,10 +76,10 @@ class WriteRequests:
         self._writer = writer
         self._write_back = write_back
         self._locks = locks
-        self._credits = credits
+        self._reservations = credits
         self._kernel = kernel
         self._check_bytes = options.dirty_bytes // DIRTY_CHECKS
-        self._unchecked_bytes = 0  # written since the last check for too many unsaved bytes
+        self._unchecked_bytes = 0  # written since the last check for too many dirty data
 
     async def write(self, handle: Handle, offset_bytes: int, data: Buffer, flags: int | None = None) -> int:
         """Take bytes; they are committed by flush, fsync, or when a stripe is full.
@@ -127,7 +127,7 @@ class WriteRequests:
             return False
         if offset_bytes + len(data) > FILE_SIZE_MAX_BYTES or self._locks.has_lost(handle):
             return False
-        if self._credits.are_needed and not self._credits.cover(state, offset_bytes + len(data)):
+        if self._reservations.are_needed and not self._reservations.cover(state, offset_bytes + len(data)):
             return False
         unchecked_bytes = self._unchecked_bytes + len(data)
         if unchecked_bytes >= self._check_bytes:
@@ -175,9 +175,9 @@ class WriteRequests:
             moved = offset_bytes < 0 and state.size_bytes != start
             if state.leases.can_write and self._maps.trusted(state) and not moved:
                 check_heard(self._kernel)
-                if self._credits.cover(state, start + len(data)):
+                if self._reservations.cover(state, start + len(data)):
                     return start
-                await self._credits.ask(state, start + len(data))
+                await self._reservations.ask(state, start + len(data))
 
     async def _take(self, state: InodeState, offset_bytes: int, data: Buffer, synced: bool) -> None:
         """Take bytes, and make them durable if `synced`; the lock and the write lease are held."""

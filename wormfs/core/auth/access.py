@@ -105,7 +105,7 @@ class Principal:
         return f"{self.short} ({self.address})" if self.identity else self.address
 
     @property
-    def is_stranger(self) -> bool:
+    def is_unauthenticated(self) -> bool:
         """It does not belong to the cluster, or not any more. It may join, at most."""
         return Permission.CONNECT not in self.permissions
 

@@ -10,7 +10,7 @@ LIMIT_OF_BOTH = 5
 """Attempts for one name from one address."""
 LIMIT_OF_ADDRESS = 20
 LIMIT_OF_NAME = 100
-"""High, because strangers can use it up: the person whose name it is cannot log in then."""
+"""High, because unauthenticated clients can use it up: the person whose name it is cannot log in then."""
 _COUNTED_MAX = 10_000
 
 _Key = tuple[str, str]

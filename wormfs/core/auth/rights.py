@@ -95,7 +95,7 @@ class AccessTable:
     rights: Mapping[str, Rights] = field(default_factory=lambda: MappingProxyType({}))
     """By Rights.identity. Nodes may do everything, and need none."""
     trusted: str = ""
-    """Certificates of the authorities to trust, PEM; the first one issues. Empty: the cluster's first one."""
+    """Certificates of the CAs to trust, PEM; the first one issues. Empty: the cluster's first one."""
     capability_key: int = 0
     """The number of the newest key of capabilities. 0: there is none."""
     keys: tuple[CapabilityKey, ...] = ()

@@ -1,7 +1,7 @@
 """Join tokens: a machine shows one, and gets an identity for it. Pure rules.
 
 A token is text: `worm1.AUTHORITY.NUMBER.SECRET`. AUTHORITY is the SHA-256 of the certificate of the
-cluster's authority, so a machine sends the secret to nodes of this cluster only. The metadata keeps a hash of
+cluster's CA, so a machine sends the secret to nodes of this cluster only. The metadata keeps a hash of
 the secret.
 
 One machine can use a token. It may repeat the request with the same key, because a reply can be lost.
@@ -17,7 +17,7 @@ from wormfs.core.errors import InvalidError, RefusedError
 
 _FORMAT = "worm1"
 _PARTS = 4
-_AUTHORITY_DIGITS = 64
+_CA_DIGITS = 64
 SHOWN_NS = 30 * 86400 * 10**9
 """A token is shown for this long after it expired."""
 _MAKE_ANOTHER = "make another one with `wormfs token create`"
@@ -27,7 +27,7 @@ class JoinToken(NamedTuple):
     """What a machine is given to join."""
 
     authority: str
-    """SHA-256 of the authority's certificate, in hexadecimal digits."""
+    """SHA-256 of the CA's certificate, in hexadecimal digits."""
     number: str
     """Names the token; no secret."""
     secret: str
@@ -54,7 +54,7 @@ def parse_token(text: str) -> JoinToken:
     """The parts of a token. Raises InvalidError, which does not repeat the text."""
     parts = text.strip().split(".")
     is_whole = len(parts) == _PARTS and parts[0] == _FORMAT and all(parts)
-    if not is_whole or len(parts[1]) != _AUTHORITY_DIGITS or not text.isascii():
+    if not is_whole or len(parts[1]) != _CA_DIGITS or not text.isascii():
         raise InvalidError(f"this is no whole join token: copy all of it, from `{_FORMAT}.` on")
     return JoinToken(*parts[1:])
 

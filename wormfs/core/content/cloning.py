@@ -177,7 +177,7 @@ def decide_clone_attributes(view: StateView, at: At, *, source: int, inode: int,
 
 
 def xattrs_after(events: Iterable[ev.Event]) -> bytes:
-    """The last extended attribute of a step that is full of them; empty if the step had room for all."""
+    """The last extended attribute of a step that is full of them; empty if the step had space for all."""
     changes = [each for each in events if isinstance(each, ev.XattrSet | ev.XattrRemoved)]
     return changes[-1].name if sum(map(_logged_bytes, changes)) >= _STEP_XATTRS_BYTES else b""
 

@@ -69,7 +69,7 @@ def decide_copy(
     event = RangeCopied(inode, offset_bytes, source, source_offset_bytes, length, end, mtime_ns)
     change = plan_copy(view, row, event, at)
     if not has_room(view, inode, [each for each in change.stripes if each.index >= OVERLAY_FIRST_INDEX]):
-        raise NotSupportedError(f"inode {inode} has no room for the overlays of inode {source}")
+        raise NotSupportedError(f"inode {inode} has no space for the overlays of inode {source}")
     return Decision((event,), change.inode, (Touch(inode, (), True, True),), change=change)
 
 

@@ -15,7 +15,7 @@ from wormfs.core.errors import InvalidError
 from wormfs.core.events import FilesPacked, NewFormatUsed
 from wormfs.core.layout.file_map import complete_stripe
 from wormfs.core.layout.owners import is_in_snapshot, owners_of
-from wormfs.core.limits import CHUNK_ALIGNMENT_BYTES, NUMBER_MAX, OWN_PACKED_MAX_BYTES
+from wormfs.core.limits import CHUNK_ALIGNMENT_BYTES, MOUNT_PACKED_MAX_BYTES, NUMBER_MAX
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, PACK_NUMBER, is_pack, overlay_index, pack, unpack
 from wormfs.core.model.records import Inode, RangePatches, Span, Stripe
 from wormfs.core.model.stripe_notes import Pack
@@ -48,15 +48,15 @@ class PackedFile(NamedTuple):
 
 
 def has_room(content_bytes: int, size_bytes: int, stripe_size_bytes: int, k: int) -> bool:
-    """Whether a pack takes another file. Room stays for padding, unless the file fills most of a chunk."""
+    """Whether a pack takes another file. Space stays for padding, unless the file fills most of a chunk."""
     is_long = 4 * k * size_bytes > 3 * stripe_size_bytes
     padding_bytes = 0 if is_long else -(-stripe_size_bytes // (PADDING_SHARE + 1))
     return content_bytes + size_bytes + padding_bytes <= stripe_size_bytes
 
 
 def file_max_bytes(stripe_size_bytes: int) -> int:
-    """The longest file that a pack takes: it leaves room for another one."""
-    return min(OWN_PACKED_MAX_BYTES, stripe_size_bytes // 2)
+    """The longest file that a pack takes: it leaves space for another one."""
+    return min(MOUNT_PACKED_MAX_BYTES, stripe_size_bytes // 2)
 
 
 def fits(view: StateView, row: Inode) -> bool:
@@ -82,7 +82,7 @@ def gains(view: StateView, row: Inode) -> bool:
 
 
 def is_weakened(disks: Sequence[DiskView], policy: Policy) -> bool:
-    """Whether a new pack would be narrower, or survive fewer servers, than with all disks online and roomy.
+    """Whether a new pack would be narrower, or survive fewer servers, than on a healthy cluster.
 
     False if no stripe can be written at all: placement says why.
     """
@@ -127,7 +127,7 @@ def is_mostly_dead(view: StateView, inode: int, stripe: Stripe) -> bool:
 
 
 def _offsets_in_chunks(lengths_bytes: Sequence[int], k: int, chunk_bytes: int) -> list[int] | None:
-    """Lay each file into the first of k chunks that has room for all of it. None: they do not fit."""
+    """Lay each file into the first of k chunks that has space for all of it. None: they do not fit."""
     offsets, filled = [], [0] * k
     for length in lengths_bytes:
         chunk = next((at for at in range(k) if filled[at] + length <= chunk_bytes), None)
@@ -177,7 +177,7 @@ def decide_pack(
             continue
         if offset_bytes + row.size_bytes > stripe.valid_bytes:
             raise InvalidError(f"inode {inode} reaches past the end of the pack {stripe.stripe_id}")
-        if fits(view, row):  # a fold may have shown that it has holes
+        if fits(view, row):  # a compaction may have shown that it has holes
             taken[row] = offset_bytes
     if not taken:
         return Decision(())

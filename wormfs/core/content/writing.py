@@ -21,7 +21,7 @@ from wormfs.core.events import (
     StripesAbandoned,
     StripesAllocated,
 )
-from wormfs.core.layout.file_map import check_extents, complete_stripe, plan_fold, plan_write
+from wormfs.core.layout.file_map import check_extents, complete_stripe, plan_compact, plan_write
 from wormfs.core.layout.holes import plan_punch, whole_blocks
 from wormfs.core.layout.overlays import check_patches
 from wormfs.core.layout.owners import tell_owners
@@ -121,7 +121,7 @@ def _complete_stripes(
     return complete
 
 
-def decide_fold(
+def decide_compact(
     view: StateView, at: At, *, inode: int, holder: int, stripe: WrittenStripe, change: int
 ) -> Decision:
     """Put a stripe with all bytes of its range in the place of the old stripe, its patches and its extents.
@@ -131,10 +131,10 @@ def decide_fold(
     """
     row = existing_inode(view, inode)
     if row.change != change:
-        raise StaleError(f"inode {inode} changed while its patches were folded")
+        raise StaleError(f"inode {inode} changed while its patches were compacted")
     check_sealed(view, row, [stripe.seal], ())
     event = PatchesFolded(inode, (complete_stripe(view, row, holder, *stripe),))
-    planned = plan_fold(view, row, event, at)
+    planned = plan_compact(view, row, event, at)
     return Decision((event,), planned.inode, (Touch(inode, (), True, True),), change=planned)
 
 

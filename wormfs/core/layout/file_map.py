@@ -189,7 +189,7 @@ def plan_write(
     return replace_patches(view, change, folded, {}) if folded else change
 
 
-def plan_fold(view: StateView, before: Inode, event: PatchesFolded, at: At) -> ContentChange:
+def plan_compact(view: StateView, before: Inode, event: PatchesFolded, at: At) -> ContentChange:
     """Compute the effect of a PatchesFolded. `change` stays: a mount without a lease must keep its bytes."""
     change = plan_write(view, before, FileWritten(event.inode, event.stripes, (), before.size_bytes, 0), at)
     return change._replace(inode=before._replace(allocated_bytes=change.inode.allocated_bytes))

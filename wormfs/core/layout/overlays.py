@@ -31,7 +31,7 @@ from wormfs.core.state import ContentChange, StateView
 def check_patches(view: StateView, row: Inode, overlay: Stripe, patches: Sequence[RangePatches]) -> int:
     """Check a new overlay and its patches. Returns the file offset where the last patch ends.
 
-    Raises InvalidError; NotSupportedError if the map has no room for them.
+    Raises InvalidError; NotSupportedError if the map has no space for them.
     """
     page, number = page_of(overlay.index), overlay_number(overlay.index)
     if overlay.index < OVERLAY_FIRST_INDEX or len({each.index for each in patches}) < len(patches):

@@ -1,4 +1,4 @@
-"""Exclusive leases: the inodes whose changes a session may decide by itself (docs/own-answers.md).
+"""Exclusive leases: the inodes whose changes a session may decide by itself (docs/delegated-operations.md).
 
 While a session has the exclusive lease of an inode, the master's state of the inode may be behind. So the
 master recalls the lease before anybody else may see or change the inode.

@@ -18,7 +18,7 @@ circle of waiting owners) of POSIX locks, and refuses the request that would com
 of flock and OFD locks are not detected, as on Linux: threads may share such a lock, so one waiting thread
 does not prove that the others wait too.
 
-A session whose leases lapsed keeps its locks until another session wants them, so a short network failure
+A session whose leases expired keeps its locks until another session wants them, so a short network failure
 loses none. When the session resumes, the master names the inodes whose locks were lost.
 """
 
@@ -64,7 +64,10 @@ class HeldLocks:
 
 
 class LockTable:
-    """See the module. A change may grant waiting requests: `take_granted` returns them."""
+    """The file locks and lock waiters of all sessions.
+
+    A change may grant waiting requests: `take_granted` returns them.
+    """
 
     def __init__(self, *, shared_s: float) -> None:
         """`shared_s`: for so long after two sessions competed for an inode's locks, none gets the right."""
@@ -73,7 +76,7 @@ class LockTable:
         self._inodes: dict[int, InodeLocks] = {}
         self._waiters: dict[int, list[Waiter]] = {}  # by inode, oldest first
         self._of: dict[int, set[int]] = {}  # session -> inodes where it has locks or the lock right
-        self._lapsed: set[int] = set()
+        self._expired: set[int] = set()
         self._shared_until_s: dict[int, float] = {}
         self._granted: list[Waiter] = []
 
@@ -83,16 +86,16 @@ class LockTable:
         """The first lock that conflicts with `wanted` (F_GETLK)."""
         locks = self._inodes.get(inode, InodeLocks())
         return next(
-            (held for held in locks.in_the_way(wanted) if held.owner.session not in self._lapsed), None
+            (held for held in locks.in_the_way(wanted) if held.owner.session not in self._expired), None
         )
 
     def held(self, inode: int) -> list[Lock]:
         """The locks of an inode that the table knows."""
         return list(self._inodes.get(inode, ()))
 
-    def is_lapsed(self, session: int) -> bool:
+    def is_expired(self, session: int) -> bool:
         """Whether a session loses its locks as soon as another session wants them."""
-        return session in self._lapsed
+        return session in self._expired
 
     def ask(self, waiter: Waiter, *, wait: bool) -> LockVerdict:
         """Grant the request, refuse it or queue it. No other session may have the inode's lock right."""
@@ -110,11 +113,11 @@ class LockTable:
         return LockVerdict.WAITS
 
     def _in_the_way(self, inode: int, wanted: Lock) -> Iterable[Lock]:
-        """Conflicting locks of other owners. Drops the locks of lapsed sessions first."""
+        """Conflicting locks of other owners. Drops the locks of expired sessions first."""
         locks = self._inodes.get(inode)
         if locks is None:
             return iter(())
-        for session in {held.owner.session for held in locks.in_the_way(wanted)} & self._lapsed:
+        for session in {held.owner.session for held in locks.in_the_way(wanted)} & self._expired:
             self._drop(session, inode)
         return locks.in_the_way(wanted)
 
@@ -223,9 +226,9 @@ class LockTable:
     # --- lock rights
 
     def foreign_right(self, session: int, inode: int) -> int:
-        """Another session that has the inode's lock right; 0 for none. A lapsed session loses the right."""
+        """Another session that has the inode's lock right; 0 for none. An expired session loses the right."""
         holder = self.rights.get(inode, 0)
-        if holder in self._lapsed:
+        if holder in self._expired:
             self._drop(holder, inode)
             return 0
         return 0 if holder == session else holder
@@ -263,9 +266,9 @@ class LockTable:
 
     # --- sessions
 
-    def lapse(self, session: int) -> None:
-        """Drop the requests of a session whose leases lapsed. Its locks stay until another wants them."""
-        self._lapsed.add(session)
+    def expire(self, session: int) -> None:
+        """Drop the requests of a session whose leases expired. Its locks stay until another wants them."""
+        self._expired.add(session)
         self._forget_waiters(session)
         for inode in tuple(self._of.get(session, ())):
             self._grant_waiting(inode)
@@ -273,7 +276,7 @@ class LockTable:
     def end_session(self, session: int) -> None:
         """Release all locks of a session, and drop its requests."""
         self._forget_waiters(session)
-        self._lapsed.discard(session)
+        self._expired.discard(session)
         for inode in tuple(self._of.get(session, ())):
             self._drop(session, inode)
             self._grant_waiting(inode)
@@ -282,10 +285,10 @@ class LockTable:
         """Replace a session's locks by those that it claims; returns the inodes whose locks it lost.
 
         `known`: the table already has all locks of the session, so a claim for any other inode is refused.
-        False on a master that started after the locks were granted. A lapsed session is always known.
+        False on a master that started after the locks were granted. An expired session is always known.
         """
-        kept = set(self._of.get(session, ())) if known or session in self._lapsed else None
-        self._lapsed.discard(session)
+        kept = set(self._of.get(session, ())) if known or session in self._expired else None
+        self._expired.discard(session)
         self._forget_waiters(session)
         had = {inode: self.rights.get(inode) == session for inode in self._of.get(session, ())}
         for inode in had:

@@ -23,15 +23,15 @@ class EntryOrigin(NamedTuple):
     sequence: int
 
 
-EARLY_MAX_ENTRIES = 1024
-"""Early answers stop while this many entries are not committed. Each entry makes one inode at most."""
+SPECULATIVE_MAX_ENTRIES = 1024
+"""Speculative replies stop while this many entries are not committed. Each entry makes one inode at most."""
 SKIPPED_INODES = 1 << 16  # enough for what a log that syncs every 0.5 s may lose in a power cut
-SKIPPED_STRIPES = EARLY_MAX_ENTRIES * ALLOCATE_MAX
+SKIPPED_STRIPES = SPECULATIVE_MAX_ENTRIES * ALLOCATE_MAX
 """So many stripe ids a master may give out before the log has them: its successor skips them."""
 
 
 def skip_told(next_inode: int) -> ev.NumbersSkipped:
-    """Skip the inode numbers of early answers whose entries are lost.
+    """Skip the inode numbers of speculative replies whose entries are lost.
 
     A new master logs this before it serves. New files must not get these numbers: programs may still have the
     lost files open. `next_inode`: the next free number after the replay.
@@ -39,9 +39,9 @@ def skip_told(next_inode: int) -> ev.NumbersSkipped:
     return ev.NumbersSkipped(next_inode - 1 + SKIPPED_INODES)
 
 
-def is_upkeep(events: Sequence[ev.Event]) -> bool:
+def is_maintenance(events: Sequence[ev.Event]) -> bool:
     """Whether an entry of these events may lie between the entries that a session keeps."""
-    return all(isinstance(event, ev.Upkeep) for event in events)
+    return all(isinstance(event, ev.Maintenance) for event in events)
 
 
 def is_independent(events: Sequence[ev.Event]) -> bool:

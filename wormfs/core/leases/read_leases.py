@@ -1,4 +1,4 @@
-"""Read leases of one session, which lapse by themselves.
+"""Read leases of one session, which expire by themselves.
 
 If a session does not have an inode open, only its kernel caches the inode. The kernel's timeouts end
 `lease_s` after the grant at the latest, so no recall is needed afterwards. Of an open inode the session also
@@ -17,7 +17,10 @@ BUCKETS = 4
 
 
 class ReadLeases:
-    """See the module. Times are in seconds of the caller's monotonic clock."""
+    """The read leases of one session, with their expiry.
+
+    Times are in seconds of the caller's monotonic clock.
+    """
 
     __slots__ = ("_fresh", "_held", "_leaving", "_sealed", "_sealed_s")
 
@@ -25,7 +28,7 @@ class ReadLeases:
         self._fresh: set[int] = set()
         self._sealed: deque[tuple[float, set[int]]] = deque()  # (all granted before, inodes), oldest first
         self._sealed_s = 0.0
-        self._held: set[int] = set()  # open inodes: their leases do not lapse
+        self._held: set[int] = set()  # open inodes: their leases do not expire
         self._leaving: set[int] = set()  # the session was asked to give them up
 
     def __contains__(self, inode: int) -> bool:
@@ -84,7 +87,7 @@ class ReadLeases:
             inodes.discard(inode)
 
     def age(self, now_s: float, lease_s: float) -> None:
-        """Drop leases that have lapsed. Call this several times in `lease_s`."""
+        """Drop leases that have expired. Call this several times in `lease_s`."""
         if self._fresh and now_s - self._sealed_s >= lease_s / BUCKETS:
             self._sealed.append((now_s, self._fresh))
             self._sealed_s = now_s

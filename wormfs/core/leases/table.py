@@ -3,13 +3,13 @@
 This table is in the master's memory only, never in the log (the log has the sessions themselves):
 
 - a *session* loses its leases `lease_s` after its last renewal, or when it leaves a recall unanswered for
-  `recall_limit_s`: it has *lapsed* then. For `keep_s` more it may come back without leases. It still has its
+  `recall_limit_s`: it has *expired* then. For `keep_s` more it may come back without leases. It still has its
   open files, and gets the replies that it waits for;
-- *read leases*: the inodes whose attributes, entries or content a session may serve from a cache. They lapse
+- *read leases*: the inodes whose attributes, entries or content a session may serve from a cache. They expire
   by themselves (read_leases.py), so the table has only those that were granted within a lease's time;
 - *name leases*: what is left of a directory's read lease when the session has given way for one page of it.
   Its kernel may still cache other names. They are recalled and expire like read leases;
-- *write leases*: at most one session for each inode may keep unsaved changes of it;
+- *write leases*: at most one session for each inode may keep dirty changes of it;
 - *exclusive leases* (exclusive_leases.py). When one ends, the session keeps a read lease;
 - *open counts* for each session and inode: an orphan is freed only when no session has it open;
 - *recalls* that were pushed and not answered yet.
@@ -85,7 +85,7 @@ class SessionLeases:
     writes: set[int] = field(default_factory=set)
     opens: dict[int, int] = field(default_factory=dict)
     recalls: dict[int, Recall] = field(default_factory=dict)
-    lapsed_s: float = math.inf  # when its leases were lost; inf while it has them
+    expired_s: float = math.inf  # when its leases were lost; inf while it has them
 
 
 class LeaseTable:
@@ -166,14 +166,14 @@ class LeaseTable:
         if session is None:
             return None
         session.expires_s = now_s + self.lease_s
-        # Other sessions may have changed the inodes of a lapsed session: it cannot claim its write leases.
+        # Other sessions may have changed the inodes of an expired session: it cannot claim its write leases.
         lapsed = number in self.lapsed
         claimed = set() if lapsed else set(writes)
         self.end_exclusive(number)
         self.exclusive.grant(number, () if lapsed else exclusive)
         if lapsed:
             self.lapsed.discard(number)
-            session.lapsed_s = math.inf
+            session.expired_s = math.inf
         for inode in session.writes - claimed:
             self._drop_write(session, inode)
         for recall in list(session.recalls.values()):
@@ -181,7 +181,7 @@ class LeaseTable:
                 self._drop_recall(recall)
         session.reads.end_leaving(None)
         if not session.resumed:
-            # A lapsed session has no caches left, and no request waited for them.
+            # An expired session has no caches left, and no request waited for them.
             self._unheard[number] = now_s if lapsed else now_s + min(cached_s, self.lease_s)
             for inode in claimed:
                 if self.writers.setdefault(inode, number) == number:
@@ -209,7 +209,7 @@ class LeaseTable:
     def renew(self, number: int, now_s: float, forgotten: Iterable[int] = ()) -> bool:
         """Renew a session, and end the write leases that it forgot. False if unknown, or not resumed yet.
 
-        Read leases lapse by themselves: a later reply may have granted them again.
+        Read leases expire by themselves: a later reply may have granted them again.
         """
         session = self.sessions.get(number)
         if session is None or not session.resumed or number in self.lapsed:
@@ -227,12 +227,12 @@ class LeaseTable:
         self.lapsed.discard(number)
         return self._end_leases(session) if session is not None else ()
 
-    def lapse(self, number: int, now_s: float) -> tuple[Recall, ...]:
+    def expire(self, number: int, now_s: float) -> tuple[Recall, ...]:
         """End a session's leases, but keep its open files. Returns its recalls, which are over now."""
         session = self.sessions[number]
         self._end_grace(number)
         self.lapsed.add(number)
-        session.lapsed_s = now_s
+        session.expired_s = now_s
         return self._end_leases(session)
 
     def _end_grace(self, number: int) -> None:
@@ -251,7 +251,7 @@ class LeaseTable:
         return over
 
     def expired(self, now_s: float) -> list[int]:
-        """Sessions whose lease has run out or that left a recall unanswered too long: they lapse now."""
+        """Sessions whose lease has run out or that left a recall unanswered too long: they expire now."""
         return [
             session.number
             for session in self.sessions.values()
@@ -263,20 +263,20 @@ class LeaseTable:
         ]
 
     def given_up(self, now_s: float) -> list[int]:
-        """Sessions that lapsed and did not come back: they end now."""
-        return [number for number in self.lapsed if self.sessions[number].lapsed_s + self.keep_s <= now_s]
+        """Sessions that expired and did not come back: they end now."""
+        return [number for number in self.lapsed if self.sessions[number].expired_s + self.keep_s <= now_s]
 
     def prolong(self, pause_s: float) -> None:
         """Extend all time limits after a pause of the master, in which no session could renew its lease."""
         for session in self.sessions.values():
             session.expires_s += pause_s
-            session.lapsed_s += pause_s
+            session.expired_s += pause_s
             for key, recall in session.recalls.items():
                 later = replace(recall, limit_s=recall.limit_s + pause_s)
                 session.recalls[key] = self.recalls[key] = later
 
     def age(self, now_s: float) -> None:
-        """Drop read leases that have lapsed. Call this several times in a lease's length."""
+        """Drop read leases that have expired. Call this several times in a lease's length."""
         for session in self.sessions.values():
             session.reads.age(now_s, self.lease_s)
             session.names.age(now_s, self.lease_s)
@@ -456,8 +456,8 @@ class LeaseTable:
         """Recall `inode` from its other readers, because `number` changed it. `changed`: all changed inodes.
 
         A recall of everything (attributes and data) ends the read lease at once, and later replies grant a
-        new one. After any other recall the session keeps the read lease until it lapses: its kernel may still
-        cache other names of the directory, or the file's pages.
+        new one. After any other recall the session keeps the read lease until it expires: its kernel may
+        still cache other names of the directory, or the file's pages.
         """
         recalls = []
         for reader in self.other_readers(number, inode):

@@ -31,9 +31,7 @@ class Inode(NamedTuple):
     target: bytes  # of a symlink; else empty
     birth_ns: int  # creation time; 0: unknown, because the inode is older than this field
     flags: int  # core.model.inode_flags
-    policy: int = (
-        0  # number of its policy; of a directory 0: the one handed down to it (core.placement.policies)
-    )
+    policy: int = 0  # number of its policy; of a directory 0: the inherited one (core.placement.policies)
     share: int = (
         0  # number of the share that it was marked for; 0, or a removed share: none (core.shares.membership)
     )

@@ -48,7 +48,7 @@ from wormfs.core.limits import (
 from wormfs.core.model.inode_flags import check_changeable, check_flags, check_not_immutable
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import check_not_reserved
-from wormfs.core.namespace.xattrs import check_xattr_room
+from wormfs.core.namespace.xattrs import check_xattr_space
 from wormfs.core.placement.policies import policy_below
 from wormfs.core.shares.membership import check_no_share, share_below, share_of
 from wormfs.core.state import At, Decision, StateView, Touch
@@ -64,7 +64,7 @@ _SLASH = ord("/")  # bytes find a number much faster than other bytes
 
 
 class Granted(NamedTuple):
-    """The numbers of a new inode and of its policy, if a mount got them ahead (docs/own-answers.md)."""
+    """The numbers of a new inode and of its policy, if a mount got them ahead."""
 
     inode: int
     policy: int
@@ -421,7 +421,7 @@ def decide_set_xattr(
     if not exists and flags & XATTR_REPLACE:
         raise NoXattrError(f"inode {inode} has no attribute {name!r}")
     if not beyond_limits:
-        check_xattr_room(view.inodes.xattr_sizes(inode), name, value)
+        check_xattr_space(view.inodes.xattr_sizes(inode), name, value)
     after = row._replace(ctime_ns=at.time_ns, change=at.sequence)
     return Decision((XattrSet(inode, name, value),), after, (Touch(inode),))
 

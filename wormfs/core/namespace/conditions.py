@@ -31,7 +31,7 @@ class Versioned(Protocol):
 
 
 class Version(NamedTuple):
-    """One state of one inode. Repair, packing and other upkeep leave it as it is."""
+    """One state of one inode. Repair, packing and other maintenance leave it as it is."""
 
     inode: int
     ctime_ns: int

@@ -1,6 +1,6 @@
 """Which files are compressed, and which are deduplicated.
 
-A directory hands each setting down by itself (core/inheritance.py). A file does not know its directories, so
+Each setting is inherited separately (core/inheritance.py). A file does not know its directories, so
 it gets a copy of their settings when it is made, and keeps the copy when it moves.
 """
 

@@ -14,7 +14,7 @@ def xattrs_bytes(sizes: Mapping[bytes, int]) -> int:
     return sum(len(name) + size_bytes for name, size_bytes in sizes.items())
 
 
-def check_xattr_room(sizes: Mapping[bytes, int], name: bytes, value: bytes) -> None:
+def check_xattr_space(sizes: Mapping[bytes, int], name: bytes, value: bytes) -> None:
     """Check that an inode with attributes of these `sizes` may set one. Raises NoSpaceError, as ext4 does."""
     if name in sizes and len(value) <= sizes[name]:
         return

@@ -42,7 +42,7 @@ def place_catalog(disks: Sequence[DiskView], m: int, random: Random) -> tuple[Pl
     with the metadata may have most of the disks.
     """
     if not disks:
-        raise NoSpaceError("no disk that is online has room for the catalog")
+        raise NoSpaceError("no disk that is online has space for the catalog")
     parity = min(m + 1, len(disks) - 1)
     nodes = {disk.number: disk.node for disk in disks}
     chosen = []

@@ -1,4 +1,4 @@
-"""Checks whether disks may leave: the others must have room for every policy, and for all chunks."""
+"""Checks whether disks may leave: the others must have space for every policy, and for all chunks."""
 
 from collections.abc import Collection, Iterable, Sequence
 
@@ -25,7 +25,7 @@ def check_drain(
             )
     if held_bytes > spare_bytes(staying):
         raise NoSpaceError(
-            f"{human_bytes(held_bytes)} have to move, and the other disks have room for "
+            f"{human_bytes(held_bytes)} have to move, and the other disks have space for "
             f"{human_bytes(spare_bytes(staying))}: add disks first, or delete files"
         )
 

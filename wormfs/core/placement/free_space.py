@@ -1,7 +1,7 @@
 """The cluster's total and free space, and how many bytes of files can still be written.
 
 To find out, trial stripes are placed on the free space by the real placement rule until none fits. A cluster
-has room for millions of stripes, so the trial stripes are larger, and a few hundred fill the cluster. The
+has space for millions of stripes, so the trial stripes are larger, and a few hundred fill the cluster. The
 space that the last ones leave unused makes the answer too small, never too large.
 """
 
@@ -16,7 +16,7 @@ from wormfs.core.types import Policy
 
 _STEPS = 128
 _MARGIN = 16
-"""1/16 of the room, and at least one stripe, is held back: real placement is random and may fit less."""
+"""1/16 of the space, and at least one stripe, is held back: real placement is random and may fit less."""
 
 
 class Space(Protocol):
@@ -58,7 +58,7 @@ def room_bytes(disks: Sequence[DiskView], policy: Policy) -> int:
         views = [replace(disk, free_bytes=free.get(places[disk.number], 0)) for disk in disks]
         try:
             (placement,) = place_stripes(views, trial, 1, random)
-        except WormError:  # no room, or too few disks
+        except WormError:  # no space, or too few disks
             return max(0, room - max(room // _MARGIN, policy.stripe_size_bytes))
         for disk in placement.disks:
             free[places[disk]] -= trial.chunk_size_bytes

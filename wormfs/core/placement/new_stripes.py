@@ -18,7 +18,7 @@ from wormfs.core.placement.hosts import chunks_per_owner, widest_k
 from wormfs.core.types import Policy
 
 FREE_RESERVE_BYTES = 64 << 20
-"""A disk with less free space than this gets no new chunks: room for metadata and deletes."""
+"""A disk with less free space than this gets no new chunks: space for metadata and deletes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +78,7 @@ def place_stripes(
     """Placements for `count` new full stripes.
 
     Suspect disks are used only when the others cannot hold even the narrowest stripe.
-    Raises TooFewDisksError with fewer than m+1 disks online, NoSpaceError when fewer than that have room,
+    Raises TooFewDisksError with fewer than m+1 disks online, NoSpaceError when fewer than that have space,
     or are there at all.
     """
     online = [disk for disk in disks if disk.online]
@@ -93,18 +93,18 @@ def place_stripes(
             "start the nodes that are down, or bring disks back"
         )
     needed = reserve_bytes + policy.chunk_size_bytes
-    roomy = [disk for disk in online if disk.free_bytes >= needed]
-    if len(roomy) < least:
+    ample = [disk for disk in online if disk.free_bytes >= needed]
+    if len(ample) < least:
         raise NoSpaceError(
-            f"{len(roomy)} of {len(online)} online disks have {needed >> 20} MiB free, "
+            f"{len(ample)} of {len(online)} online disks have {needed >> 20} MiB free, "
             f"a write with policy {policy} needs {least}: free space or add disks"
         )
-    sound = [disk for disk in roomy if not disk.suspect]
-    usable = sound if widest_k(1, policy.m, *disk_counts(sound)) > 0 else roomy
+    sound = [disk for disk in ample if not disk.suspect]
+    usable = sound if widest_k(1, policy.m, *disk_counts(sound)) > 0 else ample
     k = widest_k(policy.k, policy.m, *disk_counts(usable))
     if k < 1:
         raise NoSpaceError(
-            f"policy {policy} needs {least} disks to write to, and the disks with room have too few owners: "
+            f"policy {policy} needs {least} disks to write to, and the disks with space have too few owners: "
             "add disks of other owners, or trusted ones"
         )
     free = {disk.number: disk.weight * (disk.free_bytes - reserve_bytes) for disk in usable}

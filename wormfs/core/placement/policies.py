@@ -1,7 +1,7 @@
 """Which policy holds where.
 
 The number of a policy means the same values for ever; number 0 is the cluster's first. A file keeps the
-number that its directory handed down when the file was made, also when it moves. A stripe keeps the number
+number inherited from its directory when the file was made, also when it moves. A stripe keeps the number
 that it was written for.
 """
 
@@ -77,7 +77,7 @@ def must_convert(stripe: Stripe, file_policy: int, policies: Mapping[int, Policy
 
 
 def decide_set_policy(view: StateView, directory: Inode, policy: Policy | None) -> Decision:
-    """Give a directory a policy for what is made in it from now on; None: the one handed down to it again."""
+    """Give a directory a policy for what is made in it from now on; None: the one inherited again."""
     if policy is None:
         return Decision((PolicyGiven(directory.inode, 0),) if directory.policy else ())
     is_root = directory.inode == ROOT_INODE

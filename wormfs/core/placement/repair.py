@@ -34,7 +34,7 @@ URGENCY = (Need.REBUILD_NOW, Need.REBUILD, Need.WIDEN)
 
 @dataclass(frozen=True, slots=True)
 class Situation:
-    """Which disks are there. `gone` (given up) is a part of `offline`; `usable_count` take new chunks."""
+    """Which disks are there. `gone` (marked out) is a part of `offline`; `usable_count` take new chunks."""
 
     policies: Mapping[int, Policy]
     offline: frozenset[int]

@@ -34,7 +34,10 @@ class Levels:
         drained: Collection[int] = (),
         chunk_size_bytes: int = 0,
     ) -> None:
-        """`used_bytes`: bytes of chunks on each disk. Disks without room for `chunk_size_bytes` take none."""
+        """`used_bytes`: bytes of chunks on each disk.
+
+        Disks without space for `chunk_size_bytes` take none.
+        """
         self.drained = frozenset(drained)
         self.node_of = {disk.number: disk.domain for disk in disks}
         self.owner_of = {disk.number: disk.owner for disk in disks if disk.owner}
@@ -75,7 +78,7 @@ class Levels:
 
 
 def _sizes(disks: Sequence[DiskView], used_bytes: Mapping[int, int]) -> dict[int, int]:
-    """Room for chunks on each disk, with those that it has; disks on one file system share its room."""
+    """Space for chunks on each disk, with those that it has; disks on one file system share its space."""
     sharing: dict[str | int, list[DiskView]] = {}
     for disk in disks:
         sharing.setdefault(disk.file_system or disk.number, []).append(disk)

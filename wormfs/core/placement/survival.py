@@ -64,14 +64,14 @@ def servers_outlived(chunks_on_each: Iterable[int], spare: int) -> int:
     return ANY
 
 
-def _roomy(disks: Iterable[DiskView], policy: Policy) -> list[DiskView]:
+def _has_ample_space(disks: Iterable[DiskView], policy: Policy) -> list[DiskView]:
     needed = FREE_RESERVE_BYTES + policy.chunk_size_bytes
     return [disk for disk in disks if disk.online and disk.free_bytes >= needed]
 
 
 def new_stripes(disks: Iterable[DiskView], policy: Policy) -> list[Part]:
     """What new stripes survive, and what later writes survive; empty when no stripe can be written now."""
-    on_each = Counter(disk.node for disk in _roomy(disks, policy))
+    on_each = Counter(disk.node for disk in _has_ample_space(disks, policy))
     usable = on_each.total()
     least = policy.m + 1
     if usable < least:

@@ -1,7 +1,7 @@
-"""Computes what events, or credits, add to directories and users. Changes nothing.
+"""Computes what events, or reservations, add to directories and users. Changes nothing.
 
-A file weighs its size, or its largest credit if that is more. It weighs on a directory once for each name
-there, and on its owner once. An open file without a name weighs as before, but is no file.
+A file weighs its size, or its largest reservation if that is more. It weighs on a directory once for each
+name there, and on its owner once. An open file without a name weighs as before, but is no file.
 """
 
 import stat
@@ -36,7 +36,7 @@ class Promises(Protocol):
         """At least the files for which the other two methods return something."""
 
     def credit_bytes(self, inode: int) -> int:
-        """A file's largest credit, or 0."""
+        """A file's largest reservation, or 0."""
 
     def last_home(self, inode: int) -> int | None:
         """The directory that a file weighs on if it has no name; 0: only on its owner; None: on nothing."""
@@ -63,7 +63,7 @@ class Growth:
         self.bytes: Counter[int] = Counter()
         self.files: Counter[int] = Counter()
         self.changed: set[int] = set()
-        """Files with a credit that the events move, or change otherwise."""
+        """Files with a reservation that the events move, or change otherwise."""
         self.entering: set[int] = set()
         """Existing files that had no quota, and have one now."""
         self.moves_tree = False
@@ -84,12 +84,12 @@ class Growth:
         return found
 
     def weight_bytes(self, inode: int) -> int:
-        """A file's size, or its largest credit."""
+        """A file's size, or its largest reservation."""
         node = self._node(inode)
         return 0 if node is None or node.is_dir else max(node.size_bytes, self._promises.credit_bytes(inode))
 
     def add_promises(self) -> "Growth":
-        """Add all that weighs, but is not in the totals: credits, and open files without a name."""
+        """Add all that weighs, but is not in the totals: reservations, and open files without a name."""
         for inode in self._promises.promised_inodes():
             if (node := self._node(inode)) is not None:
                 beyond_bytes = self.weight_bytes(inode) - (node.size_bytes if node.homes else 0)
@@ -122,7 +122,7 @@ class Growth:
         return self
 
     def _size_after(self, event: _Resizing) -> int:
-        """The first step of a clone needs room for all steps, because it may replace a file."""
+        """The first step of a clone needs space for all steps, because it may replace a file."""
         if isinstance(event, ev.RangeCopied) and self._view.inodes.get(event.inode) is None:
             return existing_inode(self._view, event.source).size_bytes
         return event.size_bytes

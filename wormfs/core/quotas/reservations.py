@@ -1,7 +1,7 @@
-"""The master's ledger of credits: room in quotas that is promised to sessions (docs/quotas.md).
+"""The master's ledger of reservations: space in quotas that is promised to sessions (docs/quotas.md).
 
-A *credit* is the size up to which a session may make an open file grow without asking. The ledger is in the
-master's memory only. Sessions report their unsaved bytes to each new master.
+A *reservation* is the size up to which a session may make an open file grow without asking. The ledger is in
+the master's memory only. Sessions report their dirty data to each new master.
 
 Invariant: what is used of a quota, plus what is promised, grows only through `ReservationTable.take`, and so
 only as far as the limit. Reports of sessions are the exception: they tell what programs were answered
@@ -14,19 +14,19 @@ from typing import NamedTuple
 
 from wormfs.core import events as ev
 from wormfs.core.leases.table import LeaseTable
-from wormfs.core.limits import GRANTED_NUMBERS_MAX, OWN_CREDIT_BYTES
+from wormfs.core.limits import GRANTED_NUMBERS_MAX, NEW_FILE_RESERVATION_BYTES
 from wormfs.core.model.records import Amount
 from wormfs.core.quotas.growth import Growth
 from wormfs.core.quotas.subjects import quotas_over, used
 from wormfs.core.state import StateView
 
-OWN_AMOUNT = Amount(GRANTED_NUMBERS_MAX * OWN_CREDIT_BYTES, GRANTED_NUMBERS_MAX)
-"""What own answers can add between two grants of inode numbers."""
+OWN_AMOUNT = Amount(GRANTED_NUMBERS_MAX * NEW_FILE_RESERVATION_BYTES, GRANTED_NUMBERS_MAX)
+"""What delegated operations can add between two grants of inode numbers."""
 AHEAD_MIN_BYTES = 1 << 20
 AHEAD_MAX_BYTES = 256 << 20
-"""A credit lets a file double, within these limits."""
+"""A reservation lets a file double, within these limits."""
 AHEAD_SHARE = 8
-"""A credit reaches ahead by this fraction of the room, at most: other writers need some, too."""
+"""A reservation reaches ahead by this fraction of the space, at most: other writers need some, too."""
 _PRUNED_FROM = 256
 
 
@@ -46,18 +46,21 @@ class QuotaSpace(NamedTuple):
 
 
 def unused(view: StateView, subject: int) -> QuotaSpace:
-    """The room of a quota if nothing were promised."""
+    """The space of a quota if nothing were promised."""
     limit = view.quotas.all[subject]
     return QuotaSpace(limit.bytes or inf, limit.files or inf).minus(used(view, subject))
 
 
 class ReservationTable:
-    """See the module. The caller may read the containers; only methods change them."""
+    """The reservations of all sessions in all quotas.
+
+    The caller may read the containers; only methods change them.
+    """
 
     def __init__(self, leases: LeaseTable) -> None:
         self._leases = leases
         self.credits: dict[int, dict[int, int]] = {}
-        """Sizes in bytes, by inode and session. A credit ends when its session closes the file."""
+        """Sizes in bytes, by inode and session. A reservation ends when its session closes the file."""
         self.nameless: dict[int, int] = {}
         """Open files without a name, each with the nearest directory with a quota that it was in, or 0."""
         self.answering: dict[int, set[int]] = {}
@@ -73,7 +76,7 @@ class ReservationTable:
         return Growth(view, self)
 
     # --- what is promised ---------------------------------------------------------------------
-    # Entries that have ended must not count here: `counted_room` may drop them between a sum and its check.
+    # Entries that have ended must not count here: `counted_space` may drop them between a sum and its check.
 
     def promised_inodes(self) -> set[int]:
         """As Promises."""
@@ -93,17 +96,17 @@ class ReservationTable:
     def _has_open(self, session: int, inode: int) -> bool:
         return session in self._leases.sessions and inode in self._leases.sessions[session].opens
 
-    # --- room ---------------------------------------------------------------------------------
+    # --- space ---------------------------------------------------------------------------------
 
     def room(self, view: StateView, subject: int, wanted: Amount) -> QuotaSpace:
         """What is neither used nor promised. Exact if it does not hold `wanted`, else perhaps too little."""
         if view.quotas.all is not self._limits:
             self._limits, self._rooms = view.quotas.all, {}
         room = self._rooms.get(subject)
-        return room if room is not None and room.holds(wanted) else self.counted_room(view, subject)
+        return room if room is not None and room.holds(wanted) else self.counted_space(view, subject)
 
-    def counted_room(self, view: StateView, subject: int) -> QuotaSpace:
-        """The exact room. The cost grows with the number of open files that have credits."""
+    def counted_space(self, view: StateView, subject: int) -> QuotaSpace:
+        """The exact space. The cost grows with the number of open files that have reservations."""
         self._prune()
         room = unused(view, subject).minus(Amount(self.growth(view).add_promises().bytes[subject]))
         for subjects in self.answering.values():
@@ -113,7 +116,7 @@ class ReservationTable:
         return room
 
     def short(self, view: StateView, amounts: Mapping[int, Amount]) -> list[int]:
-        """The quotas that have no room for their amounts."""
+        """The quotas that have no space for their amounts."""
         wanted = {subject: amount for subject, amount in amounts.items() if max(amount) > 0}
         return [each for each, amount in wanted.items() if not self.room(view, each, amount).holds(amount)]
 
@@ -125,7 +128,7 @@ class ReservationTable:
                 self._rooms[subject] = self._rooms[subject].minus(grown)
 
     def holders(self, view: StateView, subjects: set[int]) -> set[int]:
-        """The sessions that may give room of these quotas back, apart from `answering`."""
+        """The sessions that may give space of these quotas back, apart from `answering`."""
         growth, found = self.growth(view), set[int]()
         for inode in self.promised_inodes():
             if not subjects.isdisjoint(growth.weights(inode)):
@@ -136,10 +139,10 @@ class ReservationTable:
         """The sessions that have a file open."""
         return [number for number, session in self._leases.sessions.items() if inode in session.opens]
 
-    # --- credits ------------------------------------------------------------------------------
+    # --- reservations ------------------------------------------------------------------------------
 
     def ahead_bytes(self, view: StateView, weights: Mapping[int, int], size_bytes: int) -> int:
-        """How far a credit may reach beyond `size_bytes`, which is taken already."""
+        """How far a reservation may reach beyond `size_bytes`, which is taken already."""
         ahead_bytes = min(max(size_bytes, AHEAD_MIN_BYTES), AHEAD_MAX_BYTES)
         for subject, times in weights.items():
             room = self.room(view, subject, Amount(ahead_bytes * times * AHEAD_SHARE))
@@ -147,14 +150,14 @@ class ReservationTable:
         return ahead_bytes
 
     def give(self, session: int, inode: int, size_bytes: int) -> None:
-        """Note a credit, unless the session has a larger one. The caller has taken the room."""
+        """Note a reservation, unless the session has a larger one. The caller has taken the space."""
         if len(self.credits) > self._prune_at:
             self._prune()
         given = self.credits.setdefault(inode, {})
         given[session] = max(size_bytes, given.get(session, 0))
 
     def replace(self, session: int, sizes: Mapping[int, int]) -> None:
-        """A session has given up its credits, but for these sizes, by inode."""
+        """A session has given up its reservations, but for these sizes, by inode."""
         for given in self.credits.values():
             given.pop(session, None)
         self._prune()
@@ -180,17 +183,17 @@ class ReservationTable:
         self.nameless[inode] = next(iter(quotas_over(view, directory)), 0)
 
     def answers_below(self, session: int, subjects: Iterable[int]) -> None:
-        """A session gets exclusive leases below these quotas, which have room for OWN_AMOUNT."""
+        """A session gets exclusive leases below these quotas, which have space for OWN_AMOUNT."""
         self.answering.setdefault(session, set()).update(subjects)
         self._rooms.clear()
 
     def end_answers(self, session: int) -> None:
-        """Forget a session's `answering` if no own command can come any more."""
+        """Forget a session's `answering` if no delegated command can come any more."""
         if session not in self._leases.exclusive.sessions and session not in self._leases.lapsed:
             self.answering.pop(session, None)
 
     def _prune(self) -> None:
-        """Drop what has ended. A session that lapsed keeps all: it may come back with its changes."""
+        """Drop what has ended. A session that expired keeps all: it may come back with its changes."""
         for inode, given in list(self.credits.items()):
             for session in [each for each in given if not self._has_open(each, inode)]:
                 del given[session]

@@ -1,7 +1,7 @@
 """Quotas: limits for the bytes and files below a directory, or of a user (docs/quotas.md).
 
 A quota's *subject* is one number: the inode of a directory, or a negative number for a user. Bytes are the
-sizes of files, so only a file that gets longer needs room. Directories count as files.
+sizes of files, so only a file that gets longer needs space. Directories count as files.
 """
 
 from collections.abc import Iterator
@@ -40,7 +40,7 @@ def quotas_over(view: StateView, directory: int) -> list[int]:
 
 
 def used(view: StateView, subject: int) -> Amount:
-    """What the metadata has of a subject, without credits."""
+    """What the metadata has of a subject, without reservations."""
     if subject < 0:
         return Amount(*view.totals.of_user(uid_of(subject)))
     totals = view.totals.of(subject)

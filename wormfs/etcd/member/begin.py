@@ -45,7 +45,7 @@ def alone(metadata: MetadataConfig, tls: TlsFiles | None) -> MemberStart:
 
 
 async def are_plain(metadata: MetadataConfig) -> bool:
-    """Whether the other members are there, and have not gone over to TLS yet."""
+    """Whether the other members are there, and have not migrated to TLS yet."""
     tls = files_of(metadata)
     if tls is None or not tls.plain_too:
         return False

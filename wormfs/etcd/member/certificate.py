@@ -1,7 +1,7 @@
-"""The certificate of a managed member, issued by its own node with the key of the cluster's authority.
+"""The certificate of a managed member, issued by its own node with the key of the cluster's CA.
 
 etcd compares a peer's certificate with the address that is dialed, and with the one that the peer comes from.
-It reads the certificate anew for each connection, but the authorities that it trusts only at its start.
+It reads the certificate anew for each connection, but the CAs that it trusts only at its start.
 """
 
 import datetime
@@ -13,7 +13,7 @@ from cryptography import x509
 
 from wormfs.core.errors import ConfigError
 from wormfs.etcd.tls import TlsFiles, files_of, plain_mark
-from wormfs.security.authority import (
+from wormfs.security.ca import (
     NODE_DNS_NAME,
     VALID_DAYS,
     is_issued_by,
@@ -41,7 +41,7 @@ def member_files(metadata: MetadataConfig, folder: Path) -> TlsFiles | None:
     credentials = own()
     if credentials is None:
         raise ConfigError(
-            f"the etcd member in {folder} has a certificate of the cluster's authority, but this node has no "
+            f"the etcd member in {folder} has a certificate of the cluster's CA, but this node has no "
             "identity: join the cluster with a token of `wormfs token create --role node`"
         )
     return TlsFiles(
@@ -54,14 +54,14 @@ def member_files(metadata: MetadataConfig, folder: Path) -> TlsFiles | None:
 
 
 def trust(folder: Path) -> None:
-    """Have a member that is about to start trust the authorities that this node trusts."""
+    """Have a member that is about to start trust the CAs that this node trusts."""
     credentials = own()
     if credentials is not None and (folder / _CERTIFICATE).exists():
         write_file(folder / _TRUSTED, credentials.trusted_file.read_bytes())
 
 
 def trusts_as_node(folder: Path) -> bool:
-    """Whether the member began with the authorities that this node trusts now."""
+    """Whether the member began with the CAs that this node trusts now."""
     credentials, trusted = own(), folder / _TRUSTED
     if credentials is None or not trusted.exists():
         return True
@@ -72,7 +72,7 @@ def certify(metadata: MetadataConfig, folder: Path, now: datetime.datetime, *, f
     """Issue the member's certificate, unless it has one for long enough. Returns True for a new one.
 
     `first`: also when it had none; a member that began without TLS needs more than a certificate. A node
-    without the authority's key gives the member its own certificate. Raises ConfigError when that does not
+    without the CA's key gives the member its own certificate. Raises ConfigError when that does not
     name the member's addresses.
     """
     credentials, file = own(), folder / _CERTIFICATE
@@ -87,7 +87,7 @@ def certify(metadata: MetadataConfig, folder: Path, now: datetime.datetime, *, f
     if authority is None:
         if not _names(credentials.certificate, addresses):
             raise ConfigError(
-                f"metadata.managed needs the key of the cluster's authority, and {credentials.folder} has "
+                f"metadata.managed needs the key of the cluster's CA, and {credentials.folder} has "
                 "none: join the cluster with a token of `wormfs token create --role node`"
             )
         write_file(file, credentials.identity_file.read_bytes(), mode=0o600)
@@ -106,7 +106,7 @@ def certify(metadata: MetadataConfig, folder: Path, now: datetime.datetime, *, f
 def _is_good(
     file: Path, credentials: Credentials, addresses: list[IPv4Address | IPv6Address], now: datetime.datetime
 ) -> bool:
-    """Whether a certificate lasts, names all addresses, and is of the newest authority that can issue one."""
+    """Whether a certificate lasts, names all addresses, and is of the newest CA that can issue one."""
     try:
         found = x509.load_pem_x509_certificate(file.read_bytes())
     except (OSError, ValueError):

@@ -226,7 +226,7 @@ async def add_member(metadata: MetadataConfig) -> bool:
 
 
 async def correct_address(metadata: MetadataConfig, tls: TlsFiles | None) -> None:
-    """Tell the other members how they reach this node's member, when it has gone over to TLS."""
+    """Tell the other members how they reach this node's member, when it has migrated to TLS."""
     if tls is None:
         return
     old, url = (etcd_command.url(peer_address(metadata.member), each) for each in (None, tls))

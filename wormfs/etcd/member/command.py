@@ -148,7 +148,7 @@ def _tls_arguments(tls: TlsFiles) -> list[str]:
             f"--{role}key-file={tls.key_file.absolute()}",
             f"--{role}client-cert-auth=true",
         ]
-    if tls.server_name:  # of the cluster's authority, which certifies the machines of users too
+    if tls.server_name:  # of the cluster's CA, which certifies the machines of users too
         arguments += [
             f"--client-cert-allowed-hostname={tls.server_name}",
             f"--peer-cert-allowed-hostname={tls.server_name}",

@@ -156,13 +156,13 @@ class ManagedMember:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether it must be restarted to trust the same authorities as this node."""
+        """Whether it must be restarted to trust the same CAs as this node."""
         return self._metadata.ca_file is None and not etcd_certificate.trusts_as_node(self._folder)
 
     async def restart(self, *, with_tls: bool = False) -> None:
         """Stop the member, and start it again at once. Returns when it is well.
 
-        `with_tls`: it gets a certificate of the cluster's authority first. Raises ConfigError.
+        `with_tls`: it gets a certificate of the cluster's CA first. Raises ConfigError.
         """
         if with_tls:
             await trio.to_thread.run_sync(partial(self._certify, first=True))
@@ -194,7 +194,7 @@ class ManagedMember:
             )
 
     async def _first_certificate(self) -> None:
-        """A new member has TLS from its beginning, unless the others have not gone over yet."""
+        """A new member has TLS from its beginning, unless the others have not migrated to TLS yet."""
         first = not self._has_data() and not await etcd_begin.are_plain(self._metadata)
         await trio.to_thread.run_sync(partial(self._certify, first=first))
 

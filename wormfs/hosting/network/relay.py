@@ -26,7 +26,7 @@ from wormfs.rpc.sockets import TcpAddress
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import relay_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
-from wormfs.security.authority import hosted_dns_name
+from wormfs.security.ca import hosted_dns_name
 from wormfs.settings.hosting import HostingConfig
 
 DIAL_BACK_S = 1.5

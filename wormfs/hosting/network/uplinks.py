@@ -13,7 +13,7 @@ import trio
 from google.protobuf.message import Message
 
 from wormfs.core.errors import BusyError, UnavailableError, WormError
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.hosting.network.relay import DIAL_BACK_S
 from wormfs.rpc import methods as m
 from wormfs.rpc.meeting import MEET_S, meet, punch

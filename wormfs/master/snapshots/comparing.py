@@ -117,7 +117,7 @@ class Pacer:
 async def has_same_content(machine: Machine, pacer: Pacer, old: Inode, new: Inode) -> bool:
     """Whether two files in snapshots consist of the same stripes and extents. Raises StaleError.
 
-    False proves no difference: equal bytes may have been written again, folded or packed.
+    False proves no difference: equal bytes may have been written again, compacted or packed.
     """
     if (old.size_bytes, old.stripe_size_bytes) != (new.size_bytes, new.stripe_size_bytes):
         return False

@@ -67,7 +67,7 @@ class SnapshotKeeper:
     async def _settle(self, snapshot: Snapshot) -> None:
         """Recall each `.snapshots` and the snapshot's open files; wait until the change is durable.
 
-        Other leases of the snapshot's inodes lapse within seconds, and no path leads to these inodes.
+        Other leases of the snapshot's inodes expire within seconds, and no path leads to these inodes.
         """
         sequence, slot, names = self._machine.sequence, slot_of(snapshot.number), (snapshot.name.encode(),)
         leases, touched = self._master.leases, []

@@ -118,7 +118,7 @@ class TreeCopy:
         return ""
 
     async def _follow_or_postpone(self, pair: PathPair) -> None:
-        """Postpone a path that a quota refuses: later paths may free its room.
+        """Postpone a path that a quota refuses: later paths may free its space.
 
         The attributes of the directories above it wait, too. Else its copy would change their times.
         """

@@ -89,7 +89,7 @@ def take(database: Path, folders: Sequence[Path], log_end: Callable[[], int] | N
     `folders`: where each metadata disk keeps its checkpoints. Reads through a second connection, so the
     writer goes on meanwhile. `log_end` returns the last entry of the log that the state must follow. The next
     start would take a checkpoint ahead of that entry for the newest metadata; such a checkpoint is refused.
-    Each disk needs room for the used pages of the state, once.
+    Each disk needs space for the used pages of the state, once.
     Raises DiskError when no checkpoint can be made, DataLossError when it is refused, and OSError when the
     process is out of descriptors.
     """

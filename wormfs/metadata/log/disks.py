@@ -112,7 +112,7 @@ def free_inodes(disk: Path) -> int:
     return found.f_favail if found.f_files else sys.maxsize  # btrfs has no limit, and reports 0 of 0
 
 
-def has_room_to_start(disk: Path) -> bool:
+def has_space_to_start(disk: Path) -> bool:
     """Whether a new segment fits on a disk."""
     with suppress(OSError):
         found = os.statvfs(disk)
@@ -120,13 +120,13 @@ def has_room_to_start(disk: Path) -> bool:
     return False
 
 
-def make_room_to_start(disk: Path) -> None:
+def make_space_to_start(disk: Path) -> None:
     """On a disk too full for a new segment, remove what the log can do without.
 
     Call it only when log and checkpoint are known to be whole: the state is then rebuilt from them.
     """
     for name in ("past", "copy", "staged", "state"):
-        if has_room_to_start(disk):
+        if has_space_to_start(disk):
             return
         shutil.rmtree(disk / "metadata" / name, ignore_errors=True)
 

@@ -97,7 +97,7 @@ class Mastership:
         """Give the lease back, so that another node need not wait for its end."""
         self.end("it resigns")
         if self._unheard:
-            return  # the lease lapses by itself, and this node must refuse requests without delay
+            return  # the lease expires by itself, and this node must refuse requests without delay
         with trio.move_on_after(RESIGN_TIMEOUT_S, shield=True), suppress(WormError):
             await self._client.revoke_lease(self.lease_id)
 

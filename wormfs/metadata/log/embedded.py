@@ -300,13 +300,13 @@ class EmbeddedLog:
     async def confirm(self, *, hurry: bool = True) -> None:
         """Nothing to wait for: the kernel has every appended entry."""
 
-    def answers_early(self, session: int, *, with_upkeep: bool = True) -> bool:
+    def replies_speculatively(self, session: int, *, with_maintenance: bool = True) -> bool:
         """True: a crash of this process takes back no entry."""
-        del with_upkeep
+        del with_maintenance
         return True
 
     def answers_with_others(self, kept: int) -> bool:
-        """As `answers_early`."""
+        """As `replies_speculatively`."""
         del kept
         return True
 

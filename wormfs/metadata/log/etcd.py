@@ -7,8 +7,8 @@ reads of old entries use that copy.
 Transactions are pipelined. Each one requires the head that the one before it puts. So etcd takes them in
 order or not at all, and the success of one proves that of all earlier ones.
 
-Early answers (docs/many-servers.md): while all pending entries are operations of sessions, the master may
-answer a session before etcd has them. The client keeps all pending entries, and replays them to the next
+Speculative replies (docs/many-servers.md): while all pending entries are operations of sessions, the master
+may answer a session before etcd has them. The client keeps all pending entries, and replays them to the next
 master if this one dies. So each client's entries are the first pending ones, without a gap.
 """
 
@@ -21,14 +21,14 @@ from typing import NamedTuple, Protocol
 import trio
 
 from wormfs.core.errors import InvalidError, NotMasterError, TooLargeError, UnavailableError, WormError
-from wormfs.core.lasting import RepeatFilter
-from wormfs.core.leases.ordering import EARLY_MAX_ENTRIES
+from wormfs.core.leases.ordering import SPECULATIVE_MAX_ENTRIES
+from wormfs.core.repeats import RepeatFilter
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdFullError, compare_absent, compare_value, get, put
 from wormfs.metadata.log.election import Mastership
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys
-from wormfs.metadata.log.port import UPKEEP, LogRecord
+from wormfs.metadata.log.port import MAINTENANCE, LogRecord
 from wormfs.rpc.v1 import replication_pb2
 
 ENTRY_MAX_BYTES = 1 << 20
@@ -45,13 +45,16 @@ APPEND_TIMEOUT_S = 1.0
 """For one try. etcd never answers a request that a member passed on to a leader that died: send it again."""
 LINGER_S = 0.2
 """Entries that no request waits for are sent together after this: each transaction costs every server."""
-EARLY_MAX_BYTES = ENTRY_MAX_BYTES - 4096  # a replayed entry is a little longer, and must fit
-"""With more pending bytes than this, or more entries than EARLY_MAX_ENTRIES, answers wait for the commit:
+SPECULATIVE_MAX_BYTES = ENTRY_MAX_BYTES - 4096  # a replayed entry is a little longer, and must fit
+"""With more pending bytes, or more entries than SPECULATIVE_MAX_ENTRIES, replies wait for the commit:
 little may depend on a client's survival. At half of either limit the next transaction begins at once, before
 answers have to wait."""
 OTHERS_MAX_ENTRIES = 64
 OTHERS_MAX_BYTES = 128 << 10
-"""One early answer brings at most so much of other sessions. Beyond that, waiting for etcd costs less."""
+"""One speculative reply brings at most so much of other sessions.
+
+Beyond that, waiting for etcd costs less.
+"""
 log = logging.getLogger(__name__)
 
 
@@ -147,7 +150,7 @@ class EtcdLog:
         self._pending_bytes += len(payload)
         self._unsent += 1
         self._unsent_bytes += len(payload)
-        if self._unsent * 2 > EARLY_MAX_ENTRIES or self._unsent_bytes * 2 > EARLY_MAX_BYTES:
+        if self._unsent * 2 > SPECULATIVE_MAX_ENTRIES or self._unsent_bytes * 2 > SPECULATIVE_MAX_BYTES:
             self._want(sequence)
 
     def give_up(self, reason: str) -> None:
@@ -213,20 +216,24 @@ class EtcdLog:
                 raise self._not_master()
             await self._mastership.moved()
 
-    def answers_early(self, session: int, *, with_upkeep: bool = True) -> bool:
+    def replies_speculatively(self, session: int, *, with_maintenance: bool = True) -> bool:
         """As EventLog."""
-        own_count = self._pending_of[session] + with_upkeep * self._pending_of[UPKEEP] if session > 0 else 0
+        own_count = (
+            self._pending_of[session] + with_maintenance * self._pending_of[MAINTENANCE] if session > 0 else 0
+        )
         return own_count == len(self._pending) and self._may_answer()
 
     def answers_with_others(self, kept: int) -> bool:
-        """As `answers_early`, for a session that keeps others' entries too, and has those up to `kept`."""
+        """As `replies_speculatively`, for a session that also keeps others' entries, up to `kept`."""
         if self._pending_of[0] or self.last_sequence - max(kept, self._committed) > OTHERS_MAX_ENTRIES:
             return False
         new_bytes = sum([len(record.payload) for record in self.unsettled(kept)])
         return new_bytes <= OTHERS_MAX_BYTES and self._may_answer()
 
     def _may_answer(self) -> bool:
-        is_little = len(self._pending) <= EARLY_MAX_ENTRIES and self._pending_bytes <= EARLY_MAX_BYTES
+        is_little = (
+            len(self._pending) <= SPECULATIVE_MAX_ENTRIES and self._pending_bytes <= SPECULATIVE_MAX_BYTES
+        )
         return is_little and self._mastership.is_sure()
 
     def unsettled(self, after: int) -> Sequence[LogRecord]:

@@ -4,8 +4,8 @@ from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple, Protocol
 
-UPKEEP = -1
-"""Stands for a session in `append`: the entry is upkeep, see core.leases.ordering."""
+MAINTENANCE = -1
+"""Stands for a session in `append`: the entry is maintenance, see core.leases.ordering."""
 
 
 class LogRecord(NamedTuple):
@@ -33,9 +33,9 @@ class EventLog(Protocol):
     def append(self, sequence: int, payload: bytes, session: int = 0) -> None:
         """Append the next entry. Replies that show it wait for `confirm`.
 
-        `session`: the session whose numbered operation made the entry; UPKEEP for an entry that any session
-        may keep; else 0.
-        Raises NoSpaceError, TooLargeError or UnavailableError; then nothing is appended.
+        `session`: the session whose numbered operation made the entry; MAINTENANCE for an entry that any
+        session may keep; else 0. Raises NoSpaceError, TooLargeError or UnavailableError; then nothing is
+        appended.
         """
 
     def read(self, after: int) -> Iterator[LogRecord]:
@@ -63,14 +63,14 @@ class EventLog(Protocol):
         Raises NotMasterError when this log's node is no longer master.
         """
 
-    def answers_early(self, session: int, *, with_upkeep: bool = True) -> bool:
+    def replies_speculatively(self, session: int, *, with_maintenance: bool = True) -> bool:
         """True if a reply may show the current state to this session, which keeps the `unsettled` entries.
 
-        `with_upkeep=False`: all of these must be its own operations.
+        `with_maintenance=False`: all of these must be its own operations.
         """
 
     def answers_with_others(self, kept: int) -> bool:
-        """As `answers_early`, for a session that keeps others' entries too, and has those up to `kept`."""
+        """As `replies_speculatively`, for a session that also keeps others' entries, up to `kept`."""
 
     def unsettled(self, after: int) -> Sequence[LogRecord]:
         """Entries behind `after` that a crash of this process may take back, in order."""

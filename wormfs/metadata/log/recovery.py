@@ -45,7 +45,7 @@ def recover(disks: list[Path]) -> RecoveredLog | None:
     if copy_list is None:
         return None
     # On a full disk the state may have to go. Before that, all that it is rebuilt from must have been read.
-    may_skip = all(map(files.has_room_to_start, here.values()))
+    may_skip = all(map(files.has_space_to_start, here.values()))
     large = _large_checkpoint(here) if may_skip else {}
     bases = large or _checkpoints(here)
     newest = max(bases.values(), key=lambda info: info.sequence, default=None)
@@ -61,7 +61,7 @@ def recover(disks: list[Path]) -> RecoveredLog | None:
             _mend_segments(disk, [first for first in segments if first not in unread], here, log_id)
             _remove_others(disk, segments, base)
             if not large and not unread:
-                files.make_room_to_start(disk)
+                files.make_space_to_start(disk)
         except OSError as error:
             logger.warning("metadata copy on %s dropped: %s", disk, error)
         else:

@@ -9,7 +9,7 @@ from wormfs.metadata.log.disks import free_inodes
 from wormfs.metadata.log.embedded import EmbeddedLog
 
 RESERVE_SEGMENTS = 3
-"""Room kept on each metadata disk, in log segments: for one more of them, the write-ahead log and deletes."""
+"""Space kept on each metadata disk, in log segments: for one more, the write-ahead log and deletes."""
 _COPY_INODES = 8
 
 
@@ -49,24 +49,24 @@ class SpareDisks:
         """
         if len(self._log.used_disks()) >= self._log.copies_wanted:
             return []
-        roomy_bytes = RESERVE_SEGMENTS * self._log.segment_bytes + 2 * state_bytes
+        ample_bytes = RESERVE_SEGMENTS * self._log.segment_bytes + 2 * state_bytes
         # A full disk would fail at the checkpoint, round after round.
-        spares = self.with_room(state_bytes + self._log.segment_bytes // 16)
+        spares = self.with_space(state_bytes + self._log.segment_bytes // 16)
         joining: list[Path] = []
-        for disk in sorted(spares, key=lambda disk: _room_bytes(disk) < roomy_bytes):
+        for disk in sorted(spares, key=lambda disk: _space_bytes(disk) < ample_bytes):
             if len(self._log.used_disks()) < self._log.copies_wanted and self._log.begin_join(disk):
                 joining.append(disk)
         return joining
 
-    def with_room(self, needed_bytes: int) -> list[Path]:
-        """Working disks without a copy that have so much room."""
+    def with_space(self, needed_bytes: int) -> list[Path]:
+        """Working disks without a copy that have so much space."""
         used = self._log.used_disks()
         spares = [disk for disk in self._disks if disk not in used and disk not in self._failed]
-        return [disk for disk in spares if _room_bytes(disk) >= needed_bytes]
+        return [disk for disk in spares if _space_bytes(disk) >= needed_bytes]
 
 
-def _room_bytes(disk: Path) -> int:
-    """Room for a new copy, which takes the place of a stale one."""
+def _space_bytes(disk: Path) -> int:
+    """Space for a new copy, which takes the place of a stale one."""
     with suppress(OSError):
         stale = [*(disk / "metadata").glob("log/*"), *(disk / "metadata").glob("snapshots/*")]
         if free_inodes(disk) + len(stale) >= _COPY_INODES:

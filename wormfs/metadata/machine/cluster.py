@@ -42,7 +42,7 @@ class ClusterRegistry:
 
     @property
     def policy(self) -> Policy:
-        """The policy that the root hands down."""
+        """The policy that files inherit from the root."""
         return self._keeper.identity.policies.root
 
     @property

@@ -1,6 +1,6 @@
 """Entries that clients kept, because an earlier master answered before the log had these entries.
 
-A new master replays them before it serves requests (docs/many-servers.md, early answers).
+A new master replays them before it serves requests (docs/many-servers.md, speculative replies).
 """
 
 import logging
@@ -10,8 +10,8 @@ from itertools import islice
 from wormfs.core import events as ev
 from wormfs.core.errors import DataLossError
 from wormfs.core.leases.ordering import (
-    EARLY_MAX_ENTRIES,
     SKIPPED_STRIPES,
+    SPECULATIVE_MAX_ENTRIES,
     EntryOrigin,
     is_included,
     may_follow,
@@ -28,7 +28,7 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 
 logger = logging.getLogger(__name__)
 
-_SEARCHED_ENTRIES = 3 * EARLY_MAX_ENTRIES
+_SEARCHED_ENTRIES = 3 * SPECULATIVE_MAX_ENTRIES
 
 
 class Handover:
@@ -93,7 +93,7 @@ class Handover:
             if is_included(tail, entry.place):
                 continue
             if done is None:
-                is_done = entry.place.epoch < tail.epoch  # upkeep, which a later master does again
+                is_done = entry.place.epoch < tail.epoch  # maintenance, which a later master does again
             elif done.session_id == session_id:
                 is_done = (
                     done.operation <= state.sessions.acknowledged(session_id)

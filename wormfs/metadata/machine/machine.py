@@ -171,12 +171,12 @@ class Machine:
         """Every job, by number."""
         return self.read(lambda state: state.jobs.all())
 
-    def answers_early(self, session_id: int, *, with_upkeep: bool = True) -> bool:
+    def replies_speculatively(self, session_id: int, *, with_maintenance: bool = True) -> bool:
         """True if a reply may show the current state to this session, which keeps `unsettled` entries."""
-        return self._sequencer.answers_early(session_id, with_upkeep=with_upkeep)
+        return self._sequencer.replies_speculatively(session_id, with_maintenance=with_maintenance)
 
     def answers_with_others(self, kept: int) -> bool:
-        """As `answers_early`, for a session that keeps others' entries too, and has those up to `kept`."""
+        """As `replies_speculatively`, for a session that also keeps others' entries, up to `kept`."""
         return self._sequencer.answers_with_others(kept)
 
     # --- requests -----------------------------------------------------------------------------

@@ -11,10 +11,10 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from google.protobuf.message import Message
 
 from wormfs.core.errors import DataLossError, TooLargeError, UnavailableError, WormError
-from wormfs.core.leases.ordering import is_independent, is_upkeep
+from wormfs.core.leases.ordering import is_independent, is_maintenance
 from wormfs.core.state import At, Decision
 from wormfs.metadata.keeper import StateKeeper
-from wormfs.metadata.log.port import UPKEEP, EventLog
+from wormfs.metadata.log.port import MAINTENANCE, EventLog
 from wormfs.metadata.state.entries import Done, LogEntry, apply_entry, pack_entry
 from wormfs.metadata.state.kept_entry import UnusableEntryError, can_replay, try_kept
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -57,10 +57,10 @@ class Sequencer:
             self.append(decision, self.next_place(), None, None)
         return decision
 
-    def answers_early(self, session_id: int, *, with_upkeep: bool = True) -> bool:
+    def replies_speculatively(self, session_id: int, *, with_maintenance: bool = True) -> bool:
         """See EventLog."""
         has_begun = 0 < self._first_served <= self._log.settled_sequence
-        return has_begun and self._log.answers_early(session_id, with_upkeep=with_upkeep)
+        return has_begun and self._log.replies_speculatively(session_id, with_maintenance=with_maintenance)
 
     def answers_with_others(self, kept: int) -> bool:
         """See EventLog."""
@@ -75,7 +75,7 @@ class Sequencer:
             done = Done(caller.session_id, caller.operation, caller.acknowledged, reply.SerializeToString())
         entry = LogEntry(at.sequence, self._epoch, at.time_ns, decision.events, done)
         if done is None:
-            session = UPKEEP if is_upkeep(decision.events) else 0
+            session = MAINTENANCE if is_maintenance(decision.events) else 0
         else:
             session = done.session_id if can_replay(decision.events) else 0
         self._log.append(entry.sequence, pack_entry(entry), session)

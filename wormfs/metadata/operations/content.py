@@ -8,7 +8,7 @@ from wormfs.core.content.copying import decide_copy
 from wormfs.core.content.writing import (
     WrittenStripe,
     decide_commit_write,
-    decide_fold,
+    decide_compact,
     decide_punch,
     decide_replace_stripe,
     decide_truncate,
@@ -262,12 +262,12 @@ MOVE_CHUNKS = Operation(
 
 def _fold_patches(state: "SqliteState", at: At, request: md.FoldPatchesRequest) -> Decision:
     stripe = written_stripe(request.stripe)
-    return decide_fold(
+    return decide_compact(
         state, at, inode=request.inode, holder=request.holder, stripe=stripe, change=request.change
     )
 
 
-FOLD_PATCHES = Operation(
+COMPACT_PATCHES = Operation(
     m.Method("FoldPatches", md.FoldPatchesRequest, types_pb2.Empty),
     Permission.SERVE,
     inodes=("inode",),
@@ -275,4 +275,4 @@ FOLD_PATCHES = Operation(
     reaches=lambda _, request: (request.inode,),
     describes=lambda request, _: (request.inode,),
 )
-"""Only the folding of cold files, inside the master, asks for this."""
+"""Only the compaction of cold files, inside the master, asks for this."""

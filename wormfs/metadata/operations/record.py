@@ -34,8 +34,8 @@ class Operation(Generic[Request, Reply]):
     the handler takes nothing that would give the session something new."""
     writes: Callable[[Request], bool] | None = None
     """True for requests whose callers need Permission.WRITE although others need only `permission`."""
-    has_own_commands: bool = False
-    """`inodes` lists nothing: each own command is checked by the record of its change."""
+    has_delegated_commands: bool = False
+    """`inodes` lists nothing: each delegated command is checked by the record of its change."""
     only_reads: tuple[str, ...] = ()
     """Those of `inodes` that a command does not change: a share that can only be read is enough for them."""
 

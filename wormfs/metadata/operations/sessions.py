@@ -18,7 +18,7 @@ RECALL_DONE = Operation(
 TELL_USED = Operation(
     m.METADATA_TELL_USED, Permission.READ, inodes=(), reported=("inodes",), shows_state=False
 )
-TELL_UNSAVED = Operation(
+TELL_DIRTY = Operation(
     m.METADATA_TELL_UNSAVED, Permission.READ, inodes=(), reported=("unsaved.files.inode",), early=True
 )
 TAKE_CREDIT = Operation(m.METADATA_TAKE_CREDIT, Permission.WRITE, inodes=("inode",), early=True)

@@ -71,7 +71,7 @@ class SqliteAccess:
         self._table = None
 
     def set_trusted(self, trusted: str) -> None:
-        """Replace the trusted authorities."""
+        """Replace the trusted CAs."""
         self._head.set_text("trusted", trusted)
         self._table = None
 

@@ -48,11 +48,11 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "cluster_id": "",
     "cluster_name": "",
     "policy": "1 0 1048576 0",  # number 0: k, m, chunk size, codec
-    "cluster_policy": 0,  # the number of the policy that the root hands down
+    "cluster_policy": 0,  # the number of the policy that files inherit from the root
     "access_version": 0,  # see core/auth/rights.py
     "access_enforced": 0,
     "access_closing": 0,
-    "trusted": "",  # authorities: PEM
+    "trusted": "",  # CAs: PEM
     "capability_key": 0,  # see core/auth/capabilities.py
     "capability_key_ns": 0,
     "new_format_used": 0,  # 1: the state may hold what release 0.3.0 does not know

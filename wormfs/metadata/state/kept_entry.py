@@ -13,7 +13,7 @@ from google.protobuf.message import DecodeError
 
 from wormfs.core import events as ev
 from wormfs.core.errors import DataLossError, NewerProgramError
-from wormfs.core.leases.ordering import is_upkeep
+from wormfs.core.leases.ordering import is_maintenance
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.metadata.state.entries import LogEntry, apply_entry, read_entry
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -56,7 +56,7 @@ def can_replay(events: Iterable[ev.Event]) -> bool:
 
 
 def read_kept(payload: bytes) -> LogEntry:
-    """The entry, if it is an operation of a session, or upkeep. Raises UnusableEntryError."""
+    """The entry, if it is an operation of a session, or maintenance. Raises UnusableEntryError."""
     try:
         entry = read_entry(payload)
     except (DecodeError, ValueError) as error:
@@ -65,7 +65,7 @@ def read_kept(payload: bytes) -> LogEntry:
         raise UnusableEntryError("an entry of a newer program: upgrade WormFS on this node") from error
     done = entry.done
     if done is None:
-        may_keep = bool(entry.events) and is_upkeep(entry.events)
+        may_keep = bool(entry.events) and is_maintenance(entry.events)
     elif max(done.session_id, done.operation, done.acknowledged) > NUMBER_MAX:
         raise UnusableEntryError("an entry with a number past 63 bits")
     else:

@@ -1,7 +1,7 @@
-"""The SQL of kept rows. Each table that snapshots show has a twin: `entries` has `kept_entries`.
+"""The SQL of undo records. Each table that snapshots show has a twin: `entries` has `kept_entries`.
 
-A kept row has the key of the real row, the number of a snapshot, and the values that this snapshot shows.
-NULL values mean that the snapshot has no such row. *A snapshot shows, for each key, the kept row with the
+An undo record has the key of the real row, the number of a snapshot, and the values that this snapshot shows.
+NULL values mean that the snapshot has no such row. *A snapshot shows, for each key, the undo record with the
 lowest number that is not below its own; without one it shows the real row.*
 
 A kept stripe has no values of its own. It points to a row of `stripes` under a made-up inode
@@ -20,7 +20,7 @@ _NAMING_FILE = (
 """The values of row `s` of `stripes`, for an owner with another inode."""
 
 
-class KeptTable(NamedTuple):
+class UndoTable(NamedTuple):
     """A real table, as its twin has it."""
 
     name: str
@@ -69,12 +69,12 @@ class KeptTable(NamedTuple):
         )
 
 
-INODES = KeptTable("inodes", ("inode",), Inode._fields[1:])
-ENTRIES = KeptTable("entries", ("parent", "name"), ("inode",))
-XATTRS = KeptTable("xattrs", ("inode", "name"), ("value",))
-STRIPES = KeptTable("stripes", ("inode", "stripe_index"), ("kept_index",))
-EXTENTS = KeptTable("extents", ("inode", "offset_bytes"), ("length_bytes", "data", "sealed_start"))
-PATCHES = KeptTable("patches", ("inode", "stripe_index"), ("packed",))
+INODES = UndoTable("inodes", ("inode",), Inode._fields[1:])
+ENTRIES = UndoTable("entries", ("parent", "name"), ("inode",))
+XATTRS = UndoTable("xattrs", ("inode", "name"), ("value",))
+STRIPES = UndoTable("stripes", ("inode", "stripe_index"), ("kept_index",))
+EXTENTS = UndoTable("extents", ("inode", "offset_bytes"), ("length_bytes", "data", "sealed_start"))
+PATCHES = UndoTable("patches", ("inode", "stripe_index"), ("packed",))
 TABLES = (STRIPES, EXTENTS, PATCHES, XATTRS, ENTRIES, INODES)
 """In the order of a purge. Inodes are last: they tell which snapshots need the other rows."""
 

@@ -43,14 +43,14 @@ class SqlitePolicies:
 
     @property
     def root_number(self) -> int:
-        """The number of the policy that the root hands down."""
+        """The number of the policy that files inherit from the root."""
         return self._head.numbers["cluster_policy"]
 
     def set_root_number(self, number: int) -> None:
-        """Set the policy that the root hands down."""
+        """Set the policy that files inherit from the root."""
         self._head.set_number("cluster_policy", number)
 
     @property
     def root(self) -> Policy:
-        """The policy that the root hands down."""
+        """The policy that files inherit from the root."""
         return self.all[self.root_number]

@@ -10,7 +10,10 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 
 
 class PolicyPlace(NamedTuple):
-    """A policy, and the directory that hands it down. `path` is empty for a file, which keeps its own."""
+    """A policy, and the directory that it is inherited from.
+
+    `path` is empty for a file, which keeps its own.
+    """
 
     path: bytes
     policy: Policy

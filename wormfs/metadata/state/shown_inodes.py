@@ -5,7 +5,7 @@ import stat
 from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.snapshot_inodes import Shown, parts_of, slot_of
 from wormfs.core.namespace.snapshots import TEMPORARY
-from wormfs.metadata.state.kept_rows import SqliteUndoRecords
+from wormfs.metadata.state.undo_records import SqliteUndoRecords
 
 
 def shown_row(kept: SqliteUndoRecords, number: int) -> Inode | None:

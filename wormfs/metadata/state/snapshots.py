@@ -51,6 +51,6 @@ class SnapshotRows:
         self.load()
 
     def forget(self, number: int) -> None:
-        """Remove a deleted snapshot that has no kept rows left."""
+        """Remove a deleted snapshot that has no undo records left."""
         self._execute("DELETE FROM snapshots WHERE number = ?", (number,))
         self.load()

@@ -24,7 +24,6 @@ from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.hosted_days import SqliteHostedDays
 from wormfs.metadata.state.inodes import SqliteInodes
 from wormfs.metadata.state.jobs import JobRows
-from wormfs.metadata.state.kept_rows import SqliteUndoRecords
 from wormfs.metadata.state.ledger import LedgerRows
 from wormfs.metadata.state.names import SqliteNames
 from wormfs.metadata.state.policies import SqlitePolicies
@@ -38,6 +37,7 @@ from wormfs.metadata.state.space_settings import SpaceSettingRows
 from wormfs.metadata.state.stripe_index import StripeIndex
 from wormfs.metadata.state.stripe_notes import StripeNoteRows
 from wormfs.metadata.state.totals import TotalsTables
+from wormfs.metadata.state.undo_records import SqliteUndoRecords
 
 WAL_KEPT_BYTES = 64 << 20
 """The write-ahead log's file is used again, not cut: freeing its blocks would stall the event loop."""

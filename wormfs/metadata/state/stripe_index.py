@@ -41,7 +41,10 @@ _Change: TypeAlias = tuple[Key, _Row | None, _Row | None]  # before and after; N
 
 
 class StripeIndex:
-    """See the module. `counts` and `keys_after` are right only while `is_complete`."""
+    """Lists and counts the stripes of each disk.
+
+    `counts` and `keys_after` are right only while `is_complete`.
+    """
 
     def __init__(
         self, connection: sqlite3.Connection, head: StateHead, policies: Mapping[int, Policy]

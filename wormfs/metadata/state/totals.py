@@ -76,7 +76,7 @@ class _Deltas:
 
 
 class TotalsTables:
-    """See the module. Figures are right only while `are_counted`."""
+    """The SQLite tables of directory and user totals. Figures are right only while `are_counted`."""
 
     def __init__(
         self, connection: sqlite3.Connection, head: StateHead, inodes: SqliteInodes, names: SqliteNames

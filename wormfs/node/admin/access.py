@@ -73,9 +73,9 @@ async def enforce(cluster: Cluster, _: Principal, request: pb.EnforceRequest) ->
     unready = _nodes_left(cluster, may_begin=True)
     if unready and not request.anyway:  # an older program could not read the metadata after the next step
         return pb.EnforceReply(left=unready)
-    if holder := _authority_elsewhere(cluster):
+    if holder := _ca_elsewhere(cluster):
         return pb.EnforceReply(left=[await _make_way(cluster, holder)])
-    await trio.to_thread.run_sync(cluster.form_authority)
+    await trio.to_thread.run_sync(cluster.form_ca)
     await _begin_closing(cluster)
     left = machines_left(cluster)
     if left and not request.anyway:
@@ -126,10 +126,10 @@ async def _begin_closing(cluster: Cluster) -> None:
         cluster.nodes.touch()  # the cluster map tells the mounts
 
 
-def _authority_elsewhere(cluster: Cluster) -> str:
-    """The name of a node with an identity, if the master has none: an earlier master formed the authority.
+def _ca_elsewhere(cluster: Cluster) -> str:
+    """The name of a node with an identity, if the master has none: an earlier master formed the CA.
 
-    A second authority would shut out all that have joined the first one.
+    A second CA would shut out all that have joined the first one.
     """
     if cluster.access.identity:
         return ""
@@ -139,15 +139,15 @@ def _authority_elsewhere(cluster: Cluster) -> str:
 
 
 async def _make_way(cluster: Cluster, holder: str) -> str:
-    """Let node `holder`, which has the authority, become master. Returns what the closing waits for."""
+    """Let node `holder`, which has the CA, become master. Returns what the closing waits for."""
     if cluster.resign is None:
         return (
-            f"{holder}: it has an identity of an authority that the master does not know: stop the node, "
+            f"{holder}: it has an identity of a CA that the master does not know: stop the node, "
             "move its security folder away, and start the node again"
         )
     await _begin_closing(cluster)  # now nodes with an identity win elections
-    cluster.resign(f"{holder} has the cluster's authority, and must finish the closing")
-    return f"{holder}: it has the cluster's authority, and becomes master"
+    cluster.resign(f"{holder} has the cluster's CA, and must finish the closing")
+    return f"{holder}: it has the cluster's CA, and becomes master"
 
 
 def _is_known(cluster: Cluster, identity: str) -> bool:

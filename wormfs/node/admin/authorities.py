@@ -1,4 +1,4 @@
-"""The cluster's authorities: one issues certificates, and those before it stay trusted for a while."""
+"""The cluster's CAs: one issues certificates, and those before it stay trusted for a while."""
 
 import datetime
 import logging
@@ -10,12 +10,12 @@ from wormfs.core.events import AuthoritiesSet
 from wormfs.core.state import Decision
 from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin.operations import Cluster, operation
-from wormfs.node.trust.enroller import trusted_authority
-from wormfs.node.trust.lost_authority import is_newer_than
+from wormfs.node.trust.enroller import trusted_ca
+from wormfs.node.trust.lost_ca import is_newer_than
 from wormfs.rpc import methods as m
 from wormfs.rpc.enrollment_messages import certificate_message
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.authority import VALID_DAYS, Authority, fingerprint, made_at
+from wormfs.security.ca import VALID_DAYS, CertificateAuthority, fingerprint, made_at
 from wormfs.security.credentials import own, split_pem
 
 log = logging.getLogger(__name__)
@@ -23,42 +23,42 @@ log = logging.getLogger(__name__)
 
 @operation(m.ENROLLMENT_GET_IDENTITIES, Permission.VIEW)
 async def get_identities(cluster: Cluster, _: Principal, __: pb.GetIdentitiesRequest) -> pb.IdentitiesReply:
-    """The authorities, and who has certificates."""
+    """The CAs, and who has certificates."""
     return _identities(cluster.machine)
 
 
 @operation(m.ENROLLMENT_ROTATE, Permission.ADMINISTER)
 async def rotate(cluster: Cluster, _: Principal, request: pb.RotateRequest) -> pb.IdentitiesReply:
-    """Replace the authority, or give up the old one. Raises InvalidError, UnavailableError."""
-    credentials, authority = trusted_authority()
+    """Replace the CA, or give up the old one. Raises InvalidError, UnavailableError."""
+    credentials, authority = trusted_ca()
     trusted = _trusted(cluster.machine)
     if request.drop_old:
         if len(trusted) == 1:
-            raise InvalidError(
-                "there is no old authority to give up: `wormfs security rotate` makes a new one"
-            )
+            raise InvalidError("there is no old CA to give up: `wormfs security rotate` makes a new one")
         if authority.fingerprint != fingerprint(trusted[0]):
-            raise UnavailableError("the master does not have the key of the new authority yet: try again")
+            raise UnavailableError("the master does not have the key of the new CA yet: try again")
         if behind := _nodes_behind(cluster, authority.fingerprint):
             raise UnavailableError(
-                f"{', '.join(behind)}: the key of the new authority is not there yet: try again in a minute, "
+                f"{', '.join(behind)}: the key of the new CA is not there yet: try again in a minute, "
                 "or stop the node first"
             )
         await _trust(cluster.machine, trusted[:1])
     else:
-        new = Authority.form(credentials.identity.cluster_id, datetime.datetime.now(datetime.UTC), authority)
-        # If this node fails before it has saved the key, the old authority still serves.
+        new = CertificateAuthority.form(
+            credentials.identity.cluster_id, datetime.datetime.now(datetime.UTC), authority
+        )
+        # If this node fails before it has saved the key, the old CA still serves.
         await _trust(cluster.machine, [new.certificate_pem, *trusted])
-        # First this: a node that starts replaces the key of an authority that it does not trust yet.
+        # First this: a node that starts replaces the key of a CA that it does not trust yet.
         credentials.trust(b"".join([new.certificate_pem, *trusted]))
-        credentials.keep_authority(new)
-        log.warning("the cluster has a new authority; machines get new certificates within minutes")
+        credentials.keep_ca(new)
+        log.warning("the cluster has a new CA; machines get new certificates within minutes")
     cluster.access.take(cluster.machine.cluster.access)
     return _identities(cluster.machine)
 
 
 def _nodes_behind(cluster: Cluster, authority: str) -> list[str]:
-    """Nodes that are online, and do not have this authority's key. With it they make their certificates.
+    """Nodes that are online, and do not have this CA's key. With it they make their certificates.
 
     They would be shut out. And if the only node with the key were lost, nobody could let machines in.
     """
@@ -67,10 +67,10 @@ def _nodes_behind(cluster: Cluster, authority: str) -> list[str]:
     return [node.name for node in online if known.get(node.number) != authority]
 
 
-async def mind_authorities(machine: Machine) -> None:
-    """Trust the old authority no more once all that it issued has expired. Raises WormError.
+async def mind_cas(machine: Machine) -> None:
+    """Trust the old CA no more once all that it issued has expired. Raises WormError.
 
-    If this node's authority replaces a lost one, only the new one is trusted.
+    If this node's CA replaces a lost one, only the new one is trusted.
     """
     credentials = own()
     if credentials is not None and is_newer_than(credentials, machine.cluster.access.trusted):
@@ -78,7 +78,7 @@ async def mind_authorities(machine: Machine) -> None:
     trusted = _trusted(machine)
     if len(trusted) > 1 and machine.now_ns() > (made_at(trusted[0]) + VALID_DAYS * 86400) * 10**9:
         await _trust(machine, trusted[:1])
-        log.warning("the old authority of the cluster is trusted no more: its certificates have expired")
+        log.warning("the old CA of the cluster is trusted no more: its certificates have expired")
 
 
 async def _trust(machine: Machine, certificates: list[bytes]) -> None:
@@ -88,7 +88,7 @@ async def _trust(machine: Machine, certificates: list[bytes]) -> None:
 
 
 def _trusted(machine: Machine) -> list[bytes]:
-    """Certificates of the trusted authorities; the first one issues."""
+    """Certificates of the trusted CAs; the first one issues."""
     credentials = own()
     trusted = machine.cluster.access.trusted.encode("ascii")
     return split_pem(trusted or (credentials.trusted_pem if credentials is not None else b""))

@@ -51,7 +51,7 @@ class MetadataRecords:
         return rights.revoked_s if rights is not None else 0
 
     def trusted(self) -> str:
-        """The trusted authorities, PEM."""
+        """The trusted CAs, PEM."""
         return self._machine.cluster.access.trusted
 
     def share_number(self, name: str) -> int:

@@ -12,7 +12,7 @@ from wormfs.core.auth.attempts import Attempts
 from wormfs.core.auth.identities import user_uri
 from wormfs.core.auth.tokens import hash_secret
 from wormfs.core.errors import NotFoundError, RefusedError, UnavailableError
-from wormfs.master.early_answers import confirming
+from wormfs.master.speculative_replies import confirming
 from wormfs.node.admin.operations import Cluster
 from wormfs.rpc import methods as m
 from wormfs.rpc.account_messages import login_message

@@ -11,8 +11,8 @@ line and its JSON use these messages already. Other types would repeat each fiel
 need a conversion both ways.
 
 An operation that reports names, files or stripes begins with `await cluster.master.admit()`. After a change
-of master this waits until no session can replay changes that were answered early. Without the wait the
-operation could report that something is missing which exists a moment later.
+of master this waits until no session can replay changes that were answered speculatively. Without the wait
+the operation could report that something is missing which exists a moment later.
 """
 
 import importlib
@@ -30,11 +30,11 @@ from wormfs.audit.trail import NO_TRAIL, Trail
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import UnavailableError, WormError
 from wormfs.hosting.bookkeeper import Bookkeeper
-from wormfs.master.early_answers import confirming
 from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
 from wormfs.master.snapshots.keeper import SnapshotKeeper
+from wormfs.master.speculative_replies import confirming
 from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin.forwarding import register_forwarding
 from wormfs.node.admin.log_members import LogMembers
@@ -59,9 +59,9 @@ from wormfs.workers.share_marker import ShareMarker
 log = logging.getLogger(__name__)
 
 
-def no_authority() -> None:
+def no_ca() -> None:
     """For tests of other things."""
-    raise UnavailableError("this master cannot form an authority")
+    raise UnavailableError("this master cannot form a CA")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -99,8 +99,8 @@ class Cluster:
     """None: the master's node keeps no history of changes."""
     complete_status: Callable[[StatusReply], None] = lambda _: None
     """Adds what the node's monitoring knows to a status."""
-    form_authority: Callable[[], None] = no_authority
-    """Gives an older cluster an authority, and the master's node an identity. Blocks."""
+    form_ca: Callable[[], None] = no_ca
+    """Gives an older cluster a CA, and the master's node an identity. Blocks."""
     resign: Callable[[str], None] | None = None
     """Ends the mastership, for the reason given. None: no other node can be master."""
     workers: Mapping[str, Worker] = field(default_factory=dict)

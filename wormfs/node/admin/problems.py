@@ -112,9 +112,9 @@ def _space(reply: pb.StatusReply, metadata_full: str) -> Iterator[Problem]:
         text = f"{len(online)} of {len(reply.map.disks)} disks are online, and writing needs {least}"
         yield Problem(Grade.FAILED, text, "bring disks back, or add some", "CannotWrite")
     elif len(online) - len(full) < least:
-        roomy = len(online) - len(full)
+        ample = len(online) - len(full)
         text = (
-            f"the disks are full: {roomy} of {len(online)} have more than the {needed >> 20} MiB that are "
+            f"the disks are full: {ample} of {len(online)} have more than the {needed >> 20} MiB that are "
             f"kept free, and writing needs {least}"
         )
         yield Problem(Grade.FAILED, text, "delete files, or add disks", "CannotWrite")

@@ -8,8 +8,8 @@ from wormfs.core.model.records import Amount
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.quotas.subjects import uid_of, user_subject
 from wormfs.core.shares.membership import share_named
+from wormfs.master.dirty_data import UnsavedFile
 from wormfs.master.figures import used_now
-from wormfs.master.unsaved import UnsavedFile
 from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import resolve
@@ -32,10 +32,10 @@ async def set_quota(cluster: Cluster, _: Principal, request: pb.SetQuotaRequest)
         bytes_max = files_max = 0
     if bytes_max or files_max:
         master.formats.require("quotas")
-    await master.figures.unsaved_files()  # no quota before the totals are counted: writers would wait
+    await master.figures.dirty_files()  # no quota before the totals are counted: writers would wait
     await master.quotas.set_quota(subject, bytes_max, files_max)
     await machine.log.wait_durable(machine.sequence)
-    files = await master.figures.unsaved_files()
+    files = await master.figures.dirty_files()
     return machine.read(lambda state: _report(state, subject, files))
 
 
@@ -43,7 +43,7 @@ async def set_quota(cluster: Cluster, _: Principal, request: pb.SetQuotaRequest)
 async def list_quotas(cluster: Cluster, principal: Principal, _: pb.ListQuotasRequest) -> pb.ListQuotasReply:
     """All quotas. Raises UnavailableError."""
     await cluster.master.admit()
-    files = await cluster.master.figures.unsaved_files()
+    files = await cluster.master.figures.dirty_files()
 
     def reports(state: SqliteState) -> list[pb.QuotaReport]:
         subjects = [each for each in state.quotas.all if each < 0 or existing_inode(state, each).nlink]

@@ -1,4 +1,7 @@
-"""The master lets strangers register; hosting/sign_up.py has the rules. Only admin processes ask."""
+"""The master lets unauthenticated clients register; hosting/sign_up.py has the rules.
+
+Only admin processes ask.
+"""
 
 import hmac
 import logging
@@ -24,7 +27,7 @@ from wormfs.core.errors import (
 )
 from wormfs.core.state import At, Decision
 from wormfs.hosting.sign_up import RateLimit, check_free, check_new_name, decide_sign_up
-from wormfs.master.early_answers import confirming
+from wormfs.master.speculative_replies import confirming
 from wormfs.metadata.operations import names
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.accounts import wait_known
@@ -42,7 +45,7 @@ TRIES_MAX = 20
 """Of one network within TRIES_S, good and bad."""
 TRIES_S = 300.0
 INVITATION_MIN = 16
-"""Characters: strangers may guess from many addresses."""
+"""Characters: unauthenticated clients may guess from many addresses."""
 _DAY_S = 86400.0
 _WAITING_MAX = 16
 log = logging.getLogger(__name__)
@@ -119,7 +122,7 @@ class SignUpService:
         await master.admit_to_names()
         master.formats.require("registered users")
         await self._make_folder()
-        await master.figures.unsaved_files()  # no quota before the totals are counted
+        await master.figures.dirty_files()  # no quota before the totals are counted
 
         def decide(state: SqliteState) -> Decision:
             self._made.check(host, trio.current_time())  # again: other requests may have come first
@@ -146,6 +149,6 @@ class SignUpService:
 
 
 def _hidden(error: WormError) -> UnavailableError:
-    """The log gets the cause. A stranger must not learn paths or names of the cluster."""
+    """The log gets the cause. An unauthenticated client must not learn paths or names of the cluster."""
     log.warning("nobody can register now: %s", error.message)
     return UnavailableError("nobody can register now: try again later; the master's log says why")

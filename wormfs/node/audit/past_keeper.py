@@ -18,7 +18,7 @@ import trio
 
 from wormfs.audit.search import AuditQuery
 from wormfs.core.errors import CursorExpiredError, UnavailableError
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.metadata.history import past
 from wormfs.metadata.history.feed import LoggedChange
 from wormfs.metadata.history.history import SEARCH_S, Task

@@ -13,7 +13,7 @@ from typing import NoReturn
 import trio
 
 from wormfs.core.errors import DiskError, WormError, WrongClusterError
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.metadata.log.disks import read_copy_list
 from wormfs.node.chunks.home import Home, KnownDisk
 from wormfs.settings.node import NodeConfig

@@ -67,7 +67,7 @@ def _info_message(info: ChunkInfo) -> chunk_pb2.ChunkInfo:
 
 @dataclass(slots=True)
 class ChunkCounts:
-    """What a node has done with chunks. Bytes are counted by purpose: [for files, for upkeep]."""
+    """What a node has done with chunks. Bytes are counted by purpose: [for files, for maintenance]."""
 
     read_bytes: list[int] = field(default_factory=lambda: [0, 0])
     written_bytes: list[int] = field(default_factory=lambda: [0, 0])

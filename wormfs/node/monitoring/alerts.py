@@ -13,7 +13,7 @@ import trio
 
 from wormfs.client.master.no_master import explain_no_master
 from wormfs.core.errors import WormError
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.node.monitoring import conditions
 from wormfs.node.monitoring.forecast import sample_of
 from wormfs.node.monitoring.ledger import NS, RESOLVED_MAX, Judge, by_urgency, due, merged, note_told
@@ -34,7 +34,7 @@ RETRY_MAX_S = 300.0
 
 
 class Alerts:
-    """See the module."""
+    """Evaluates the built-in alerts, and notifies their receivers."""
 
     def __init__(self, config: AlertsConfig, neighbours: Neighbours, shared: SharedLedger) -> None:
         self._config = config

@@ -105,6 +105,6 @@ def of_nodes(nodes: Iterable[LedgerCopy], now_s: float) -> Iterator[Alert]:
                 name="CertificateExpires",
                 subject=each.node,
                 severity=WARNING,
-                text=f"the certificate of {each.node}, or of its authority, {when}",
+                text=f"the certificate of {each.node}, or of its CA, {when}",
                 remedy="see `wormfs security status`; the node's log says why a renewal fails",
             )

@@ -129,7 +129,7 @@ def _add_space(page: MetricsPage, status: StatusReply) -> None:
     growth = status.growth_bytes_per_day / DAY_S
     page.gauge("cluster_growth_bytes_per_second", "Growth of the files over the last week.", growth)
     full_in_s = status.full_in_s or float("inf")
-    page.gauge("cluster_until_full_seconds", "Time until the room is used up at this growth.", full_in_s)
+    page.gauge("cluster_until_full_seconds", "Time until the space is used up at this growth.", full_in_s)
     page.gauge("cluster_inodes", "Files, directories and the like.", status.inode_count)
     page.gauge("cluster_stripes", "Stripes of all files.", status.stripe_count)
     page.gauge("cluster_garbage_chunks", "Chunks that wait to be deleted.", status.garbage_chunk_count)

@@ -11,7 +11,7 @@ from google.protobuf.message import DecodeError
 
 from wormfs.client.master.search import trusted_nodes
 from wormfs.core.errors import WormError, WrongClusterError
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.node.monitoring.ledger import STALE_NS, merged, with_result
 from wormfs.node.monitoring.neighbours import Neighbours
 from wormfs.rpc import methods as m

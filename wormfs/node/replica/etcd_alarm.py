@@ -11,7 +11,7 @@ import trio
 
 from wormfs.core.auth.access import Permission
 from wormfs.core.errors import WormError
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.space import EtcdSpace
 from wormfs.metadata.log.election import current_leader

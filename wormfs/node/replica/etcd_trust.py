@@ -1,8 +1,8 @@
-"""Keeps TLS between this node and etcd as the cluster's authority wants it.
+"""Keeps TLS between this node and etcd as the cluster's CA wants it.
 
-Members of a cluster that is older than its authority talk without TLS at first. They go over one by one as
+Members of a cluster that is older than its CA talk without TLS at first. They migrate one by one as
 soon as nobody gets into the cluster without an identity. They also restart, one by one, to trust another
-authority.
+CA.
 """
 
 import logging

@@ -13,7 +13,7 @@ import trio
 from google.protobuf.message import Message
 
 from wormfs.core.errors import NoSpaceError, UnavailableError
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.etcd.client import EtcdClient
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import GapError, Replica, TrimmedError

@@ -23,7 +23,7 @@ class ReplicationStatus:
         etcd_low: Callable[[], str] = lambda: "",
         low_followers: Callable[[], Mapping[str, ReplicaSpace]] = dict,
     ) -> None:
-        """`etcd_low` says how full etcd is; nothing while it has room."""
+        """`etcd_low` says how full etcd is; nothing while it has space."""
         self.low_followers = low_followers
         self.etcd_low = etcd_low
         self._table = table

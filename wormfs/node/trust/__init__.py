@@ -1,1 +1,1 @@
-"""A node's identity, the cluster's authority, and how other machines get identities."""
+"""A node's identity, the cluster's CA, and how other machines get identities."""

@@ -23,8 +23,8 @@ from wormfs.core.auth.tokens import (
 from wormfs.core.errors import InvalidError, NotFoundError, RefusedError, UnavailableError
 from wormfs.rpc.enrollment_messages import kind_of, token_message
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.authority import VALID_DAYS, Authority, fingerprint, issued_s, public_key_hash
-from wormfs.security.credentials import Credentials, is_authority_unknown, own, split_pem
+from wormfs.security.ca import VALID_DAYS, CertificateAuthority, fingerprint, issued_s, public_key_hash
+from wormfs.security.credentials import Credentials, is_ca_unknown, own, split_pem
 from wormfs.security.renewal import verify_renewal
 from wormfs.system.clocks import wall_time_ns
 
@@ -46,7 +46,7 @@ class Records(JoiningView, Protocol):
         """This identity's certificates up to this time are refused (core/auth/rights.py)."""
 
     def trusted(self) -> str:
-        """Certificates of the trusted authorities, PEM; empty: those that this node trusts."""
+        """Certificates of the trusted CAs, PEM; empty: those that this node trusts."""
 
     def share_number(self, name: str) -> int:
         """The number of a share. Raises NotFoundError."""
@@ -58,15 +58,15 @@ class Records(JoiningView, Protocol):
         """
 
 
-def trusted_authority() -> tuple[Credentials, Authority]:
-    """This node's identity, and the authority that it keeps. Raises UnavailableError, InvalidError."""
+def trusted_ca() -> tuple[Credentials, CertificateAuthority]:
+    """This node's identity, and the CA that it keeps. Raises UnavailableError, InvalidError."""
     credentials = own()
     if credentials is None:
-        raise InvalidError("the cluster is open, and has no authority: `wormfs security enforce` closes it")
+        raise InvalidError("the cluster is open, and has no CA: `wormfs security enforce` closes it")
     authority = credentials.authority()
     if authority is None:
         raise UnavailableError(
-            "this server does not have the key of the cluster's authority, so it cannot let machines in"
+            "this server does not have the key of the cluster's CA, so it cannot let machines in"
         )
     return credentials, authority
 
@@ -178,15 +178,15 @@ class Enroller:
         log.info("%s has a new certificate", identity.short)
         return reply
 
-    def _issuer(self) -> tuple[Credentials, Authority]:
-        """This node's identity, and the authority that issues. Raises UnavailableError, InvalidError.
+    def _issuer(self) -> tuple[Credentials, CertificateAuthority]:
+        """This node's identity, and the CA that issues. Raises UnavailableError, InvalidError.
 
-        An old authority issues nothing more: who looks whether it can be given up goes by the times.
+        An old CA issues nothing more: who looks whether it can be given up goes by the times.
         """
-        credentials, authority = trusted_authority()
+        credentials, authority = trusted_ca()
         if authority.fingerprint != fingerprint(split_pem(self._trusted(credentials))[0]):
             raise UnavailableError(
-                "the master does not have the key of the cluster's new authority yet: try again; if the "
+                "the master does not have the key of the cluster's new CA yet: try again; if the "
                 "server that made the key is lost, run `wormfs security rotate` again"
             )
         return credentials, authority
@@ -202,7 +202,7 @@ class Enroller:
     async def _certify(
         self,
         credentials: Credentials,
-        authority: Authority,
+        authority: CertificateAuthority,
         identity: Identity,
         signing_request: bytes,
         token: Token | None = None,
@@ -218,7 +218,7 @@ class Enroller:
         return pb.IdentityReply(
             certificate=certificate,
             trusted=self._trusted(credentials),
-            authority_unknown=identity.kind is Kind.NODE and is_authority_unknown(credentials.folder),
+            authority_unknown=identity.kind is Kind.NODE and is_ca_unknown(credentials.folder),
         )
 
 

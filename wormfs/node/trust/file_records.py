@@ -12,7 +12,7 @@ from wormfs.rpc.enrollment_messages import (
     token_record,
 )
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.authority import issued_s, key_hash
+from wormfs.security.ca import issued_s, key_hash
 from wormfs.security.credentials import Credentials, own
 from wormfs.system.durable import write_file
 
@@ -59,7 +59,7 @@ class FileRecords:
         return 0
 
     def trusted(self) -> str:
-        """The authority is new."""
+        """The CA is new."""
         return ""
 
     def share_number(self, name: str) -> int:

@@ -1,13 +1,13 @@
 """The first servers of a cluster with etcd join before it has a master: etcd needs most of them to elect one.
 
-Until then the server that formed the authority makes tokens by itself. The first master takes them over.
+Until then the server that formed the CA makes tokens by itself. The first master takes them over.
 
 The servers that `metadata.endpoints` names need no token then: each of their addresses admits one server,
 which must call from a port that only root may use. Otherwise every user of these machines could join.
 Whoever takes such an address first keeps the right server out, which an admin notices. When the admin makes a
 token, no address counts any more.
 
-Servers whose authority was lost and replaced join without a master, too. They always need a token.
+Servers whose CA was lost and replaced join without a master, too. They always need a token.
 """
 
 from collections.abc import Sequence
@@ -24,17 +24,17 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.sockets import is_roots_port
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.credentials import Credentials, is_authority_unknown, own
+from wormfs.security.credentials import Credentials, is_ca_unknown, own
 from wormfs.settings.node import host_of
 
 
 def enrolls_alone(credentials: Credentials) -> bool:
     """Whether other servers may have to join this one before their etcd members can elect a master."""
-    return not was_formed(credentials.folder) or is_authority_unknown(credentials.folder)
+    return not was_formed(credentials.folder) or is_ca_unknown(credentials.folder)
 
 
 def serve_first(registry: Registry, endpoints: Sequence[str]) -> None:
-    """Serve tokens without a master, if this server has the authority and enrolls alone.
+    """Serve tokens without a master, if this server has the CA and enrolls alone.
 
     `endpoints`: of etcd's members; their servers need no token.
     """

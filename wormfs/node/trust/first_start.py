@@ -1,7 +1,7 @@
-"""A node's identity at its start: the node finds it in its security folder, or forms a cluster's authority.
+"""A node's identity at its start: the node finds it in its security folder, or forms a cluster's CA.
 
-A new cluster has an authority before it has metadata, so that other servers can join it before a master is
-elected. The cluster takes its id from the authority's certificates.
+A new cluster has a CA before it has metadata, so that other servers can join it before a master is
+elected. The cluster takes its id from the CA's certificates.
 """
 
 import datetime
@@ -13,7 +13,7 @@ from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.errors import ConfigError, InvalidError, WrongClusterError
 from wormfs.node.trust.file_records import note_certificate
 from wormfs.node.trust.joining import has_joined
-from wormfs.security.authority import Authority
+from wormfs.security.ca import CertificateAuthority
 from wormfs.security.credentials import Credentials, has_identity
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import NodeConfig
@@ -25,7 +25,7 @@ log = logging.getLogger(__name__)
 
 
 def own_credentials(config: NodeConfig, cluster_id: str, now: datetime.datetime) -> Credentials | None:
-    """The identity of this node; a node that begins a new cluster forms the cluster's authority first.
+    """The identity of this node; a node that begins a new cluster forms the cluster's CA first.
 
     `cluster_id`: the cluster of the node's disks; "" if they are new. None: the node has no identity, and its
     cluster is open. Raises ConfigError, WrongClusterError.
@@ -52,7 +52,7 @@ def own_credentials(config: NodeConfig, cluster_id: str, now: datetime.datetime)
         return None
     if folder is None:
         raise ConfigError(
-            "a new cluster needs a folder for its authority, and `home` is empty: set `security.folder`, or "
+            "a new cluster needs a folder for its CA, and `home` is empty: set `security.folder`, or "
             "`security.enforce: false` if everybody who reaches this node may do everything"
         )
     try:
@@ -61,7 +61,7 @@ def own_credentials(config: NodeConfig, cluster_id: str, now: datetime.datetime)
         raise ConfigError(f"name: {error.message}") from None
     except OSError as error:
         raise ConfigError(
-            f"the cluster's authority cannot be kept in {folder}: {error.strerror}; set `security.folder`"
+            f"the cluster's CA cannot be kept in {folder}: {error.strerror}; set `security.folder`"
         ) from None
 
 
@@ -90,7 +90,9 @@ def _set_aside(folder: Path, cluster_id: str) -> None:
 def _form(folder: Path, name: str, now: datetime.datetime) -> Credentials:
     cluster_id = str(uuid.uuid4())
     identity = Identity(cluster_id, Kind.NODE, name)
-    made = give_identity(folder, Authority.form(cluster_id, now), identity, now, may_be_master=True)
+    made = give_identity(
+        folder, CertificateAuthority.form(cluster_id, now), identity, now, may_be_master=True
+    )
     note_certificate(made)
-    log.info("formed the authority of the new cluster %s, in %s", cluster_id, folder)
+    log.info("formed the CA of the new cluster %s, in %s", cluster_id, folder)
     return made

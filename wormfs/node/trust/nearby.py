@@ -33,9 +33,7 @@ async def with_found_cluster(config: NodeConfig) -> NodeConfig:
     last = last_found(folder)
     if config.join_token and not has_used_token(config):
         try:
-            found = await find_servers(
-                WantedCluster(authority_sha256=parse_token(config.join_token).authority)
-            )
+            found = await find_servers(WantedCluster(ca_sha256=parse_token(config.join_token).authority))
         except UnavailableError as error:
             raise UnavailableError(f"{error.message}, {_ADVICE}") from None
     elif config.join_token or last is not None:

@@ -4,7 +4,7 @@ import logging
 
 import trio
 
-from wormfs.core.lasting import RepeatFilter
+from wormfs.core.repeats import RepeatFilter
 from wormfs.system.service_manager import tell_ready
 
 READY_S = 10.0

@@ -180,7 +180,7 @@ class AccountsServicer:
         raise NotImplementedError('Method not implemented!')
 
     def SignUp(self, request, context):
-        """only for nodes, which ask for strangers
+        """only for nodes, which ask for unauthenticated clients
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -93,7 +93,7 @@ class EnrollmentServicer:
     """
 
     def GetTrusted(self, request, context):
-        """the authorities; every node answers
+        """the CAs; every node answers
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -149,7 +149,7 @@ class EnrollmentServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Rotate(self, request, context):
-        """replaces the authority, or gives up the old one
+        """replaces the CA, or gives up the old one
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -377,7 +377,7 @@ class FileSystemServicer:
         raise NotImplementedError('Method not implemented!')
 
     def StatFs(self, request, context):
-        """how much there is room for
+        """how much there is space for
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -427,7 +427,7 @@ class MetadataServicer:
         raise NotImplementedError('Method not implemented!')
 
     def StatFs(self, request, context):
-        """how much there is room for
+        """how much there is space for
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -521,7 +521,7 @@ class MetadataServicer:
         raise NotImplementedError('Method not implemented!')
 
     def TakeCredit(self, request, context):
-        """room in quotas for a file to grow; else EDQUOT
+        """space in quotas for a file to grow; else EDQUOT
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -542,7 +542,7 @@ class MetadataServicer:
         raise NotImplementedError('Method not implemented!')
 
     def TakeExclusive(self, request, context):
-        """leases and numbers for own answers
+        """leases and numbers for delegated operations
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -556,7 +556,7 @@ class MetadataServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ConfirmOwn(self, request, context):
-        """the results of own commands
+        """the results of delegated commands
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -125,7 +125,7 @@ async def download_by_link(token: str, request: Request, services: Parts, _: Ran
                 found = await place.attributes()
                 if same_maker and found.inode == link.inode:
                     return await _send(request, writer, visitor, place, found, inline=False)
-        except _GONE:  # strangers learn no path and no name
+        except _GONE:  # unauthenticated clients learn no path and no name
             pass
         raise errors.NotFoundError(ENDED)
 

@@ -84,11 +84,11 @@ ROUTES = {
         Route("GET /tokens", m.ENROLLMENT_LIST_TOKENS, "List join tokens"),
         Route("POST /tokens", m.ENROLLMENT_CREATE_TOKEN, "Create a join token", _TOKEN),
         Route("DELETE /tokens/{number}", m.ENROLLMENT_REVOKE_TOKEN, "Revoke a join token"),
-        Route("GET /identities", m.ENROLLMENT_GET_IDENTITIES, "List machines and authorities"),
+        Route("GET /identities", m.ENROLLMENT_GET_IDENTITIES, "List machines and CAs"),
         Route("DELETE /identities/{identity:path}", m.ACCESS_REVOKE, "Revoke a machine"),
         Route("GET /rights", m.ACCESS_LIST_RIGHTS, "List rights"),
         Route("PATCH /rights/{identity:path}", m.ACCESS_SET_RIGHTS, "Change rights"),
-        Route("POST /security/rotate", m.ENROLLMENT_ROTATE, "Rotate the authority"),
+        Route("POST /security/rotate", m.ENROLLMENT_ROTATE, "Rotate the CA"),
         Route("POST /security/enforce", m.ACCESS_ENFORCE, "Close an open cluster"),
     ),
     "users": (

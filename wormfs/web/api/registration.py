@@ -1,4 +1,4 @@
-"""What strangers may ask of a cluster with hosting: whether they may register, and the registration."""
+"""The routes with which visitors register at a cluster with hosting. They need no login."""
 
 from typing import Annotated, Any, Literal
 
@@ -23,7 +23,7 @@ class Hosting(BaseModel):
 
 
 class Registration(Input):
-    """An account that a stranger wants."""
+    """An account that an unauthenticated client wants."""
 
     name: Name
     password: Password

@@ -1,4 +1,4 @@
-"""The certificate that browsers see: the administrator's own, or one of the cluster's authority."""
+"""The certificate that browsers see: the administrator's own, or one of the cluster's CA."""
 
 import datetime
 import hashlib
@@ -12,8 +12,8 @@ from cryptography import x509
 
 from wormfs.client.renewal import is_due
 from wormfs.core.errors import ConfigError, WormError
-from wormfs.core.lasting import RepeatFilter
-from wormfs.security.authority import Authority, is_issued_by, key_pem, new_key
+from wormfs.core.repeats import RepeatFilter
+from wormfs.security.ca import CertificateAuthority, is_issued_by, key_pem, new_key
 from wormfs.security.credentials import find_identity, use
 from wormfs.settings.node import NodeConfig, host_of
 from wormfs.system.durable import write_file
@@ -27,7 +27,7 @@ class WebCertificate:
 
     context: ssl.SSLContext
     """For new connections."""
-    authority: Authority
+    authority: CertificateAuthority
     """The cluster's. In an open cluster, which has none: one of this server alone."""
 
     def __init__(self, config: NodeConfig) -> None:
@@ -58,7 +58,7 @@ class WebCertificate:
         try:
             credentials = find_identity([self._folder])
             use(credentials)  # the node renews its identity, and this process shows the same one
-            self.authority = (credentials.authority() if credentials else None) or self._own_authority(now)
+            self.authority = (credentials.authority() if credentials else None) or self._own_ca(now)
             context.load_cert_chain(admin.cert_file or self._issued(now), admin.key_file, password="")
         except (OSError, ValueError) as error:
             files = (
@@ -67,12 +67,12 @@ class WebCertificate:
             raise ConfigError(f"the certificate for HTTPS cannot be used ({error}): check {files}") from None
         self.context = context
 
-    def _own_authority(self, now: datetime.datetime) -> Authority:
+    def _own_ca(self, now: datetime.datetime) -> CertificateAuthority:
         file = self._folder / "web-authority.pem"
         if not file.exists():
             self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            write_file(file, Authority.form("web page", now).pem, mode=0o600)
-        return Authority(file.read_bytes(), file.read_bytes())
+            write_file(file, CertificateAuthority.form("web page", now).pem, mode=0o600)
+        return CertificateAuthority(file.read_bytes(), file.read_bytes())
 
     def _issued(self, now: datetime.datetime) -> Path:
         """The file with key and certificate. It outlives restarts, because browsers remember exceptions."""

@@ -48,7 +48,7 @@ class Client:
         self.scope = trio.CancelScope()
         self.context = WorkerContext(None)
         self.owner = ""
-        """Whose login, API key or link was shown; empty: a stranger."""
+        """Whose login, API key or link was shown; empty: an unauthenticated client."""
         self.allowance_bytes = math.inf
         """The connection is cut when the client sends more."""
 
@@ -121,15 +121,15 @@ async def serve_https(app: Any, listener: Listener, certificate: WebCertificate)
                 clients[client] = None
                 nursery.start_soon(serve, client)
                 if len(clients) > CONNECTIONS_MAX:
-                    _make_room(clients)
+                    _make_space(clients)
         finally:
             listener.close()
             for client in clients:
                 client.cut()
 
 
-def _make_room(clients: dict[Client, None]) -> None:
-    """Cut the oldest connection of whoever has the most: neither strangers nor one user lock others out."""
+def _make_space(clients: dict[Client, None]) -> None:
+    """Cut the oldest connection of whoever has the most, so that nobody can lock others out."""
     ((owner, _),) = Counter(each.owner for each in clients).most_common(1)
     oldest = next(each for each in clients if each.owner == owner)
     del clients[oldest]

@@ -27,7 +27,7 @@ def event_text(number: int, topic: str, data: object) -> str:
 
 
 class Journal:
-    """See the module."""
+    """A ring of numbered events for WebSocket readers."""
 
     def __init__(self, kept_bytes: int = KEPT_BYTES) -> None:
         self.last = secrets.randbits(62)
@@ -36,7 +36,7 @@ class Journal:
         """Set, and replaced, at each new event."""
         self.reader_count = 0
         self._events: deque[JournalEvent] = deque()
-        self._room_bytes = kept_bytes
+        self._space_bytes = kept_bytes
 
     @property
     def pause_s(self) -> float:
@@ -47,9 +47,9 @@ class Journal:
         """Add an event, and forget the oldest ones."""
         self.last += 1
         self._events.append(JournalEvent(audience, event_text(self.last, topic, data)))
-        self._room_bytes -= len(self._events[-1].text)
-        while self._room_bytes < 0 and len(self._events) > 1:
-            self._room_bytes += len(self._events.popleft().text)
+        self._space_bytes -= len(self._events[-1].text)
+        while self._space_bytes < 0 and len(self._events) > 1:
+            self._space_bytes += len(self._events.popleft().text)
         self.grown.set()
         self.grown = trio.Event()
 

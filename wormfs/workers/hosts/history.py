@@ -57,7 +57,7 @@ class HostHistory:
             self._unsaved[disk].update(counts)
 
     @property
-    def has_unsaved_failures(self) -> bool:
+    def has_dirty_failures(self) -> bool:
         """Whether `save` would lower a reputation."""
         return any(not counts.keys() <= _HARMLESS for counts in self._unsaved.values())
 

@@ -117,7 +117,7 @@ class HostWatch:
             await trio.sleep_until(began_s + (number + self._random.random()) * hour_s / looks)
             for disk in self._nodes.hosted:
                 self.history.count(disk, looks=1, online_looks=self._nodes.is_online(disk))
-            if self.history.has_unsaved_failures:
+            if self.history.has_dirty_failures:
                 self._save(ends_hour=False)
         await trio.sleep_until(began_s + hour_s)
         if self._nodes.hosted:  # until then older programs may read the log

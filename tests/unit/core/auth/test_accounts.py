@@ -126,7 +126,7 @@ def test_somebody_who_logged_in_has_the_rights_of_the_account_until_it_is_remove
     assert Permission.MOUNT not in found.permissions
     assert found.permissions != EVERYTHING
     gone = resolve(anna, AccessTable(2, enforced=True))
-    assert gone.is_stranger
+    assert gone.is_unauthenticated
     with pytest.raises(RefusedError, match="user/anna has no access any more"):
         authorize(gone, Permission.CONNECT)
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.unit.core.content.test_writing import FileWorld
 from tests.unit.core.memory_state import STRIPE_BYTES
-from wormfs.core.content.writing import WrittenStripe, decide_commit_write, decide_fold
+from wormfs.core.content.writing import WrittenStripe, decide_commit_write, decide_compact
 from wormfs.core.errors import InvalidError, NotSupportedError, StaleError
 from wormfs.core.limits import RANGE_PATCHES_MAX
 from wormfs.core.model.patches import overlay_index, pack, unpack, visible, without
@@ -98,7 +98,7 @@ def test_a_fold_of_old_bytes_is_refused() -> None:
     stripe, change = WrittenStripe(1, world.allocate()[0], 110, 110), world.row(world.inode).change
     world.truncate(STRIPE_BYTES + 50)
     with pytest.raises(StaleError):
-        decide_fold(
+        decide_compact(
             world.state, world.next(), inode=world.inode, holder=world.session, stripe=stripe, change=change
         )
 

@@ -45,7 +45,7 @@ def test_a_lapsed_session_keeps_its_open_files_and_claims_nothing() -> None:
     table.opened(1, 7)
     assert table.grant_write(1, 7)
     assert table.expired(6.0) == [1, 2]
-    table.lapse(1, 6.0)
+    table.expire(1, 6.0)
     assert table.expired(6.0) == [2]
     assert not table.renew(1, 6.1)
     assert table.is_open(7)
@@ -54,7 +54,7 @@ def test_a_lapsed_session_keeps_its_open_files_and_claims_nothing() -> None:
     assert table.resume(1, 60.0, opens=[7], writes=[7]) == ()
     assert table.given_up(70.0) == []
     assert table.renew(1, 61.0)
-    table.lapse(1, 70.0)
+    table.expire(1, 70.0)
     assert table.given_up(130.0) == [1]
     table.end_session(1)
     assert not table.is_open(7)
@@ -138,16 +138,16 @@ def test_no_recall_is_overdue_because_the_master_stood_still() -> None:
     assert table.answered(1, recall.recall_id) is not None
 
 
-@pytest.mark.parametrize("read_late", ["in the grace", "behind the lapse"])
+@pytest.mark.parametrize("read_late", ["in the grace", "behind the expiry"])
 def test_what_was_resumed_by_one_that_was_not_heard_tells_nothing(read_late: str) -> None:
     """Its files may be open: it may come back, and say so, until it is given up."""
     table = LeaseTable(lease_s=LEASE_S, recall_limit_s=20.0)
     table.restore([1], 0.0)
     if read_late == "in the grace":
         table.resume(1, 1.0, opens=[], writes=[])
-        table.lapse(1, 8.0)
+        table.expire(1, 8.0)
     else:
-        table.lapse(1, 6.0)
+        table.expire(1, 6.0)
         table.resume(1, 7.0, opens=[], writes=[])
         assert not table.in_grace
     assert not table.sessions[1].resumed
@@ -218,7 +218,7 @@ def test_a_session_that_is_gone_is_not_waited_for(end: str) -> None:
     table.restore([1], 100.0)
     table.resume(1, 101.0, opens=[], writes=[], cached_s=3.0)
     if end == "lapse":
-        table.lapse(1, 107.0)
+        table.expire(1, 107.0)
     else:
         table.end_session(1)
     assert not table.in_grace
@@ -438,7 +438,7 @@ class Leases(RuleBasedStateMachine):
                 if self.until[session, inode] <= self.now and not self.is_open(session, inode):
                     del cache[inode]
         for session in self.table.expired(self.now):
-            self.table.lapse(session, self.now)
+            self.table.expire(session, self.now)
             self.caches[session].clear()
         for session in self.table.given_up(self.now):
             self.table.end_session(session)

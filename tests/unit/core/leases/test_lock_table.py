@@ -118,7 +118,7 @@ def test_a_session_that_lapsed_keeps_what_nobody_else_wants() -> None:
     table.want(11)
     table.want(12, OTHER)
     assert table.want(21) is LockVerdict.WAITS
-    table.lapse(1)
+    table.expire(1)
     assert table.granted() == [21]
     claims = [HeldLocks(inode, right=False, locks=(locked(11),)) for inode in (FILE, OTHER)]
     assert table.resume(1, claims, known=True) == [FILE]
@@ -131,7 +131,7 @@ def test_a_lapsed_session_loses_its_lock_right_to_who_asks() -> None:
     table = Table()
     assert table.give_right(1, FILE, now_s=0)
     assert table.give_right(1, OTHER, now_s=0)
-    table.lapse(1)
+    table.expire(1)
     assert table.foreign_right(2, FILE) == 0
     claims = [HeldLocks(inode, right=True, locks=(locked(11),)) for inode in (FILE, OTHER)]
     assert table.resume(1, claims, known=True) == [FILE]
@@ -151,7 +151,7 @@ def test_after_a_restart_claims_are_believed_unless_they_meet() -> None:
 
 def test_who_was_silent_since_a_restart_has_lost_its_locks() -> None:
     table = Table()
-    table.lapse(1)
+    table.expire(1)
     assert table.resume(1, [HeldLocks(FILE, right=False, locks=(locked(11),))], known=False) == [FILE]
 
 
@@ -171,7 +171,7 @@ def test_nothing_is_kept_of_sessions_that_ended() -> None:
     table.give_right(1, OTHER, now_s=0)
     table.met(FILE, now_s=0)
     for session in (2, 1):
-        table.lapse(session)
+        table.expire(session)
         table.end_session(session)
     table.age(now_s=3)
     assert not any(vars(table)[name] for name in vars(table) if name not in ("shared_s", "tickets"))

@@ -4,11 +4,11 @@ import pytest
 
 from wormfs.core import events as ev
 from wormfs.core.leases.ordering import (
-    EARLY_MAX_ENTRIES,
+    SPECULATIVE_MAX_ENTRIES,
     EntryOrigin,
     is_included,
     is_independent,
-    is_upkeep,
+    is_maintenance,
     may_follow,
     next_tail,
     skip_told,
@@ -47,13 +47,13 @@ def test_what_lies_before_the_tail_is_in_the_log() -> None:
 
 
 def test_only_what_nobody_is_told_of_is_upkeep() -> None:
-    assert is_upkeep((ev.OrphanFreed(7), ev.ChunksCollected(1, (2,))))
-    assert not is_upkeep((ev.OrphanFreed(7), ev.EntryLinked(7, 1, b"n")))
-    assert not is_upkeep((ev.NumbersSkipped(7),))
+    assert is_maintenance((ev.OrphanFreed(7), ev.ChunksCollected(1, (2,))))
+    assert not is_maintenance((ev.OrphanFreed(7), ev.EntryLinked(7, 1, b"n")))
+    assert not is_maintenance((ev.NumbersSkipped(7),))
 
 
 def test_what_a_master_told_early_is_skipped_whole() -> None:
-    told = range(100, 100 + EARLY_MAX_ENTRIES)  # by one that lost them all
+    told = range(100, 100 + SPECULATIVE_MAX_ENTRIES)  # by one that lost them all
     assert skip_told(next_inode=100).last_inode >= told[-1]
 
 

@@ -27,8 +27,8 @@ def test_every_policy_must_find_enough_disks() -> None:
 def test_the_chunks_must_find_room() -> None:
     check_drain(disks(4), [1], [POLICY], 3 * ROOM_BYTES)
     with pytest.raises(
-        NoSpaceError, match=r"4.0 GiB have to move, and the other disks have room for 3.0 GiB"
+        NoSpaceError, match=r"4.0 GiB have to move, and the other disks have space for 3.0 GiB"
     ):
         check_drain(disks(4), [1], [POLICY], 4 * ROOM_BYTES)
-    with pytest.raises(NoSpaceError, match=r"room for 1.0 GiB"):
+    with pytest.raises(NoSpaceError, match=r"space for 1.0 GiB"):
         check_drain(disks(4, "shared"), [1], [POLICY], 2 * ROOM_BYTES)

@@ -37,7 +37,7 @@ def test_every_placement_keeps_the_rules(
     disks: list[DiskView], policy: Policy, count: int, seed: int
 ) -> None:
     online = [disk for disk in disks if disk.online]
-    roomy = [disk for disk in online if disk.free_bytes >= FREE_RESERVE_BYTES + policy.chunk_size_bytes]
+    ample = [disk for disk in online if disk.free_bytes >= FREE_RESERVE_BYTES + policy.chunk_size_bytes]
     if len(disks) < policy.m + 1:
         with pytest.raises(NoSpaceError, match=f"needs {policy.m + 1} disks"):
             place_stripes(disks, policy, count, Random(seed))
@@ -46,13 +46,13 @@ def test_every_placement_keeps_the_rules(
         with pytest.raises(TooFewDisksError):
             place_stripes(disks, policy, count, Random(seed))
         return
-    if len(roomy) < policy.m + 1:
+    if len(ample) < policy.m + 1:
         with pytest.raises(NoSpaceError):
             place_stripes(disks, policy, count, Random(seed))
         return
     placements = place_stripes(disks, policy, count, Random(seed))
-    trusted = [disk for disk in roomy if not disk.suspect]
-    usable = trusted if len(trusted) > policy.m else roomy
+    trusted = [disk for disk in ample if not disk.suspect]
+    usable = trusted if len(trusted) > policy.m else ample
     nodes = {disk.number: disk.node for disk in usable}
     capacity = Counter(nodes.values())
     assert len(placements) == count

@@ -66,7 +66,7 @@ def test_the_weakest_part_counts_and_says_why() -> None:
         [
             Part(2, 1, "too few chunks"),
             Part(ANY, 0, "etcd stops"),
-            Part(1, 1, "no room", writing_only=True),
+            Part(1, 1, "no space", writing_only=True),
         ]
     )
     assert (found.disks, found.disks_reason) == (2, "too few chunks")

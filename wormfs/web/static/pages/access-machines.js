@@ -64,7 +64,7 @@ const TOKENS = {
 
 function machineActions(machine) {
   const { identity, isServer } = machine;
-  const rotate = isServer ? " A server has the key of the authority: run `wormfs security rotate`, too." : "";
+  const rotate = isServer ? " A server has the key of the CA: run `wormfs security rotate`, too." : "";
   return !+machine.revoked_s && html`
     ${!isServer && !machine.isHosted && html`<${RowButton} verb="Rights" of="of ${identity}" onClick=${() => changeRights(machine)} />`}
     <${Remove} verb="Revoke" of=${identity} path="/identities/${identity}"

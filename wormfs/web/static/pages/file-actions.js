@@ -54,7 +54,7 @@ export const makeLink = (path) => ask("Share by link", {
   },
 });
 
-/** `place`: the policy that holds in the folder now, and the folder that hands it down. */
+/** `place`: the policy that holds in the folder now, and the folder that it is inherited from. */
 export function changePolicy(path, place) {
   const inherit = { inherit: { label: "Use the policy of the folder above instead", type: "checkbox" } };
   ask(`Policy of ${path}`, {

@@ -40,7 +40,7 @@ function Figures({ status, nodes, disks }) {
     <div class="figures">
       <${Figure} name="Servers online" value="${online} of ${nodes.length}">${spare(status.survival.servers)}<//>
       <${Figure} name="Disks online" value="${usable} of ${disks.length}">${spare(status.survival.disks)}<//>
-      <${Figure} name="Room for files" value=${bytes(status.room_bytes)}>
+      <${Figure} name="Free space" value=${bytes(status.room_bytes)}>
         with policy ${policyText(status.map.policy)}${encrypted}
       <//>
       <${Figure} name="Files and folders" value=${number(status.inode_count)}>

@@ -1,0 +1,443 @@
+"""A mount puts new files into packs. A closed file is never lost, whether its pack comes or not."""
+
+import os
+from contextlib import asynccontextmanager
+
+import pytest
+
+from tests.unit.client.masters import Kernel
+from tests.unit.node.space_world import OPTIONS, space_world
+from tests.waiting import until
+from wormfs.client.content.stripe_reader import StripeReader
+from wormfs.client.content.stripe_writer import StripeWriter
+from wormfs.client.filesystem import open_filesystem
+from wormfs.client.master import pack_files
+from wormfs.core.errors import NoSpaceError
+from wormfs.core.limits import INLINE_MAX_BYTES, MOUNT_PACKED_MAX_BYTES, OWN_PART_MAX_BYTES, ROOT_INODE
+from wormfs.core.placement.policies import decide_set_policy
+from wormfs.core.types import Policy
+from wormfs.master import delegated_queue
+
+pytestmark = pytest.mark.timeout(60)
+PHOTO_BYTES = 150_000
+
+
+@pytest.fixture(autouse=True)
+def patient_packs(monkeypatch):
+    """Only a full pack, or somebody who waits for it, has a pack written."""
+    monkeypatch.setattr(pack_files, "LINGER_S", 3600)
+    monkeypatch.setattr("wormfs.client.master.delegated_commands.UNCONFIRMED_MAX_S", 3600)
+    monkeypatch.setattr(delegated_queue, "PACK_WAIT_S", 3600)
+
+
+@asynccontextmanager
+async def mounted(tmp_path, *, encrypted=False, chunk_bytes=1 << 20, m=1, **settings):
+    """A world whose writer is a mount that holds the folder `world.folder`. A stripe has two chunks."""
+    async with space_world(tmp_path) as world:
+        policy = Policy(2, m, chunk_bytes)
+        world.node.machine.change(lambda state: decide_set_policy(state, world.row(ROOT_INODE), policy))
+        world.folder = await world.directory(b"photos", **settings)
+        if encrypted:
+            await world.share(world.folder, encrypted=True)
+        async with open_filesystem(world.addresses, label="mount", options=OPTIONS, kernel=Kernel()) as mount:
+            world.one = mount
+            await world.make_many(3, world.folder, 100)
+            await mount.sync()
+            yield world
+
+
+async def photos(world, count, size_bytes=PHOTO_BYTES):
+    made = []
+    for _ in range(count):
+        name, data = (
+            b"%05d" % len(world.names),
+            world.random.randbytes(size_bytes // 2) + bytes(size_bytes - size_bytes // 2),
+        )
+        _, handle = await world.one.create(world.folder, name, 0o644, 0, 0, os.O_WRONLY)
+        await world.one.write(handle, 0, data)
+        await world.one.flush(handle)
+        await world.one.release(handle)
+        world.files[handle.inode], world.names[handle.inode] = data, (world.folder, name)
+        made.append(handle.inode)
+    return made
+
+
+def waiting(world):
+    return len(world.node.master.delegated_queues.operations(world.one.session.session_id))
+
+
+def chunk_files(tmp_path):
+    return list(tmp_path.glob("chunks-*/chunks/*/*/*"))
+
+
+@pytest.mark.parametrize("how", [{}, {"compression": "zstd"}, {"encrypted": True}], ids=str)
+async def test_files_share_stripes_and_each_lies_in_one_chunk(tmp_path, how):
+    async with mounted(tmp_path, **how) as world:
+        made = await photos(world, 24)
+        await world.one.sync()
+        assert world.packs == (2, 24)
+        assert len(chunk_files(tmp_path)) == 6
+        stripe = world.stripe(made[0])
+        assert (bool(stripe.compressed_bytes), bool(stripe.seal)) == (
+            "compression" in how,
+            "encrypted" in how,
+        )
+        if not how:
+            assert stripe.chunk_length_bytes == 900_032
+        await world.check()
+
+
+@pytest.mark.parametrize(
+    ("size_bytes", "packed"),
+    [
+        (INLINE_MAX_BYTES, 0),
+        (INLINE_MAX_BYTES + 1, 3),
+        (OWN_PART_MAX_BYTES + 1, 3),
+        (1 << 20, 3),
+        ((1 << 20) + 1, 0),
+    ],
+)
+async def test_which_files_go_into_packs(tmp_path, size_bytes, packed):
+    async with mounted(tmp_path) as world:
+        await photos(world, 3, size_bytes)
+        await world.one.sync()
+        assert world.packs[1] == packed
+        await world.check()
+
+
+@pytest.mark.parametrize("how", [{}, {"compression": "zstd"}, {"encrypted": True}], ids=str)
+@pytest.mark.parametrize(
+    ("size_bytes", "packs"),
+    [(920_000, (1, 4)), (MOUNT_PACKED_MAX_BYTES, (2, 4)), (MOUNT_PACKED_MAX_BYTES + 1, (0, 0))],
+)
+async def test_long_files_share_stripes_and_leave_no_bytes_in_the_metadata(tmp_path, how, size_bytes, packs):
+    async with mounted(tmp_path, chunk_bytes=2 << 20, **how) as world:
+        inline_bytes = world.node.machine.counts().inline_bytes
+        made = await photos(world, 4, size_bytes)
+        await world.one.sync()
+        assert world.packs == packs
+        assert world.node.machine.counts().inline_bytes == inline_bytes
+        await world.write(made[0], 900_000, b"changed")
+        await world.truncate(made[1], 800_000)
+        await world.check()
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+async def test_the_chunks_of_a_long_file_are_read_at_the_same_time(tmp_path, monkeypatch, encrypted):
+    read_range, running, counts = StripeReader.read_range, set(), []
+
+    async def counted(reader, inode, stripe, chunk, *where):
+        running.add(chunk)
+        counts.append(len(running))
+        try:
+            return await read_range(reader, inode, stripe, chunk, *where)
+        finally:
+            running.remove(chunk)
+
+    monkeypatch.setattr(StripeReader, "read_range", counted)
+    async with mounted(tmp_path, encrypted=encrypted) as world:
+        await photos(world, 1, 900_000)  # the pack has two chunks of half this length
+        await world.one.sync()
+        await world.check()
+    assert max(counts) == 2
+
+
+async def test_a_full_pack_is_written_without_a_pause(tmp_path, monkeypatch):
+    monkeypatch.setattr("wormfs.client.master.delegated_commands.LINGER_S", 3600)
+    async with mounted(tmp_path) as world:
+        await photos(world, 3, 900_000)
+        await until(lambda: world.packs == (1, 2), "the first pack is committed")
+        await world.one.sync()
+
+
+async def test_a_long_file_that_is_synced_gets_its_own_stripe(tmp_path):
+    async with mounted(tmp_path) as world:
+        _, handle = await world.one.create(world.folder, b"synced", 0o644, 0, 0, os.O_WRONLY)
+        await world.one.write(handle, 0, bytes(range(250)) * 4000)
+        await world.one.fsync(handle)
+        assert (world.packs, world.row(handle.inode).size_bytes) == ((0, 0), 1_000_000)
+        await world.one.release(handle)
+
+
+@pytest.mark.parametrize("performed", [1, 2])
+async def test_a_long_file_is_whole_if_its_pack_comes_after_its_first_parts(tmp_path, performed):
+    async with mounted(tmp_path, chunk_bytes=2 << 20) as world:
+        (inode,) = await photos(world, 1, MOUNT_PACKED_MAX_BYTES)
+        await until(lambda: waiting(world) == 3, "the master has all parts")
+        queues, session = world.node.master.delegated_queues, world.one.session.session_id
+        queues.perform(session, queues.operations(session)[performed - 1])
+        assert world.row(inode).size_bytes == performed * OWN_PART_MAX_BYTES  # never a hole for lost bytes
+        await world.one.sync()
+        await world.check()
+
+
+@pytest.mark.parametrize(
+    ("how", "size_bytes", "packed"),
+    [({}, 30_000, 11), ({"encrypted": True}, 30_000, 11), ({}, 16_000, 0), ({"m": 0}, 30_000, 0)],
+    ids=str,
+)
+async def test_a_burst_of_small_files_goes_into_packs_until_a_sync(tmp_path, how, size_bytes, packed):
+    async with mounted(tmp_path, **how) as world:
+        made = await photos(world, 20, size_bytes)
+        for _ in range(10):
+            await world.one.sync()
+            await photos(world, 1, size_bytes)
+        assert world.packs == (bool(packed), packed)
+        await world.write(made[-1], 7000, b"changed")
+        await world.check()
+
+
+def test_files_that_come_slowly_are_no_burst():
+    burst = pack_files.Burst()
+    assert not any(burst.takes(INLINE_MAX_BYTES, at * pack_files.LINGER_S) for at in range(100))
+
+
+def test_a_long_stripe_takes_no_more_files_than_a_pack_of_the_master():
+    kind = pack_files.PackKind(1, 0, 16, 64 << 20, False)
+    full, filling = pack_files.into_packs(pack_files.PackFile(kind, at, b"x", 0) for at in range(600))
+    assert list(map(len, full + filling)) == [256, 256, 88]
+
+
+async def test_a_packed_file_that_is_read_in_pieces_costs_one_call_to_a_disk(tmp_path, monkeypatch):
+    async with mounted(tmp_path) as world:
+        made = await photos(world, 12)
+        await world.one.sync()
+        calls, get = [], world.node.store.get
+        monkeypatch.setattr(world.node.store, "get", lambda *asked: calls.append(asked) or get(*asked))
+        for inode in made[::-2]:
+            handle = await world.other.open(inode, os.O_RDONLY)
+            pieces = [
+                bytes(await world.other.read(handle, at, 1 << 15)) for at in range(0, PHOTO_BYTES, 1 << 15)
+            ]
+            assert b"".join(pieces) == world.files[inode]
+            await world.other.release(handle)
+        assert len(calls) == 6
+
+
+async def test_files_for_dedup_keep_their_own_stripes(tmp_path):
+    async with mounted(tmp_path, dedup="on") as world:
+        await photos(world, 3)
+        assert world.packs == (0, 0)
+
+
+async def test_later_changes_wait_behind_a_file_so_a_crash_leaves_none_empty_under_its_new_name(tmp_path):
+    async with mounted(tmp_path) as world:
+        (inode,) = await photos(world, 1)
+        await world.one.rename(*world.names[inode], world.folder, b"final", 0)
+        await until(lambda: waiting(world) == 2, "close and rename wait")
+        assert world.node.machine.read(lambda state: state.names.get(world.folder, b"final")) is None
+        assert (await world.other.lookup(world.folder, b"final")).attributes.size_bytes == PHOTO_BYTES
+        assert world.packs == (1, 1)
+
+
+async def test_reads_of_the_writer_cut_no_pack_short(tmp_path):
+    async with mounted(tmp_path) as world:
+        old = next(iter(world.files))
+        made = await photos(world, 2)
+        assert await world.read(old, world.one) == world.files[old]
+        assert not chunk_files(tmp_path)
+        assert await world.read(made[1], world.one) == world.files[made[1]]
+        assert not chunk_files(tmp_path)
+        assert await world.one.listxattrs(made[1]) == []
+        assert world.packs == (1, 2)
+        assert not world.one.session.own.contents
+
+
+@pytest.mark.parametrize("writer", ["one", "other"])
+@pytest.mark.parametrize("stays_open", [False, True])
+async def test_a_file_that_was_read_before_its_pack_shows_later_writes(tmp_path, writer, stays_open):
+    async with mounted(tmp_path) as world:
+        (inode,) = await photos(world, 1)
+        reader, fs = await world.one.open(inode, os.O_RDONLY), getattr(world, writer)
+        assert await world.one.read(reader, 9, 100) == world.files[inode][9:109]
+        if not stays_open:
+            await world.one.release(reader)
+        await until(lambda: waiting(world) == 1, "the master has the command")
+        world.node.master.delegated_queues.finish(world.one.session.session_id)  # as if the pack were late
+        handle = await fs.open(inode, os.O_WRONLY)
+        await fs.write(handle, 0, b"new")
+        await fs.release(handle)
+        world.files[inode] = b"new" + world.files[inode][3:]
+        assert await world.read(inode, world.one) == world.files[inode]
+        await world.check()
+
+
+async def test_a_snapshot_gets_the_files_of_an_open_pack(tmp_path):
+    async with mounted(tmp_path) as world:
+        await photos(world, 2)
+        await world.node.master.admit_to_content()
+        assert world.packs == (1, 2)
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+async def test_the_master_keeps_the_files_of_a_mount_that_dies_before_its_pack(tmp_path, encrypted):
+    async with mounted(tmp_path, chunk_bytes=2 << 20, encrypted=encrypted) as world:
+        made = await photos(world, 2) + await photos(world, 1, MOUNT_PACKED_MAX_BYTES)
+        made += await photos(world, 1, 30_000)
+        await until(lambda: waiting(world) == 9, "the master has the commands")
+        session = world.one.session
+        async with session._linking:  # the mount cannot come back
+            session.give_up_connection()
+            await until(lambda: not waiting(world), "the master gives up waiting")
+            assert [world.row(inode).size_bytes for inode in made] == [
+                len(world.files[each]) for each in made
+            ]
+            assert not chunk_files(tmp_path)
+        await world.one.sync()
+        await world.check()
+        await world.write(made[0], 70_000, b"changed")
+        await world.pack()
+        assert world.packs == (1, 4)
+        await world.check()
+
+
+async def test_a_mount_that_comes_back_still_writes_its_pack(tmp_path, monkeypatch):
+    monkeypatch.setattr(delegated_queue, "DISCONNECTED_WAIT_S", 3600)
+    async with mounted(tmp_path) as world:
+        await photos(world, 3)
+        world.one.session.give_up_connection()
+        await world.one.sync()
+        assert world.packs == (1, 3)
+        await world.check()
+
+
+async def test_full_disks_lose_no_closed_file_and_the_next_close_reports_them(tmp_path, monkeypatch):
+    async def refuse(*_):
+        raise NoSpaceError("the disks are full")
+
+    async with mounted(tmp_path) as world:
+        await photos(world, 3)
+        with monkeypatch.context() as full:
+            full.setattr(StripeWriter, "_placement", refuse)
+            await world.one.sync()
+            with pytest.raises(NoSpaceError):
+                await photos(world, 1)
+        await world.one.sync()
+        assert world.packs == (0, 0)
+        await world.check()
+
+
+async def test_packed_files_can_be_changed_and_their_space_comes_back(tmp_path):
+    async with mounted(tmp_path) as world:
+        made = await photos(world, 10)
+        await world.write(made[0], 100, b"small")
+        await world.write(made[1], PHOTO_BYTES, b"x" * 200_000)
+        await world.truncate(made[2], 70_000)
+        await world.closed()
+        await world.check()
+        pack = world.stripe(made[3]).stripe_id
+        await world.remove(*made[4:])
+        await world.pack()
+        assert pack not in world.stripe_ids()
+        await world.check()
+
+
+async def test_a_file_that_stays_open_after_its_fsync_can_be_written_on(tmp_path):
+    async with mounted(tmp_path) as world:
+        _, handle = await world.one.create(world.folder, b"log", 0o644, 0, 0, os.O_RDWR)
+        data = b""
+        for size_bytes in (100_000, 10, 100_000, 3 << 20):
+            more = world.random.randbytes(size_bytes)
+            await world.one.write(handle, len(data), more)
+            await world.one.fsync(handle)
+            data += more
+            assert bytes(await world.one.read(handle, 0, 1 << 30)) == data
+        await world.one.release(handle)
+        world.files[handle.inode] = data
+        await world.check()
+
+
+async def overwrite(world, inode, size_bytes=PHOTO_BYTES):
+    handle = await world.one.open(inode, os.O_WRONLY | os.O_TRUNC)
+    assert (await world.one.getattr(inode)).attributes.size_bytes == 0
+    world.files[inode] = world.random.randbytes(size_bytes)
+    await world.one.write(handle, 0, world.files[inode])
+    await world.one.flush(handle)
+    await world.one.release(handle)
+
+
+@pytest.mark.parametrize("how", [{}, {"compression": "zstd"}, {"encrypted": True}], ids=str)
+@pytest.mark.parametrize(
+    ("size_bytes", "packs"), [(100_000, (1, 6)), (200_000, (1, 6)), (9, (0, 0)), (0, (0, 0))]
+)
+async def test_overwritten_files_go_into_a_new_pack_and_free_the_old_one(tmp_path, how, size_bytes, packs):
+    async with mounted(tmp_path, **how) as world:
+        made = await photos(world, 6)
+        await world.one.sync()
+        old, count = world.stripe(made[0]).stripe_id, world.one.session.own.count
+        for inode in made:
+            await overwrite(world, inode, size_bytes)
+            assert await world.read(inode, world.one) == world.files[inode]
+        assert world.one.session.own.count - count == (12 if size_bytes else 6)
+        await world.one.sync()
+        assert world.packs == packs
+        assert old not in world.stripe_ids()
+        await world.check()
+
+
+async def test_a_file_that_is_overwritten_before_its_pack_leaves_that_pack_to_the_others(tmp_path):
+    async with mounted(tmp_path) as world:
+        inline_bytes = world.node.machine.counts().inline_bytes
+        first, *_ = await photos(world, 1)
+        await overwrite(world, first)
+        await photos(world, 3)
+        await world.one.sync()
+        assert world.node.machine.counts().inline_bytes == inline_bytes
+        await world.check()
+
+
+async def test_an_overwritten_file_with_another_policy_gets_its_own_stripe(tmp_path):
+    async with mounted(tmp_path) as world:
+        (inode,) = await photos(world, 1)
+        await world.node.master.admit_to_names()
+        policy = Policy(1, 1, 1 << 20)
+        world.node.machine.change(lambda state: decide_set_policy(state, world.row(world.folder), policy))
+        await world.make_many(40, world.folder, 100)
+        assert inode in world.one.caches.holdings.state.rows
+        await world.one.sync()
+        inline_bytes = world.node.machine.counts().inline_bytes
+        await overwrite(world, inode)
+        await world.one.sync()
+        assert (world.packs, world.node.machine.counts().inline_bytes) == ((0, 0), inline_bytes)
+        await world.check()
+
+
+async def test_another_mount_sees_an_overwrite_while_the_file_is_still_open(tmp_path):
+    async with mounted(tmp_path) as world:
+        (inode,) = await photos(world, 1)
+        await world.one.sync()
+        count = world.one.session.own.count
+        handle = await world.one.open(inode, os.O_RDWR | os.O_TRUNC)
+        assert world.one.session.own.count == count + 1
+        await world.one.write(handle, 2, b"new")
+        assert await world.read(inode, world.other) == b"\0\0new"
+        await world.other.unlink(*world.names[inode])
+        await world.closed()
+        assert await world.one.read(handle, 0, 99) == b"\0\0new"
+        await world.one.release(handle)
+
+
+def read_now_from_disks(tmp_path, monkeypatch):
+    def from_disk(_link, _inode, pack, index, start, length_bytes, _patience_ms):
+        """The node shares this event loop, so it could not answer."""
+        (path,) = tmp_path.glob(f"chunks-*/chunks/*/*/{pack.stripe_id:016x}.{index:02d}")
+        return bytearray(path.read_bytes()[-pack.chunk_length_bytes :][start : start + length_bytes])
+
+    monkeypatch.setattr("wormfs.client.requests.quick_reading.get_block_now", from_disk)
+
+
+@pytest.mark.parametrize("how", [{}, {"compression": "zstd"}, {"encrypted": True}], ids=str)
+async def test_a_whole_plain_file_is_read_without_a_task(tmp_path, monkeypatch, how):
+    read_now_from_disks(tmp_path, monkeypatch)
+    async with mounted(tmp_path, **how) as world:
+        made, mount = await photos(world, 12), world.one
+        await mount.sync()
+        for inode in reversed(made):
+            handle = await mount.open(inode, os.O_RDWR)
+            assert mount.read_now(handle, 0, 1 << 20, bool) == (None if how else world.files[inode])
+            assert mount.read_now(handle, 1, 1 << 20, bool) is None
+            await mount.write(handle, 5, b"new")
+            assert mount.read_now(handle, 0, 1 << 20, bool) is None
+            await mount.flush(handle)
+            assert mount.read_now(handle, 0, 1 << 20, bool) is None
+            await mount.release(handle)

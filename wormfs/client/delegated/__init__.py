@@ -1,0 +1,1 @@
+"""Delegated operations: changes that a mount decides by itself, under exclusive leases."""

@@ -1,0 +1,351 @@
+"""Decides changes of held inodes, sends them to the master, and answers without waiting for it.
+
+The synchronous methods return None if they changed nothing: then the master must decide. That includes all
+errors, which are rare because the kernel looks names up first. After a change, the caller must not answer
+its program before `is_sent`.
+"""
+
+import stat
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Any, TypeVar, cast
+
+import trio
+
+from wormfs.client.caches.caches import Caches
+from wormfs.client.caches.held_state import ALL_NAMES, HeldDirectory, NotHeldError
+from wormfs.client.content.commits import sealed_extents
+from wormfs.client.content.entries import Entry, Handle, held_entry
+from wormfs.client.content.file_writer import FileWriter
+from wormfs.client.content.inode_state import InodeState
+from wormfs.client.content.keyring import Keyring
+from wormfs.client.content.pieces import DirtyStripe, Piece
+from wormfs.client.delegated.grants import Grants
+from wormfs.client.delegated.packs import PackStore
+from wormfs.client.leases.lost_changes import LostChanges
+from wormfs.client.leases.reservations import Reservations
+from wormfs.client.master.delegated_commands import Place
+from wormfs.client.master.pack_files import PackFile, PackKind
+from wormfs.client.master.session import Session
+from wormfs.core.apply import apply
+from wormfs.core.content.packs import file_max_bytes
+from wormfs.core.errors import WormError
+from wormfs.core.limits import INLINE_MAX_BYTES, OWN_PART_MAX_BYTES
+from wormfs.core.model.records import Inode
+from wormfs.core.namespace import changes
+from wormfs.core.namespace.renaming import RENAME_WHITEOUT, decide_rename
+from wormfs.core.state import At, Decision, State, Touch
+from wormfs.metadata.state.convert import attributes_message
+from wormfs.rpc.v1 import metadata_pb2
+
+T = TypeVar("T")
+_PIECES_MAX = 64
+
+
+class DelegatedOperations:
+    """The changes that a client decides by itself, under exclusive leases."""
+
+    def __init__(
+        self,
+        session: Session,
+        grants: Grants,
+        caches: Caches,
+        states: dict[int, InodeState],
+        writer: FileWriter,
+        keys: Keyring,
+        packs: PackStore,
+        losses: LostChanges,
+        credits: Reservations,
+    ) -> None:
+        self._session = session
+        self._commands = session.own
+        self._now_ns = session.clock.now_ns
+        self._grants = grants
+        self._caches = caches
+        self._holdings = caches.holdings
+        self._held = caches.holdings.state
+        self._view = cast("State", self._held)
+        self._states = states
+        self._writer = writer
+        self._keys = keys
+        self._packs = packs
+        self._losses = losses
+        self._reservations = credits
+        self._watchers: dict[object, dict[int, Inode]] = {}
+
+    async def attempt(
+        self,
+        change: Callable[[], T | None],
+        *places: Place,
+        inode: int = 0,
+        makes: bool = False,
+        file_bytes: int = 0,
+        undo: Callable[[T], object] = bool,
+    ) -> T | None:
+        """Call one of the methods below; get leases or wait for credit if that helps.
+
+        `places`: the names that it changes. `inode`: the one whose attributes it changes. `file_bytes`: of
+        the file that it commits.
+        Raises CallerGoneError, and DeadlineError if it is not known whether the master gets the change.
+        Then `undo` gets the result instead of the caller.
+        """
+        if not self._commands.is_offered:
+            return None
+        self._session.owner.check_heard()
+        result = change()
+        if result is None and inode and inode not in self._held.rows:
+            place = self._caches.place(inode)
+            if place is None:
+                return None
+            places = (place,)
+        if result is None and await self._grants.prepare(places, makes=makes, file_bytes=file_bytes):
+            self._session.owner.check_heard()
+            result = change()
+        if result is not None and not self._commands.is_sent:
+            try:
+                await self._session.send_own()
+            except BaseException:
+                undo(result)
+                raise
+        return result
+
+    def cache_s(self, *inodes: int) -> float:
+        """How long the kernel may keep an answer about these inodes: not at all if one was recalled since."""
+        return self._session.lease_left_s() if all(each in self._held.rows for each in inodes) else 0.0
+
+    def entry(self, row: Inode, cache_s: float) -> Entry:
+        """The entry to answer with, after a change of this inode."""
+        state = self._states.get(row.inode)
+        return held_entry(row, cache_s) if state is None else Entry(state.local_attributes(), cache_s)
+
+    @contextmanager
+    def watching(self) -> Iterator[dict[int, Inode]]:
+        """Collect the rows that delegated operations change during a request: its reply shows older ones."""
+        key = object()
+        try:
+            yield self._watchers.setdefault(key, {})
+        finally:
+            del self._watchers[key]
+
+    # --- changes --------------------------------------------------------------------------------
+
+    def make_node(self, *, opens: bool = False, **fields: Any) -> Inode | None:
+        """Make an inode. `fields`: as for `decide_make_node`."""
+        directory, number = self._held.directories.get(fields["parent"]), self._grants.next_number()
+        if directory is None or not number or not self._session.root.allows_new(fields):
+            return None
+        if fields["uid"] in self._held.limited_uids:
+            return None
+        at = At(0, self._now_ns())
+        granted = changes.Granted(number, directory.policy)
+        try:
+            decision = changes.decide_make_node(self._view, at, granted=granted, **fields)
+        except (WormError, NotHeldError):
+            return None
+        fields["exclusive"], fields["open"] = True, opens
+        row = self._perform(decision, at, make_node=fields, made=granted.inode, policy=granted.policy)
+        if row is not None:
+            del self._held.numbers[number]
+            self._losses.made(number)
+            if row.is_dir:
+                self._held.directories[row.inode] = replace(directory, names={}, bounds=ALL_NAMES)
+        return row
+
+    def create(self, parent: int, name: bytes, mode: int, uid: int, gid: int, flags: int) -> Handle | None:
+        """Make a regular file, and open it with its write lease."""
+        mode = stat.S_IFREG | stat.S_IMODE(mode)
+        row = self.make_node(parent=parent, name=name, mode=mode, uid=uid, gid=gid, opens=True)
+        return None if row is None else self._open_empty(row, self._held.directories[parent], flags)
+
+    def open_truncated(self, inode: int, flags: int) -> Handle | None:
+        """Truncate a closed file, and open it with its write lease. Its next bytes can go into a pack."""
+        row, directory = self._held.rows.get(inode), self._held.directory_of(inode)
+        if row is None or directory is None or directory.packs is None:
+            return None
+        # The credit and the pack come from the directory, so no other quota or policy may apply to the file.
+        if row.nlink != 1 or directory.quota or row.uid in self._held.limited_uids:
+            return None
+        if not row.is_file or row.flags or row.policy != directory.policy:
+            return None
+        # Truncating a file that still waits for its pack could free that pack before its other files join it.
+        if inode in self._states or inode in self._commands.contents:
+            return None
+        now_ns = self._now_ns()
+        if not self._send([inode], now_ns, [{"set_attr": {"inode": inode, "size_bytes": 0}, "opens": True}]):
+            return None
+        row = self._held.rows[inode] = row.written(0, 0, now_ns, 0)._replace(ctime_ns=now_ns)
+        self._changed(Touch(inode))
+        self._count_hit(inode)
+        return self._open_empty(row, directory, flags)
+
+    def _open_empty(self, row: Inode, directory: HeldDirectory, flags: int) -> Handle:
+        state = self._states[row.inode] = InodeState(attributes_message(row))
+        state.pages.add(0)
+        state.pack_kind = directory.packs
+        state.leases.opened()
+        state.leases.write_granted()
+        if self._reservations.are_needed:
+            self._reservations.made_here(state, has_quota=bool(directory.quota))
+        return Handle(state, flags, keep_cache=False)
+
+    def link(self, inode: int, parent: int, name: bytes) -> Inode | None:
+        """Give an inode another name. Below a quota the name needs space, so the master decides."""
+        if self._quota_of(parent):
+            return None
+        return self._change("link", changes.decide_link, inode=inode, parent=parent, name=name)
+
+    def unlink(self, parent: int, name: bytes) -> Inode | None:
+        """Remove a name of anything but a directory."""
+        return self._change("unlink", changes.decide_unlink, parent=parent, name=name)
+
+    def rmdir(self, parent: int, name: bytes) -> Inode | None:
+        """Remove an empty directory."""
+        self._caches.misses.removes_directory(parent, trio.current_time())
+        return self._change("remove_dir", changes.decide_remove_dir, parent=parent, name=name)
+
+    def rename(self, parent: int, name: bytes, new_parent: int, new_name: bytes, flags: int) -> Inode | None:
+        """Move a name. A directory stays in its parent: the rule would need all ancestors up to the root."""
+        if flags & RENAME_WHITEOUT or self._quota_of(parent) != self._quota_of(new_parent):
+            return None
+        old, new = {"parent": parent, "name": name}, {"new_parent": new_parent, "new_name": new_name}
+        return self._change("rename", decide_rename, **old, **new, flags=flags)
+
+    def setattr(self, inode: int, **fields: Any) -> Inode | None:
+        """Set mode, owner or times. `fields`: as for `decide_set_attr`."""
+        row = self._held.rows.get(inode)
+        if row is not None and not self._session.root.allows_attributes(fields, row.mode):
+            return None
+        if fields.get("uid") in self._held.limited_uids:
+            return None
+        state = self._states.get(inode)
+        if state is not None and (state.gate.lock.locked() or (state.has_dirty and not self.commit(state))):
+            return None  # earlier writes come first: their mtime must not replace the new one
+        self._caches.access_times.forget(inode)
+        return self._change("set_attr", changes.decide_set_attr, inode=inode, **fields)
+
+    def can_commit(self, state: InodeState) -> bool:
+        """Whether the dirty bytes are the first ones of a held file that is small, or fits into a pack."""
+        row, dirty = self._held.rows.get(state.inode), state.dirty.get(0)
+        if row is None or dirty is None or row.allocated_bytes:
+            return False
+        if state.size_bytes > min(INLINE_MAX_BYTES, row.stripe_size_bytes):
+            if not self._fits_pack(state, dirty):
+                return False
+        elif dirty.buffer is not None or len(dirty.pieces) > _PIECES_MAX:
+            return False
+        if state.storing or state.stripes or state.unanswered or state.gate.lock.locked():
+            return False
+        return state.leases.can_write and state.leases.read and self._keys.can_write(row.share)
+
+    def _fits_pack(self, state: InodeState, dirty: DirtyStripe) -> bool:
+        kind = state.pack_kind
+        if kind is None or not self._packs.are_written:
+            return False
+        most_bytes = file_max_bytes(kind.stripe_size_bytes)
+        return state.size_bytes <= most_bytes and dirty.covers(0, state.size_bytes)
+
+    def _pack_kind(self, state: InodeState, dirty: DirtyStripe, now_s: float) -> PackKind | None:
+        """The kind of pack for a file that is committed now. None: its bytes go into the metadata."""
+        kind, is_in_burst = state.pack_kind, self._commands.burst.takes(state.size_bytes, now_s)
+        if kind is None or state.size_bytes > INLINE_MAX_BYTES:
+            return kind
+        # A pack without parity is less safe than the metadata.
+        return kind if is_in_burst and kind.has_parity and self._fits_pack(state, dirty) else None
+
+    def commit(self, state: InodeState) -> Inode | None:
+        """Commit a file's dirty data, if `can_commit`."""
+        now_s = trio.current_time()
+        if not self.can_commit(state) or not self._commands.has_credit(now_s, state.size_bytes):
+            return None
+        row, dirty, mtime_ns = self._held.rows[state.inode], state.dirty[0], state.local_mtime_ns
+        row = row.written(state.size_bytes, dirty.dirty_bytes, mtime_ns, row.change)
+        pieces, parts, file = dirty.pieces, [dirty.pieces], None
+        if kind := self._pack_kind(state, dirty, now_s):
+            data = b"".join([span for _, span in dirty.spans()])
+            file = PackFile(kind, row.inode, data, now_s)
+            starts = range(0, len(data), INLINE_MAX_BYTES)
+            pieces = [Piece(start, data[start : start + INLINE_MAX_BYTES]) for start in starts]
+            count = OWN_PART_MAX_BYTES // INLINE_MAX_BYTES
+            parts = [pieces[first : first + count] for first in range(0, len(pieces), count)]
+        fields = {"inode": row.inode, "size_bytes": row.size_bytes, "mtime_ns": mtime_ns}
+        commands = [{"commit_write": fields | {"extents": self._extents(state, part)}} for part in parts]
+        if not self._send([row.inode], self._now_ns(), commands, file):
+            return None
+        self._held.rows[row.inode] = row
+        self._writer.committed_inline(state, 0, pieces)
+        self._changed(Touch(row.inode))
+        return row
+
+    def _extents(self, state: InodeState, pieces: list[Piece]) -> list[Any]:
+        share = state.attributes.share
+        if self._keys.is_plain(share):
+            return [{"offset_bytes": piece.start_bytes, "data": piece.data} for piece in pieces]
+        return list(sealed_extents(self._keys.newest(share), state, [(0, piece) for piece in pieces]))
+
+    # --- the steps of every change --------------------------------------------------------------
+
+    def _quota_of(self, directory: int) -> int:
+        held = self._held.directories.get(directory)
+        return held.quota if held is not None else 0
+
+    def _change(self, kind: str, rule: Callable[..., Decision], **fields: Any) -> Inode | None:
+        if not self._held.rows:
+            return None
+        at = At(0, self._now_ns())
+        try:
+            decision = rule(self._view, at, **fields)
+        except (WormError, NotHeldError):
+            return None
+        return self._perform(decision, at, **{kind: fields})
+
+    def _perform(self, decision: Decision, at: At, **command: Any) -> Inode | None:
+        touched = [touch.inode for touch in decision.touched]
+        if len(decision.events) != 1 or not self._send(touched, at.time_ns, [command]):
+            return None
+        apply(self._view, decision.events[0], at)
+        for touch in decision.touched:
+            self._changed(touch)
+        first = decision.touched[0]
+        if first.names:
+            self._caches.misses.hit(first.inode)
+        else:
+            self._count_hit(first.inode)
+        if orphans := self._held.inodes.orphans:
+            self._holdings.drop(orphans)
+            orphans.clear()
+        return decision.inode
+
+    def _count_hit(self, inode: int) -> None:
+        if place := self._held.place(inode):
+            self._caches.misses.hit(place[0])
+
+    def _send(
+        self, touched: list[int], time_ns: int, commands: list[dict[str, Any]], file: PackFile | None = None
+    ) -> bool:
+        now_s = trio.current_time()
+        if now_s >= self._session.lease.valid_until_s or not self._commands.has_credit(now_s):
+            return False
+        if self._holdings.is_busy(touched):
+            return False
+        for inode in touched:
+            if inode in self._states and self._states[inode].leases.in_doubt:
+                return False
+        requests = []
+        for command in commands:
+            requests.append(metadata_pb2.TellOwnRequest())
+            requests[-1].commands.add(time_ns=time_ns, touched=touched, for_pack=file is not None, **command)
+            if "made" in command:
+                touched.append(command["made"])
+        return self._commands.send(requests, touched, now_s, self._held.place(touched[-1]), file)
+
+    def _changed(self, touch: Touch) -> None:
+        """Update the other caches, and the state of an open file."""
+        self._caches.changed(touch)
+        for changed in self._watchers.values():
+            changed[touch.inode] = self._held.rows[touch.inode]
+        state = self._states.get(touch.inode)
+        if state is not None:
+            attributes = attributes_message(self._held.rows[touch.inode])
+            attributes.change = state.attributes.change  # the confirmation brings the new number
+            state.adopt_attributes(attributes)

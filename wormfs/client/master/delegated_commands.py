@@ -1,0 +1,347 @@
+"""Sends the commands that this mount has answered by itself, and keeps them until the master confirms them.
+
+Invariant: the master performs these commands in order, and before every request that is sent later. One
+connection keeps that order by itself. On a new connection all other requests wait (`must_resend`).
+"""
+
+import logging
+import os
+from collections import deque
+from collections.abc import Callable, Sequence
+from itertools import takewhile
+from typing import NamedTuple, NoReturn, Protocol
+
+import trio
+
+from wormfs.client.master.operations import Operations
+from wormfs.client.master.owner import SessionOwner
+from wormfs.client.master.pack_files import Burst, PackFile, due_packs, pack_messages
+from wormfs.client.master.share_root import ShareRoot
+from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
+from wormfs.core.limits import BOUND_MESSAGE_MAX_BYTES, OWN_PART_MAX_BYTES, UNCONFIRMED_MAX
+from wormfs.core.wording import counted
+from wormfs.rpc.methods import METADATA_CONFIRM_OWN, METADATA_TELL_OWN, Method, Reply, Request
+from wormfs.rpc.stream_client import StreamConnection
+from wormfs.rpc.v1 import metadata_pb2, types_pb2
+
+log = logging.getLogger(__name__)
+
+UNCONFIRMED_MAX_BYTES = 2 << 20
+UNCONFIRMED_PACKED_MAX_BYTES = 12 << 20
+UNCONFIRMED_MAX_S = 0.5
+"""The credit, with UNCONFIRMED_MAX: beyond it programs wait. So a mount that is cut off soon stops."""
+IN_SHARE_MAX_BYTES = BOUND_MESSAGE_MAX_BYTES - (256 << 10)
+"""For all commands of a share's mount, the next one included: they fit into one message."""
+LINGER_S = 0.05
+"""Commands are confirmed together after this time."""
+SENT_S = 0.1
+RETRY_S = 0.1
+
+Place = tuple[int, bytes]
+"""A directory, and a name in it."""
+
+
+class _Session(Protocol):
+    """What this part needs of its Session."""
+
+    owner: SessionOwner
+
+    @property
+    def session_id(self) -> int: ...
+
+    async def ask_now(
+        self, method: Method[Request, Reply], make: Callable[[], Request | None]
+    ) -> Reply | None: ...
+
+
+class PackWriter(Protocol):
+    """Writes the packs of closed files."""
+
+    async def write(self, packs: Sequence[Sequence[PackFile]]) -> None:
+        """Try to write these packs, and note the result in their files."""
+
+    def give_up(self, stripe: types_pb2.Stripe) -> None:
+        """No command needs this pack any more."""
+
+
+class _Sent(NamedTuple):
+    operation: int
+    payload: bytes  # a TellOwnRequest with one command
+    inodes: list[int]
+    sent_s: float
+    place: Place | None
+    file: PackFile | None
+    grant: metadata_pb2.NumberGrant | None
+
+
+class DelegatedCommands:
+    """The queue of delegated commands that are not confirmed yet. `run` must be running."""
+
+    def __init__(self, session: _Session, operations: Operations, root: ShareRoot) -> None:
+        self._session = session
+        self._root = root
+        self._operations = operations
+        self._connection: StreamConnection | None = None  # None: the master takes no delegated commands
+        self._sent: deque[_Sent] = deque()
+        self._sent_bytes = 0
+        self._files: deque[PackFile] = deque()  # of the commands in `_sent`
+        self._file_bytes = 0
+        self.contents: dict[int, bytes] = {}
+        """The bytes of these files, by inode. Whoever may change a file removes its entry first."""
+        self.burst = Burst()
+        self.packs: PackWriter
+        """Set it before a command has a file."""
+        self._acknowledged = 0
+        self._due, self._wake, self._round_ended = trio.Event(), trio.Event(), trio.Event()
+        self._is_hurried = self._lacks_credit = False  # then packs that are not full are written, too
+        self.count = 0
+        """Of all commands so far."""
+        self.seen_sequence = 0
+        """The commands were decided with all changes of their inodes up to this log entry."""
+        self.must_resend = False
+        self.grant: metadata_pb2.NumberGrant | None = None
+        """The last grant of inode numbers, if the identity is bound to shares."""
+
+    @property
+    def next_operation(self) -> int:
+        """The number of the next command, own or not."""
+        return self._operations.following
+
+    @property
+    def is_offered(self) -> bool:
+        """Whether the master gives exclusive leases to this session."""
+        return self._connection is not None
+
+    @property
+    def is_sent(self) -> bool:
+        """Whether all commands have left this process. Only then may a program get its answer."""
+        connection = self._connection
+        if connection is None or not self._sent:
+            return True
+        # The kernel drops what it has not sent if the process is killed. Only files fill a sound network.
+        return not (connection.has_unsent or (self._files and connection.kernel_has_unsent))
+
+    @property
+    def has_files(self) -> bool:
+        """Whether unconfirmed commands wait for packs."""
+        return bool(self._files)
+
+    @property
+    def unconfirmed_count(self) -> int:
+        """How many of the last commands are not confirmed yet."""
+        return len(self._sent)
+
+    def has_credit(self, now_s: float, file_bytes: int = 0) -> bool:
+        """Whether one more change may be sent now. `file_bytes`: of the file that it commits."""
+        sent = self._sent
+        return not sent or (
+            len(sent) < UNCONFIRMED_MAX
+            and self._sent_bytes < UNCONFIRMED_MAX_BYTES
+            and self._file_bytes + file_bytes < UNCONFIRMED_PACKED_MAX_BYTES
+            and (
+                self._root.mounted is None
+                or self._sent_bytes + self._file_bytes + max(file_bytes, OWN_PART_MAX_BYTES)
+                < IN_SHARE_MAX_BYTES
+            )
+            and now_s - sent[0].sent_s < UNCONFIRMED_MAX_S
+        )
+
+    def send(
+        self,
+        requests: Sequence[metadata_pb2.TellOwnRequest],
+        inodes: list[int],
+        now_s: float,
+        place: Place | None,
+        file: PackFile | None = None,
+    ) -> bool:
+        """Number and send the commands of one change of `inodes`. False: none will ever be performed.
+
+        Each request has one command; only a long file needs several. `place`: the name for the log, if a
+        command is lost and has no name in it. `file`: the bytes in the commands, for a pack.
+        """
+        if self._connection is None:
+            return False
+        if not self._sent:
+            self._acknowledged = self._operations.acknowledged
+        payloads = {}
+        for request in requests:
+            request.session_id, request.acknowledged = self._session.session_id, self._acknowledged
+            operation = request.commands[0].operation = self._operations.begin()
+            self._root.outward_own(request.commands[0])
+            payloads[operation] = request.SerializeToString()
+        try:
+            self._connection.notify(METADATA_TELL_OWN, b"".join(payloads.values()))
+        except UnavailableError:
+            for operation in payloads:
+                self._operations.end(operation)
+            return False
+        if not self._sent:
+            self._due.set()
+        for operation, payload in payloads.items():
+            self._sent.append(_Sent(operation, payload, inodes, now_s, place, file, self.grant))
+            if file is None:
+                self._sent_bytes += len(payload)
+            else:
+                self._files.append(file)
+                self.contents[file.inode] = file.data
+                self._file_bytes += len(payload)
+        if file is not None and self._file_bytes >= file.kind.stripe_size_bytes:
+            self._wake.set()  # a pack is full: write it while the program fills the next one
+        self.count += len(payloads)
+        return True
+
+    # --- waiting --------------------------------------------------------------------------------
+
+    async def wait_round(self) -> None:
+        """Wait until the next attempt to confirm commands has ended. There must be unconfirmed ones."""
+        self._is_hurried = True
+        self._wake.set()
+        await self._round_ended.wait()
+
+    async def wait_credit(self, file_bytes: int) -> None:
+        """Wait until `has_credit`. Packs are cut short only if no round is under way that may give credit."""
+        while not self.has_credit(trio.current_time(), file_bytes):
+            self._lacks_credit = True
+            self._wake.set()
+            await self._round_ended.wait()
+
+    async def wait_sent(self) -> None:
+        """Wait until all commands so far have left this process, are confirmed, or are lost."""
+        connection = self._connection
+        if self._files and connection is not None:  # a confirmation would cut their pack short
+            with trio.move_on_after(SENT_S):
+                if await connection.wait_sent():
+                    return
+        await self.wait_confirmed()
+
+    async def wait_confirmed(self) -> None:
+        """Wait until all commands so far are confirmed, or lost. The caller sets a deadline."""
+        count = self.count
+        while self.count - len(self._sent) < count:
+            await self.wait_round()
+
+    # --- the session's connection ---------------------------------------------------------------
+
+    def inodes(self) -> frozenset[int]:
+        """The inodes that unconfirmed commands change."""
+        return frozenset(inode for each in self._sent for inode in each.inodes)
+
+    def grants(self) -> list[metadata_pb2.NumberGrant]:
+        """The grants of inode numbers that the next master must see."""
+        used = [*[each.grant for each in self._sent], self.grant]
+        return list({each.first_number: each for each in used if each is not None}.values())
+
+    def disconnected(self) -> None:
+        """The connection is given up. The resume lists the inodes of all commands, so none may follow."""
+        self._connection = None
+
+    def connected(self, connection: StreamConnection, reply: metadata_pb2.OpenSessionReply) -> None:
+        """The session was opened or resumed."""
+        self._connection = connection if reply.grants_exclusive else None
+        if not reply.resumed:
+            self._lose("the mount was cut off for too long")
+        elif reply.entries_lost:
+            self._lose("earlier changes are lost")
+        self.must_resend = bool(self._sent)
+        if self.must_resend:
+            self._wake.set()
+        else:
+            self.seen_sequence = 0
+
+    async def run(self) -> NoReturn:
+        """Have commands confirmed until cancelled."""
+        while True:
+            if not self._sent:
+                self._due = trio.Event()
+                await self._due.wait()
+            with trio.move_on_after(LINGER_S):
+                await self._wake.wait()
+            hurried = self._is_hurried or self._lacks_credit or self.must_resend
+            self._is_hurried, self._wake = False, trio.Event()
+            if packs := due_packs(self._files, trio.current_time(), hurried=hurried):
+                await self.packs.write(packs)
+            try:
+                await self._confirm()
+            except (UnavailableError, NoSpaceError) as error:
+                log.debug("%d delegated commands are not confirmed yet: %s", len(self._sent), error.message)
+                await trio.sleep(RETRY_S)
+            except WormError as error:
+                self._lose(error.message)
+            self._lacks_credit = False
+            self._round_ended.set()
+            self._round_ended = trio.Event()
+
+    async def _confirm(self) -> None:
+        reply = await self._session.ask_now(METADATA_CONFIRM_OWN, self._question)
+        if reply is None:
+            return
+        owner = self._session.owner
+        for sequence in reply.sequences:
+            owner.on_confirmed(self._take_first().inodes, sequence)
+        self.seen_sequence = max([self.seen_sequence, *reply.sequences])
+        self._acknowledged = self._operations.acknowledged
+        self.must_resend = False
+        if reply.failure:
+            self._lose(reply.failure)
+        if not reply.has_credit:
+            owner.on_credit_ended()
+
+    def _question(self) -> metadata_pb2.ConfirmOwnRequest | None:
+        ready = list(takewhile(lambda each: each.file is None or each.file.is_tried, self._sent))
+        if not ready or (self.must_resend and len(ready) < len(self._sent)):
+            return None
+        files = [(each.operation, each.file) for each in ready if each.file is not None]
+        request = metadata_pb2.ConfirmOwnRequest(seen_sequence=self.seen_sequence, packs=pack_messages(files))
+        if self.must_resend:
+            request.again.MergeFromString(b"".join([each.payload for each in ready]))
+        else:
+            request.operations.extend([each.operation for each in ready])
+        return request
+
+    def _take_first(self) -> _Sent:
+        first = self._sent.popleft()
+        self._operations.end(first.operation)
+        if first.file is None:
+            self._sent_bytes -= len(first.payload)
+            return first
+        self._file_bytes -= len(first.payload)
+        self.contents.pop(first.file.inode, None)
+        stripe = self._files.popleft().stripe
+        if stripe is not None and not any(file.stripe is stripe for file in self._files):
+            self.packs.give_up(stripe)
+        return first
+
+    def _lose(self, why: str) -> None:
+        """Give up all unconfirmed commands: a later one may rely on an earlier one."""
+        if not self._sent:
+            return
+        inodes = self.inodes()
+        self.log_unconfirmed(why)
+        while self._sent:
+            self._take_first()
+        self.must_resend = False
+        self._session.owner.on_lost(inodes, in_log=False)
+
+    def log_unconfirmed(self, why: str) -> None:
+        """Name each unconfirmed command in the log: it will not be sent again."""
+        if self._sent:
+            log.error("%s that this mount answered may be lost: %s", counted(len(self._sent), "change"), why)
+        for each in self._sent:
+            log.error("not confirmed: %s", _described(each))
+
+
+def _described(sent: _Sent) -> str:
+    """A command for the log, with its names."""
+    (command,) = metadata_pb2.TellOwnRequest.FromString(sent.payload).commands
+    kind = command.WhichOneof("change") or ""
+    change = getattr(command, kind)
+    places = [
+        (getattr(change, parent), getattr(change, name))
+        for parent, name in (("parent", "name"), ("new_parent", "new_name"))
+        if hasattr(change, parent)
+    ]
+    if not places and sent.place is not None:
+        places = [sent.place]
+    names = " to ".join(f"{os.fsdecode(name)!r} in directory {parent}" for parent, name in places)
+    inode = command.made or command.touched[-1]
+    return " ".join(filter(None, (kind.replace("_", " "), names, f"(inode {inode})")))

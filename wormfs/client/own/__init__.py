@@ -1,1 +1,0 @@
-"""Own answers: changes that a mount decides by itself, under exclusive leases (docs/own-answers.md)."""

@@ -1,0 +1,134 @@
+"""Flushes written bytes: close commits them, fsync makes them durable, and both report losses."""
+
+from collections.abc import Callable
+from functools import partial
+
+import trio
+
+from wormfs.client.content.entries import Handle, locked_for_writing
+from wormfs.client.content.inode_state import InodeState
+from wormfs.client.delegated.operations import DelegatedOperations
+from wormfs.client.leases.file_locks import FileLocks
+from wormfs.client.leases.lost_changes import LOST, LostChanges
+from wormfs.client.leases.open_inodes import OpenInodes
+from wormfs.client.leases.write_leases import WriteLeases
+from wormfs.client.master.session import Session
+from wormfs.client.options import ClientOptions
+from wormfs.core.errors import DataLossError, WormError
+from wormfs.core.limits import OWN_PART_MAX_BYTES
+
+
+def _report_loss(state: InodeState) -> None:
+    """Raise the error of lost bytes or changes, once."""
+    error = state.take_loss()
+    if error is not None:
+        raise type(error)(error.message)
+
+
+class FlushRequests:
+    """The operations flush, fsync and sync."""
+
+    def __init__(
+        self,
+        session: Session,
+        inodes: OpenInodes,
+        leases: WriteLeases,
+        locks: FileLocks,
+        losses: LostChanges,
+        own: DelegatedOperations,
+        options: ClientOptions,
+    ) -> None:
+        self._session = session
+        self._inodes = inodes
+        self._leases = leases
+        self._locks = locks
+        self._losses = losses
+        self._own = own
+        self._options = options
+
+    async def flush(self, handle: Handle) -> None:
+        """Commit what was written: every other mount sees it afterwards."""
+        state = handle.state
+        state.gate.append_rest.end(handle)
+        failure = state.failure
+        lately = trio.current_time() - state.failed_s < self._options.suspect_s
+        if failure is not None and state.has_dirty and lately:
+            # Fail at once: else a process that closes many files after an error would wait a deadline for
+            # each.
+            raise type(failure)(failure.message) from failure
+        await self._commit_dirty(state)
+        if not self._session.own.is_sent:
+            await self._session.send_own()
+        await self._locks.wait_reported()
+        _report_loss(state)
+
+    async def _commit_dirty(self, state: InodeState, *, sync: bool = False) -> bool:
+        """Commit dirty data. True if the commit has also done the work of a Sync, as `sync` allows."""
+        # A synced file gets a pack to itself, so sending a long one to the master would gain nothing.
+        if self._own.can_commit(state) and not (sync and state.size_bytes > OWN_PART_MAX_BYTES):
+            await self._own.attempt(partial(self._own.commit, state), file_bytes=state.size_bytes)
+        if not state.has_dirty:
+            return False
+        async with locked_for_writing(state):
+            is_synced = False
+            try:
+                if sync:
+                    is_synced = await self._leases.flush_durably(state)
+                else:
+                    await self._leases.flush(state)
+            except WormError as error:
+                if error is state.lost:  # the bytes are dropped, and this error reports it
+                    state.lost = state.failure = None
+                    if sync:  # programs often ignore an error of close: it does not count for lost changes
+                        self._losses.take(state.inode)
+                else:
+                    state.failure, state.failed_s = error, trio.current_time()
+                raise
+            state.failure = None
+            return is_synced
+
+    async def fsync(self, handle: Handle, data_only: bool = False) -> None:
+        """Make written bytes durable. After an error they are kept, and the next attempt may succeed."""
+        handle.state.gate.append_rest.end(handle)
+        if not await self._commit_dirty(handle.state, sync=True):
+            await self._session.sync()
+        self._locks.check(handle)
+        changes = self._losses.take(handle.inode)
+        _report_loss(handle.state)
+        if changes:
+            raise DataLossError(f"inode {handle.inode}: {LOST}")
+
+    async def fsync_directory(self, inode: int) -> None:
+        """Make all changes of names so far durable, and all written bytes.
+
+        DataLossError: changes in this or another directory are lost; reported once.
+        """
+        take_losses = partial(self._losses.take_for_directory, inode)
+        await self._flush_all(take_losses)
+        await self._session.sync()
+        if take_losses():
+            raise DataLossError(f"inode {inode}: {LOST}")
+
+    async def sync(self) -> None:
+        """Make everything written and answered so far durable."""
+        await self._flush_all(self._losses.take_any)
+        await self._session.sync()
+        if self._losses.take_any():
+            raise DataLossError(LOST)
+
+    async def _flush_all(self, take_losses: Callable[[], bool]) -> None:
+        """Commit all dirty data. An error about dropped bytes reports the lost changes, too."""
+        failed: WormError | None = None
+        is_loss = False
+        for state in list(self._inodes.states.values()):
+            if state.has_dirty:
+                try:
+                    async with locked_for_writing(state):
+                        await self._leases.flush(state)
+                except WormError as error:  # the others are written nevertheless
+                    if failed is None:
+                        failed, is_loss = error, error is state.lost
+        if failed is not None:
+            if is_loss:
+                take_losses()
+            raise failed

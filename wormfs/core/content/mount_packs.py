@@ -1,0 +1,79 @@
+"""Rules for the first bytes of a file that a mount puts into a pack of its own.
+
+Each file joins the pack in a log entry of its own, in the order of the mount's commands. The first entry also
+notes the pack, by a FilesPacked without files. If a file's pack never comes, its bytes become extents.
+
+A long file comes in several commands, each with a part of its extents. The first one gives it all its bytes
+in the pack, and the others then change nothing.
+"""
+
+from collections.abc import Sequence
+
+from wormfs.core.content.packs import PACK_INDEX
+from wormfs.core.content.writing import WrittenStripe
+from wormfs.core.errors import InvalidError
+from wormfs.core.events import Event, FilesPacked, FileWritten, LongFileInlined, NewFormatUsed
+from wormfs.core.layout.file_map import check_extents, complete_stripe, plan_write
+from wormfs.core.limits import INLINE_MAX_BYTES, MOUNT_PACKED_MAX_BYTES
+from wormfs.core.model.patches import PACK_NUMBER, pack
+from wormfs.core.model.records import Extent, Inode, RangePatches, Stripe
+from wormfs.core.namespace.changes import check_content, existing_inode
+from wormfs.core.shares.share_keys import check_sealed
+from wormfs.core.state import At, Decision, StateView, Touch
+from wormfs.core.times import written_at
+
+
+def decide_whole_file(
+    view: StateView,
+    at: At,
+    *,
+    session_id: int,
+    inode: int,
+    extents: Sequence[Extent],
+    size_bytes: int,
+    mtime_ns: int,
+    stripe: WrittenStripe | None,
+    offset_bytes: int,
+) -> Decision:
+    """Give a file its bytes: those at `offset_bytes` of the pack `stripe`, else those in `extents`.
+
+    Raises InvalidError, StaleError, NoKeyError.
+    """
+    row = existing_inode(view, inode)
+    check_content(row)
+    if not row.size_bytes <= size_bytes <= min(MOUNT_PACKED_MAX_BYTES, row.stripe_size_bytes):
+        raise InvalidError(f"inode {inode}: a pack takes no file of {size_bytes} bytes")
+    mtime_ns = written_at(row.mtime_ns, mtime_ns) if mtime_ns else at.time_ns
+    whole = None if stripe is None or row.allocated_bytes else _pack_for(view, row, session_id, stripe)
+    events: tuple[Event, ...]
+    if whole is not None and 0 < size_bytes <= whole.valid_bytes - offset_bytes:
+        check_sealed(view, row, [whole.seal], ())
+        patches = (RangePatches(0, pack([(0, size_bytes, PACK_NUMBER, offset_bytes)])),)
+        event = FileWritten(inode, (whole,), (), size_bytes, mtime_ns, patches)
+        is_first = view.stripe_notes.pack(whole.stripe_id) is None
+        events = (NewFormatUsed(), event, FilesPacked((), (), (whole,), row.share)) if is_first else (event,)
+    elif row.allocated_bytes >= size_bytes:
+        event = FileWritten(inode, (), (), size_bytes, mtime_ns)
+        events = (event,)
+    else:
+        end_bytes = check_extents(row, extents)
+        if end_bytes > size_bytes:
+            raise InvalidError(f"inode {inode}: data past the end of a file of {size_bytes} bytes")
+        check_sealed(view, row, (), extents)
+        event = FileWritten(inode, (), tuple(extents), max(row.size_bytes, end_bytes), mtime_ns)
+        events = (LongFileInlined(), event) if size_bytes > INLINE_MAX_BYTES else (event,)
+    change = plan_write(view, row, event, at)
+    return Decision(events, change.inode, (Touch(inode, (), True, True),), change=change)
+
+
+def _pack_for(view: StateView, row: Inode, session_id: int, stripe: WrittenStripe) -> Stripe | None:
+    """The record of a pack. None if the file cannot use it, or if it is gone: repair may have replaced it."""
+    allocation, noted = view.allocations.get(stripe.stripe_id), view.stripe_notes.pack(stripe.stripe_id)
+    if allocation is not None and allocation.session_id == session_id:
+        named = row._replace(inode=allocation.inode)
+        whole = complete_stripe(view, named, session_id, PACK_INDEX, *stripe[1:])._replace(file=named.inode)
+    elif noted is not None and noted.share == row.share:
+        whole = view.content.owners(stripe.stripe_id, 1)[0].stripe._replace(index=PACK_INDEX)
+    else:
+        return None
+    return whole if whole.policy == row.policy else None

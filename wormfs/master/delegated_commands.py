@@ -1,0 +1,176 @@
+"""Performs the commands that mounts have answered already (docs/delegated-operations.md)."""
+
+import logging
+from collections.abc import Container
+from typing import cast
+
+from wormfs.core.errors import NoSpaceError, StaleError, UnavailableError, WormError
+from wormfs.core.leases.table import LeaseTable
+from wormfs.master.admission import SessionAdmission
+from wormfs.master.delegated_gate import DelegatedGate
+from wormfs.master.delegated_queue import DelegatedQueues, give_places
+from wormfs.master.dirty_data import DirtyDataReports
+from wormfs.master.exclusive import Exclusive
+from wormfs.master.recalls import Recalls
+from wormfs.master.share_gate import ShareGate
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.operations.delegated import change_of
+from wormfs.rpc.registry import DataBuffer, RequestContext
+from wormfs.rpc.v1 import metadata_pb2, types_pb2
+
+log = logging.getLogger(__name__)
+
+TIMES_APART_NS = 120 * 10**9
+"""A command whose time is further from the master's gets the master's: audits rely on these times."""
+
+
+class DelegatedCommandService:
+    """The handlers of TellOwn and ConfirmOwn."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        leases: LeaseTable,
+        admission: SessionAdmission,
+        exclusive: Exclusive,
+        recalls: Recalls,
+        unsaved: DirtyDataReports,
+        queues: DelegatedQueues,
+        gate: DelegatedGate,
+        shares: ShareGate,
+    ) -> None:
+        self._machine = machine
+        self._leases = leases
+        self._admission = admission
+        self._exclusive = exclusive
+        self._recalls = recalls
+        self._unsaved = unsaved
+        self._queues = queues
+        self._gate = gate
+        self._shares = shares
+
+    async def tell(
+        self, context: RequestContext, request: metadata_pb2.TellOwnRequest, _: DataBuffer | None
+    ) -> types_pb2.Empty:
+        """Perform commands under exclusive leases. After any error the client sends them to `confirm`."""
+        session, leases = request.session_id, self._leases
+        await self._machine.log.admit()
+        await self._admission.admit_session(session, context.connection)
+        holder_of, now_ns = leases.exclusive.holders.get, self._machine.now_ns()
+        waiting = self._queues.sessions
+        with self._machine.together():
+            for command in request.commands[:]:  # without a slice, iteration ends by a slow IndexError
+                made = command.made
+                opened = made if command.make_node.open else command.set_attr.inode if command.opens else 0
+                for inode in (*command.touched[:], made, opened):
+                    if inode and holder_of(inode) != session:
+                        raise StaleError(f"session {session} has no exclusive lease of inode {inode}")
+                _sign(request, command, now_ns)
+                self._gate.admit(command)
+                if command.for_pack or session in waiting:
+                    self._queues.add(command)
+                else:
+                    self._gate.perform(command)
+                if opened:
+                    leases.opened(session, opened)
+                    leases.grant_write(session, opened)
+        return types_pb2.Empty()
+
+    async def confirm(
+        self, context: RequestContext, request: metadata_pb2.ConfirmOwnRequest, _: DataBuffer | None
+    ) -> metadata_pb2.ConfirmOwnReply:
+        """Report the results of commands; perform those first that were sent again."""
+        session = request.again.session_id = request.session_id
+        await self._admission.admit_session(session, context.connection)
+        reply = metadata_pb2.ConfirmOwnReply(has_credit=self._exclusive.has_credit)
+        if request.again.commands:
+            await self._perform_again(context, request, reply)
+            return reply
+        packs = self._gate.packs(session, request.packs)
+        try:
+            self._queues.perform(session, max(request.operations, default=0), packs)
+        except WormError as error:
+            raise UnavailableError(
+                f"session {session} must send its delegated commands again: {error}"
+            ) from error
+        reply.sequences.extend([self._result(session, operation) for operation in request.operations])
+        if not all(reply.sequences):
+            raise UnavailableError(f"session {session} must send its delegated commands again")
+        return reply
+
+    def _result(self, session: int, operation: int) -> int:
+        """The sequence number of a command's log entry; 0: the command was not performed."""
+        stored = self._machine.read(lambda state: state.sessions.reply(session, operation))
+        return metadata_pb2.OwnResult.FromString(stored).sequence if stored else 0
+
+    async def _perform_again(
+        self,
+        context: RequestContext,
+        request: metadata_pb2.ConfirmOwnRequest,
+        reply: metadata_pb2.ConfirmOwnReply,
+    ) -> None:
+        """Perform commands up to the first one that fails. Other sessions may have been served meanwhile."""
+        session, commands = request.session_id, request.again.commands
+        inodes = {inode for command in commands for inode in command.touched}
+        inodes = set(self._shares.usable(context.principal, inodes, writes=True))
+        undone = [command for command in commands if not self._result(session, command.operation)]
+        needed = inodes & {inode for command in undone for inode in command.touched}
+        while owed := self._exclusive.recall_inodes(session, needed):
+            await self._recalls.wait_answered(owed)
+            self._admission.check(session, context.connection)
+        changed = self._changed_by_others(request, needed)
+        # The same commands come again if the reply is lost. By then the first of them hide these changes.
+        notes, last = self._admission.notes[session], commands[-1].operation
+        changed |= notes.changed_by_others.get(last, set())
+        notes.changed_by_others = {last: changed}
+        self._queues.drop(session)  # they all came again
+        give_places(commands, self._gate.packs(session, request.packs))
+        try:
+            for command in commands:
+                sequence = self._result(session, command.operation)
+                if not sequence:
+                    _check_unchanged(command, changed)
+                    _sign(request.again, command, self._machine.now_ns())
+                    self._gate.admit(command)
+                    outcome = self._gate.perform(command)
+                    self._recalls.recall_readers(session, command.operation, outcome.touched)
+                    sequence = cast("metadata_pb2.OwnResult", outcome.reply).sequence
+                reply.sequences.append(sequence)
+        except (UnavailableError, NoSpaceError) as error:
+            self._recalls.recall_readers(session, 0, self._machine.take_unapplied())
+            raise UnavailableError(error.message) from error
+        except WormError as error:
+            log.warning("session %d comes too late with its changes: %s", session, error.message)
+            reply.failure = error.message
+        self._leases.end_exclusive(session)  # it has only those that it claimed for these commands
+        self._unsaved.resent(session)
+        await self._recalls.wait_answered(self._leases.untold_to(session, inodes))
+
+    def _changed_by_others(self, request: metadata_pb2.ConfirmOwnRequest, inodes: set[int]) -> set[int]:
+        """Those of the inodes that another session writes, or changed after the commands were decided."""
+        session = request.session_id
+        own = {self._result(session, command.operation) for command in request.again.commands}
+        return {
+            row.inode
+            for row in self._machine.read(lambda state: [*filter(None, map(state.inodes.get, inodes))])
+            if (row.change > request.seen_sequence and row.change not in own)
+            or self._leases.foreign_writer(session, row.inode)
+        }
+
+
+def _sign(request: metadata_pb2.TellOwnRequest, command: metadata_pb2.OwnCommand, now_ns: int) -> None:
+    """Give a command its caller and its final time."""
+    caller = command.caller
+    caller.session_id, caller.operation = request.session_id, command.operation
+    caller.acknowledged = request.acknowledged
+    if abs(command.time_ns - now_ns) >= TIMES_APART_NS:
+        command.time_ns = now_ns
+
+
+def _check_unchanged(command: metadata_pb2.OwnCommand, changed: Container[int]) -> None:
+    """Raise StaleError if the command could undo a change. Other names in its directories do not matter."""
+    _, change = change_of(command)
+    parents = getattr(change, "parent", 0), getattr(change, "new_parent", 0)
+    for inode in command.touched:
+        if inode in changed and inode not in parents:
+            raise StaleError(f"another mount changed inode {inode} meanwhile")

@@ -1,0 +1,158 @@
+"""Holds delegated commands back while the pack of one of them is being written.
+
+The command that closes such a file has the file's bytes, and waits here with all later commands of its
+session. When the pack has come, they are performed in order. If it does not come, they are performed all the
+same, and the bytes go into the log.
+
+Invariant: a session keeps the exclusive leases of all inodes that its waiting commands change.
+"""
+
+import logging
+from collections import Counter, deque
+from collections.abc import Collection, Iterable, Sequence
+from copy import copy
+from dataclasses import dataclass, field
+from itertools import takewhile
+from typing import NamedTuple
+
+import trio
+
+from wormfs.core.limits import NUMBER_MAX, OWN_PART_MAX_BYTES, PACK_WAIT_S
+from wormfs.core.wording import counted
+from wormfs.master.admission import SessionAdmission
+from wormfs.master.delegated_gate import DelegatedGate, weight_bytes
+from wormfs.metadata.machine.machine import Machine
+from wormfs.rpc.v1 import metadata_pb2
+
+log = logging.getLogger(__name__)
+
+DISCONNECTED_WAIT_S = 0.5
+"""A mount without a connection may be dead, and then only this process has its last changes."""
+QUEUE_MAX_BYTES = 32 << 20
+QUEUE_MAX = 4096
+"""Beyond these limits nothing waits. They are above the credit of a mount."""
+
+
+class _Waiting(NamedTuple):
+    command: metadata_pb2.OwnCommand
+    inodes: Sequence[int]
+    size_bytes: int
+    since_s: float
+
+
+@dataclass(slots=True)
+class _Queue:
+    waiting: deque[_Waiting] = field(default_factory=deque)
+    inodes: Counter[int] = field(default_factory=Counter)
+    size_bytes: int = 0
+    bound_identity: str = ""
+
+
+def give_places(commands: Iterable[metadata_pb2.OwnCommand], packs: Iterable[metadata_pb2.OwnPack]) -> None:
+    """Note in each command where its bytes lie, if one of the packs has them. Other places are dropped."""
+    places = {
+        operation: (pack.stripe, offset_bytes)
+        for pack in packs
+        for operation, offset_bytes in zip(pack.operations, pack.offsets_bytes, strict=False)
+    }
+    for command in commands:
+        if command.operation in places:
+            stripe, command.place.offset_bytes = places[command.operation]
+            command.place.stripe.CopyFrom(stripe)
+        elif command.for_pack:
+            command.ClearField("place")
+
+
+class DelegatedQueues:
+    """The waiting commands of all sessions."""
+
+    def __init__(self, machine: Machine, admission: SessionAdmission, gate: DelegatedGate) -> None:
+        self._machine = machine
+        self._gate = gate
+        self._notes = admission.notes
+        self._connections = admission.connections
+        self._queues: dict[int, _Queue] = {}  # by session; none is empty
+        self.sessions: Collection[int] = self._queues.keys()
+        """Those with waiting commands."""
+
+    def add(self, command: metadata_pb2.OwnCommand) -> None:
+        """Let a command wait. Its caller and time are final. Raises as `perform`."""
+        session = command.caller.session_id
+        queue = self._queues.setdefault(session, _Queue())
+        inodes = [*command.touched, command.made] if command.made else command.touched[:]
+        size_bytes, notes = min(command.commit_write.size_bytes, OWN_PART_MAX_BYTES), self._notes[session]
+        if notes.grants is not None:
+            # It may lie about the size. A copy does not keep the rest of the request in memory.
+            command = copy(command)
+            size_bytes, queue.bound_identity = weight_bytes(command), notes.identity
+        queue.waiting.append(_Waiting(command, inodes, size_bytes, trio.current_time()))
+        queue.inodes.update(inodes)
+        queue.size_bytes += size_bytes
+        if self._counted_bytes(queue) > QUEUE_MAX_BYTES or len(queue.waiting) > QUEUE_MAX:
+            self.perform(session)
+
+    def _counted_bytes(self, queue: _Queue) -> int:
+        """All sessions of an identity that is bound to shares count together."""
+        identity = queue.bound_identity
+        if not identity:
+            return queue.size_bytes
+        return sum([each.size_bytes for each in self._queues.values() if each.bound_identity == identity])
+
+    def inodes(self, session: int) -> Collection[int]:
+        """The inodes that the waiting commands of a session change."""
+        queue = self._queues.get(session)
+        return queue.inodes.keys() if queue is not None else ()
+
+    def operations(self, session: int) -> range:
+        """From the first to the last waiting command of a session."""
+        queue = self._queues.get(session)
+        if queue is None:
+            return range(0)
+        return range(queue.waiting[0].command.operation, queue.waiting[-1].command.operation + 1)
+
+    def perform(
+        self, session: int, through: int = NUMBER_MAX, packs: Iterable[metadata_pb2.OwnPack] = ()
+    ) -> None:
+        """Perform the waiting commands up to an operation, and those behind it that need no pack.
+
+        Raises what a command raises. All go on waiting then: those that were performed are remembered.
+        """
+        queue = self._queues.get(session)
+        if queue is None:
+            return
+        commands = [each.command for each in queue.waiting]
+        due = list(takewhile(lambda each: each.operation <= through or not each.for_pack, commands))
+        give_places(due, packs)
+        with self._machine.together():
+            for command in due:
+                self._gate.perform(command)
+        for _ in due:
+            done = queue.waiting.popleft()
+            queue.inodes.subtract(done.inodes)
+            queue.size_bytes -= done.size_bytes
+        queue.inodes = +queue.inodes
+        if not queue.waiting:
+            del self._queues[session]
+
+    def drop(self, session: int) -> None:
+        """Forget the waiting commands of a session."""
+        self._queues.pop(session, None)
+
+    def finish(self, session: int) -> None:
+        """Perform all waiting commands of a session, because it loses leases that they need."""
+        try:
+            self.perform(session)
+        except Exception as error:  # nonsense in a command may raise anything; it must not end the master
+            changes = counted(len(self._queues[session].waiting), "change")
+            log.error("session %d: %s may be lost, unless it comes back: %s", session, changes, error)
+            self.drop(session)
+            self._connections.pop(session, None)  # it must resume: no later command may pass these
+
+    def perform_overdue(self, now_s: float) -> None:
+        """Give up waiting for packs that are late. Call this several times a second."""
+        for session, queue in list(self._queues.items()):
+            connection = self._connections.get(session)
+            is_connected = connection is not None and not connection.closed.is_set()
+            if now_s - queue.waiting[0].since_s > (PACK_WAIT_S if is_connected else DISCONNECTED_WAIT_S):
+                log.info("session %d: its pack does not come, so the files go into the metadata", session)
+                self.finish(session)

@@ -1,0 +1,178 @@
+"""Keeps the rows that changes replace, for as long as a snapshot shows them. kept_tables.py has the rule.
+
+Only the first change of a row after a snapshot keeps anything. Inodes that are newer than all snapshots, or
+have no name in any, keep nothing.
+"""
+
+import sqlite3
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+from wormfs.core.errors import DataLossError
+from wormfs.core.model.records import FileStripe, Inode, Snapshot, Stripe
+from wormfs.core.model.snapshot_inodes import MADE_UP, parts_of
+from wormfs.metadata.state import kept_tables
+from wormfs.metadata.state.head import StateHead
+from wormfs.metadata.state.kept_tables import INODES, STRIPES, UndoTable
+from wormfs.metadata.state.snapshots import SnapshotRows
+from wormfs.metadata.state.stripe_index import StripeIndex
+
+CACHED_INODES = 16_384
+_KEEP = {table: table.keep for table in kept_tables.TABLES}
+_ROW = f"SELECT inode, {', '.join(INODES.values)} FROM kept_inodes WHERE inode = ?"
+_KEEP_INODE = (
+    f"INSERT INTO kept_inodes SELECT ?2, ?1, {', '.join('?' * len(INODES.values))} "
+    f"WHERE NOT EXISTS ({INODES.is_kept})"
+)
+_NO_ROW = (None,) * len(INODES.values)
+
+
+class SqliteUndoRecords:
+    """Implements wormfs.core.state.UndoRecords."""
+
+    def __init__(
+        self,
+        connection: sqlite3.Connection,
+        head: StateHead,
+        snapshots: SnapshotRows,
+        index: StripeIndex,
+        real_row: Callable[[int], Inode | None],
+        take_stripe: Callable[[int, int], Stripe],
+    ) -> None:
+        """`take_stripe`: removes the row of an inode and an index from `stripes`, and returns it."""
+        self._execute = connection.execute
+        self._head = head
+        self.snapshots = snapshots
+        self._index = index
+        self._real_row = real_row
+        self._take_stripe = take_stripe
+        self._cached_for: object = None  # the `by_name` that the next two are true for
+        self._showing: dict[int, int] = {}
+        self._kept_inodes: set[int] = set()
+
+    # --- reading ------------------------------------------------------------------------------
+
+    def select(self, query: str, parameters: Sequence[Any]) -> sqlite3.Cursor:
+        """Run a query about one inode, which is the first parameter, and may be in a snapshot."""
+        if parameters[0] < MADE_UP:
+            return self._execute(query, parameters)
+        shown = parts_of(parameters[0])
+        snapshot = self.snapshots.by_slot.get(shown.slot)
+        if snapshot is None:
+            return self._execute(query, parameters)
+        return self._execute(kept_tables.IN_SNAPSHOT + query, (snapshot.number, shown.inode, *parameters[1:]))
+
+    def row_in(self, snapshot: Snapshot, inode: int) -> Inode | None:
+        """A real inode's row as a snapshot has it; None if the inode has no name there."""
+        if inode > snapshot.last_inode:
+            return None
+        query = f"{_ROW} AND snapshot >= ? ORDER BY snapshot LIMIT 1"
+        found = self._execute(query, (inode, snapshot.number)).fetchone()
+        row = self._real_row(inode) if found is None else Inode._make(found)
+        return row if row is not None and row.nlink else None
+
+    def last_row(self, inode: int) -> Inode | None:
+        """An inode's row, or the newest kept one if the inode is gone."""
+        row = self._real_row(inode)
+        if row is not None:
+            return row
+        query = f"{_ROW} AND mode IS NOT NULL ORDER BY snapshot DESC LIMIT 1"
+        found = self._execute(query, (inode,)).fetchone()
+        return None if found is None else Inode._make(found)
+
+    # --- keeping ------------------------------------------------------------------------------
+
+    def _prepare(self, inode: int) -> None:
+        if inode >= MADE_UP:
+            raise DataLossError(f"the log changes inode {inode}, which is in a snapshot")
+        is_full = len(self._showing) + len(self._kept_inodes) > CACHED_INODES
+        if is_full or self._cached_for is not self.snapshots.by_name:
+            self._cached_for = self.snapshots.by_name
+            self._showing.clear()
+            self._kept_inodes.clear()
+
+    def _newest_showing(self, inode: int, snapshots: Sequence[Snapshot]) -> int:
+        """The number of the newest of these snapshots in which the inode has a name; 0: none."""
+        for snapshot in reversed(snapshots):
+            if inode > snapshot.last_inode:
+                break
+            if self.row_in(snapshot, inode) is not None:
+                return snapshot.number
+        return 0
+
+    def _needed_by(self, inode: int) -> int:
+        self._prepare(inode)
+        number = self._showing.get(inode)
+        if number is None:
+            number = self._newest_showing(inode, list(self.snapshots.by_name.values()))
+            self._showing[inode] = number
+        return number
+
+    def keep_inode(self, inode: int) -> None:
+        """Call before an inode's row is made, changed or removed, if there is a snapshot."""
+        self._prepare(inode)
+        newest = next(reversed(self.snapshots.by_name.values()))
+        if inode <= newest.last_inode and inode not in self._kept_inodes:
+            row = self._real_row(inode)
+            self._execute(_KEEP_INODE, (newest.number, inode, *(row[1:] if row else _NO_ROW)))
+            self._kept_inodes.add(inode)
+
+    def keep(self, table: UndoTable, inode: int, keys: Iterable[int | bytes]) -> None:
+        """Call before an inode's rows with these keys are made, changed or removed."""
+        if self.snapshots.by_name and (number := self._needed_by(inode)):
+            for key in keys:
+                if table is STRIPES:
+                    self._keep_stripe(number, inode, key)
+                else:
+                    self._execute(_KEEP[table], (number, inode, key))
+
+    def _keep_stripe(self, number: int, inode: int, index: int | bytes) -> None:
+        if self._execute(STRIPES.is_kept, (number, inode, index)).fetchone():
+            return
+        query = "SELECT coalesce(max(stripe_index) + 1, 0) FROM stripes WHERE inode = ?"
+        (kept_index,) = self._execute(query, (inode + MADE_UP,)).fetchone()
+        self._index.note(inode, int(index), is_copied=True)
+        copied = self._execute(kept_tables.COPY_STRIPE, (inode, index, kept_index)).rowcount
+        self._head.count("stripes", copied)
+        values = (inode, index, number, kept_index if copied else None)
+        self._execute("INSERT INTO kept_stripes VALUES (?, ?, ?, ?)", values)
+
+    # --- purging ------------------------------------------------------------------------------
+
+    def purge(self, number: int, row_count: int) -> list[FileStripe]:
+        """Give rows of the oldest deleted snapshot to older snapshots that need them; remove the others.
+
+        Returns the stripes that lost an owner. Forgets the snapshot when it has no rows left.
+        """
+        older = [each for each in self.snapshots.by_name.values() if each.number < number]
+        released: list[FileStripe] = []
+        for table in kept_tables.TABLES:
+            keys = ", ".join(table.keys)
+            query = f"SELECT {keys} FROM kept_{table.name} WHERE snapshot = ? ORDER BY {keys} LIMIT ?"
+            page = self._execute(query, (number, row_count)).fetchall()
+            for key in page:
+                released += self._purge_row(table, key, number, older)
+            row_count -= len(page)
+            if not row_count:
+                return released
+        self.snapshots.forget(number)
+        return released
+
+    def _purge_row(
+        self, table: UndoTable, key: Sequence[Any], number: int, older: Sequence[Snapshot]
+    ) -> list[FileStripe]:
+        inode = key[0]
+        if table is INODES:
+            heir = older[-1].number if older and inode <= older[-1].last_inode else 0
+        else:
+            heir = self._newest_showing(inode, older)
+        has_own = f"{table.is_kept} AND snapshot < {number}"
+        this_row = f"WHERE {table.given_key} AND snapshot = {number}"
+        if heir and not self._execute(has_own, (heir, *key)).fetchone():
+            self._execute(f"UPDATE kept_{table.name} SET snapshot = ?1 {this_row}", (heir, *key))
+            return []
+        remove = f"DELETE FROM kept_{table.name} {this_row} RETURNING {table.values[0]}"
+        ((kept_index,),) = self._execute(remove, (0, *key)).fetchall()
+        if table is not STRIPES or kept_index is None:
+            return []
+        return [FileStripe(inode + MADE_UP, self._take_stripe(inode + MADE_UP, kept_index))]

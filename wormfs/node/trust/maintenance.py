@@ -1,0 +1,160 @@
+"""Keeps a node's identity usable: its certificate, and the CA's key if the node may be master."""
+
+import datetime
+import logging
+import random
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from itertools import chain
+from typing import NoReturn
+
+import trio
+
+from wormfs.client.joining import fetch_authority
+from wormfs.client.master.search import trusted_nodes, usable_addresses
+from wormfs.client.renewal import CHECK_S, TIMEOUT_S, is_due, renew
+from wormfs.core.auth.identities import Kind
+from wormfs.core.errors import UnavailableError, WormError
+from wormfs.core.repeats import RepeatFilter
+from wormfs.node.trust.file_records import note_certificate
+from wormfs.node.trust.joining import enrollment_addresses
+from wormfs.node.trust.lost_ca import is_newer_than
+from wormfs.node.trust.waiting import WaitForServers
+from wormfs.rpc import methods as m
+from wormfs.rpc.stream_client import open_connection
+from wormfs.rpc.v1 import cluster_pb2
+from wormfs.security.ca import CertificateAuthority, fingerprint, is_issued_by, is_valid_at, pinned
+from wormfs.security.credentials import Credentials, own
+from wormfs.security.offline import give_identity
+from wormfs.settings.node import NodeConfig
+
+_PAUSE_S = 1.0
+_RETRY_S = 5.0
+"""After a failure: the cluster could lose the key of a new CA while one node has it alone."""
+_LOOK_S = 2.0
+"""How often the node looks for other CAs in its access table."""
+log = logging.getLogger(__name__)
+
+
+class IdentityMaintenance:
+    """Looks after the identity of this process, if it has one."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        seeds: Sequence[str] = (),
+        known: Callable[[], cluster_pb2.ClusterMap] = cluster_pb2.ClusterMap,
+    ) -> None:
+        """`seeds`: addresses where a cluster map can be had, while the node runs. `known`: else this map."""
+        self._known = known
+        self._config = config
+        self._seeds = seeds
+
+    async def wait_usable(self) -> None:
+        """Return when a node that starts can serve: other nodes may have to help with its identity first."""
+        waiting = WaitForServers("for a node that completes the identity of this one")
+        while (credentials := own()) is not None:
+            try:
+                return await self._mend(credentials, "")
+            except (WormError, OSError) as error:
+                if not self._needs_help(credentials):
+                    return None
+                waiting.note_failure(str(error))
+            await trio.sleep(_PAUSE_S * (0.5 + random.random()))
+
+    async def run(self, trusted: Callable[[], str]) -> NoReturn:
+        """Renew what is due, until cancelled. `trusted`: the CAs of the node's access table."""
+        failing = RepeatFilter()
+        was_valid = True
+        handled, until = "", trio.current_time() + CHECK_S * random.random()
+        while True:
+            await trio.sleep(_LOOK_S)
+            credentials, wanted = own(), trusted()
+            if credentials is None:
+                continue
+            is_valid = _is_valid(credentials)
+            has_jumped, was_valid = was_valid and not is_valid, is_valid  # the clock, most likely
+            if wanted == handled and trio.current_time() < until and not has_jumped:
+                continue
+            handled, pause_s = wanted, CHECK_S
+            try:
+                await self._mend(credentials, wanted)
+                failing.ends()
+                was_valid = _is_valid(credentials)
+            except (WormError, OSError) as error:
+                pause_s = _RETRY_S
+                if failing.is_news(str(error)):
+                    log.warning("the identity of this node cannot be renewed now: %s", error)
+            until = trio.current_time() + pause_s * (0.5 + random.random())
+
+    def _needs_help(self, credentials: Credentials) -> bool:
+        """Whether the node cannot serve: its certificate has expired, or its etcd member cannot get one."""
+        expired = datetime.datetime.now(datetime.UTC) > credentials.certificate.not_valid_after_utc
+        return expired or (self._config.metadata.managed and credentials.authority() is None)
+
+    async def _others(self) -> list[str]:
+        """Addresses of other nodes: as configured, and as the cluster map has them."""
+        configured, found = enrollment_addresses(self._config), self._known()
+        with suppress(WormError):
+            async with open_connection(self._seeds, timeout_s=TIMEOUT_S) as connection:
+                request = cluster_pb2.GetClusterMapRequest()
+                call = connection.call(m.CLUSTER_GET_CLUSTER_MAP, request, timeout_s=TIMEOUT_S)
+                found = (await call).message
+        nodes = (node for node in trusted_nodes(found) if node.online and node.name != self._config.name)
+        return list(dict.fromkeys(chain(configured, *map(usable_addresses, nodes))))
+
+    async def _mend(self, credentials: Credentials, trusted: str) -> None:
+        if is_newer_than(credentials, trusted):
+            trusted = ""
+        if trusted and trusted.encode("ascii") != credentials.trusted_pem:
+            credentials.trust(trusted.encode("ascii"))
+        issuer = credentials.trusted()[0]
+        due = is_due(credentials.certificate, datetime.datetime.now(datetime.UTC)) or not _is_valid(
+            credentials
+        )
+        if not due:  # with the key it needs no master for its certificate
+            await self._fetch_key(credentials, issuer)
+        if due or not is_issued_by(credentials.certificate, issuer):
+            await self._renew(credentials, issuer)
+        await self._fetch_key(credentials, issuer)
+
+    async def _fetch_key(self, credentials: Credentials, issuer: bytes) -> None:
+        """Get the key of the CA that issues, if this node lacks it.
+
+        A node needs the key without etcd, too: the metadata may go there one day.
+        """
+        if credentials.identity.kind is not Kind.HOST and not _is_of(credentials.authority(), issuer):
+            await fetch_authority(credentials, await self._others(), fingerprint(issuer))
+            log.info("this node has the key of the cluster's CA: as master it can let machines in")
+
+    async def _renew(self, credentials: Credentials, issuer: bytes) -> None:
+        """A node with the CA's key needs no other: all nodes may have been off for a year.
+
+        The key of an older CA does, too, if that is still trusted, and the certificate is due.
+        """
+        authority, now = credentials.authority(), datetime.datetime.now(datetime.UTC)
+        if authority is None or not _is_of(authority, issuer):
+            try:
+                return await renew(credentials, await self._others())
+            except WormError:
+                if authority is None or pinned(credentials.trusted(), authority.fingerprint) is None:
+                    raise
+                if not is_due(credentials.certificate, now):
+                    raise
+        if not authority.is_valid_at(now):
+            raise UnavailableError(
+                f"the cluster's CA is not valid on {now:%Y-%m-%d}: set the clock of this machine"
+            )
+        trusted_pem = credentials.trusted_pem
+        give_identity(credentials.folder, authority, credentials.identity, now, trusted_pem=trusted_pem)
+        credentials.reload()
+        note_certificate(credentials)
+        log.info("%s has a new certificate", credentials.identity.short)
+
+
+def _is_valid(credentials: Credentials) -> bool:
+    return is_valid_at(credentials.certificate, datetime.datetime.now(datetime.UTC))
+
+
+def _is_of(authority: CertificateAuthority | None, certificate: bytes) -> bool:
+    return authority is not None and authority.fingerprint == fingerprint(certificate)
