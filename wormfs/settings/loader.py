@@ -170,7 +170,7 @@ def _keys_of(item: dataclasses.Field[Any]) -> tuple[str, ...]:
 
 def _old_paths(schema: type[Any], path: tuple[str, ...] = ()) -> dict[tuple[str, ...], tuple[str, ...]]:
     """The current path of each setting that was renamed, by its old path."""
-    found = {}
+    found: dict[tuple[str, ...], tuple[str, ...]] = {}
     for item in dataclasses.fields(schema):
         key, *old = _keys_of(item)
         found |= {(*path, each): (*path, key) for each in old}
