@@ -20,7 +20,7 @@ help:
 	@echo 'make check     ruff, mypy --strict, import-linter, stale stubs'
 	@echo 'make format    let ruff format and mend what it can'
 	@echo 'make sim       simulated clusters under faults: a minute of new seeds (SIM="--seed N": one again)'
-	@echo 'make sim-year  a simulated year of twelve hosted nodes, with cheats (docs/hosting.md)'
+	@echo 'make sim-year  a simulated year of twelve hosted nodes, with cheats (docs/hosting/hosting.md)'
 	@echo 'make storm     10,000 real faults against eight nodes under load (STORM="--seed N --faults N"; root)'
 	@echo 'make fuzz      strangers send nonsense to a node for a minute (FUZZ="--seconds 3600"; root)'
 	@echo 'make bench     figures, beside GlusterFS: bench-results/*.json (root)'

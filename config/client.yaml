@@ -1,6 +1,6 @@
 # Where `wormfs mount` and the other commands find the cluster: ~/.config/wormfs/client.yaml, or
 # /etc/wormfs/client.yaml for everyone, or any file with --config. The --cluster flag and the
-# WORMFS_CLUSTER variable win over the default files. docs/values.md has the forms of values.
+# WORMFS_CLUSTER variable win over the default files. docs/reference/values.md has the forms of values.
 
 # Any nodes of the cluster; one that answers is enough.
 cluster:

@@ -2,7 +2,7 @@
 # The other servers' files are the same but for what names the server: `name`, the addresses it listens
 # on, and `member`. Each server runs its etcd member itself; only the program etcd must be there.
 # Further servers: the same without `managed`, `member` and `folder`. A server that replaces a lost one:
-# `wormfs members remove` and `wormfs members add` first; docs/operations.md has every step.
+# `wormfs members remove` and `wormfs members add` first; docs/operate/operations.md has every step.
 name: server-1
 disks:   # each a mounted file system; to try it on plain folders, add `mounted_disks: false`
   - /srv/wormfs/disk-1

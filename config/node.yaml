@@ -3,7 +3,7 @@
 # there is none. Each one is also a variable (policy: {k: 4} is WORMFS_NODE_POLICY_K) and a flag
 # (--set policy.k=4); flags win over variables, variables over this file.
 # `wormfs-node --config FILE --check` names every mistake with its line.
-# docs/values.md has the forms of sizes, durations, rates, addresses and lists.
+# docs/reference/values.md has the forms of sizes, durations, rates, addresses and lists.
 
 # The node's name in the cluster, for people. Unique. Default: the host's name.
 name: node-1
@@ -20,7 +20,7 @@ mounted_disks: true
 
 # The folder where the node records its disks and their cluster; it must not be on one of these disks. When
 # the recorded disks are missing, the node waits for them, and does not form a new cluster. Empty: no records.
-# While no disk has space for the metadata's state, it is kept here (docs/running-out.md).
+# While no disk has space for the metadata's state, it is kept here (docs/operate/running-out.md).
 # If this folder belongs to the user wormfs, as with the Debian package, the node runs as this user.
 home: /var/lib/wormfs
 
@@ -42,7 +42,7 @@ listen: 127.0.0.1:7400
 
 # What `wormfs token create --role node` printed there: it lets this node in, once. The line may stay.
 # With the engine etcd it needs no `join`: the token is shown to the nodes beside etcd's members.
-# Else, without `join`, the node finds the token's cluster on the local network (docs/discovery.md).
+# Else, without `join`, the node finds the token's cluster on the local network (docs/deploy/discovery.md).
 # join_token: worm1....
 
 # Read when the first node forms the cluster.
@@ -144,7 +144,7 @@ log:
   level: info            # debug, info, warning, error
   json: false            # true: a JSON object a line
 
-# The web page and the REST API (docs/rest.md). A process of its own serves both over HTTPS. Turn them on for
+# The web page and the REST API (docs/reference/rest.md). A process of its own serves both over HTTPS. Turn them on for
 # two servers or more: then the page is there when one server is down.
 admin:
   # host:port. Without it there is no page.
@@ -171,7 +171,7 @@ audit:
   # A syslog server that gets each record, too: host:port (TCP), or the socket of this machine's own syslog.
   # send_to: unix:/dev/log
 
-# Finds disks that are about to fail, and takes them out: docs/disks.md.
+# Finds disks that are about to fail, and takes them out: docs/operate/disks.md.
 disk_health:
   # So often the master asks all nodes about their disks. 0: this node neither watches nor judges disks.
   every: 10s
@@ -181,15 +181,15 @@ disk_health:
   smartctl: smartctl
   smart_every: 1h
 
-# Servers of many owners: docs/hosting.md. The same on every node that may be master; hosted nodes need none of it.
+# Servers of many owners: docs/hosting/hosting.md. The same on every node that may be master; hosted nodes need none of it.
 hosting:
   # true: hosted nodes get chunks of encrypted shares, prove that they keep them, and earn credits.
   enabled: false
-  # With `enabled`: announce this server on the local network, so that a token is enough to join (docs/discovery.md).
+  # With `enabled`: announce this server on the local network, so that a token is enough to join (docs/deploy/discovery.md).
   announce: true
   # The length of an hour for credits and reputation. Only tests and demos shorten it.
   hour: 1h
-  # Who sells storage credits (docs/credits.md). `mock` takes no money: every user can make credits out of nothing.
+  # Who sells storage credits (docs/hosting/credits.md). `mock` takes no money: every user can make credits out of nothing.
   payment_provider: none
   # So often the master asks for a proof of each stripe on hosted disks.
   prove_every: 4h
@@ -198,12 +198,12 @@ hosting:
   read_per_round: 4GiB
   # The length of a proof's chain of hashes. Each link reads 4 KiB at a place that the link before names.
   proof_links: 64
-  # Read on each trusted node, which is a relay for hosted nodes behind routers (docs/hosting-network.md).
+  # Read on each trusted node, which is a relay for hosted nodes behind routers (docs/hosting/hosting-network.md).
   # It carries so many links at once, at most; and no more than a quarter of its limit of open files.
   relay_links: 2048
   # Bytes that it copies each second for all links together, at most; 0: as many as it can.
   relay_rate: 0
-  # Unauthenticated clients make their own accounts, on the page or with a program (docs/rest.md). Set `enabled` and this section
+  # Unauthenticated clients make their own accounts, on the page or with a program (docs/reference/rest.md). Set `enabled` and this section
   # on the servers with `admin.listen`, too.
   registration:
     # nobody, invited (who knows the code in `invitation_file`), or everybody who reaches the page.
@@ -237,7 +237,7 @@ repair_rate: 256MiB/s
 # Read on the master. When a file has not changed for so long, its overlays (random writes) are compacted into its stripes.
 compact_after: 10m
 # Read on the master. Small files that have not changed for so long are packed into shared stripes; 0s: never.
-# It begins only when the cluster cannot go back to release 0.3.0 any more (docs/dedup.md).
+# It begins only when the cluster cannot go back to release 0.3.0 any more (docs/use/dedup.md).
 pack_after: 30d
 # Read on the master. Files that lie in the metadata alone are packed after this shorter time, once they add up to 256 KiB;
 # 0s: only after `pack_after`.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """A program that uses the REST API: register, log in, upload in parts, download, see the balance.
 
-It needs Python alone, and a cluster that allows registration (docs/rest.md):
+It needs Python alone, and a cluster that allows registration (docs/reference/rest.md):
 
     export PASSWORD='correct horse battery' INVITATION=...
     python3 examples/store_a_file.py https://10.0.0.1:7443 anna film.mp4 --ca trusted.pem

@@ -1,7 +1,7 @@
 """Runs handlers for requests of the kernel that pyfuse3 does not support.
 
 A handler gets the request as bytes from /dev/fuse and returns the reply's body as bytes; it uses `struct` for
-both. docs/mount.md shows how to add a handler. The compiled extension (fuse_client/native) reads the
+both. docs/design/mount.md shows how to add a handler. The compiled extension (fuse_client/native) reads the
 requests. Without the extension the mount reports to the kernel that it does not support them.
 
 Each handler runs in its own task, so a handler that waits for hours (for a lock) blocks no worker of pyfuse3.

@@ -1,7 +1,7 @@
 # Three nodes on this machine; any one of them may stop. In this folder:
 #   docker compose up --detach --wait
 #   docker compose exec node-1 wormfs user add admin --role admin --user 0:0
-# Then open https://localhost:7443. docs/install.md has more.
+# Then open https://localhost:7443. docs/deploy/install.md has more.
 name: wormfs
 
 x-node: &node

@@ -1,6 +1,6 @@
 """The file systems as people deploy them: three servers and two client machines, each in a namespace.
 
-WormFS has the set-up of docs/operations.md, with etcd and TLS. No peer encrypts.
+WormFS has the set-up of docs/operate/operations.md, with etcd and TLS. No peer encrypts.
 """
 
 import os

@@ -1,4 +1,4 @@
-# Three nodes on three machines: kubectl apply -k packaging/kubernetes. docs/install.md has the steps.
+# Three nodes on three machines: kubectl apply -k packaging/kubernetes. docs/deploy/install.md has the steps.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: wormfs

@@ -281,7 +281,7 @@ def test_fsck_names_a_lost_chunk(cluster: ClusterFactory, tmp_path: Path) -> Non
 
 
 def test_the_example_of_the_api_page_runs(shared: Cluster, tmp_path: Path) -> None:
-    page = (Path(__file__).parents[2] / "docs" / "api.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[2] / "docs/reference/api.md").read_text(encoding="utf-8")
     example = tmp_path / "example.py"
     example.write_text(page.split("```python\n")[1].split("```")[0], encoding="utf-8")
     done = subprocess.run(

@@ -27,7 +27,7 @@ def chunk_files(cluster: Cluster, path: str) -> list[list[Path]]:
 
 
 def from_chunks_alone(chunks: list[Path]) -> bytes:
-    """A compressed stripe's bytes, as docs/on-disk-format.md tells."""
+    """A compressed stripe's bytes, as docs/reference/on-disk-format.md tells."""
     header = parse_header(chunks[0].read_bytes()).header
     assert header.compressed
     data = b"".join([each.read_bytes()[header.header_bytes :] for each in chunks[: header.k]])

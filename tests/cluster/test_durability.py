@@ -1,4 +1,4 @@
-"""What docs/durability.md promises of close, of changes of names, and of an fsync that fails.
+"""What docs/reference/durability.md promises of close, of changes of names, and of an fsync that fails.
 
 Six nodes, 4+2. Nothing here is synced but where a test says so.
 """

@@ -1,4 +1,7 @@
-"""The figures of docs/hosting.md: `python -m tests.hosting.attack_figures`, as root. It takes two minutes."""
+"""The figures of docs/hosting/hosting.md: `python -m tests.hosting.attack_figures`, as root.
+
+It takes two minutes.
+"""
 
 import math
 import os

@@ -1,4 +1,4 @@
-"""Prints the figures of docs/hosting-network.md: `python -m tests.hosting.router_figures`, as root."""
+"""The figures of docs/hosting/hosting-network.md: `python -m tests.hosting.router_figures`, as root."""
 
 import os
 import statistics

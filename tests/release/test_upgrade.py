@@ -74,7 +74,7 @@ def begin_upgrade_of_etcd_and_go_back(cluster: Cluster, load: Load) -> None:
 
 
 def keep_new_etcd(cluster: Cluster) -> None:
-    """As docs/install.md says for the way back: 3.4 refuses the data once all members had 3.5."""
+    """As docs/deploy/install.md says for the way back: 3.4 refuses the data once all members had 3.5."""
     assert etcd_series(cluster) == ["3.5"] * 3
     for node in (1, 2, 3):
         settings = yaml.safe_load(node_file(cluster, node).read_text())
@@ -84,7 +84,7 @@ def keep_new_etcd(cluster: Cluster) -> None:
 
 @pytest.mark.parametrize("engine", ["etcd", "embedded"])
 def test_upgrade_and_downgrade_under_load(engine: str, short_folder: Callable[[], Path]) -> None:
-    assert OLD.version != NEW.version, "count the version in pyproject.toml up: see docs/releasing.md"
+    assert OLD.version != NEW.version, "count the version in pyproject.toml up: see docs/develop/releasing.md"
     size = ("--nodes", "3", "--disks", "2", "--policy", "4+2", "--engine", engine)
     load = Load()
     with cluster_in(short_folder()) as cluster:

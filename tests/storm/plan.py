@@ -24,7 +24,7 @@ _Card = TypeVar("_Card")
 
 
 class Kind(StrEnum):
-    """docs/storm.md says what each fault does."""
+    """docs/develop/storm.md says what each fault does."""
 
     KILL = "kill"
     POWER = "power"

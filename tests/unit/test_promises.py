@@ -1,4 +1,4 @@
-"""`make test` runs at least one round of every test that docs/durability.md relies on."""
+"""`make test` runs at least one round of every test that docs/reference/durability.md relies on."""
 
 import ast
 import re
@@ -7,7 +7,9 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-NAMED = sorted(set(re.findall(r"`(tests/\S+\.py)`", (ROOT / "docs/durability.md").read_text("utf-8"))))
+NAMED = sorted(
+    set(re.findall(r"`(tests/\S+\.py)`", (ROOT / "docs/reference/durability.md").read_text("utf-8")))
+)
 
 
 def left_out(source):

@@ -53,7 +53,9 @@ def add_parsers(subparsers: Subparsers) -> None:
         default=LIMIT_DEFAULT,
         help=f"the newest N records (default {LIMIT_DEFAULT}); 0: all",
     )
-    parser.add_argument("--json", action="store_true", help="for programs; the fields are in docs/api.md")
+    parser.add_argument(
+        "--json", action="store_true", help="for programs; the fields are in docs/reference/api.md"
+    )
 
 
 def since_ns(text: str) -> int:

@@ -28,7 +28,9 @@ def add_parsers(subparsers: Subparsers) -> None:
     )
     parser.add_argument("source", metavar="SRC", help="a directory or a file; also one in a snapshot")
     parser.add_argument("target", metavar="DST", help="a path that does not exist yet")
-    parser.add_argument("--json", action="store_true", help="for programs; the fields are in docs/api.md")
+    parser.add_argument(
+        "--json", action="store_true", help="for programs; the fields are in docs/reference/api.md"
+    )
     add_cluster_options(parser)
 
 

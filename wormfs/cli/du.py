@@ -1,4 +1,4 @@
-"""`wormfs du`: the totals that the master keeps for each directory (docs/quotas.md)."""
+"""`wormfs du`: the totals that the master keeps for each directory (docs/use/quotas.md)."""
 
 import argparse
 import os
@@ -35,7 +35,7 @@ def add_parsers(subparsers: Subparsers) -> None:
     du.add_argument("-b", dest="exact", action="store_true", help="sizes in bytes")
     du.add_argument("-S", dest="by_size", action="store_true", help="largest first")
     du.add_argument("-s", "-h", action="store_true", help="as it is anyway: one line, sizes such as 1.5 GiB")
-    du.add_argument("--json", action="store_true", help="for programs; the fields are in docs/quotas.md")
+    du.add_argument("--json", action="store_true", help="for programs; the fields are in docs/use/quotas.md")
     add_cluster_options(du)
 
 

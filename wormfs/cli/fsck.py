@@ -36,7 +36,9 @@ def add_parsers(subparsers: Subparsers) -> None:
         action="store_true",
         help="delete the chunks that no file has: after a restore, those written since the backup",
     )
-    parser.add_argument("--json", action="store_true", help="for programs; the fields are in docs/api.md")
+    parser.add_argument(
+        "--json", action="store_true", help="for programs; the fields are in docs/reference/api.md"
+    )
 
 
 def _fsck(arguments: argparse.Namespace) -> int:

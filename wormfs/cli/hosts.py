@@ -1,4 +1,4 @@
-"""`wormfs hosts list|history|pardon`: the reputation of hosted disks (docs/hosting.md)."""
+"""`wormfs hosts list|history|pardon`: the reputation of hosted disks (docs/hosting/hosting.md)."""
 
 import argparse
 

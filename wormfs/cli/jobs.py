@@ -68,7 +68,9 @@ def add_job_options(parser: argparse.ArgumentParser) -> None:
     how = parser.add_mutually_exclusive_group()
     how.add_argument("--watch", action="store_true", help="show how far it is until it is done")
     how.add_argument("--cancel", action="store_true", help="end it; what was moved stays where it is now")
-    parser.add_argument("--json", action="store_true", help="for programs; the fields are in docs/api.md")
+    parser.add_argument(
+        "--json", action="store_true", help="for programs; the fields are in docs/reference/api.md"
+    )
 
 
 def _rebalance(arguments: argparse.Namespace) -> int:

@@ -38,7 +38,9 @@ def add_parsers(subparsers: Subparsers) -> None:
     ls.add_argument("-t", dest="by_time", action="store_true", help="newest first")
     ls.add_argument("-r", dest="reverse", action="store_true", help="the other way round")
     ls.add_argument("-1", action="store_true", help="as it is anyway: one name a line")
-    ls.add_argument("--json", action="store_true", help="for programs; the fields are in docs/api.md")
+    ls.add_argument(
+        "--json", action="store_true", help="for programs; the fields are in docs/reference/api.md"
+    )
     add_cluster_options(ls)
 
 

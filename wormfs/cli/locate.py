@@ -29,7 +29,9 @@ def add_parsers(subparsers: Subparsers) -> None:
     )
     parser.add_argument("path", metavar="PATH", help="from the cluster's root, or below a mount point")
     add_cluster_options(parser)
-    parser.add_argument("--json", action="store_true", help="for programs; the fields are in docs/api.md")
+    parser.add_argument(
+        "--json", action="store_true", help="for programs; the fields are in docs/reference/api.md"
+    )
 
 
 def _locate(arguments: argparse.Namespace) -> int:

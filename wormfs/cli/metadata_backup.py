@@ -75,7 +75,7 @@ def add_backup_parsers(actions: Subparsers) -> None:
         actions,
         "restore",
         _restore,
-        "put the metadata of a backup onto a stopped node, where there is none; see docs/many-servers.md",
+        "restore a backup on a stopped node that has no metadata; see docs/design/many-servers.md",
         examples=[
             "systemctl stop wormfs-node     # on every node",
             "wormfs metadata start-etcd   # where `managed: true`",

@@ -32,7 +32,9 @@ def add_parsers(subparsers: Subparsers) -> None:
     """Add `stat`, `rm`, `mkdir`, `mv`."""
     show = command(subparsers, "stat", _stat, examples=["wormfs stat --json /photos/a.jpg"])
     show.add_argument("path", nargs="+", metavar="PATH")
-    show.add_argument("--json", action="store_true", help="for programs; the fields are in docs/api.md")
+    show.add_argument(
+        "--json", action="store_true", help="for programs; the fields are in docs/reference/api.md"
+    )
     rm = command(subparsers, "rm", _rm, examples=["wormfs rm /a.txt", "wormfs rm -r /photos"])
     rm.add_argument("path", nargs="+", metavar="PATH")
     rm.add_argument("-r", "--recursive", action="store_true", help="directories and all below")

@@ -83,7 +83,9 @@ def add_parsers(subparsers: Subparsers) -> None:
     _add_path(unset)
     for parser in (setting, get, shown, unset):
         add_cluster_options(parser)
-        parser.add_argument("--json", action="store_true", help="for programs; the fields are in docs/api.md")
+        parser.add_argument(
+            "--json", action="store_true", help="for programs; the fields are in docs/reference/api.md"
+        )
 
 
 def _add_path(parser: argparse.ArgumentParser) -> None:

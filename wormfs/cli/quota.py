@@ -51,7 +51,7 @@ def add_parsers(subparsers: Subparsers) -> None:
     shown = command(actions, "list", _list, "list all quotas, and what is used of them")
     for parser in (setting, unset, shown):
         add_cluster_options(parser)
-        parser.add_argument("--json", action="store_true", help="for programs; see docs/quotas.md")
+        parser.add_argument("--json", action="store_true", help="for programs; see docs/use/quotas.md")
 
 
 def _parse_limit(value: object) -> int:

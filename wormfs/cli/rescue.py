@@ -44,7 +44,9 @@ def add_parsers(subparsers: Subparsers) -> None:
         "--metadata-only", action="store_true", help=f"write {target.RESCUED_BACKUP}, and no files"
     )
     parser.add_argument("--cluster-id", default="", metavar="ID", help="if the disks are of several clusters")
-    parser.add_argument("--json", action="store_true", help="for programs; the fields are in docs/rescue.md")
+    parser.add_argument(
+        "--json", action="store_true", help="for programs; the fields are in docs/operate/rescue.md"
+    )
 
 
 def _keys(path: Path | None) -> ClusterKeys:

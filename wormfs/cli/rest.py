@@ -1,4 +1,4 @@
-"""How a command acts for a user: over the REST API, with a login or an API key (docs/rest.md).
+"""How a command acts for a user: over the REST API, with a login or an API key (docs/reference/rest.md).
 
 The machine needs no identity for this, and its own rights do not count.
 """

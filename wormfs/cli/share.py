@@ -43,7 +43,10 @@ def add_parsers(subparsers: Subparsers) -> None:
         help="disks and metadata get file contents encrypted only; the directory must be empty",
     )
     create.add_argument(
-        "--payer", default="", metavar="USER", help="who pays storage credits for it (docs/credits.md)"
+        "--payer",
+        default="",
+        metavar="USER",
+        help="who pays storage credits for it (docs/hosting/credits.md)",
     )
     listing = command(actions, "list", _list, "list all shares, and who may use them")
     grant = command(
@@ -88,7 +91,9 @@ def add_parsers(subparsers: Subparsers) -> None:
     for parser in (create, listing, grant, revoke, remove):
         add_cluster_options(parser)
     for parser in (create, listing, grant, revoke):
-        parser.add_argument("--json", action="store_true", help="for programs; the fields are in docs/api.md")
+        parser.add_argument(
+            "--json", action="store_true", help="for programs; the fields are in docs/reference/api.md"
+        )
 
 
 def _add_names(parser: argparse.ArgumentParser) -> None:

@@ -53,7 +53,9 @@ def add_parsers(subparsers: Subparsers) -> None:
     for parser in (create, listing, delete, schedule):
         add_cluster_options(parser)
     for parser in (create, listing, schedule, *_add_tree_parsers(actions)):
-        parser.add_argument("--json", action="store_true", help="for programs; the fields are in docs/api.md")
+        parser.add_argument(
+            "--json", action="store_true", help="for programs; the fields are in docs/reference/api.md"
+        )
     snapshot_send.add_parser(actions)
     snapshot_receive.add_parser(actions)
 

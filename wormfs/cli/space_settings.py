@@ -48,7 +48,7 @@ def add_parsers(subparsers: Subparsers) -> None:
     for parser in (setting, unset, get, shown):
         add_cluster_options(parser)
         parser.add_argument(
-            "--json", action="store_true", help="for programs; the fields are in docs/space.md"
+            "--json", action="store_true", help="for programs; the fields are in docs/use/space.md"
         )
 
 

@@ -36,7 +36,9 @@ def add_parsers(subparsers: Subparsers) -> None:
         ],
     )
     add_cluster_options(parser)
-    parser.add_argument("--json", action="store_true", help="for programs; the fields are in docs/api.md")
+    parser.add_argument(
+        "--json", action="store_true", help="for programs; the fields are in docs/reference/api.md"
+    )
 
 
 def _status(arguments: argparse.Namespace) -> int:

@@ -76,7 +76,7 @@ def add_parsers(subparsers: Subparsers) -> None:
             parser.add_argument("--account", metavar="USER", help=_ACCOUNT)
         add_cluster_options(parser)
         add_user_options(parser)
-        parser.add_argument("--json", action="store_true", help="for programs; see docs/credits.md")
+        parser.add_argument("--json", action="store_true", help="for programs; see docs/hosting/credits.md")
 
 
 def _add_actions(actions: Subparsers) -> tuple[argparse.ArgumentParser, ...]:

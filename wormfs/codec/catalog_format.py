@@ -1,6 +1,6 @@
 """What a stripe of the catalog holds: a slice of a copy of the metadata state, or records of the log.
 
-docs/rescue.md describes the catalog. Its chunks have the format of all chunks.
+docs/operate/rescue.md describes the catalog. Its chunks have the format of all chunks.
 """
 
 import struct

@@ -1,6 +1,6 @@
 """The chunk file: header blocks of 4,096 bytes, then the chunk's data.
 
-docs/on-disk-format.md describes it field by field. A header block is 3,056 protected bytes
+docs/reference/on-disk-format.md describes it field by field. A header block is 3,056 protected bytes
 (prefix with magic, version and CRC32; then content), 16 zero bytes and 1,024 bytes of
 Reed-Solomon parity (header_parity.py). Chunks up to ONE_BLOCK_CHUNK_MAX_BYTES (5.8 MiB) have
 one block; the checksums of longer ones, which only policies with huge chunks or narrow stripes

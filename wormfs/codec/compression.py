@@ -1,10 +1,11 @@
-"""Compressed stripes: independent zstd frames, and a table of their lengths (docs/on-disk-format.md).
+"""Compressed stripes: independent zstd frames, and a table of their lengths.
 
 Each frame holds FRAME_BYTES of the stripe, so a random read needs the table and one or two frames. The layout
 is zstd's "seekable format": `zstd -d` reads it.
 
 Readers trust nothing in these bytes, because any client may have written them. The stripe's length says how
 many frames there are and how long each is once decompressed; no reader allocates more.
+See docs/reference/on-disk-format.md.
 """
 
 import struct

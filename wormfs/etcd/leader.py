@@ -1,4 +1,4 @@
-"""Keeps etcd's leader off the master's server (docs/many-servers.md, "Failover").
+"""Keeps etcd's leader off the master's server (docs/design/many-servers.md, "Failover").
 
 If both died together, the two waits would add up: etcd first elects a leader, and that one then gives the
 dead master's lease its whole time again, plus an election timeout.

@@ -1,1 +1,1 @@
-"""Servers of many owners (docs/hosting.md)."""
+"""Servers of many owners (docs/hosting/hosting.md)."""

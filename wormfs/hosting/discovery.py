@@ -1,4 +1,4 @@
-"""Finds the servers of one cluster on the local network (docs/discovery.md).
+"""Finds the servers of one cluster on the local network (docs/deploy/discovery.md).
 
 An announcement is no proof. An address counts only if a node of the wanted CA answers there in TLS.
 This module sends no secret, and shows no identity.

@@ -1,7 +1,7 @@
 """The rules of the ledger of storage credits: who pays for stored chunks, and who earns for keeping them.
 
-Pure: a rule checks the state, and returns events. core/model/bookings.py has the rows, docs/credits.md the
-prices.
+Pure: a rule checks the state, and returns events. core/model/bookings.py has the rows,
+docs/hosting/credits.md the prices.
 
 One *credit* pays for one GiB of chunks for 30 days. Chunks include parity, so a policy's overhead is paid.
 Amounts are whole *units* of one KiB for one hour.

@@ -1,4 +1,4 @@
-"""What happens to an account that runs out of storage credits, and when (docs/credits.md). Pure.
+"""What happens to an account that runs out of storage credits, and when (docs/hosting/credits.md). Pure.
 
 Days of grace are counted in settled hours. So a clock that jumps, or an outage of the cluster, shortens none.
 """

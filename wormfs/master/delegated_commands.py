@@ -1,4 +1,4 @@
-"""Performs the commands that mounts have answered already (docs/delegated-operations.md)."""
+"""Performs the commands that mounts have answered already (docs/design/delegated-operations.md)."""
 
 import logging
 from collections.abc import Container

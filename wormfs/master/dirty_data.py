@@ -1,7 +1,8 @@
-"""Asks sessions how long their files are with dirty bytes, and recalls their reservations (docs/quotas.md).
+"""Asks sessions how long their files are with dirty bytes, and recalls their reservations.
 
 A session answers without saving anything, and behind all its delegated commands. So when the answers are
 here, the master knows all that programs were told.
+See docs/use/quotas.md.
 """
 
 from collections.abc import Callable, Iterable

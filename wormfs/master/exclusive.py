@@ -1,4 +1,4 @@
-"""Grants and recalls exclusive leases (docs/delegated-operations.md)."""
+"""Grants and recalls exclusive leases (docs/design/delegated-operations.md)."""
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable

@@ -1,4 +1,4 @@
-"""Holds changes to their quotas, and grants reservations (docs/quotas.md).
+"""Holds changes to their quotas, and grants reservations (docs/use/quotas.md).
 
 `check` decides at once. If its answer depends on what sessions have used of their reservations, it raises
 UnsettledError. `settling` then recalls these reservations, and tries again. Until then the quotas in question

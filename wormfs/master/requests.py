@@ -1,6 +1,6 @@
 """How a request is performed under the leases of all sessions.
 
-docs/internals.md, "Leases", has the reasons. The steps:
+docs/design/internals.md, "Leases", has the reasons. The steps:
 
 1. The session must be known, and live on the connection that the request came on (`admission.py`).
 2. If another session holds the write lease of an inode the request reads or changes, that lease

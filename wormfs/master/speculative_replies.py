@@ -1,7 +1,7 @@
 """Speculative replies: replies that leave before the entries that they show are settled.
 
-Sessions keep these entries (docs/many-servers.md). A session that is bound to shares gets only the entries of
-its own operations, each with a MAC: the next master replays nothing that the session has made up.
+Sessions keep these entries (docs/design/many-servers.md). A session that is bound to shares gets only the
+entries of its own operations, each with a MAC: the next master replays nothing that the session has made up.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence

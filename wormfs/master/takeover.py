@@ -1,7 +1,7 @@
 """Finds the pages of names that a session wants, and asks their readers to give up their leases.
 
 One recall names all the directories, where each change there would else need its own
-(docs/delegated-operations.md).
+(docs/design/delegated-operations.md).
 """
 
 from bisect import bisect_right

@@ -1,4 +1,4 @@
-"""Keeps the shares read-only whose payers have run out of storage credits (docs/credits.md).
+"""Keeps the shares read-only whose payers have run out of storage credits (docs/hosting/credits.md).
 
 A share becomes read-only in two steps, so that no byte is lost that a mount has taken from a program:
 

@@ -1,4 +1,4 @@
-"""A hosted node (docs/hosting.md): it serves the chunks on its disks, and nothing else.
+"""A hosted node (docs/hosting/hosting.md): it serves the chunks on its disks, and nothing else.
 
 It has no gateway, no metadata, no catalog and no web page, and it forwards no requests.
 """

@@ -1,7 +1,7 @@
 """A node with the etcd engine: it follows the master, or it is the master.
 
 The two roles alternate for the node's whole life; the parts that both need (disks, chunks, gateway, servers,
-the replica) stay. docs/many-servers.md has the whole picture.
+the replica) stay. docs/design/many-servers.md has the whole picture.
 """
 
 import logging

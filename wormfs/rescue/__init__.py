@@ -1,1 +1,1 @@
-"""`wormfs rescue`: files from the disks of a cluster that has lost its metadata (docs/rescue.md)."""
+"""`wormfs rescue`: files from the disks of a cluster that has lost its metadata (docs/operate/rescue.md)."""

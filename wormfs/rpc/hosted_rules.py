@@ -1,4 +1,4 @@
-"""What may be sent to a hosted node, and what is believed of its answers (docs/hosting.md). No I/O.
+"""What may be sent to a hosted node, and what is believed of its answers (docs/hosting/hosting.md). No I/O.
 
 Every connection to a hosted node keeps these rules (stream_client.py), so no caller can forget them.
 """

@@ -1,4 +1,4 @@
-"""The caller's side of a link to a hosted node that cannot be dialled (docs/hosting-network.md).
+"""The caller's side of a link to a hosted node that cannot be dialled (docs/hosting/hosting-network.md).
 
 The caller asks a relay for a ticket, and meets the node there (meeting.py). It begins TLS on the relayed link
 and on every direct one, side by side. The first direct link wins. The relayed one stays if none comes soon.

@@ -1,4 +1,4 @@
-"""Seals and opens the bytes of stripes and extents (docs/encryption.md): AES-256-GCM.
+"""Seals and opens the bytes of stripes and extents (docs/use/encryption.md): AES-256-GCM.
 
 Each write has a random salt, and so a cipher key of its own. The nonce is the place of the bytes. So a tag
 proves that the bytes belong to this write and to this place.

@@ -43,7 +43,7 @@ class ClientOptions:
     master. A change that was not synced is lost only if the master and this client fail together."""
     own_answers: bool = setting(BOOLEAN, default=True, keys=("delegated_operations", "own_answers"))
     """In directories that only this mount uses, answer changes when they are sent, without waiting for the
-    master (docs/delegated-operations.md). Needs `speculative_replies`."""
+    master (docs/design/delegated-operations.md). Needs `speculative_replies`."""
     packs: bool = setting(BOOLEAN, default=True)
     """With delegated operations and `overlays`, new files of 64 KiB to 2 MiB share stripes."""
     request_reader: bool = setting(BOOLEAN, default=True)

@@ -1,4 +1,4 @@
-"""`hosting:` of node.yaml: servers of many owners (docs/hosting.md)."""
+"""`hosting:` of node.yaml: servers of many owners (docs/hosting/hosting.md)."""
 
 from dataclasses import dataclass
 from pathlib import Path

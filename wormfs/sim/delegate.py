@@ -1,4 +1,7 @@
-"""Simulated programs that work through a mount that answers by itself (docs/delegated-operations.md)."""
+"""Simulated programs that work through a mount that answers by itself.
+
+See docs/design/delegated-operations.md.
+"""
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager

@@ -24,7 +24,7 @@ _DESCRIPTION = """Manage a WormFS cluster, and use its files.
 
 Programs send an API key (`wormfs api-key create`) as `Authorization: Bearer KEY`. 64-bit numbers are decimal
 strings. In names of files, a byte that is no UTF-8 is U+FFFD and two hexadecimal digits. The WebSocket
-`/api/v1/events` sends the state once, and then its changes: docs/rest.md describes the messages."""
+`/api/v1/events` sends the state once, and then its changes: docs/reference/rest.md describes the messages."""
 _TOO_LONG = {"description": "URL and headers are too long. This answer has no body."}
 _FAILURE = {
     "description": "What was wrong, and what to do",

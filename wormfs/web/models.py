@@ -65,7 +65,7 @@ _TYPED: dict[str, Any] = {
     "bytes_max": Size,
     "valid_s": Seconds,
 }
-"""Fields of requests that also take the forms of docs/values.md."""
+"""Fields of requests that also take the forms of docs/reference/values.md."""
 _HIDDEN = frozenset({"password_hash", "secret_hash", "marks", "capability", "seal"})
 
 

@@ -1,4 +1,4 @@
-"""The catalog: a coded copy of the metadata on the data disks, for `wormfs rescue` (docs/rescue.md).
+"""The catalog: a coded copy of the metadata on the data disks, for `wormfs rescue` (docs/operate/rescue.md).
 
 It consists of a copy of the state, and the records of the log since. No request waits for it, and it logs no
 event. Old stripes are deleted only when a newer copy of the state is complete.

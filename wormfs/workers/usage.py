@@ -1,7 +1,8 @@
-"""Adds up what files take on the disks, and what compression, dedup, copies and packs save (docs/space.md).
+"""Adds up what files take on the disks, and what compression, dedup, copies and packs save.
 
 The count reads the metadata a page at a time, and rests in between. So it is not one moment's picture: what
 changes meanwhile may be counted as before or as after, and what moves may be counted twice or not at all.
+See docs/use/space.md.
 """
 
 import heapq

@@ -20,7 +20,7 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
         ("CHANGELOG.md", r"## \["),
         ("packaging/compose.yaml", "wormfs:"),
         ("packaging/kubernetes/kustomization.yaml", "newTag: "),
-        ("docs/install.md", "wormfs:"),
+        ("docs/deploy/install.md", "wormfs:"),
     ],
 )
 def test_files_name_the_version_of_the_project(file: str, before: str) -> None:

@@ -1,7 +1,8 @@
-"""Finds the true bytes of an encrypted stripe, although hosted nodes send wrong chunks (docs/hosting.md).
+"""Finds the true bytes of an encrypted stripe, although hosted nodes send wrong chunks.
 
 A host can forge a chunk together with its checksums, and two hosts can make the parity blame a third. Only
 the seal cannot be forged. So sets of k chunks are decoded until the seal of one set opens.
+See docs/hosting/hosting.md.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -1,4 +1,4 @@
-"""Writes the packs of files that this mount has closed (docs/delegated-operations.md).
+"""Writes the packs of files that this mount has closed (docs/design/delegated-operations.md).
 
 The master has the files' bytes already. So no failure here loses any: they go into the metadata instead.
 """

@@ -1,8 +1,9 @@
-"""Reservations: how far this mount may make its open files grow without asking the master (docs/quotas.md).
+"""Reservations: how far this mount may make its open files grow without asking the master.
 
 A recall ends all reservations at once, and begins a new *round*. The mount then reports the sizes that it has
 accepted; the master keeps space for these. A reservation counts only if the master gave it in the current
 round.
+See docs/use/quotas.md.
 """
 
 import logging

@@ -8,8 +8,9 @@ client refuses it.
 A person or program with an account (core/auth/accounts.py) is `user/anna`; with an API key
 `user/anna/backup`.
 
-A hosted node (docs/hosting.md) of that account is `host/anna/box`; one that is its own owner is `host/box`.
-In the cluster's list of nodes, this text is the name of a hosted node. So the name says who owns the node.
+A hosted node (docs/hosting/hosting.md) of that account is `host/anna/box`; one that is its own owner is
+`host/box`. In the cluster's list of nodes, this text is the name of a hosted node. So the name says who owns
+the node.
 """
 
 import re

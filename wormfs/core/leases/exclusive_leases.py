@@ -1,7 +1,8 @@
-"""Exclusive leases: the inodes whose changes a session may decide by itself (docs/delegated-operations.md).
+"""Exclusive leases: the inodes whose changes a session may decide by itself.
 
 While a session has the exclusive lease of an inode, the master's state of the inode may be behind. So the
 master recalls the lease before anybody else may see or change the inode.
+See docs/design/delegated-operations.md.
 """
 
 from collections.abc import Collection, Iterable

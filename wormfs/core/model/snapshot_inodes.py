@@ -1,4 +1,4 @@
-"""The numbers of the inodes that snapshots show (docs/snapshots.md).
+"""The numbers of the inodes that snapshots show (docs/use/snapshots.md).
 
 Such a number is made up from the real inode's number, so no table lists them:
 

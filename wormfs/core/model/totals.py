@@ -1,4 +1,4 @@
-"""Totals: what lies below a directory, at any depth (docs/quotas.md).
+"""Totals: what lies below a directory, at any depth (docs/use/quotas.md).
 
 A file counts at each of its names, with its size. So totals follow from the namespace alone, not from its
 history, and a recount gives the same figures. Programs read them as extended attributes of directories.

@@ -1,4 +1,4 @@
-"""Rules for taking and deleting snapshots (docs/snapshots.md).
+"""Rules for taking and deleting snapshots (docs/use/snapshots.md).
 
 A snapshot is one row. From then on, the state keeps each row that a change replaces. Deleting a snapshot only
 hides it; the master then *purges* the rows that were kept for it, page by page.

@@ -1,4 +1,4 @@
-"""Where the stripes of the catalog go (docs/rescue.md).
+"""Where the stripes of the catalog go (docs/operate/rescue.md).
 
 The metadata is lost when its m+1 disks are. The catalog is needed just then, so it has m+1 parity chunks.
 """

@@ -1,4 +1,4 @@
-"""Judges disks by their history, by SMART, and by their latency beside their peers (docs/disks.md).
+"""Judges disks by their history, by SMART, and by their latency beside their peers (docs/operate/disks.md).
 
 A *suspect* disk is reported. A *failing* one is also taken out. Rules that could be set off by a bug, a busy
 machine or a careless administrator need evidence from several days, or a wide distance from the other disks.

@@ -1,4 +1,4 @@
-"""Which hosted disks a writer goes past, because they have failed it (docs/hosting.md). Pure.
+"""Which hosted disks a writer goes past, because they have failed it (docs/hosting/hosting.md). Pure.
 
 A host may have many disks, and claim any free space for them. So a writer that avoided only the disk that has
 just failed would get the next disk of the same host, again and again.

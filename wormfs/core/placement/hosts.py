@@ -1,4 +1,4 @@
-"""How many chunks of a stripe one owner of hosted disks may have (docs/hosting.md). Pure."""
+"""How many chunks of a stripe one owner of hosted disks may have (docs/hosting/hosting.md). Pure."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

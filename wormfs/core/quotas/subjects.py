@@ -1,4 +1,4 @@
-"""Quotas: limits for the bytes and files below a directory, or of a user (docs/quotas.md).
+"""Quotas: limits for the bytes and files below a directory, or of a user (docs/use/quotas.md).
 
 A quota's *subject* is one number: the inode of a directory, or a negative number for a user. Bytes are the
 sizes of files, so only a file that gets longer needs space. Directories count as files.

@@ -1,4 +1,4 @@
-"""Keys of encrypted shares (docs/encryption.md). The metadata has them only encrypted by a cluster key.
+"""Keys of encrypted shares (docs/use/encryption.md). The metadata has them only encrypted by a cluster key.
 
 A share is encrypted if it has a key. Files in it take encrypted bytes only.
 """

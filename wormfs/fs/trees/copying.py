@@ -1,4 +1,4 @@
-"""Copies files and trees between any two directories, by the rules of cp(1) (docs/copying.md)."""
+"""Copies files and trees between any two directories, by the rules of cp(1) (docs/use/copying.md)."""
 
 import os
 import stat

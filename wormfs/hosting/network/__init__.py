@@ -1,1 +1,1 @@
-"""Hosted nodes behind routers: relays, and the streams to them (docs/hosting-network.md)."""
+"""Hosted nodes behind routers: relays, and the streams to them (docs/hosting/hosting-network.md)."""

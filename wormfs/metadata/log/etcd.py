@@ -7,9 +7,9 @@ reads of old entries use that copy.
 Transactions are pipelined. Each one requires the head that the one before it puts. So etcd takes them in
 order or not at all, and the success of one proves that of all earlier ones.
 
-Speculative replies (docs/many-servers.md): while all pending entries are operations of sessions, the master
-may answer a session before etcd has them. The client keeps all pending entries, and replays them to the next
-master if this one dies. So each client's entries are the first pending ones, without a gap.
+Speculative replies (docs/design/many-servers.md): while all pending entries are operations of sessions, the
+master may answer a session before etcd has them. The client keeps all pending entries, and replays them to
+the next master if this one dies. So each client's entries are the first pending ones, without a gap.
 """
 
 import logging

@@ -1,6 +1,6 @@
 """Entries that clients kept, because an earlier master answered before the log had these entries.
 
-A new master replays them before it serves requests (docs/many-servers.md, speculative replies).
+A new master replays them before it serves requests (docs/design/many-servers.md, speculative replies).
 """
 
 import logging

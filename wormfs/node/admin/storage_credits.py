@@ -1,4 +1,4 @@
-"""Storage credits: balances, statements and payments (docs/credits.md).
+"""Storage credits: balances, statements and payments (docs/hosting/credits.md).
 
 Every identity may call most of these operations. `_account` is the one check of whose account it may use.
 """

@@ -27,7 +27,7 @@ if _version_not_supported:
 
 
 class CatalogStub:
-    """The master keeps a coded copy of the metadata on the data disks: docs/rescue.md.
+    """The master keeps a coded copy of the metadata on the data disks: docs/operate/rescue.md.
     """
 
     def __init__(self, channel):
@@ -49,7 +49,7 @@ class CatalogStub:
 
 
 class CatalogServicer:
-    """The master keeps a coded copy of the metadata on the data disks: docs/rescue.md.
+    """The master keeps a coded copy of the metadata on the data disks: docs/operate/rescue.md.
     """
 
     def PutCatalogChunk(self, request, context):
@@ -88,7 +88,7 @@ def add_CatalogServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Catalog:
-    """The master keeps a coded copy of the metadata on the data disks: docs/rescue.md.
+    """The master keeps a coded copy of the metadata on the data disks: docs/operate/rescue.md.
     """
 
     @staticmethod
@@ -147,7 +147,7 @@ class Catalog:
 
 
 class DiskHealthStub:
-    """What nodes know of the health of their disks: docs/disks.md.
+    """What nodes know of the health of their disks: docs/operate/disks.md.
     """
 
     def __init__(self, channel):
@@ -164,7 +164,7 @@ class DiskHealthStub:
 
 
 class DiskHealthServicer:
-    """What nodes know of the health of their disks: docs/disks.md.
+    """What nodes know of the health of their disks: docs/operate/disks.md.
     """
 
     def ExchangeDiskRecords(self, request, context):
@@ -191,7 +191,7 @@ def add_DiskHealthServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class DiskHealth:
-    """What nodes know of the health of their disks: docs/disks.md.
+    """What nodes know of the health of their disks: docs/operate/disks.md.
     """
 
     @staticmethod

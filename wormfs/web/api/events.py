@@ -1,4 +1,7 @@
-"""The WebSocket /api/v1/events: the state once, then its changes. docs/rest.md describes the messages."""
+"""The WebSocket /api/v1/events: the state once, then its changes.
+
+See docs/reference/rest.md.
+"""
 
 from contextlib import suppress
 

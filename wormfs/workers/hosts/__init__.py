@@ -1,1 +1,4 @@
-"""The master's care of hosted disks: proofs, their history, and moving chunks away (docs/hosting.md)."""
+"""The master's care of hosted disks: proofs, their history, and moving chunks away.
+
+See docs/hosting/hosting.md.
+"""
