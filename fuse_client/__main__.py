@@ -18,7 +18,7 @@ from wormfs.system.importing import importing
 with importing():
     import trio
 
-    from fuse_client.raw_requests import find_missing
+    from fuse_client.libfuse import find_missing
     from fuse_client.serving import MountSettings, serve_mount
     from wormfs.client.renewal import show_identity
     from wormfs.core.errors import WormError

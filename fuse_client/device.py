@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pyfuse3
 
+from fuse_client import libfuse
 from fuse_client.handlers import MountOperations
 from wormfs.core.errors import InvalidError
 from wormfs.system.mounts import find_kernel_mount
@@ -58,6 +59,7 @@ def attach(
         except RuntimeError as error:
             reason = "; ".join(reasons()) or str(error)
             raise InvalidError(f"cannot mount at {point}: {reason}") from None
+    libfuse.take_over()
 
 
 @contextlib.contextmanager

@@ -30,7 +30,7 @@ _ENDING = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM)
 
 # The request that each pyfuse3 worker handles: `unique`, the caller's thread id, the opcode.
 _running: dict[trio.lowlevel.Task, tuple[int, int, int]] = {}
-_marked_out: set[trio.lowlevel.Task] = set()  # workers whose request was answered with EINTR
+_abandoned: set[trio.lowlevel.Task] = set()  # workers whose request was answered with EINTR
 
 
 def begin() -> trio.lowlevel.Task:
@@ -44,7 +44,7 @@ def begin() -> trio.lowlevel.Task:
 def end(task: trio.lowlevel.Task) -> None:
     """The worker has handled its request."""
     _running.pop(task, None)
-    _marked_out.discard(task)
+    _abandoned.discard(task)
 
 
 def caller_thread() -> int:
@@ -64,7 +64,7 @@ def is_alone() -> bool:
 
 def is_heard() -> bool:
     """Whether the caller still waits for the reply of the current handler."""
-    return not _marked_out or trio.lowlevel.current_task() not in _marked_out
+    return not _abandoned or trio.lowlevel.current_task() not in _abandoned
 
 
 def check_heard() -> None:
@@ -82,7 +82,7 @@ async def interrupt(unique: int) -> None:
     _, thread, opcode = request
     repeats = opcode not in CHANGES
     if await ends_call(thread, lambda: _running.get(task) == request, may_be_repeated=repeats):
-        _marked_out.add(task)
+        _abandoned.add(task)
         native.requests.answer(unique, errno.EINTR, b"")
 
 

@@ -131,17 +131,6 @@ def flags_of_read() -> int | None:
     return flags_of_write()
 
 
-def find_missing() -> str:
-    """Say what this mount cannot do, and why; "" if nothing is missing. Call this after the first reply."""
-    if native.requests is None:
-        cause = "the compiled extension is missing: install WormFS again, then mount again"
-    elif not native.requests.attached():
-        cause = "pyfuse3 does not use the compiled extension"
-    else:
-        return ""
-    return f"no locks between mounts, no fallocate, no ^C for calls that wait, no mmap with O_APPEND: {cause}"
-
-
 @cache
 def _name_of(opcode: int) -> str:
     """The name in metrics: that of pyfuse3's handler, if there is one."""

@@ -19,7 +19,7 @@ from pathlib import Path
 import pyfuse3
 import trio
 
-from fuse_client import device, native, raw_requests, turns
+from fuse_client import device, native, raw_requests
 from fuse_client.first_pages import FirstPages
 from fuse_client.handlers import MountOperations
 from fuse_client.hole_handlers import HoleHandlers
@@ -179,7 +179,6 @@ async def _serve(
             nursery.start_soon(_stop_on_signal, point, nursery.cancel_scope)
             nursery.start_soon(_announce, point, kernel, on_ready)
             nursery.start_soon(meanwhile)
-            turns.install()
             raw_requests.install(raw_handlers, nursery)
             await pyfuse3.main(min_tasks=_WORKERS_IDLE, max_tasks=_WORKERS_MAX)
             _log.info("%s is unmounted", point)

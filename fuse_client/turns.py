@@ -17,7 +17,6 @@ from types import TracebackType
 from typing import Any
 
 import outcome
-import pyfuse3
 import trio
 
 from fuse_client import interrupts, native
@@ -100,18 +99,6 @@ class _Lowlevel:
                 return
 
 
-class _Trio:
-    """trio, but for Lock and lowlevel.wait_readable."""
-
-    Lock = TurnLock
-
-    def __init__(self) -> None:
-        self.lowlevel = _Lowlevel(is_readable if native.requests is None else _read)
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(trio, name)
-
-
-def install() -> None:
-    """Make pyfuse3 use this lock and this wait. Call this before its first `main`."""
-    pyfuse3.trio = _Trio()  # type: ignore[attr-defined]
+def lowlevel() -> object:
+    """What pyfuse3 gets in the place of trio.lowlevel (libfuse.py)."""
+    return _Lowlevel(is_readable if native.requests is None else _read)

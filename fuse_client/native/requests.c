@@ -38,7 +38,8 @@ static char input[INPUT_BYTES] __attribute__((aligned(4096)));
 static ssize_t input_size; /* 0: no request; negative: the device failed with this errno */
 static struct fuse_in_header handled; /* the request that pyfuse3 got last, until `caller` returns it */
 static int is_bulk;                   /* the last request was a read or write for pyfuse3: its tasks have work to do */
-static int is_attached;
+static int is_attached; /* pyfuse3 has made its session through this library */
+static int is_passive;  /* libfuse reads the requests itself */
 static int is_prompt; /* the last wait ended with a request: a program sends one after the other */
 
 static const struct fuse_in_header *const header = (void *)input;
@@ -235,6 +236,7 @@ static void init(void *userdata, struct fuse_conn_info *connection)
 /* Start a session with pyfuse3's operations and our `init`. Returns how many bytes of `operations` are set. */
 static size_t begin_session(const struct fuse_lowlevel_ops *given, size_t size)
 {
+    is_attached = 1;
     device = -1;
     input_size = 0;
     if (size > sizeof operations)
@@ -270,7 +272,11 @@ int fuse_session_receive_buf(struct fuse_session *session, struct fuse_buf *buff
 {
     static void (*exit_session)(struct fuse_session *);
 
-    is_attached = 1;
+    if (is_passive) {
+        __typeof__(fuse_session_receive_buf) *next = libfuse("fuse_session_receive_buf");
+
+        return next(session, buffer);
+    }
     if (input_size != -ENODEV)
         return input_size ? (int)input_size : -EINTR;
     if (!exit_session)
@@ -287,6 +293,10 @@ void fuse_session_process_buf(struct fuse_session *session, const struct fuse_bu
 
     if (!next)
         next = libfuse("fuse_session_process_buf");
+    if (is_passive) {
+        next(session, buffer);
+        return;
+    }
     input_size = 0;
     handled = *header;
     is_bulk = header->opcode == FUSE_READ || header->opcode == FUSE_WRITE;
@@ -423,11 +433,19 @@ static PyObject *get_descriptor(PyObject *module, PyObject *nothing)
     return PyLong_FromLong(device);
 }
 
-PyDoc_STRVAR(attached_doc, "attached()\n\nWhether pyfuse3 reads its requests through this library.");
+PyDoc_STRVAR(attached_doc, "attached()\n\nWhether pyfuse3 has made its session through this library.");
 
 static PyObject *attached(PyObject *module, PyObject *nothing)
 {
     return PyBool_FromLong(is_attached);
+}
+
+PyDoc_STRVAR(step_aside_doc, "step_aside()\n\nLeave all requests to libfuse from now on.");
+
+static PyObject *step_aside(PyObject *module, PyObject *nothing)
+{
+    is_passive = 1;
+    Py_RETURN_NONE;
 }
 
 static PyMethodDef functions[] = {
@@ -441,6 +459,7 @@ static PyMethodDef functions[] = {
     {"is_queued", is_queued, METH_NOARGS, is_queued_doc},
     {"descriptor", get_descriptor, METH_NOARGS, descriptor_doc},
     {"attached", attached, METH_NOARGS, attached_doc},
+    {"step_aside", step_aside, METH_NOARGS, step_aside_doc},
     {NULL, NULL, 0, NULL},
 };
 

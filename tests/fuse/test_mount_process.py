@@ -177,23 +177,40 @@ def test_ctrl_c_ends_a_copy_that_waits_for_the_cluster(served: Cluster, point: P
     copied.unlink()
 
 
-def test_without_a_compiler_it_mounts_and_says_what_it_lacks(
-    served: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    hidden = "import sys; sys.modules['fuse_client.native.requests'] = None"
-    (tmp_path / "sitecustomize.py").write_text(hidden, encoding="utf-8")
+# pyfuse3 as a version that reaches trio in another way: the attribute cannot be read or replaced.
+_OTHER_PYFUSE3 = """
+import sys, types, fuse_client, pyfuse3
+other = sys.modules["pyfuse3"] = types.ModuleType("pyfuse3")
+vars(other).update({name: value for name, value in vars(pyfuse3).items() if name != "trio"})
+"""
+
+
+@pytest.mark.parametrize(
+    ("start", "cause"),
+    [
+        ("import sys; sys.modules['fuse_client.native.requests'] = None", "extension is missing"),
+        ("import pyfuse3", "does not call the compiled extension"),
+        (_OTHER_PYFUSE3, "does not let WormFS read requests"),
+    ],
+    ids=["no compiler", "libfuse is not interposed", "another pyfuse3"],
+)
+def test_without_the_extension_it_mounts_and_says_what_it_lacks(served, tmp_path, monkeypatch, start, cause):
+    (tmp_path / "sitecustomize.py").write_text(start, encoding="utf-8")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
-    point = served.mount("plain")
+    point = served.mount(tmp_path.name[-12:])
     try:
-        (point / "d").mkdir()
-        (point / "d" / "f").write_bytes(b"x" * 100_000)
-        with (point / "d" / "f").open("r+b") as first, (point / "d" / "f").open("rb") as second:
+        file = point / point.name / "f"
+        file.parent.mkdir()
+        file.write_bytes(b"x" * 100_000)
+        with file.open("r+b") as first, file.open("rb") as second:
             fcntl.flock(first, fcntl.LOCK_EX)
             with pytest.raises(BlockingIOError):
                 fcntl.flock(second, fcntl.LOCK_SH | fcntl.LOCK_NB)
             assert second.read() == b"x" * 100_000
         lacks = f"{point}: no locks between mounts"
         assert lacks in (served.folder / f"{point.name}.log").read_text(encoding="utf-8")
-        assert lacks in served.wormfs("status")
+        status = " ".join(served.wormfs("status").split())
+        assert lacks in status
+        assert cause in status
     finally:
         served.unmount(point)

@@ -68,7 +68,9 @@ def build_parser() -> argparse.ArgumentParser:
         help="do not wait for disks that are lost for good, or were emptied on purpose; then start the node",
     )
     parser.add_argument(
+        "--new-ca",
         "--new-authority",
+        dest="new_authority",
         action="store_true",
         help="make a new CA for a closed cluster that lost the key of the old one, and end",
     )

@@ -8,7 +8,7 @@ import pytest
 import trio
 import trio.testing
 
-from fuse_client import turns
+from fuse_client import libfuse, native, turns
 from fuse_client.turns import TURN_S, TurnLock
 
 pytestmark = pytest.mark.timeout(20)
@@ -248,7 +248,8 @@ async def test_a_wait_ends_when_the_device_is_closed() -> None:
 def test_pyfuse3_has_what_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its module's own name for trio; a version that has none must be looked at."""
     monkeypatch.setattr(pyfuse3, "trio", trio)  # AttributeError when there is none
-    turns.install()
+    monkeypatch.setattr(native, "requests", None)
+    libfuse.take_over()
     found = pyfuse3.trio  # type: ignore[attr-defined]
     assert found.Lock is TurnLock
     assert found.lowlevel.wait_readable.__module__ == "fuse_client.turns"

@@ -38,7 +38,7 @@ def refuse_lost_identity(config: NodeConfig, table: AccessTable) -> None:
     join = "" if config.is_master else "join again with a token; if no server has the CA's key, "
     raise ConfigError(
         f"this node belongs to a closed cluster, and its identity is not in {where}: bring it back, "
-        f"or {join}run `wormfs-node --config FILE --new-authority`"
+        f"or {join}run `wormfs-node --config FILE --new-ca`"
     )
 
 
