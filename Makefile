@@ -18,11 +18,12 @@ help:
 	@echo 'make test      the tests, with one short round of every promise (under 15 minutes)'
 	@echo 'make test-all  all rounds of all tests (an hour or more)'
 	@echo 'make check     ruff, mypy --strict, import-linter, stale stubs'
+	@echo 'make docs      the manual as a site with search, in build/site'
 	@echo 'make format    let ruff format and mend what it can'
 	@echo 'make sim       simulated clusters under faults: a minute of new seeds (SIM="--seed N": one again)'
 	@echo 'make sim-year  a simulated year of twelve hosted nodes, with cheats (docs/hosting/hosting.md)'
 	@echo 'make storm     10,000 real faults against eight nodes under load (STORM="--seed N --faults N"; root)'
-	@echo 'make fuzz      strangers send nonsense to a node for a minute (FUZZ="--seconds 3600"; root)'
+	@echo 'make fuzz      send nonsense to the ports of a node for a minute (FUZZ="--seconds 3600"; root)'
 	@echo 'make bench     figures, beside GlusterFS: bench-results/*.json (root)'
 	@echo 'make bench-peers  three servers and two clients, beside GlusterFS, MooseFS and SeaweedFS (root)'
 	@echo 'make bench-costs  processor time, syncs, inodes and failover on three servers, beside MooseFS (root)'
@@ -78,6 +79,10 @@ check: setup
 	@.venv/bin/mypy
 	@.venv/bin/lint-imports --no-cache
 	@scripts/make_stubs.sh --check
+
+.PHONY: docs
+docs: setup
+	@.venv/bin/mkdocs build
 
 format: setup
 	@.venv/bin/ruff check --fix

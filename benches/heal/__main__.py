@@ -1,8 +1,8 @@
 """`make bench-heal`: one of six disks is wiped while a user works. WormFS, MooseFS and GlusterFS in one run.
 
-docs/develop/storm.md says how it is measured. Needs root. Exits 1 if a system failed, if WormFS needs more
-than half the time of a peer, or if its user keeps less than 60 percent of the rate before. MooseFS without
-its limits of replication is shown, but is no goal: it leaves its user a sixth of the rate or less.
+docs/reference/healing.md says how it is measured. Needs root. Exits 1 if a system failed, if WormFS needs
+more than half the time of a peer, or if its user keeps less than 60 percent of the rate before. MooseFS
+without its limits of replication is shown, but is no goal: it leaves its user a sixth of the rate or less.
 """
 
 import argparse

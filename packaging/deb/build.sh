@@ -55,7 +55,7 @@ add_help() {
   # Not below /usr/share/doc, which small systems leave out.
   install -D -m 644 -t "$root/usr/share/wormfs" config/*.yaml config/nginx.conf
   mkdir -p "$doc"
-  cp -r README.md docs "$doc"
+  cp -r README.md CONTRIBUTING.md docs "$doc"
   gzip -9n <CHANGELOG.md >"$doc/changelog.gz"
   cat LICENSE $here/other-licenses >"$doc/copyright"
 }

@@ -74,7 +74,7 @@ def _status(arguments: argparse.Namespace) -> int:
         for each in found.certificates
     ]
     print()
-    print(table(["MACHINE", "CERTIFICATE UNTIL", "AUTHORITY"], rows))
+    print(table(["MACHINE", "CERTIFICATE UNTIL", "CA"], rows))
     return 0
 
 

@@ -31,7 +31,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         "--since", metavar="CURSOR", help="go on after the change with this cursor (else: now)"
     )
     parser.add_argument("--no-follow", action="store_true", help="exit when all changes so far are printed")
-    parser.add_argument("--json", action="store_true", help="one object on each line; see docs/python.md")
+    parser.add_argument("--json", action="store_true", help="one object on each line")
     add_cluster_options(parser)
 
 

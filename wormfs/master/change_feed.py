@@ -1,4 +1,4 @@
-"""Serves the change feed (docs/python.md#watching). It is read from the log, so writers pay nothing for it.
+"""Serves the change feed (docs/use/python.md). It is read from the log, so writers pay nothing for it.
 
 Another process turns log entries into batches of changes, for the whole cluster. All watchers share the
 batches, and each gets the changes below its directory. Only durable entries count, so none is taken back.
