@@ -59,7 +59,7 @@ KINDS = {
     "checkpoint": 2,
     "lose_client": 0,  # this and the next ones: only in runs that ask for them
     "forget_connections": 0,
-    "lose_own_commands": 0,
+    "lose_delegated_commands": 0,
 }
 
 

@@ -12,7 +12,7 @@ SAVING_FROM = 3 << 27
 OVERLAYS_FROM = 1 << 29
 OWNING_FROM = 1 << 30
 LOCKING_FROM = 1 << 31
-_DELEGATION_FAULTS = (*KINDS, *["lose_own_commands"] * 20)  # about a quarter of all
+_DELEGATION_FAULTS = (*KINDS, *["lose_delegated_commands"] * 20)  # about a quarter of all
 
 
 @dataclass(frozen=True, slots=True)

@@ -68,14 +68,14 @@ def test_a_degraded_cluster_begins_with_what_matters() -> None:
         "problem    node-3 is offline",
         "  remedy   start it",
         "problem    files are being repaired",
-        "space       3.0 GiB (policy 4+2; 6.0 GiB of 48.0 GiB on disks are free)",
+        "free space 3.0 GiB (policy 4+2; 6.0 GiB of 48.0 GiB on disks are free)",
     ]
 
 
 def test_hosted_disks_are_room_for_encrypted_shares_only() -> None:
     reply = status()
     reply.encrypted_room_bytes = 4 * GIB
-    assert "space       3.0 GiB, in encrypted shares 4.0 GiB (policy 4+2;" in status_text(reply)
+    assert "free space 3.0 GiB, in encrypted shares 4.0 GiB (policy 4+2;" in status_text(reply)
 
 
 def test_a_master_of_an_older_program_is_shown_by_its_warnings() -> None:

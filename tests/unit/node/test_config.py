@@ -16,7 +16,7 @@ from wormfs.core.errors import ConfigError
 from wormfs.core.types import Codec, Policy
 from wormfs.node.logging import set_up_logging
 from wormfs.settings.client import ClientOptions, load_client_config
-from wormfs.settings.loader import Override, key_of
+from wormfs.settings.loader import Override, _keys_of
 from wormfs.settings.node import NodeConfig, load_node_config, peer_address
 
 CONFIG = Path(__file__).parents[3] / "config"
@@ -223,7 +223,7 @@ def test_the_example_client_configuration_names_each_option_with_its_default(tmp
     text = (CONFIG / "client.yaml").read_text(encoding="utf-8")
     uncommented = re.sub(r"^  # (?=[a-z_]+: \S+ +# )", "  ", text, flags=re.MULTILINE)
     named = set(yaml.safe_load(uncommented)["options"])
-    assert named == {key_of(field.name) for field in dataclasses.fields(ClientOptions)}
+    assert named == {_keys_of(field)[0] for field in dataclasses.fields(ClientOptions)}
     file = tmp_path / "client.yaml"
     file.write_text(uncommented, encoding="utf-8")
     assert load_client_config(config=file, environment={}).options == ClientOptions()
