@@ -1,7 +1,6 @@
 """A hook of MkDocs: adds the reference pages for commands, settings and the Python library to the site."""
 
 import argparse
-import dataclasses
 import html
 import inspect
 import os
@@ -52,7 +51,7 @@ def settings() -> Iterator[str]:
 
 def _described(level: str, name: str, value: Any) -> Iterator[str]:
     yield f"{level} {name}"
-    if inspect.isfunction(value) or dataclasses.is_dataclass(value):
+    if inspect.isfunction(value) or hasattr(value, "__dataclass_fields__"):
         signature = re.sub(r"\(self(, )?", "(", str(inspect.signature(value)))
         yield _block(name + re.sub(r"\b(wormfs|collections)[\w.]*\.", "", signature), "python")
     yield html.escape(inspect.getdoc(value) or "", quote=False)

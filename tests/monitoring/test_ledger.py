@@ -11,7 +11,7 @@ from wormfs.node.monitoring.conditions import of_status
 from wormfs.node.monitoring.forecast import DAY_S, HOUR_S, add_forecast, growth_bytes_s, hourly, sample_of
 from wormfs.node.monitoring.ledger import NS, RESOLVED_MAX, Judge, due, merged, note_told
 from wormfs.rpc.v1.cluster_pb2 import DISK_STATE_ONLINE, StatusReply
-from wormfs.rpc.v1.monitoring_pb2 import Alert, Ledger, SpaceSample
+from wormfs.rpc.v1.monitoring_pb2 import Alert, Ledger, Silence, SpaceSample
 from wormfs.settings.alerts import AlertsConfig
 
 START_S = 1_800_000_000
@@ -195,3 +195,23 @@ def test_files_without_parity_raise_no_alert() -> None:
     assert not list(of_status(status, AlertsConfig(), START_S))
     policy.m = 1
     assert [each.name for each in of_status(status, AlertsConfig(), START_S)] == ["NoRedundancy"]
+
+
+def silenced(name, at_s, for_s, subject=""):
+    set_ns = (START_S + at_s) * NS
+    until_ns = set_ns + for_s * NS if for_s else 0
+    return Ledger(silences=[Silence(name=name, subject=subject, set_ns=set_ns, until_ns=until_ns)])
+
+
+def test_a_silenced_alert_is_sent_when_its_silence_ends():
+    node = Node()
+    node.take(silenced("A", 0, 100))
+    node.take(silenced("B", 0, 100, subject="something else"))
+    assert [node.see(at_s, "A", "B") for at_s in (0, 30, 99, 100)] == [[], ["+B"], [], ["+A"]]
+
+
+def test_an_ended_silence_does_not_come_back_from_an_older_copy():
+    node, older = Node(), silenced("A", 0, DAY_S)
+    for copy in (older, silenced("A", 1, 0), older):
+        node.take(copy)
+    assert [node.see(at_s, "A") for at_s in (2, 32)] == [[], ["+A"]]

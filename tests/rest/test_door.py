@@ -21,6 +21,7 @@ VALUES = {"kind": "scrub", "disk": "1", "number": "0", "upload_id": f"{'0' * 24}
 BODIES = {
     "/users": {"name": "x"},
     "/users/x/password": {"password": PASSWORD},
+    "/account/password": {"old_password": "a wrong password", "password": PASSWORD},
     "/uploads": {"path": "/x", "size_bytes": 1},
     "/links": {"path": "/x"},
     "/files/mkdir": {"path": "/x"},
@@ -40,7 +41,8 @@ def test_every_route_refuses_strangers_and_users_without_rights(site: Site) -> N
             body = content and BODIES.get(path, content["schema"].get("examples", [{}])[0])
             # Users may call these, but hosting is off.
             is_own = path == "/hosts" or (path.startswith("/credits") and path != "/credits/gifts")
-            for client, status in ((site.stranger, 401), (nobody, 400 if is_own else 403)):
+            users = [] if path.startswith("/account/") else [(nobody, 400 if is_own else 403)]
+            for client, status in ((site.stranger, 401), *users):
                 refused(
                     client.request(verb, path, json=body, params={"path": "/x", "sha256": "0" * 64}), status
                 )

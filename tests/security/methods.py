@@ -30,7 +30,8 @@ FOR_BOUND_MACHINES = {
 FOR_OTHERS = {
     "Access": "Enforce FetchTable Forward ListRights Revoke SetRights",
     "Accounts": "AddAccount CreateKey EndLogins FindLogin ListAccounts ListKeys ListLogins LogIn "
-    "RemoveAccount RevokeKey SetPassword SignUp",
+    "RemoveAccount RevokeKey SetPassword SignUp "
+    "CreateOwnKey EndOwnLinks ListOwnKeys RevokeOwnKey SetOwnPassword",
     "Audit": "Check CheckTrail ReadPast ReadTrail Search",
     "Catalog": "PutCatalogChunk TrimCatalog",
     "DiskHealth": "ExchangeDiskRecords",
@@ -45,7 +46,7 @@ FOR_OTHERS = {
     "Hosts": "ListHosts Pardon",
     "Proofs": "Prove",
     "Monitoring": "BeginBackup Deliver GetActivity GetMetrics GetReport ListAlerts NoteBackup ShareLedger "
-    "TestAlert",
+    "SilenceAlert TestAlert",
     "People": "Admit CallFor LogOut",
     "Snapshots": "Clone CreateSnapshot DeleteSnapshot Diff DiffFile ListSnapshots Restore SetSchedule",
     "Quotas": "ListQuotas SetQuota",

@@ -22,6 +22,8 @@ class AuditQuery:
     """Not older than this, in nanoseconds since 1970 UTC."""
     limit: int = 0
     """So many of the newest; 0: all."""
+    until_ns: int = 0
+    """Not newer than this; 0: no limit."""
 
     def names(self, path: str) -> bool:
         """Whether the path is the wanted one, or below it."""
@@ -40,6 +42,7 @@ def newest_first(folder: Path, wanted: AuditQuery, before: int = 0) -> Iterator[
 
 
 def _wanted(folder: Path, wanted: AuditQuery, since: str, before: int) -> Iterator[str]:
+    until = record_time_text(wanted.until_ns) if wanted.until_ns else ""
     for path in reversed(files.trail_files(folder)):
         if before and files.first_number(path) >= before:
             continue
@@ -54,5 +57,7 @@ def _wanted(folder: Path, wanted: AuditQuery, since: str, before: int) -> Iterat
                 continue
             if fields.get("time", "") < since:
                 return
+            if until and fields.get("time", "") > until:
+                continue
             if wanted.is_by(fields.get("who", "")) and wanted.names(fields.get("path", "")):
                 yield line.decode()

@@ -78,6 +78,9 @@ def alerts_text(reply: pb.AlertsReply, paint: Paint = PLAIN, width: int = 0) -> 
         lines.append(wrapped(" " * _INDENT, escaped(alert.text), width))
         if alert.remedy:
             lines.append(wrapped("  remedy".ljust(_INDENT), paint(escaped(alert.remedy), "bold"), width))
+    for each in reply.silences:
+        what = escaped(f"{each.name} of {each.subject}" if each.subject else each.name)
+        lines += ["", f"{what} is silenced until {time_text(each.until_ns)}, by {escaped(each.by)}"]
     rows = [
         [time_text(each.ended_ns), human_time((each.ended_ns - each.since_ns) / 1e9), each.name, each.subject]
         for each in reply.resolved[:_RESOLVED_SHOWN]

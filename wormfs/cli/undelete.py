@@ -3,9 +3,7 @@
 import argparse
 import os
 import posixpath
-from collections.abc import Iterator
 from contextlib import suppress
-from typing import NamedTuple
 
 from wormfs.cli.clone import follow_copy
 from wormfs.cli.connection import add_cluster_options
@@ -14,24 +12,14 @@ from wormfs.cli.output import printable, table, time_text
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import CopyObserver, Progress
-from wormfs.core.errors import ExistsError, NotDirectoryError, NotFoundError, RefusedError
-from wormfs.core.model.snapshot_inodes import LIST_NAME, is_snapshot_list
+from wormfs.core.errors import ExistsError, NotFoundError, RefusedError
 from wormfs.fs.namespace import is_directory
-from wormfs.fs.tree import Tree, clean_path, open_tree
-from wormfs.fs.trees.cluster import ClusterDirectory
+from wormfs.fs.tree import clean_path, open_tree
 from wormfs.fs.trees.copying import TreeCopier
 from wormfs.fs.trees.transfers import copy_to
+from wormfs.fs.versions import Version, versions_of
 from wormfs.rpc import methods
-from wormfs.rpc.v1 import snapshots_pb2, types_pb2
-
-
-class Copy(NamedTuple):
-    """A path as one snapshot has it."""
-
-    taken_ns: int
-    snapshot: bytes
-    path: bytes  # through a `.snapshots`
-    attributes: types_pb2.Attributes
+from wormfs.rpc.v1 import snapshots_pb2
 
 
 def add_parsers(subparsers: Subparsers) -> None:
@@ -56,9 +44,7 @@ def _undelete(arguments: argparse.Namespace) -> int:
     cluster, given = places_of(arguments, [arguments.path, arguments.to or arguments.path])
     path, target = map(clean_path, given)
     with open_tree(cluster) as tree:
-        copies = sorted(
-            {each.snapshot: each for each in _copies(tree, path)}.values(), key=lambda c: -c.taken_ns
-        )
+        copies = tree.run(versions_of, tree.namespace, path)
         if not copies:
             raise NotFoundError(f"{printable(path)}: no snapshot has it; `wormfs snapshot list` shows all")
         if arguments.list:
@@ -91,37 +77,6 @@ def _undelete(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _copies(tree: Tree, path: bytes) -> Iterator[Copy]:
-    """Look in the `.snapshots` of each directory above the path: any of them may be renamed or made anew."""
-    names = path.split(b"/")[1:]
-    above, directory = b"/", tree.resolve(b"/")
-    for depth, name in enumerate(names):
-        listing = tree.lookup(directory.inode, LIST_NAME)
-        is_real = listing is not None and is_snapshot_list(listing.inode)
-        snapshots = (
-            ClusterDirectory(None, above, tree, listing.inode).listing() if listing and is_real else ()
-        )
-        for snapshot, top in snapshots:
-            found = _below(tree, top, names[depth:])
-            if found is not None:
-                whole = posixpath.join(above, LIST_NAME, snapshot, *names[depth:])
-                yield Copy(top.birth_ns, snapshot, whole, found)
-        below = _below(tree, directory, [name])
-        if below is None or not is_directory(below):
-            return
-        above, directory = posixpath.join(above, name), below
-
-
-def _below(tree: Tree, top: types_pb2.Attributes, names: list[bytes]) -> types_pb2.Attributes | None:
-    found: types_pb2.Attributes | None = top
-    try:
-        for name in names:
-            found = None if found is None else tree.lookup(found.inode, name)
-    except NotDirectoryError:
-        return None
-    return found
-
-
-def _row(copy: Copy) -> list[str]:
+def _row(copy: Version) -> list[str]:
     size = "-" if is_directory(copy.attributes) else str(copy.attributes.size_bytes)
     return [printable(copy.snapshot), time_text(copy.taken_ns), size, time_text(copy.attributes.mtime_ns)]

@@ -1,10 +1,11 @@
 """Paths in a cluster: resolving them, listing directories, and making and removing trees."""
 
+import posixpath
 import stat
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
 from wormfs.core import errors
 from wormfs.core.limits import LISTING_PAGE_DEFAULT, ROOT_INODE
@@ -18,6 +19,7 @@ from wormfs.rpc.v1.types_pb2 import Attributes
 
 T = TypeVar("T")
 _ROOT = Attributes(inode=ROOT_INODE, mode=stat.S_IFDIR)
+DENIED_MAX = 1000
 _REMOVED_MEANWHILE = (errors.NotFoundError, errors.StaleError)
 
 
@@ -57,6 +59,25 @@ class _Level:
     attributes: Attributes
     entries: Iterator[tuple[bytes, Attributes]] = field(default_factory=lambda: iter(()))
     after: bytes | None = b""  # None: the last page was fetched
+
+
+@dataclass(slots=True)
+class _Pages:
+    """An async iterator that needs no closing, unlike a generator."""
+
+    backend: Backend
+    directory: int
+    after: bytes | None = b""  # None: the last page was fetched
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> list[tuple[bytes, Attributes]]:
+        if self.after is None:
+            raise StopAsyncIteration
+        page = await self.backend.readdir(self.directory, self.after, LISTING_PAGE_DEFAULT)
+        self.after = page.names[-1] if page.names and not page.end else None
+        return list(zip(page.names, page.attributes, strict=True))
 
 
 _Visitor = Callable[[int, bytes, Attributes], Awaitable[None]]
@@ -230,26 +251,69 @@ class Namespace:
         await self._walk(top, before=refuse_share)
         await self._walk(top, after=remove)
 
+    # --- listing --------------------------------------------------------------------------------
+
+    def pages(self, directory: int) -> _Pages:
+        """The names and attributes in a directory, for `async for`, a page at a time."""
+        return _Pages(self.backend, directory)
+
+    async def visit_tree(
+        self, top: Location, visit: Callable[[bytes, Attributes], Awaitable[None]]
+    ) -> list[bytes]:
+        """Call `visit` with each path below `top`, relative to it; a directory comes before its entries.
+
+        The path of `top` is empty. Returns the first DENIED_MAX paths that the user may not list or visit.
+        """
+        paths: dict[int, bytes] = {}  # of the directories on the way down
+        denied: list[bytes] = []
+
+        def below(parent: int, name: bytes) -> bytes:
+            return posixpath.join(paths[parent], name) if paths else b""
+
+        async def enter(parent: int, name: bytes, found: Attributes) -> None:
+            paths[found.inode] = below(parent, name)
+            await visit(paths[found.inode], found)
+
+        async def leave(parent: int, name: bytes, found: Attributes) -> None:
+            if is_directory(found):
+                del paths[found.inode]
+            else:
+                await visit(below(parent, name), found)
+
+        if not is_directory(top.existing):
+            raise named(errors.NotDirectoryError(), top.path)
+        await self._walk(top, before=enter, after=leave, denied=denied)
+        return denied
+
     async def _walk(
-        self, top: Location, *, before: _Visitor | None = None, after: _Visitor | None = None
+        self,
+        top: Location,
+        *,
+        before: _Visitor | None = None,
+        after: _Visitor | None = None,
+        denied: list[bytes] | None = None,
     ) -> None:
         """Call `before` for each directory, and `after` for each name once all below it is done.
 
         Skips what others remove meanwhile. It keeps its own stack, so a tree may have any depth.
+        With `denied`, a path that the user may not use is added there instead of raising.
         """
         stack: list[_Level] = []
 
         async def request(name: bytes, call: Callable[..., Awaitable[T]], *arguments: object) -> T | None:
             def path() -> bytes:
-                return b"/".join([top.path, *[each.name for each in stack[1:]], *([name] if name else [])])
+                return posixpath.join(top.path, *[each.name for each in stack[1:]], *([name] if name else []))
 
             with naming(path), suppress(*_REMOVED_MEANWHILE):
                 try:
                     return await call(*arguments)
                 except errors.AccessDeniedError:
                     # A node remembers only the last inodes that a user has looked up, and refuses others.
-                    await self.locate(path(), follow=False)
-                    return await call(*arguments)
+                    with nullcontext() if denied is None else suppress(errors.AccessDeniedError):
+                        await self.locate(path(), follow=False)
+                        return await call(*arguments)
+                    if denied is not None and len(denied) < DENIED_MAX:
+                        denied.append(path())
             return None
 
         async def enter(parent: int, name: bytes, found: Attributes) -> None:

@@ -13,12 +13,37 @@ from starlette.types import ASGIApp
 
 from wormfs.core.errors import WormError
 from wormfs.web import page
-from wormfs.web.api import cluster, downloads, events, files, operations, people, registration, uploads
+from wormfs.web.api import (
+    account,
+    archives,
+    cluster,
+    downloads,
+    events,
+    files,
+    folders,
+    operations,
+    people,
+    registration,
+    uploads,
+)
 from wormfs.web.api.callers import COOKIE
 from wormfs.web.http.guard import Guard
 from wormfs.web.http.problems import MEDIA_TYPE, ProblemDetails, problem_response
 from wormfs.web.services import Services
 
+_MODULES = (
+    events,
+    people,
+    account,
+    registration,
+    cluster,
+    files,
+    folders,
+    downloads,
+    archives,
+    uploads,
+    operations,
+)
 _PREFIX = "/api/v1"
 _DESCRIPTION = """Manage a WormFS cluster, and use its files.
 
@@ -39,7 +64,7 @@ def make_app(services: Services) -> ASGIApp:
     )
     app.state.services = services
     app.include_router(page.router)
-    for module in (events, people, registration, cluster, files, downloads, uploads, operations):
+    for module in _MODULES:
         app.include_router(module.router, prefix=_PREFIX, responses={"default": _FAILURE, 431: _TOO_LONG})
     app.add_route(f"{_PREFIX}/openapi.json", _openapi, include_in_schema=False)
     for kind in (WormError, RequestValidationError, HTTPException, ClientDisconnect, Exception):

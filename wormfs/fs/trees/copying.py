@@ -34,8 +34,12 @@ class Observer(Protocol):
 class TreeCopier:
     """Copies with the caller's permissions, and stops at the first error: a WormError or an OSError."""
 
-    def __init__(self, observer: Observer, *, recursive: bool) -> None:
-        """`recursive`: also directories, and all with its modes, times and owners, as `cp -rp`."""
+    def __init__(self, observer: Observer, *, recursive: bool, for_other: bool = False) -> None:
+        """`recursive`: also directories, and all with its modes, times and owners, as `cp -rp`.
+
+        `for_other`: the caller is not this process's user, so only the target knows which owners it may set.
+        """
+        self._sets_owners = for_other or os.geteuid() == 0
         self._observer = observer
         self.recursive = recursive
         self._top: tuple[Directory, TreeEntry] | None = (
@@ -63,7 +67,7 @@ class TreeCopier:
             raise ExistsError(f"{target.shown(name)}: is a device, pipe or socket: remove it first")
         with target.replacing(name, content) as made:
             if self.recursive and content.entry is not None:
-                _preserve(made, content.entry)
+                _preserve(made, content.entry, self._sets_owners)
             elif there is not None and stat.S_ISREG(there.mode):
                 _inherit(made, there)
             else:
@@ -77,7 +81,7 @@ class TreeCopier:
     def _copy_symlink(self, source: Directory, entry: TreeEntry, target: Directory, name: bytes) -> None:
         target.lookup(name)  # refuses a name that no file may have
         with target.changing(target.put_symlink(name, source.read_link(entry))) as made:
-            _preserve(made, entry)
+            _preserve(made, entry, self._sets_owners)
 
     def _copy_directory(self, source: Directory, entry: TreeEntry, target: Directory, name: bytes) -> Visit:
         """Merges into a directory that is there. Its mode comes last: it may forbid writing."""
@@ -95,7 +99,7 @@ class TreeCopier:
                 else:
                     self._observer.leave_out(inside.shown(each.name))
         with target.changing(made) as directory:
-            _preserve(directory, entry)
+            _preserve(directory, entry, self._sets_owners)
 
     def _refuse_own_copy(self, source: Directory, entry: TreeEntry) -> None:
         """Through a mount the target may lie in the source, and the copy would never end.
@@ -130,12 +134,12 @@ def _give(made: TreeInode, uid: int, gid: int) -> tuple[int, int]:
     return had
 
 
-def _preserve(made: TreeInode, source: TreeEntry) -> None:
+def _preserve(made: TreeInode, source: TreeEntry, sets_owners: bool) -> None:
     """As `cp -p`: set-id bits are kept only together with the owner and the group."""
     uid, gid = made.owner
-    if os.geteuid() == 0:
+    if sets_owners:
         uid = source.uid
-    if os.geteuid() == 0 or source.gid in (os.getegid(), *os.getgroups()):
+    if sets_owners or source.gid in (os.getegid(), *os.getgroups()):
         gid = source.gid
     mode = stat.S_IMODE(source.mode)
     if _give(made, uid, gid) != (source.uid, source.gid) and not source.is_directory:

@@ -55,7 +55,7 @@ def records(
             if kind in ("session_opened", "session_closed"):
                 session = known.get(getattr(event, kind).session_id, nobody)
                 who = _who(session)
-            if wanted.is_by(who):
+            if wanted.is_by(who) and not 0 < wanted.until_ns < entry.time_ns:
                 told = _tell(kind, event, places)
                 paths = [text for name, text in told.items() if name in ("path", "to")]
                 if told and (any(map(wanted.names, paths)) if paths else not wanted.path):

@@ -57,7 +57,7 @@ class AuditService:
 def wanted_of(request: pb.SearchAuditRequest) -> AuditQuery:
     """The same as a record."""
     identity = request.identity.split("/", 3)[-1] if "://" in request.identity else request.identity
-    return AuditQuery(request.path, identity, request.since_ns, request.limit)
+    return AuditQuery(request.path, identity, request.since_ns, request.limit, request.until_ns)
 
 
 def _page(folder: Path, request: pb.ReadTrailRequest) -> pb.ReadTrailReply:

@@ -69,6 +69,8 @@ class _Record:
             kept_ns=self.history.kept_ns,
             kind=self.drive.kind,
             device=self.drive.device,
+            model=self.drive.model,
+            serial=self.drive.serial,
             probe_count=len(self.probes_s),
             fast_probe_us=probes_us[len(probes_us) // 10],
             usual_probe_us=probes_us[len(probes_us) // 2],

@@ -30,10 +30,12 @@ _COUNT_MAX = 1 << 32
 
 
 class Drive(NamedTuple):
-    """A whole block device. Both fields are empty if a folder is not on exactly one."""
+    """A whole block device. The fields are empty if a folder is not on exactly one."""
 
     device: str = ""
     kind: str = ""  # "hdd" or "ssd"
+    model: str = ""
+    serial: str = ""
 
 
 class Smart(NamedTuple):
@@ -58,8 +60,19 @@ def drive_of(folder: Path, blocks: Path = Path("/sys/dev/block")) -> Drive:
                 break
             node = below[0].resolve(strict=True)
         rotates = (node / "queue/rotational").read_text().strip() == "1"
-        return Drive("" if below else f"/dev/{node.name}", "hdd" if rotates else "ssd")
+        # NVMe, virtio, and SCSI or SATA. The last file is a page of SCSI, with a header of four bytes.
+        serial = (
+            _label(node / "device/serial") or _label(node / "serial") or _label(node / "device/vpd_pg80", 4)
+        )
+        device, kind = "" if below else f"/dev/{node.name}", "hdd" if rotates else "ssd"
+        return Drive(device, kind, _label(node / "device/model"), serial)
     return Drive()
+
+
+def _label(file: Path, header_bytes: int = 0) -> str:
+    with suppress(OSError):
+        return _line(file.read_bytes()[header_bytes:].decode(errors="replace"))
+    return ""
 
 
 async def ask_smartctl(command: str, device: str) -> Smart:

@@ -2,7 +2,9 @@
 
 import math
 import re
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Callable, Iterator
+from typing import NoReturn
 
 import trio
 from google.protobuf.message import DecodeError
@@ -18,6 +20,8 @@ from wormfs.rpc.v1 import monitoring_pb2 as pb
 ASK_S = 1.0
 FRESH_S = 0.3
 """Callers within this time get the same reply: many viewers cost the nodes no more than a few."""
+PAST_STEP_S, PAST_COUNT, PAST_MOUNTS_MAX = 5.0, 60, 100
+_PAST_FIELDS = ("uptime_s", "read_bytes", "written_bytes", "loop_lag_s", "cpu_s", "memory_bytes")
 _OPERATION = re.compile(r"[a-z0-9_]{1,32}")
 _FOR_PROGRAMS = ("Metadata/", "FileSystem/", "Chunks/GetChunk", "Chunks/PutChunk")
 
@@ -40,6 +44,7 @@ def mount_activity(report: bytes) -> pb.Activity:
         for each in found.operations
     )
     found.problem, found.master = "", False
+    del found.past[:]
     return found if is_sound else unusable
 
 
@@ -49,6 +54,38 @@ def mounts_of(sessions: SessionService) -> Iterator[pb.Activity]:
         found = pb.Activity(problem="silent") if is_silent else mount_activity(notes.activity)
         found.name, found.identity = notes.label, notes.identity
         yield found
+
+
+class PastActivity:
+    """Recent samples of this node and, on the master, of the mounts. Charts start with them."""
+
+    def __init__(self) -> None:
+        self._samples: dict[tuple[str, str], deque[pb.ActivitySample]] = {}
+
+    async def run(self, sample: Callable[[], pb.ActivityReply]) -> NoReturn:
+        """Take samples until cancelled."""
+        while True:
+            self.add(sample())
+            await trio.sleep(PAST_STEP_S)
+
+    def add(self, reply: pb.ActivityReply) -> None:
+        """Keep the sums of a sample. A process that is gone is forgotten."""
+        before, self._samples = self._samples, {}
+        for each in (*reply.nodes, *reply.mounts[:PAST_MOUNTS_MAX]):
+            key = each.name, each.identity
+            samples = self._samples[key] = before.get(key) or deque(maxlen=PAST_COUNT)
+            if not each.problem:
+                busy = [operation for operation in each.operations if not operation.background]
+                small = pb.ActivitySample(**{name: getattr(each, name) for name in _PAST_FIELDS})
+                count = min(sum(one.count for one in busy), (1 << 64) - 1)  # a mount may send any number
+                small.operations.add(count=count, total_s=sum(one.total_s for one in busy))
+                samples.append(small)
+
+    def added_to(self, reply: pb.ActivityReply) -> pb.ActivityReply:
+        """The reply, with the past of each process."""
+        for each in (*reply.nodes, *reply.mounts):
+            each.past.extend(self._samples.get((each.name, each.identity), ()))
+        return reply
 
 
 class ClusterActivity:
@@ -69,12 +106,17 @@ class ClusterActivity:
                 self._replied_s = trio.current_time()
             return self._reply
 
-    async def _collect(self) -> pb.ActivityReply:
+    async def with_past(self) -> pb.ActivityReply:
+        """As `collected`, with earlier samples."""
+        async with self._asking:
+            return await self._collect(past=True)
+
+    async def _collect(self, *, past: bool = False) -> pb.ActivityReply:
         found = await self._shared.find_nodes()
         offline = {node.name for node in (found.nodes if found else ()) if not node.online}
         own, others = self._neighbours.own, self._neighbours.others
         asked = [own, *(name for name in others if name not in offline)]
-        request = pb.GetActivityRequest(local=True)
+        request = pb.GetActivityRequest(local=True, past=past)
         replies = await self._neighbours.call_all(asked, m.MONITORING_GET_ACTIVITY, request, ASK_S)
         whole = pb.ActivityReply(bounds_s=BOUNDS_S)
         mounts: dict[str, pb.Activity] = {}

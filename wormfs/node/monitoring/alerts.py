@@ -12,11 +12,21 @@ from typing import NoReturn
 import trio
 
 from wormfs.client.master.no_master import explain_no_master
-from wormfs.core.errors import WormError
+from wormfs.core.alert_names import ALERT_NAMES
+from wormfs.core.errors import InvalidError, WormError
 from wormfs.core.repeats import RepeatFilter
 from wormfs.node.monitoring import conditions
 from wormfs.node.monitoring.forecast import sample_of
-from wormfs.node.monitoring.ledger import NS, RESOLVED_MAX, Judge, by_urgency, due, merged, note_told
+from wormfs.node.monitoring.ledger import (
+    NS,
+    RESOLVED_MAX,
+    SILENCE_MAX_S,
+    Judge,
+    by_urgency,
+    due,
+    merged,
+    note_told,
+)
 from wormfs.node.monitoring.neighbours import Neighbours
 from wormfs.node.monitoring.receivers import SEND_S
 from wormfs.node.monitoring.shared_ledger import SharedLedger
@@ -31,6 +41,7 @@ log = logging.getLogger(__name__)
 STATUS_S = 8.0
 SILENT_ROUNDS = 3
 RETRY_MAX_S = 300.0
+SUBJECT_MAX = 255
 
 
 class Alerts:
@@ -150,6 +161,26 @@ class Alerts:
         await self._shared.exchange()
         return reply
 
+    async def silence(self, request: pb.SilenceAlertRequest, who: str) -> pb.Silence:
+        """Send no messages about an alert for some time. Raises InvalidError."""
+        if request.name not in ALERT_NAMES:
+            raise InvalidError(
+                f"there is no alert {request.name[:40]!r}: `wormfs alerts` shows those that fire"
+            )
+        if request.for_s > SILENCE_MAX_S or len(request.subject) > SUBJECT_MAX:
+            raise InvalidError(
+                f"a silence lasts 30 days at most, and its subject has {SUBJECT_MAX} characters at most"
+            )
+        await self._shared.exchange()
+        ledger, now_ns = self._shared.ledger, wall_time_ns()
+        made = pb.Silence(name=request.name, subject=request.subject, by=who)
+        # It must replace an earlier one, also if that came from a node whose clock is ahead.
+        made.set_ns = max([now_ns, *(each.set_ns + 1 for each in ledger.silences)])
+        made.until_ns = now_ns + request.for_s * NS if request.for_s else 0
+        self._shared.ledger = merged(pb.Ledger(silences=[made]), ledger, now_ns)
+        await self._shared.flush()
+        return made
+
     async def listed(self) -> pb.AlertsReply:
         """The alerts and the receivers, from this node's copy of the ledger."""
         if not self._shared.is_exchanged:
@@ -162,4 +193,5 @@ class Alerts:
             receivers=ledger.receivers,
             checked_by=ledger.checked_by,
             checked_ns=ledger.checked_ns,
+            silences=[each for each in ledger.silences if wall_time_ns() < each.until_ns],
         )

@@ -7,13 +7,15 @@ that several sides have seen may end too early. If its problem is still there, t
 from collections.abc import Collection, Iterable, Sequence
 
 from wormfs.node.monitoring.forecast import DAY_S, HOUR_S, hourly
-from wormfs.rpc.v1.monitoring_pb2 import Alert, Ledger, LedgerEntry, Receiver, Told
+from wormfs.rpc.v1.monitoring_pb2 import Alert, Ledger, LedgerEntry, Receiver, Silence, Told
 
 NS = 10**9
 RESOLVED_MAX = 50
 RESOLVED_KEPT_NS = 7 * DAY_S * NS
 STALE_NS = HOUR_S * NS
 """The alerts of a copy so much older than another do not count: they may be resolved and forgotten."""
+SILENCE_MAX_S = 30 * DAY_S
+SILENCES_MAX = 1000
 
 _WORSE = {
     "SpaceLow": "CannotWrite",
@@ -52,6 +54,22 @@ def merged(ours: Ledger, theirs: Ledger, now_ns: int) -> Ledger:
         nodes=newer.nodes or older.nodes,
         checked_by=newer.checked_by,
         checked_ns=newer.checked_ns,
+        silences=newest_silences([*ours.silences, *theirs.silences], now_ns),
+    )
+
+
+def newest_silences(silences: Iterable[Silence], now_ns: int) -> list[Silence]:
+    """The last word on each alert. An ended silence stays until all that it has replaced has ended, too."""
+    ordered = sorted(silences, key=lambda each: (each.set_ns, each.until_ns, each.name, each.subject))
+    newest = {(each.name, each.subject): each for each in ordered if each.set_ns < now_ns + STALE_NS}
+    kept = [each for each in newest.values() if now_ns < each.set_ns + SILENCE_MAX_S * NS]
+    return sorted(kept, key=lambda each: (each.set_ns, each.name, each.subject))[-SILENCES_MAX:]
+
+
+def _is_silenced(ledger: Ledger, alert: Alert, now_ns: int) -> bool:
+    return any(
+        each.name == alert.name and each.subject in ("", alert.subject) and now_ns < each.until_ns
+        for each in ledger.silences
     )
 
 
@@ -149,6 +167,7 @@ def due(
             is_due = told is not None and not told.resolved
         else:
             is_due = told is None or 0 < repeat_s * NS <= now_ns - told.time_ns
+            is_due = is_due and not _is_silenced(ledger, alert, now_ns)
         if is_due and alert.name not in muted:
             found.append(alert)
     return by_urgency(found)

@@ -19,7 +19,7 @@ from wormfs.metrics.process import ProcessFigures
 from wormfs.metrics.report import process_report
 from wormfs.node.chunks.service import ChunkCounts
 from wormfs.node.monitoring import exposition
-from wormfs.node.monitoring.activity import ClusterActivity, is_background, mounts_of
+from wormfs.node.monitoring.activity import ClusterActivity, PastActivity, is_background, mounts_of
 from wormfs.node.monitoring.alerts import Alerts
 from wormfs.node.monitoring.forecast import add_forecast
 from wormfs.node.monitoring.ledger import NS
@@ -29,6 +29,7 @@ from wormfs.node.monitoring.shared_ledger import SharedLedger
 from wormfs.rpc import methods as m
 from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.registry import Registry, RequestContext
+from wormfs.rpc.summary import summary_of
 from wormfs.rpc.v1 import cluster_pb2, types_pb2
 from wormfs.rpc.v1 import monitoring_pb2 as pb
 from wormfs.settings.node import NodeConfig
@@ -66,6 +67,7 @@ class MonitoringService:
         self._shared = SharedLedger(neighbours, self._receivers.described(), file, self._cluster_id)
         self._alerts = Alerts(config.alerts, neighbours, self._shared)
         self._activity = ClusterActivity(neighbours, self._shared)
+        self._past = PastActivity()
         self._master: MasterService | None = None
         self._retention: BackupRetention | None = None
         self.backups: BackupRecords = self._shared
@@ -76,6 +78,7 @@ class MonitoringService:
         registry.add(m.MONITORING_GET_ACTIVITY, self._get_activity, permission=Permission.VIEW)
         registry.add(m.MONITORING_LIST_ALERTS, self._list_alerts, permission=Permission.VIEW)
         registry.add(m.MONITORING_TEST_ALERT, self._test_alert, permission=Permission.OPERATE)
+        registry.add(m.MONITORING_SILENCE_ALERT, self._silence_alert, permission=Permission.OPERATE)
         registry.add(m.MONITORING_BEGIN_BACKUP, self._begin_backup, permission=Permission.ADMINISTER)
         registry.add(m.MONITORING_NOTE_BACKUP, self._note_backup, permission=Permission.ADMINISTER)
         registry.add(m.MONITORING_GET_REPORT, self._get_report, permission=Permission.ADMINISTER)
@@ -92,6 +95,7 @@ class MonitoringService:
         nursery.start_soon(self._figures.run)
         nursery.start_soon(self._shared.keep_saved)
         nursery.start_soon(self._alerts.run)
+        nursery.start_soon(self._past.run, self._own_activity)
         config = self._config.metrics
         if config.listen:
             endpoint = Endpoint({"/metrics": EndpointRoute(METRICS_TYPE, self._metrics)}, config)
@@ -150,7 +154,11 @@ class MonitoringService:
         self, _: RequestContext, request: pb.GetActivityRequest, __: object
     ) -> pb.ActivityReply:
         if not request.local:
-            return await self._activity.collected()
+            return await (self._activity.with_past() if request.past else self._activity.collected())
+        reply = self._own_activity()
+        return self._past.added_to(reply) if request.past else reply
+
+    def _own_activity(self) -> pb.ActivityReply:
         own = self._figures.activity(sum(self._chunks.read_bytes), sum(self._chunks.written_bytes))
         own.name, own.master = self._config.name, self._master is not None
         for each in own.operations:
@@ -166,6 +174,14 @@ class MonitoringService:
     ) -> pb.TestAlertReply:
         self._trail.add(RecordKind.ADMIN, context.principal, m.MONITORING_TEST_ALERT.short_name, "")
         return await self._alerts.test(context.principal.short or f"an administrator on {self._config.name}")
+
+    async def _silence_alert(
+        self, context: RequestContext, request: pb.SilenceAlertRequest, _: object
+    ) -> pb.Silence:
+        made = await self._alerts.silence(request, context.principal.short or f"root on {self._config.name}")
+        what = f"{m.MONITORING_SILENCE_ALERT.short_name} {summary_of(request)}"
+        self._trail.add(RecordKind.ADMIN, context.principal, what, "")
+        return made
 
     async def _begin_backup(
         self, _: RequestContext, __: pb.BeginBackupRequest, ___: object

@@ -96,6 +96,31 @@ class AccountsStub:
                 request_serializer=wormfs_dot_v1_dot_accounts__pb2.SignUpRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_accounts__pb2.SignUpReply.FromString,
                 _registered_method=True)
+        self.SetOwnPassword = channel.unary_unary(
+                '/wormfs.v1.Accounts/SetOwnPassword',
+                request_serializer=wormfs_dot_v1_dot_accounts__pb2.SetPasswordRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_accounts__pb2.Account.FromString,
+                _registered_method=True)
+        self.ListOwnKeys = channel.unary_unary(
+                '/wormfs.v1.Accounts/ListOwnKeys',
+                request_serializer=wormfs_dot_v1_dot_accounts__pb2.ListKeysRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_accounts__pb2.ListKeysReply.FromString,
+                _registered_method=True)
+        self.CreateOwnKey = channel.unary_unary(
+                '/wormfs.v1.Accounts/CreateOwnKey',
+                request_serializer=wormfs_dot_v1_dot_accounts__pb2.CreateKeyRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_accounts__pb2.CreateKeyReply.FromString,
+                _registered_method=True)
+        self.RevokeOwnKey = channel.unary_unary(
+                '/wormfs.v1.Accounts/RevokeOwnKey',
+                request_serializer=wormfs_dot_v1_dot_accounts__pb2.RevokeKeyRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+                _registered_method=True)
+        self.EndOwnLinks = channel.unary_unary(
+                '/wormfs.v1.Accounts/EndOwnLinks',
+                request_serializer=wormfs_dot_v1_dot_types__pb2.Empty.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+                _registered_method=True)
 
 
 class AccountsServicer:
@@ -186,6 +211,41 @@ class AccountsServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def SetOwnPassword(self, request, context):
+        """of the user who is logged in; `name` is ignored
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListOwnKeys(self, request, context):
+        """likewise
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CreateOwnKey(self, request, context):
+        """"backup" means "anna/backup"; 20 at most
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RevokeOwnKey(self, request, context):
+        """at once
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def EndOwnLinks(self, request, context):
+        """all sharing links of that user end
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_AccountsServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -248,6 +308,31 @@ def add_AccountsServicer_to_server(servicer, server):
                     servicer.SignUp,
                     request_deserializer=wormfs_dot_v1_dot_accounts__pb2.SignUpRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_accounts__pb2.SignUpReply.SerializeToString,
+            ),
+            'SetOwnPassword': grpc.unary_unary_rpc_method_handler(
+                    servicer.SetOwnPassword,
+                    request_deserializer=wormfs_dot_v1_dot_accounts__pb2.SetPasswordRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_accounts__pb2.Account.SerializeToString,
+            ),
+            'ListOwnKeys': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListOwnKeys,
+                    request_deserializer=wormfs_dot_v1_dot_accounts__pb2.ListKeysRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_accounts__pb2.ListKeysReply.SerializeToString,
+            ),
+            'CreateOwnKey': grpc.unary_unary_rpc_method_handler(
+                    servicer.CreateOwnKey,
+                    request_deserializer=wormfs_dot_v1_dot_accounts__pb2.CreateKeyRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_accounts__pb2.CreateKeyReply.SerializeToString,
+            ),
+            'RevokeOwnKey': grpc.unary_unary_rpc_method_handler(
+                    servicer.RevokeOwnKey,
+                    request_deserializer=wormfs_dot_v1_dot_accounts__pb2.RevokeKeyRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_types__pb2.Empty.SerializeToString,
+            ),
+            'EndOwnLinks': grpc.unary_unary_rpc_method_handler(
+                    servicer.EndOwnLinks,
+                    request_deserializer=wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+                    response_serializer=wormfs_dot_v1_dot_types__pb2.Empty.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -575,6 +660,141 @@ class Accounts:
             '/wormfs.v1.Accounts/SignUp',
             wormfs_dot_v1_dot_accounts__pb2.SignUpRequest.SerializeToString,
             wormfs_dot_v1_dot_accounts__pb2.SignUpReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SetOwnPassword(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Accounts/SetOwnPassword',
+            wormfs_dot_v1_dot_accounts__pb2.SetPasswordRequest.SerializeToString,
+            wormfs_dot_v1_dot_accounts__pb2.Account.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListOwnKeys(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Accounts/ListOwnKeys',
+            wormfs_dot_v1_dot_accounts__pb2.ListKeysRequest.SerializeToString,
+            wormfs_dot_v1_dot_accounts__pb2.ListKeysReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CreateOwnKey(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Accounts/CreateOwnKey',
+            wormfs_dot_v1_dot_accounts__pb2.CreateKeyRequest.SerializeToString,
+            wormfs_dot_v1_dot_accounts__pb2.CreateKeyReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RevokeOwnKey(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Accounts/RevokeOwnKey',
+            wormfs_dot_v1_dot_accounts__pb2.RevokeKeyRequest.SerializeToString,
+            wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def EndOwnLinks(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Accounts/EndOwnLinks',
+            wormfs_dot_v1_dot_types__pb2.Empty.SerializeToString,
+            wormfs_dot_v1_dot_types__pb2.Empty.FromString,
             options,
             channel_credentials,
             insecure,

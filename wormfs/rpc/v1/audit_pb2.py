@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from wormfs.rpc.v1 import event_pb2 as wormfs_dot_v1_dot_event__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15wormfs/v1/audit.proto\x12\twormfs.v1\x1a\x15wormfs/v1/event.proto\"U\n\x12SearchAuditRequest\x12\x0c\n\x04path\x18\x01 \x01(\t\x12\x10\n\x08identity\x18\x02 \x01(\t\x12\x10\n\x08since_ns\x18\x03 \x01(\x03\x12\r\n\x05limit\x18\x04 \x01(\r\"5\n\x10SearchAuditReply\x12\x0f\n\x07records\x18\x01 \x03(\t\x12\x10\n\x08problems\x18\x02 \x03(\t\"\x13\n\x11\x43heckAuditRequest\"8\n\x0f\x43heckAuditReply\x12%\n\x06trails\x18\x01 \x03(\x0b\x32\x15.wormfs.v1.TrailState\"Q\n\x10ReadTrailRequest\x12-\n\x06wanted\x18\x01 \x01(\x0b\x32\x1d.wormfs.v1.SearchAuditRequest\x12\x0e\n\x06\x62\x65\x66ore\x18\x02 \x01(\x04\"/\n\x0eReadTrailReply\x12\x0f\n\x07records\x18\x01 \x03(\t\x12\x0c\n\x04more\x18\x02 \x01(\x08\"\x13\n\x11\x43heckTrailRequest\"g\n\nTrailState\x12\x0c\n\x04node\x18\x01 \x01(\t\x12\x0f\n\x07records\x18\x02 \x01(\x04\x12\x13\n\x0blast_number\x18\x03 \x01(\x04\x12\x13\n\x0blast_digest\x18\x04 \x01(\t\x12\x10\n\x08problems\x18\x05 \x03(\t\"1\n\x0fReadPastRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\x04\x12\x0f\n\x07through\x18\x02 \x01(\x04\"\x8e\x01\n\x0bPastEntries\x12\x16\n\x0e\x66irst_sequence\x18\x01 \x01(\x04\x12\x15\n\rlast_sequence\x18\x02 \x01(\x04\x12$\n\x07\x65ntries\x18\x03 \x03(\x0b\x32\x13.wormfs.v1.LogEntry\x12*\n\x08sessions\x18\x04 \x03(\x0b\x32\x18.wormfs.v1.SessionOpened2\xda\x02\n\x05\x41udit\x12\x46\n\x06Search\x12\x1d.wormfs.v1.SearchAuditRequest\x1a\x1b.wormfs.v1.SearchAuditReply0\x01\x12\x41\n\x05\x43heck\x12\x1c.wormfs.v1.CheckAuditRequest\x1a\x1a.wormfs.v1.CheckAuditReply\x12\x43\n\tReadTrail\x12\x1b.wormfs.v1.ReadTrailRequest\x1a\x19.wormfs.v1.ReadTrailReply\x12\x41\n\nCheckTrail\x12\x1c.wormfs.v1.CheckTrailRequest\x1a\x15.wormfs.v1.TrailState\x12>\n\x08ReadPast\x12\x1a.wormfs.v1.ReadPastRequest\x1a\x16.wormfs.v1.PastEntriesb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15wormfs/v1/audit.proto\x12\twormfs.v1\x1a\x15wormfs/v1/event.proto\"g\n\x12SearchAuditRequest\x12\x0c\n\x04path\x18\x01 \x01(\t\x12\x10\n\x08identity\x18\x02 \x01(\t\x12\x10\n\x08since_ns\x18\x03 \x01(\x03\x12\r\n\x05limit\x18\x04 \x01(\r\x12\x10\n\x08until_ns\x18\x05 \x01(\x03\"5\n\x10SearchAuditReply\x12\x0f\n\x07records\x18\x01 \x03(\t\x12\x10\n\x08problems\x18\x02 \x03(\t\"\x13\n\x11\x43heckAuditRequest\"8\n\x0f\x43heckAuditReply\x12%\n\x06trails\x18\x01 \x03(\x0b\x32\x15.wormfs.v1.TrailState\"Q\n\x10ReadTrailRequest\x12-\n\x06wanted\x18\x01 \x01(\x0b\x32\x1d.wormfs.v1.SearchAuditRequest\x12\x0e\n\x06\x62\x65\x66ore\x18\x02 \x01(\x04\"/\n\x0eReadTrailReply\x12\x0f\n\x07records\x18\x01 \x03(\t\x12\x0c\n\x04more\x18\x02 \x01(\x08\"\x13\n\x11\x43heckTrailRequest\"g\n\nTrailState\x12\x0c\n\x04node\x18\x01 \x01(\t\x12\x0f\n\x07records\x18\x02 \x01(\x04\x12\x13\n\x0blast_number\x18\x03 \x01(\x04\x12\x13\n\x0blast_digest\x18\x04 \x01(\t\x12\x10\n\x08problems\x18\x05 \x03(\t\"1\n\x0fReadPastRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\x04\x12\x0f\n\x07through\x18\x02 \x01(\x04\"\x8e\x01\n\x0bPastEntries\x12\x16\n\x0e\x66irst_sequence\x18\x01 \x01(\x04\x12\x15\n\rlast_sequence\x18\x02 \x01(\x04\x12$\n\x07\x65ntries\x18\x03 \x03(\x0b\x32\x13.wormfs.v1.LogEntry\x12*\n\x08sessions\x18\x04 \x03(\x0b\x32\x18.wormfs.v1.SessionOpened2\xda\x02\n\x05\x41udit\x12\x46\n\x06Search\x12\x1d.wormfs.v1.SearchAuditRequest\x1a\x1b.wormfs.v1.SearchAuditReply0\x01\x12\x41\n\x05\x43heck\x12\x1c.wormfs.v1.CheckAuditRequest\x1a\x1a.wormfs.v1.CheckAuditReply\x12\x43\n\tReadTrail\x12\x1b.wormfs.v1.ReadTrailRequest\x1a\x19.wormfs.v1.ReadTrailReply\x12\x41\n\nCheckTrail\x12\x1c.wormfs.v1.CheckTrailRequest\x1a\x15.wormfs.v1.TrailState\x12>\n\x08ReadPast\x12\x1a.wormfs.v1.ReadPastRequest\x1a\x16.wormfs.v1.PastEntriesb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,25 +33,25 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'wormfs.v1.audit_pb2', _glob
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_SEARCHAUDITREQUEST']._serialized_start=59
-  _globals['_SEARCHAUDITREQUEST']._serialized_end=144
-  _globals['_SEARCHAUDITREPLY']._serialized_start=146
-  _globals['_SEARCHAUDITREPLY']._serialized_end=199
-  _globals['_CHECKAUDITREQUEST']._serialized_start=201
-  _globals['_CHECKAUDITREQUEST']._serialized_end=220
-  _globals['_CHECKAUDITREPLY']._serialized_start=222
-  _globals['_CHECKAUDITREPLY']._serialized_end=278
-  _globals['_READTRAILREQUEST']._serialized_start=280
-  _globals['_READTRAILREQUEST']._serialized_end=361
-  _globals['_READTRAILREPLY']._serialized_start=363
-  _globals['_READTRAILREPLY']._serialized_end=410
-  _globals['_CHECKTRAILREQUEST']._serialized_start=412
-  _globals['_CHECKTRAILREQUEST']._serialized_end=431
-  _globals['_TRAILSTATE']._serialized_start=433
-  _globals['_TRAILSTATE']._serialized_end=536
-  _globals['_READPASTREQUEST']._serialized_start=538
-  _globals['_READPASTREQUEST']._serialized_end=587
-  _globals['_PASTENTRIES']._serialized_start=590
-  _globals['_PASTENTRIES']._serialized_end=732
-  _globals['_AUDIT']._serialized_start=735
-  _globals['_AUDIT']._serialized_end=1081
+  _globals['_SEARCHAUDITREQUEST']._serialized_end=162
+  _globals['_SEARCHAUDITREPLY']._serialized_start=164
+  _globals['_SEARCHAUDITREPLY']._serialized_end=217
+  _globals['_CHECKAUDITREQUEST']._serialized_start=219
+  _globals['_CHECKAUDITREQUEST']._serialized_end=238
+  _globals['_CHECKAUDITREPLY']._serialized_start=240
+  _globals['_CHECKAUDITREPLY']._serialized_end=296
+  _globals['_READTRAILREQUEST']._serialized_start=298
+  _globals['_READTRAILREQUEST']._serialized_end=379
+  _globals['_READTRAILREPLY']._serialized_start=381
+  _globals['_READTRAILREPLY']._serialized_end=428
+  _globals['_CHECKTRAILREQUEST']._serialized_start=430
+  _globals['_CHECKTRAILREQUEST']._serialized_end=449
+  _globals['_TRAILSTATE']._serialized_start=451
+  _globals['_TRAILSTATE']._serialized_end=554
+  _globals['_READPASTREQUEST']._serialized_start=556
+  _globals['_READPASTREQUEST']._serialized_end=605
+  _globals['_PASTENTRIES']._serialized_start=608
+  _globals['_PASTENTRIES']._serialized_end=750
+  _globals['_AUDIT']._serialized_start=753
+  _globals['_AUDIT']._serialized_end=1099
 # @@protoc_insertion_point(module_scope)

@@ -8,16 +8,18 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class SearchAuditRequest(_message.Message):
-    __slots__ = ("path", "identity", "since_ns", "limit")
+    __slots__ = ("path", "identity", "since_ns", "limit", "until_ns")
     PATH_FIELD_NUMBER: _ClassVar[int]
     IDENTITY_FIELD_NUMBER: _ClassVar[int]
     SINCE_NS_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_NS_FIELD_NUMBER: _ClassVar[int]
     path: str
     identity: str
     since_ns: int
     limit: int
-    def __init__(self, path: _Optional[str] = ..., identity: _Optional[str] = ..., since_ns: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
+    until_ns: int
+    def __init__(self, path: _Optional[str] = ..., identity: _Optional[str] = ..., since_ns: _Optional[int] = ..., limit: _Optional[int] = ..., until_ns: _Optional[int] = ...) -> None: ...
 
 class SearchAuditReply(_message.Message):
     __slots__ = ("records", "problems")

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from wormfs.rpc.v1 import chunk_pb2 as wormfs_dot_v1_dot_chunk__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19wormfs/v1/disk_care.proto\x12\twormfs.v1\x1a\x15wormfs/v1/chunk.proto\"B\n\x12TrimCatalogRequest\x12\x0c\n\x04\x64isk\x18\x01 \x01(\r\x12\x0e\n\x06series\x18\x02 \x01(\x04\x12\x0e\n\x06number\x18\x03 \x01(\x04\")\n\x10TrimCatalogReply\x12\x15\n\rnewest_series\x18\x01 \x01(\x04\"\x80\x01\n\rCatalogStatus\x12\x0f\n\x07\x65nabled\x18\x01 \x01(\x08\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x10\n\x08\x62\x65hind_s\x18\x03 \x01(\r\x12\x14\n\x0cstored_bytes\x18\x04 \x01(\x04\x12\x13\n\x0bspare_disks\x18\x05 \x01(\r\x12\x0f\n\x07problem\x18\x06 \x01(\t\"7\n\x12\x44iskRecordsRequest\x12!\n\x04news\x18\x01 \x03(\x0b\x32\x13.wormfs.v1.DiskNews\"=\n\x08\x44iskNews\x12\x0c\n\x04\x64isk\x18\x01 \x01(\r\x12\x12\n\nbad_chunks\x18\x02 \x01(\r\x12\x0f\n\x07kept_ns\x18\x03 \x01(\x03\"9\n\x10\x44iskRecordsReply\x12%\n\x05\x64isks\x18\x01 \x03(\x0b\x32\x16.wormfs.v1.DiskHistory\"\xf7\x01\n\x0b\x44iskHistory\x12\x0c\n\x04\x64isk\x18\x01 \x01(\r\x12 \n\x04\x64\x61ys\x18\x02 \x03(\x0b\x32\x12.wormfs.v1.DiskDay\x12\x0f\n\x07kept_ns\x18\x03 \x01(\x03\x12\x0c\n\x04kind\x18\x04 \x01(\t\x12\x0e\n\x06\x64\x65vice\x18\x05 \x01(\t\x12\x13\n\x0bprobe_count\x18\x06 \x01(\r\x12\x15\n\rfast_probe_us\x18\x07 \x01(\x04\x12\x16\n\x0eusual_probe_us\x18\x08 \x01(\x04\x12\x15\n\rsmart_failure\x18\t \x01(\t\x12\x15\n\rsmart_problem\x18\n \x01(\t\x12\x17\n\x0fpending_sectors\x18\x0b \x01(\x04\"R\n\x07\x44iskDay\x12\x0b\n\x03\x64\x61y\x18\x01 \x01(\r\x12\x12\n\nbad_chunks\x18\x02 \x01(\r\x12\x11\n\tio_errors\x18\x03 \x01(\r\x12\x13\n\x0b\x62\x61\x64_sectors\x18\x04 \x01(\x04\"z\n\x0b\x44iskVerdict\x12\'\n\x07history\x18\x01 \x01(\x0b\x32\x16.wormfs.v1.DiskHistory\x12\r\n\x05grade\x18\x02 \x01(\t\x12\x0f\n\x07reasons\x18\x03 \x03(\t\x12\x11\n\ttaken_out\x18\x04 \x01(\x08\x12\x0f\n\x07left_in\x18\x05 \x01(\t2\x9d\x01\n\x07\x43\x61talog\x12G\n\x0fPutCatalogChunk\x12\x1a.wormfs.v1.PutChunkRequest\x1a\x18.wormfs.v1.PutChunkReply\x12I\n\x0bTrimCatalog\x12\x1d.wormfs.v1.TrimCatalogRequest\x1a\x1b.wormfs.v1.TrimCatalogReply2_\n\nDiskHealth\x12Q\n\x13\x45xchangeDiskRecords\x12\x1d.wormfs.v1.DiskRecordsRequest\x1a\x1b.wormfs.v1.DiskRecordsReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19wormfs/v1/disk_care.proto\x12\twormfs.v1\x1a\x15wormfs/v1/chunk.proto\"B\n\x12TrimCatalogRequest\x12\x0c\n\x04\x64isk\x18\x01 \x01(\r\x12\x0e\n\x06series\x18\x02 \x01(\x04\x12\x0e\n\x06number\x18\x03 \x01(\x04\")\n\x10TrimCatalogReply\x12\x15\n\rnewest_series\x18\x01 \x01(\x04\"\x80\x01\n\rCatalogStatus\x12\x0f\n\x07\x65nabled\x18\x01 \x01(\x08\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x10\n\x08\x62\x65hind_s\x18\x03 \x01(\r\x12\x14\n\x0cstored_bytes\x18\x04 \x01(\x04\x12\x13\n\x0bspare_disks\x18\x05 \x01(\r\x12\x0f\n\x07problem\x18\x06 \x01(\t\"7\n\x12\x44iskRecordsRequest\x12!\n\x04news\x18\x01 \x03(\x0b\x32\x13.wormfs.v1.DiskNews\"=\n\x08\x44iskNews\x12\x0c\n\x04\x64isk\x18\x01 \x01(\r\x12\x12\n\nbad_chunks\x18\x02 \x01(\r\x12\x0f\n\x07kept_ns\x18\x03 \x01(\x03\"9\n\x10\x44iskRecordsReply\x12%\n\x05\x64isks\x18\x01 \x03(\x0b\x32\x16.wormfs.v1.DiskHistory\"\x96\x02\n\x0b\x44iskHistory\x12\x0c\n\x04\x64isk\x18\x01 \x01(\r\x12 \n\x04\x64\x61ys\x18\x02 \x03(\x0b\x32\x12.wormfs.v1.DiskDay\x12\x0f\n\x07kept_ns\x18\x03 \x01(\x03\x12\x0c\n\x04kind\x18\x04 \x01(\t\x12\x0e\n\x06\x64\x65vice\x18\x05 \x01(\t\x12\x13\n\x0bprobe_count\x18\x06 \x01(\r\x12\x15\n\rfast_probe_us\x18\x07 \x01(\x04\x12\x16\n\x0eusual_probe_us\x18\x08 \x01(\x04\x12\x15\n\rsmart_failure\x18\t \x01(\t\x12\x15\n\rsmart_problem\x18\n \x01(\t\x12\x17\n\x0fpending_sectors\x18\x0b \x01(\x04\x12\r\n\x05model\x18\x0c \x01(\t\x12\x0e\n\x06serial\x18\r \x01(\t\"R\n\x07\x44iskDay\x12\x0b\n\x03\x64\x61y\x18\x01 \x01(\r\x12\x12\n\nbad_chunks\x18\x02 \x01(\r\x12\x11\n\tio_errors\x18\x03 \x01(\r\x12\x13\n\x0b\x62\x61\x64_sectors\x18\x04 \x01(\x04\"z\n\x0b\x44iskVerdict\x12\'\n\x07history\x18\x01 \x01(\x0b\x32\x16.wormfs.v1.DiskHistory\x12\r\n\x05grade\x18\x02 \x01(\t\x12\x0f\n\x07reasons\x18\x03 \x03(\t\x12\x11\n\ttaken_out\x18\x04 \x01(\x08\x12\x0f\n\x07left_in\x18\x05 \x01(\t2\x9d\x01\n\x07\x43\x61talog\x12G\n\x0fPutCatalogChunk\x12\x1a.wormfs.v1.PutChunkRequest\x1a\x18.wormfs.v1.PutChunkReply\x12I\n\x0bTrimCatalog\x12\x1d.wormfs.v1.TrimCatalogRequest\x1a\x1b.wormfs.v1.TrimCatalogReply2_\n\nDiskHealth\x12Q\n\x13\x45xchangeDiskRecords\x12\x1d.wormfs.v1.DiskRecordsRequest\x1a\x1b.wormfs.v1.DiskRecordsReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -45,13 +45,13 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_DISKRECORDSREPLY']._serialized_start=425
   _globals['_DISKRECORDSREPLY']._serialized_end=482
   _globals['_DISKHISTORY']._serialized_start=485
-  _globals['_DISKHISTORY']._serialized_end=732
-  _globals['_DISKDAY']._serialized_start=734
-  _globals['_DISKDAY']._serialized_end=816
-  _globals['_DISKVERDICT']._serialized_start=818
-  _globals['_DISKVERDICT']._serialized_end=940
-  _globals['_CATALOG']._serialized_start=943
-  _globals['_CATALOG']._serialized_end=1100
-  _globals['_DISKHEALTH']._serialized_start=1102
-  _globals['_DISKHEALTH']._serialized_end=1197
+  _globals['_DISKHISTORY']._serialized_end=763
+  _globals['_DISKDAY']._serialized_start=765
+  _globals['_DISKDAY']._serialized_end=847
+  _globals['_DISKVERDICT']._serialized_start=849
+  _globals['_DISKVERDICT']._serialized_end=971
+  _globals['_CATALOG']._serialized_start=974
+  _globals['_CATALOG']._serialized_end=1131
+  _globals['_DISKHEALTH']._serialized_start=1133
+  _globals['_DISKHEALTH']._serialized_end=1228
 # @@protoc_insertion_point(module_scope)

@@ -62,7 +62,7 @@ class DiskRecordsReply(_message.Message):
     def __init__(self, disks: _Optional[_Iterable[_Union[DiskHistory, _Mapping]]] = ...) -> None: ...
 
 class DiskHistory(_message.Message):
-    __slots__ = ("disk", "days", "kept_ns", "kind", "device", "probe_count", "fast_probe_us", "usual_probe_us", "smart_failure", "smart_problem", "pending_sectors")
+    __slots__ = ("disk", "days", "kept_ns", "kind", "device", "probe_count", "fast_probe_us", "usual_probe_us", "smart_failure", "smart_problem", "pending_sectors", "model", "serial")
     DISK_FIELD_NUMBER: _ClassVar[int]
     DAYS_FIELD_NUMBER: _ClassVar[int]
     KEPT_NS_FIELD_NUMBER: _ClassVar[int]
@@ -74,6 +74,8 @@ class DiskHistory(_message.Message):
     SMART_FAILURE_FIELD_NUMBER: _ClassVar[int]
     SMART_PROBLEM_FIELD_NUMBER: _ClassVar[int]
     PENDING_SECTORS_FIELD_NUMBER: _ClassVar[int]
+    MODEL_FIELD_NUMBER: _ClassVar[int]
+    SERIAL_FIELD_NUMBER: _ClassVar[int]
     disk: int
     days: _containers.RepeatedCompositeFieldContainer[DiskDay]
     kept_ns: int
@@ -85,7 +87,9 @@ class DiskHistory(_message.Message):
     smart_failure: str
     smart_problem: str
     pending_sectors: int
-    def __init__(self, disk: _Optional[int] = ..., days: _Optional[_Iterable[_Union[DiskDay, _Mapping]]] = ..., kept_ns: _Optional[int] = ..., kind: _Optional[str] = ..., device: _Optional[str] = ..., probe_count: _Optional[int] = ..., fast_probe_us: _Optional[int] = ..., usual_probe_us: _Optional[int] = ..., smart_failure: _Optional[str] = ..., smart_problem: _Optional[str] = ..., pending_sectors: _Optional[int] = ...) -> None: ...
+    model: str
+    serial: str
+    def __init__(self, disk: _Optional[int] = ..., days: _Optional[_Iterable[_Union[DiskDay, _Mapping]]] = ..., kept_ns: _Optional[int] = ..., kind: _Optional[str] = ..., device: _Optional[str] = ..., probe_count: _Optional[int] = ..., fast_probe_us: _Optional[int] = ..., usual_probe_us: _Optional[int] = ..., smart_failure: _Optional[str] = ..., smart_problem: _Optional[str] = ..., pending_sectors: _Optional[int] = ..., model: _Optional[str] = ..., serial: _Optional[str] = ...) -> None: ...
 
 class DiskDay(_message.Message):
     __slots__ = ("day", "bad_chunks", "io_errors", "bad_sectors")

@@ -21,10 +21,12 @@ class MetricsReply(_message.Message):
     def __init__(self, text: _Optional[str] = ..., content_type: _Optional[str] = ...) -> None: ...
 
 class GetActivityRequest(_message.Message):
-    __slots__ = ("local",)
+    __slots__ = ("local", "past")
     LOCAL_FIELD_NUMBER: _ClassVar[int]
+    PAST_FIELD_NUMBER: _ClassVar[int]
     local: bool
-    def __init__(self, local: _Optional[bool] = ...) -> None: ...
+    past: bool
+    def __init__(self, local: _Optional[bool] = ..., past: _Optional[bool] = ...) -> None: ...
 
 class ActivityReply(_message.Message):
     __slots__ = ("nodes", "mounts", "bounds_s")
@@ -37,7 +39,7 @@ class ActivityReply(_message.Message):
     def __init__(self, nodes: _Optional[_Iterable[_Union[Activity, _Mapping]]] = ..., mounts: _Optional[_Iterable[_Union[Activity, _Mapping]]] = ..., bounds_s: _Optional[_Iterable[float]] = ...) -> None: ...
 
 class Activity(_message.Message):
-    __slots__ = ("name", "problem", "master", "time_ns", "uptime_s", "operations", "read_bytes", "written_bytes", "loop_lag_s", "cpu_s", "memory_bytes", "identity")
+    __slots__ = ("name", "problem", "master", "time_ns", "uptime_s", "operations", "read_bytes", "written_bytes", "loop_lag_s", "cpu_s", "memory_bytes", "identity", "past")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PROBLEM_FIELD_NUMBER: _ClassVar[int]
     MASTER_FIELD_NUMBER: _ClassVar[int]
@@ -50,6 +52,7 @@ class Activity(_message.Message):
     CPU_S_FIELD_NUMBER: _ClassVar[int]
     MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
     IDENTITY_FIELD_NUMBER: _ClassVar[int]
+    PAST_FIELD_NUMBER: _ClassVar[int]
     name: str
     problem: str
     master: bool
@@ -62,7 +65,26 @@ class Activity(_message.Message):
     cpu_s: float
     memory_bytes: int
     identity: str
-    def __init__(self, name: _Optional[str] = ..., problem: _Optional[str] = ..., master: _Optional[bool] = ..., time_ns: _Optional[int] = ..., uptime_s: _Optional[float] = ..., operations: _Optional[_Iterable[_Union[OperationActivity, _Mapping]]] = ..., read_bytes: _Optional[int] = ..., written_bytes: _Optional[int] = ..., loop_lag_s: _Optional[float] = ..., cpu_s: _Optional[float] = ..., memory_bytes: _Optional[int] = ..., identity: _Optional[str] = ...) -> None: ...
+    past: _containers.RepeatedCompositeFieldContainer[ActivitySample]
+    def __init__(self, name: _Optional[str] = ..., problem: _Optional[str] = ..., master: _Optional[bool] = ..., time_ns: _Optional[int] = ..., uptime_s: _Optional[float] = ..., operations: _Optional[_Iterable[_Union[OperationActivity, _Mapping]]] = ..., read_bytes: _Optional[int] = ..., written_bytes: _Optional[int] = ..., loop_lag_s: _Optional[float] = ..., cpu_s: _Optional[float] = ..., memory_bytes: _Optional[int] = ..., identity: _Optional[str] = ..., past: _Optional[_Iterable[_Union[ActivitySample, _Mapping]]] = ...) -> None: ...
+
+class ActivitySample(_message.Message):
+    __slots__ = ("uptime_s", "operations", "read_bytes", "written_bytes", "loop_lag_s", "cpu_s", "memory_bytes")
+    UPTIME_S_FIELD_NUMBER: _ClassVar[int]
+    OPERATIONS_FIELD_NUMBER: _ClassVar[int]
+    READ_BYTES_FIELD_NUMBER: _ClassVar[int]
+    WRITTEN_BYTES_FIELD_NUMBER: _ClassVar[int]
+    LOOP_LAG_S_FIELD_NUMBER: _ClassVar[int]
+    CPU_S_FIELD_NUMBER: _ClassVar[int]
+    MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
+    uptime_s: float
+    operations: _containers.RepeatedCompositeFieldContainer[OperationActivity]
+    read_bytes: int
+    written_bytes: int
+    loop_lag_s: float
+    cpu_s: float
+    memory_bytes: int
+    def __init__(self, uptime_s: _Optional[float] = ..., operations: _Optional[_Iterable[_Union[OperationActivity, _Mapping]]] = ..., read_bytes: _Optional[int] = ..., written_bytes: _Optional[int] = ..., loop_lag_s: _Optional[float] = ..., cpu_s: _Optional[float] = ..., memory_bytes: _Optional[int] = ...) -> None: ...
 
 class OperationActivity(_message.Message):
     __slots__ = ("operation", "count", "total_s", "buckets", "failures", "background")
@@ -85,18 +107,44 @@ class ListAlertsRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class AlertsReply(_message.Message):
-    __slots__ = ("firing", "resolved", "receivers", "checked_by", "checked_ns")
+    __slots__ = ("firing", "resolved", "receivers", "checked_by", "checked_ns", "silences")
     FIRING_FIELD_NUMBER: _ClassVar[int]
     RESOLVED_FIELD_NUMBER: _ClassVar[int]
     RECEIVERS_FIELD_NUMBER: _ClassVar[int]
     CHECKED_BY_FIELD_NUMBER: _ClassVar[int]
     CHECKED_NS_FIELD_NUMBER: _ClassVar[int]
+    SILENCES_FIELD_NUMBER: _ClassVar[int]
     firing: _containers.RepeatedCompositeFieldContainer[Alert]
     resolved: _containers.RepeatedCompositeFieldContainer[Alert]
     receivers: _containers.RepeatedCompositeFieldContainer[Receiver]
     checked_by: str
     checked_ns: int
-    def __init__(self, firing: _Optional[_Iterable[_Union[Alert, _Mapping]]] = ..., resolved: _Optional[_Iterable[_Union[Alert, _Mapping]]] = ..., receivers: _Optional[_Iterable[_Union[Receiver, _Mapping]]] = ..., checked_by: _Optional[str] = ..., checked_ns: _Optional[int] = ...) -> None: ...
+    silences: _containers.RepeatedCompositeFieldContainer[Silence]
+    def __init__(self, firing: _Optional[_Iterable[_Union[Alert, _Mapping]]] = ..., resolved: _Optional[_Iterable[_Union[Alert, _Mapping]]] = ..., receivers: _Optional[_Iterable[_Union[Receiver, _Mapping]]] = ..., checked_by: _Optional[str] = ..., checked_ns: _Optional[int] = ..., silences: _Optional[_Iterable[_Union[Silence, _Mapping]]] = ...) -> None: ...
+
+class SilenceAlertRequest(_message.Message):
+    __slots__ = ("name", "subject", "for_s")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SUBJECT_FIELD_NUMBER: _ClassVar[int]
+    FOR_S_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    subject: str
+    for_s: int
+    def __init__(self, name: _Optional[str] = ..., subject: _Optional[str] = ..., for_s: _Optional[int] = ...) -> None: ...
+
+class Silence(_message.Message):
+    __slots__ = ("name", "subject", "set_ns", "until_ns", "by")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SUBJECT_FIELD_NUMBER: _ClassVar[int]
+    SET_NS_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_NS_FIELD_NUMBER: _ClassVar[int]
+    BY_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    subject: str
+    set_ns: int
+    until_ns: int
+    by: str
+    def __init__(self, name: _Optional[str] = ..., subject: _Optional[str] = ..., set_ns: _Optional[int] = ..., until_ns: _Optional[int] = ..., by: _Optional[str] = ...) -> None: ...
 
 class Alert(_message.Message):
     __slots__ = ("name", "subject", "severity", "text", "remedy", "since_ns", "ended_ns")
@@ -183,7 +231,7 @@ class ReportReply(_message.Message):
     def __init__(self, report: _Optional[str] = ...) -> None: ...
 
 class Ledger(_message.Message):
-    __slots__ = ("cluster_id", "cluster_name", "entries", "receivers", "space", "backup_ns", "nodes", "checked_by", "checked_ns", "backup")
+    __slots__ = ("cluster_id", "cluster_name", "entries", "receivers", "space", "backup_ns", "nodes", "checked_by", "checked_ns", "backup", "silences")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
@@ -194,6 +242,7 @@ class Ledger(_message.Message):
     CHECKED_BY_FIELD_NUMBER: _ClassVar[int]
     CHECKED_NS_FIELD_NUMBER: _ClassVar[int]
     BACKUP_FIELD_NUMBER: _ClassVar[int]
+    SILENCES_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     cluster_name: str
     entries: _containers.RepeatedCompositeFieldContainer[LedgerEntry]
@@ -204,7 +253,8 @@ class Ledger(_message.Message):
     checked_by: str
     checked_ns: int
     backup: BackupRecord
-    def __init__(self, cluster_id: _Optional[str] = ..., cluster_name: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[LedgerEntry, _Mapping]]] = ..., receivers: _Optional[_Iterable[_Union[Receiver, _Mapping]]] = ..., space: _Optional[_Iterable[_Union[SpaceSample, _Mapping]]] = ..., backup_ns: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[_cluster_pb2.NodeInfo, _Mapping]]] = ..., checked_by: _Optional[str] = ..., checked_ns: _Optional[int] = ..., backup: _Optional[_Union[BackupRecord, _Mapping]] = ...) -> None: ...
+    silences: _containers.RepeatedCompositeFieldContainer[Silence]
+    def __init__(self, cluster_id: _Optional[str] = ..., cluster_name: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[LedgerEntry, _Mapping]]] = ..., receivers: _Optional[_Iterable[_Union[Receiver, _Mapping]]] = ..., space: _Optional[_Iterable[_Union[SpaceSample, _Mapping]]] = ..., backup_ns: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[_cluster_pb2.NodeInfo, _Mapping]]] = ..., checked_by: _Optional[str] = ..., checked_ns: _Optional[int] = ..., backup: _Optional[_Union[BackupRecord, _Mapping]] = ..., silences: _Optional[_Iterable[_Union[Silence, _Mapping]]] = ...) -> None: ...
 
 class LedgerEntry(_message.Message):
     __slots__ = ("alert", "told")

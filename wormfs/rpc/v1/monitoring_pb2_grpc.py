@@ -81,6 +81,11 @@ class MonitoringStub:
                 request_serializer=wormfs_dot_v1_dot_monitoring__pb2.DeliverRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_types__pb2.Empty.FromString,
                 _registered_method=True)
+        self.SilenceAlert = channel.unary_unary(
+                '/wormfs.v1.Monitoring/SilenceAlert',
+                request_serializer=wormfs_dot_v1_dot_monitoring__pb2.SilenceAlertRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_monitoring__pb2.Silence.FromString,
+                _registered_method=True)
 
 
 class MonitoringServicer:
@@ -150,6 +155,13 @@ class MonitoringServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def SilenceAlert(self, request, context):
+        """nobody is told of an alert for some time
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_MonitoringServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -197,6 +209,11 @@ def add_MonitoringServicer_to_server(servicer, server):
                     servicer.Deliver,
                     request_deserializer=wormfs_dot_v1_dot_monitoring__pb2.DeliverRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_types__pb2.Empty.SerializeToString,
+            ),
+            'SilenceAlert': grpc.unary_unary_rpc_method_handler(
+                    servicer.SilenceAlert,
+                    request_deserializer=wormfs_dot_v1_dot_monitoring__pb2.SilenceAlertRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_monitoring__pb2.Silence.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -443,6 +460,33 @@ class Monitoring:
             '/wormfs.v1.Monitoring/Deliver',
             wormfs_dot_v1_dot_monitoring__pb2.DeliverRequest.SerializeToString,
             wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SilenceAlert(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Monitoring/SilenceAlert',
+            wormfs_dot_v1_dot_monitoring__pb2.SilenceAlertRequest.SerializeToString,
+            wormfs_dot_v1_dot_monitoring__pb2.Silence.FromString,
             options,
             channel_credentials,
             insecure,

@@ -124,6 +124,7 @@ async def search_audit(
     since_ns: Annotated[
         TimeNs, Query(description="not older: nanoseconds since 1970 UTC, a date, or `2h`")
     ] = 0,
+    until_ns: Annotated[TimeNs, Query(description="not newer, in the same forms; 0: no limit")] = 0,
     limit: Annotated[int, Query(ge=1, le=10_000, description="so many of the newest")] = 100,
 ) -> Response:
     """Changes of files, logins, refusals and admin operations, as `wormfs audit`."""
@@ -132,7 +133,9 @@ async def search_audit(
     async def take(reply: audit_pb2.SearchAuditReply) -> None:
         found.MergeFrom(reply)
 
-    request = audit_pb2.SearchAuditRequest(path=path, identity=identity, since_ns=since_ns, limit=limit)
+    request = audit_pb2.SearchAuditRequest(
+        path=path, identity=identity, since_ns=since_ns, until_ns=until_ns, limit=limit
+    )
     async with caller.at_master() as master:
         await master.stream(m.AUDIT_SEARCH, request, _SEARCH_S, take)
     records = [json.loads(record, parse_int=str) for record in found.records]

@@ -9,6 +9,7 @@ from fastapi import APIRouter, Header, Query, Request, Response
 from pydantic import BaseModel, Field
 from starlette.exceptions import HTTPException
 
+from wormfs.client.filesystem import Handle
 from wormfs.core import errors
 from wormfs.core.auth.access import Permission
 from wormfs.core.escaping import name_text
@@ -145,16 +146,24 @@ async def _send(
 ) -> None:
     async with place.opened(found.inode, os.O_RDONLY) as handle:
         left = _prepare(request, writer, name_text(place.names[-1]), found, inline=inline)
-        size_bytes = step_bytes(found.stripe_size_bytes)
-        while left and request.method != "HEAD":
-            step = left[: size_bytes - left.start % size_bytes]
-            left = left[len(step) :]
-            with new_spool() as spool:
-                await fetch(spool, place.content, handle, step, found)
-                for piece in spool.pieces():
-                    await writer.write(piece)
-            if left:
-                await visitor.check_still(place.person)
+        if request.method != "HEAD":
+            await send_range(writer, visitor, place, handle, found, left)
+
+
+async def send_range(
+    writer: Writer, visitor: Visitor, place: VisitorPath, handle: Handle, found: Attributes, left: range
+) -> None:
+    """Send bytes of an open file. Raises BusyError if it no longer has the attributes `found`."""
+    size_bytes = step_bytes(found.stripe_size_bytes)
+    while left:
+        step = left[: size_bytes - left.start % size_bytes]
+        left = left[len(step) :]
+        with new_spool() as spool:
+            await fetch(spool, place.content, handle, step, found)
+            for piece in spool.pieces():
+                await writer.write(piece)
+        if left:
+            await visitor.check_still(place.person)
 
 
 def _prepare(request: Request, writer: Writer, name: str, found: Attributes, *, inline: bool) -> range:

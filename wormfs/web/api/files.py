@@ -3,16 +3,21 @@
 import os
 import stat
 from dataclasses import replace
+from functools import partial
 from typing import Annotated
 
+import trio
 from fastapi import APIRouter, Query, Response
 from pydantic import BaseModel, Field
 
 from wormfs.core.auth.access import Permission
-from wormfs.core.errors import CrossShareError, NotEmptyError
+from wormfs.core.errors import CrossShareError, ExistsError, InvalidError, NotEmptyError
 from wormfs.core.escaping import name_bytes, name_text
 from wormfs.core.limits import LISTING_PAGE_DEFAULT
+from wormfs.fs.tree import Tree
+from wormfs.fs.trees.transfers import copy_in_cluster
 from wormfs.fs.uploads import Upload
+from wormfs.rpc.v1.types_pb2 import Attributes
 from wormfs.web.api.callers import Caller, Parts
 from wormfs.web.files.entries import FileEntry, entry_of
 from wormfs.web.files.places import VisitorPath, VisitorPaths, split_path
@@ -20,6 +25,7 @@ from wormfs.web.http.entity_tags import Precondition, entity_tag
 from wormfs.web.models import Input, Text
 
 router = APIRouter(tags=["files"])
+_TREE_COPIES = trio.CapacityLimiter(4)  # each takes a thread
 PathQuery = Annotated[Text, Query(description="from the root", examples=["/photos/beach.jpg"])]
 DirectoryQuery = Annotated[Text, Query(description="of a directory, from the root", examples=["/photos"])]
 PathField = Annotated[Text, Field(description="from the root", examples=["/photos/beach.jpg"])]
@@ -53,6 +59,16 @@ class FromTo(Input):
     path: PathField
     to: Text = Field(description="the whole new path, with the name", examples=["/archive/beach.jpg"])
     overwrite: bool = Field(False, description="replace a file that has the new path")
+
+
+class CopyOrder(FromTo):
+    """What to copy, and where to."""
+
+    recursive: bool = Field(
+        False,
+        description="as `wormfs cp -r`: also a directory, with times and owners. `overwrite` merges it into "
+        "one that exists. No condition is allowed",
+    )
 
 
 @router.get("/files")
@@ -110,13 +126,18 @@ async def move_file(body: FromTo, caller: Caller, services: Parts, condition: Pr
 
 @router.post("/files/copy", status_code=201)
 async def copy_file(
-    body: FromTo, caller: Caller, services: Parts, condition: Precondition, response: Response
+    body: CopyOrder, caller: Caller, services: Parts, condition: Precondition, response: Response
 ) -> FileEntry:
     """Copy a file, as `wormfs cp`: under the same policy the copy shares the data. A condition is on `to`."""
     person = await caller.admit(Permission.WRITE, "copy a file")
     async with services.places.at(person, body.path, about=f"cannot copy {body.path} to {body.to}") as place:
-        target, found = await _target(services.places, place, body), await place.attributes()
+        target = await _target(services.places, place, body)
+        found = await place.attributes(follow=not body.recursive)
         name = (await target.entry()).name
+        if body.recursive:
+            if condition is not None:
+                raise InvalidError("a recursive copy takes no If-Match or If-None-Match: leave it out")
+            return entry_of(name, await _copy_tree(place, target, overwrite=body.overwrite))
         directory = await replace(target, names=target.names[:-1]).uploads()
         async with (
             place.opened(found.inode, os.O_RDONLY) as source,
@@ -128,6 +149,26 @@ async def copy_file(
             made = await upload.publish()
     response.headers["ETag"] = entity_tag(made)
     return entry_of(name, made)
+
+
+async def _copy_tree(source: VisitorPath, target: VisitorPath, *, overwrite: bool) -> Attributes:
+    at, found = await target.entry(), await source.entry()
+    if at.attributes is not None and not overwrite:
+        raise ExistsError
+    backend = source.files.backend
+    if stat.S_ISLNK(found.existing.mode):
+        if at.attributes is not None:
+            await backend.unlink(at.parent, at.name)
+        await source.files.make(at, stat.S_IFLNK | 0o777, await backend.readlink(found.existing.inode))
+    else:
+        tree, paths = (
+            Tree(source.files, trio.from_thread.run),
+            (os.fsdecode(found.path), os.fsdecode(at.path)),
+        )
+        copy = partial(copy_in_cluster, tree, *paths, for_other=True)
+        await trio.to_thread.run_sync(copy, limiter=_TREE_COPIES)
+    await source.sync()
+    return await target.attributes(follow=False)
 
 
 async def _target(places: VisitorPaths, place: VisitorPath, body: FromTo) -> VisitorPath:

@@ -10,6 +10,8 @@ _FILE = {"path": "/photos/beach.jpg"}
 _POLICY = {**_DIRECTORY, "policy": {"k": 4, "m": 2}}
 _GRANT = {"user": {"identity": "client/laptop", "read_only": True}}
 _KEY = {"name": "anna/backup", "role": "viewer", "valid_s": 31536000}
+_OWN_KEY = {"name": "backup", "valid_s": 31536000}
+_SILENCE = {"name": "NodeOffline", "for_s": 7200}
 _TOKEN = {"kind": "client", "valid_s": 86400}
 _PURCHASE = {"units": 754974720, "request_id": "order-17"}
 _PAYMENT = {"to": "ben", **_PURCHASE}
@@ -100,11 +102,18 @@ ROUTES = {
         Route("POST /api-keys", m.ACCOUNTS_CREATE_KEY, "Create an API key", _KEY),
         Route("DELETE /api-keys/{name:path}", m.ACCOUNTS_REVOKE_KEY, "Revoke an API key"),
     ),
+    "account": (
+        Route("GET /account/api-keys", m.ACCOUNTS_LIST_OWN_KEYS, "List the own API keys"),
+        Route("POST /account/api-keys", m.ACCOUNTS_CREATE_OWN_KEY, "Create an own API key", _OWN_KEY),
+        Route("DELETE /account/api-keys/{name:path}", m.ACCOUNTS_REVOKE_OWN_KEY, "Revoke an own API key"),
+        Route("DELETE /account/links", m.ACCOUNTS_END_OWN_LINKS, "End all own sharing links"),
+    ),
     "audit": (Route("POST /audit/verify", m.AUDIT_CHECK, "Verify the audit trails", slow=True),),
     "monitoring": (
         Route("GET /activity", m.MONITORING_GET_ACTIVITY, "Get counters of nodes and mounts"),
         Route("GET /alerts", m.MONITORING_LIST_ALERTS, "List alerts"),
         Route("POST /alerts/test", m.MONITORING_TEST_ALERT, "Send a test alert"),
+        Route("POST /alerts/silences", m.MONITORING_SILENCE_ALERT, "Silence an alert", _SILENCE),
     ),
 }
 

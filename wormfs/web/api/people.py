@@ -121,4 +121,9 @@ async def set_password(name: Text, body: NewPassword, caller: Caller) -> dict[st
 
 async def _hashed(caller: Visitor, password: str) -> str:
     await caller.admit(Permission.ADMINISTER, "set a password")  # before the work, not only after it
+    return await hashed(password)
+
+
+async def hashed(password: str) -> str:
+    """The hash that the master stores. Raises InvalidError for a password that is too short."""
     return await trio.to_thread.run_sync(hash_password, password, limiter=_HASHING)

@@ -146,7 +146,7 @@ class VisitorPaths:
         names = split_path(path)
         if person.rights.all_files:
             return "", names
-        if not names or names[0] not in await self._shares(person):
+        if not names or names[0] not in await self.shares(person):
             raise errors.AccessDeniedError
         return names[0].decode(), names[1:]
 
@@ -162,13 +162,14 @@ class VisitorPaths:
     ) -> tuple[list[tuple[bytes, Attributes]], bool]:
         """Up to `limit` entries behind the name `after`, and whether the directory ends there."""
         if _is_above_shares(person, path):
-            names = [name for name in await self._shares(person) if name > after]
+            names = [name for name in await self.shares(person) if name > after]
             return [(name, _ABOVE_SHARES) for name in names[:limit]], len(names) <= limit
         async with self.at(person, path) as place:
             page = await place.files.backend.readdir((await place.attributes()).inode, after, limit)
         return [(name, entry.attributes) for name, entry in page.entries], page.end
 
-    async def _shares(self, person: Person) -> list[bytes]:
+    async def shares(self, person: Person) -> list[bytes]:
+        """The names of the shares that a person was granted."""
         granted = {grant.share for grant in person.rights.shares}
         if granted - self._names.keys() or trio.current_time() > self._names_until_s:
             shares = (await self._node.call(m.CLUSTER_LIST_SHARES, ListSharesRequest())).shares

@@ -3,6 +3,7 @@ import { api, hosting, loadHosting, may, NOBODY, noAnswer, reloadAll, session } 
 import { connect, live } from "./core/live.js";
 import { html, render, Store, useEffect, useLayoutEffect } from "./core/view.js";
 import { Access } from "./pages/access.js";
+import { Account } from "./pages/account.js";
 import { Alerts } from "./pages/alerts.js";
 import { Credits } from "./pages/credits.js";
 import { Files } from "./pages/files.js";
@@ -28,6 +29,7 @@ const PAGES = [
   { key: "access", title: "Access", needs: "view", view: Access },
   { key: "alerts", title: "Alerts", needs: "view", view: Alerts },
 ];
+const ACCOUNT = { key: "account", title: "Account", view: Account };
 
 function readAddress() {
   try {
@@ -71,7 +73,7 @@ function Sidebar({ pages, current, state }) {
           </a>`)}
       </nav>
       <div class="account">
-        <span class="name">${session.value.name}</span>
+        <a class="name" href="#/account" title="Your password and API keys">${session.value.name}</a>
         <${Button} icon="theme" label="Switch between dark and light" onClick=${switchTheme} />
         <${Button} icon="logout" label="Log out" onClick=${logOut} />
       </div>
@@ -93,7 +95,7 @@ function Frame() {
   const [key, ...rest] = address.use();
   const { enabled } = hosting.use();
   const pages = PAGES.filter((page) => (page.view === Credits ? enabled : may(page.needs)));
-  const page = pages.find((each) => each.key === key) ?? pages[0];
+  const page = [...pages, ACCOUNT].find((each) => each.key === key) ?? pages[0];
   useEffect(() => void (document.title = `${page?.title ?? "No access"} · WormFS`), [page]);
   return html`
     <${Sidebar} pages=${pages} current=${page} state=${state} />

@@ -7,7 +7,7 @@ import {
   ACTS_AS, changeRights, filesText, ListCard, ONE_SHARE, parseUser, READ_ONLY, Remove, ROLE, RowButton, VALID,
 } from "./access-parts.js";
 
-const PASSWORD = { label: "Password", type: "password", autocomplete: "new-password", hint: "8 characters or more." };
+export const PASSWORD = { label: "Password", type: "password", autocomplete: "new-password", hint: "8 characters or more." };
 
 const addUser = () => ask("Add a user", {
   fields: {
@@ -27,7 +27,7 @@ const setPassword = (name) => ask(`New password of ${name}`, {
   run: (values) => api.put(`/users/${name}/password`, values).then(() => "The password is changed."),
 });
 
-const createKey = () => ask("Create an API key", {
+export const createKey = (route = "/api-keys") => ask("Create an API key", {
   text: "A program with the key acts for a user, within the limits below.",
   fields: {
     name: { label: "Name", value: `${session.value.name}/`, hint: "USER/PURPOSE, such as anna/backup" },
@@ -38,7 +38,7 @@ const createKey = () => ask("Create an API key", {
   },
   verb: "Create",
   async run(values) {
-    const { text } = await api.post("/api-keys", values);
+    const { text } = await api.post(route, values);
     showToCopy("API key", "Send the key as `Authorization: Bearer KEY`. Nobody can see it again.", text);
   },
 });
@@ -49,7 +49,7 @@ const USERS = {
   Files: filesText,
   Added: (user) => date(user.made_ns),
 };
-const KEYS = {
+export const KEYS = {
   Name: (key) => html`<b>${key.name}</b>`,
   Role: (key) => key.role,
   Files: (key) => `${key.share ? "one share" : "as the user"}${key.read_only ? ", read only" : ""}`,

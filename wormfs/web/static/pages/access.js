@@ -11,8 +11,21 @@ import { Users } from "./access-users.js";
 const FILTERS = {
   identity: { label: "Who", optional: true, placeholder: "user/anna" },
   path: { label: "Path", optional: true, placeholder: "/photos" },
+  since: { label: "From", optional: true, type: "datetime-local" },
+  until: { label: "To", optional: true, type: "datetime-local" },
   limit: { label: "Newest", options: { 100: "100", 1000: "1,000" } },
+  steps: { label: "Show the steps of uploads", type: "checkbox" },
 };
+const STAGED = /\/\.wormfs-(upload-[0-9a-f]{24}|put-[0-9a-f]{16})(\/|$)/;
+const STEPS_PER_UPLOAD = 10;
+
+/** An upload is written under a hidden name. Keep only the step that gives the file its real one. */
+const withoutSteps = (records) => records.flatMap((record) => {
+  if (!STAGED.test(record.path ?? "")) return [record];
+  return record.to && !STAGED.test(record.to) ? [{ ...record, what: "uploaded", path: record.to, to: "" }] : [];
+});
+
+const nanoseconds = (time, extraMs = 0) => (time ? `${Date.parse(time) + extraMs}000000` : undefined);
 const RECORDS = {
   Time: ({ time }) => html`<time datetime=${time} title=${time}>${date(Date.parse(time) * 1e6)}</time>`,
   Kind: ({ kind }) => html`<${Badge} tone=${{ refusal: "bad", admin: "info" }[kind]}>${kind}<//>`,
@@ -35,7 +48,9 @@ const verify = () => ask("Verify the trails", {
 });
 
 function Audit() {
-  const [query, setQuery] = useState({});
+  const [{ since, until, steps, limit = 100, ...names }, setQuery] = useState({});
+  const asked = steps ? limit : limit * STEPS_PER_UPLOAD;
+  const query = { ...names, limit: asked, since_ns: nanoseconds(since), until_ns: nanoseconds(until, 59999) };
   return html`
     <${Card} title="Audit trail" hint="Changes of files, logins, refusals and admin operations."
       actions=${html`<${Button} onClick=${verify}>Verify the trails<//>`}>
@@ -43,7 +58,8 @@ function Audit() {
       <${Loaded} of=${useGet("/audit", query)}>
         ${({ records, problems }) => html`
           ${problems.map((text) => html`<${Notice} tone="warn" text=${text} />`)}
-          <${Table} label="Records" rows=${records} columns=${RECORDS} empty="No record matches." />`}
+          <${Table} label="Records" rows=${(steps ? records : withoutSteps(records)).slice(0, limit)} columns=${RECORDS}
+            empty="No record matches." />`}
       <//>
     <//>`;
 }

@@ -26,6 +26,13 @@ export const moveOne = (path) => ask("Move or rename", {
   run: ({ to }) => api.post("/files/move", { path, to }),
 });
 
+export const copyOne = (path, kind) => ask("Copy", {
+  text: "The copy shares its data with the original, until one of them changes.",
+  fields: { to: { label: "Path of the copy", value: path.replace(/(?<=[^/])(\.[^./]+)?$/, " copy$1"), pattern: "/.+" } },
+  verb: "Copy",
+  run: ({ to }) => api.post("/files/copy", { path, to, recursive: kind !== "file" }),
+});
+
 export const moveMany = (folder, entries) => ask(`Move ${nameOf(entries)}`, {
   fields: { to: { label: "To the folder", value: folder, pattern: "/.*" } },
   verb: "Move",
@@ -36,7 +43,7 @@ export const moveMany = (folder, entries) => ask(`Move ${nameOf(entries)}`, {
 export function remove(folder, entries) {
   const hasFolders = entries.some((entry) => entry.kind === "directory");
   ask(`Delete ${nameOf(entries)}`, {
-    text: `${hasFolders ? "A folder is deleted with all that is in it. " : ""}You cannot undo this.`,
+    text: `${hasFolders ? "A folder is deleted with all that is in it. " : ""}Only a snapshot can bring it back.`,
     verb: "Delete",
     danger: true,
     run: oneByOne(entries, ({ name, kind }) =>

@@ -5,6 +5,7 @@ import { html, useState } from "../core/view.js";
 import { show } from "../ui/dialogs.js";
 import { Badge, Button, Empty, Facts, Loaded, Table } from "../ui/parts.js";
 import { makeLink } from "./file-actions.js";
+import { isFrozen, restore, showVersions } from "./file-history.js";
 
 const TEXT_BYTES = 65536;
 const PICTURE_MAX_BYTES = 50 << 20;
@@ -57,6 +58,9 @@ function Details({ path, entry }) {
     ${isFile && html`
       <footer>
         ${operates && html`<${Button} onClick=${() => showChunks(path)}>Locate the chunks<//>`}
+        ${isFrozen(path)
+          ? html`<${Button} needs="write" onClick=${() => restore(path, entry.kind)}>Restore<//>`
+          : html`<${Button} icon="snapshots" onClick=${() => showVersions(path)}>Earlier versions<//>`}
         <${Button} icon="link" onClick=${() => makeLink(path)}>Share by link<//>
         <${Button} icon="download" kind="primary" href=${urlOf("/files/content", { path })} download="">Download<//>
       </footer>`}`;

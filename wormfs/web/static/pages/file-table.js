@@ -4,8 +4,9 @@ import { byName, bytes, counted, date, filesLink, joinPath, number } from "../co
 import { html, useMemo, useState } from "../core/view.js";
 import { Icon } from "../ui/icon.js";
 import { Button, Empty } from "../ui/parts.js";
-import { moveMany, moveOne, remove } from "./file-actions.js";
+import { copyOne, moveMany, moveOne, remove } from "./file-actions.js";
 import { isPicture, showFile } from "./file-details.js";
+import { restore } from "./file-history.js";
 
 const ROWS = 100;
 const ORDERS = {
@@ -15,7 +16,7 @@ const ORDERS = {
 };
 const isFolder = (entry) => entry.kind === "directory";
 
-function Row({ folder, entry, writable, checked, check }) {
+function Row({ folder, entry, writable, restorable, checked, check }) {
   const { name, kind } = entry;
   const path = joinPath(folder, name);
   const icon = html`<${Icon} name=${{ directory: "files", symlink: "link" }[kind] ?? (isPicture(name) ? "picture" : "file")} />`;
@@ -27,11 +28,14 @@ function Row({ folder, entry, writable, checked, check }) {
           ? html`<a href=${filesLink(path)} title=${name}>${icon}${name}</a>`
           : html`<button onClick=${() => showFile(path, name)} title=${name}>${icon}${name}</button>`}
       </td>
-      <td class="size">${kind === "file" ? bytes(entry.size_bytes) : "–"}</td>
+      <td class="size">${kind === "file" || entry.hasTotal ? bytes(entry.size_bytes) : "–"}</td>
       <td class="changed">${date(entry.mtime_ns)}</td>
       <td class="actions">
         ${kind === "file" && html`<${Button} icon="download" label="Download ${name}" href=${urlOf("/files/content", { path })} download="" />`}
+        ${restorable && kind !== "special" && html`
+          <${Button} kind="small" label="Restore ${name}" onClick=${() => restore(path, kind)}>Restore<//>`}
         ${writable && html`
+          ${kind !== "special" && html`<${Button} icon="copy" label="Copy ${name}" onClick=${() => copyOne(path, kind)} />`}
           <${Button} icon="move" label="Move or rename ${name}" onClick=${() => moveOne(path)} />
           <${Button} icon="trash" label="Delete ${name}" onClick=${() => remove(folder, [entry])} />`}
       </td>
@@ -55,15 +59,17 @@ const Pager = ({ folder, count, first, setFirst }) => html`
       <${Button} kind="small" disabled=${first + ROWS >= count} onClick=${() => setFirst(first + ROWS)}>Next<//>`}
   </div>`;
 
-export function FileTable({ folder, entries, writable }) {
+export function FileTable({ folder, entries, writable, restorable, sizes }) {
   const [filter, setFilter] = useState("");
   const [order, setOrder] = useState({ by: "Name", sign: 1 });
   const [wantedFirst, setFirst] = useState(0);
   const [checked, setChecked] = useState([]);
-  const sorted = useMemo(
-    () => entries.toSorted((a, b) => isFolder(b) - isFolder(a) || order.sign * ORDERS[order.by](a, b)),
-    [entries, order],
-  );
+  const sorted = useMemo(() => {
+    const totals = new Map(sizes.map((each) => [each.path.split("/").at(-1), each.bytes]));
+    const sized = (entry) =>
+      (isFolder(entry) && totals.has(entry.name) ? { ...entry, size_bytes: totals.get(entry.name), hasTotal: true } : entry);
+    return entries.map(sized).sort((a, b) => isFolder(b) - isFolder(a) || order.sign * ORDERS[order.by](a, b));
+  }, [entries, order, sizes]);
   const found = useMemo(() => sorted.filter(({ name }) => name.toLowerCase().includes(filter)), [sorted, filter]);
   if (!entries.length) return html`<${Empty}>This folder is empty.${writable && " Drop files here to upload them."}<//>`;
   const first = wantedFirst < found.length ? wantedFirst : 0;
@@ -91,7 +97,7 @@ export function FileTable({ folder, entries, writable }) {
       </tr></thead>
       <tbody>
         ${rows.map((entry) => html`
-          <${Row} key=${entry.name} folder=${folder.path} entry=${entry} writable=${writable}
+          <${Row} key=${entry.name} folder=${folder.path} entry=${entry} writable=${writable} restorable=${restorable}
             checked=${chosen.includes(entry)} check=${check([entry])} />`)}
       </tbody>
     </table>

@@ -67,15 +67,28 @@ function forget({ number }) {
   });
 }
 
+function driveFacts(disk, health) {
+  const { device, kind, model, serial, smart_failure, smart_problem, pending_sectors } = health?.history ?? {};
+  const passed = `passed${pending_sectors > 0 ? `, but ${pending_sectors} sectors cannot be read` : ""}`;
+  return {
+    Device: device ? html`<code>${device}</code> ${[model, kind.toUpperCase()].filter(Boolean).join(", ")}` : false,
+    "Find the device": !device && html`<code>findmnt --target ${disk.path}</code>`,
+    "Serial number": serial || "unknown",
+    SMART: health ? (smart_failure ? `failing: ${smart_failure}` : smart_problem ? `unknown: ${smart_problem}` : passed) : "unknown",
+    Health: health && [health.grade, ...health.reasons].join("; "),
+  };
+}
+
 function DiskDetails({ server, disk, close }) {
   const [name, what] = [`disk ${disk.number}`, { disks: [disk.number] }];
   const pending = live.value.repair?.pending.find((each) => each.disk === disk.number);
+  const health = live.value.status.disk_health.find((each) => each.history.disk === disk.number);
   const action = (label, run) => html`<${Button} needs="operate" onClick=${() => (close(), run())}>${label}<//>`;
   const facts = {
     State: html`<${Badge} tone=${disk.tone}>${disk.word}<//>`,
     Server: `${server.name} (${server.address})`,
     Folder: html`<code>${disk.path}</code>`,
-    "Find the device": html`<code>findmnt --target ${disk.path}</code>`,
+    ...driveFacts(disk, health),
     Free: `${bytes(disk.free_bytes)} of ${bytes(disk.total_bytes)}`,
     "If it failed now": disk.hurts,
     "Rebuilding starts": pending && `in ${duration(pending.starts_in_s)}`,

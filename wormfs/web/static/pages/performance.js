@@ -6,6 +6,7 @@ import { BINARY_STEPS, Chart, colorOf } from "../ui/chart.js";
 import { Button, Card, Failure, Page, Table, Tabs } from "../ui/parts.js";
 
 const PAUSE_MS = 2000;
+const PAST_STEP_S = 5;
 const SAMPLES_MAX = 150;
 const GROUPS = { nodes: "Nodes", mounts: "Mounts" };
 const speed = (value) => `${bytes(value)}/s`;
@@ -34,6 +35,22 @@ function ratesOf(now, before) {
   };
 }
 
+/** Samples from what the processes remember. Their ages come from their uptimes: their clocks may differ. */
+function pastSamples(reply, nowS) {
+  const steps = new Map();
+  for (const group in GROUPS) {
+    for (const { name, past, uptime_s } of reply[group]) {
+      past.forEach((each, index) => {
+        const [step, rates] = [Math.ceil((uptime_s - each.uptime_s) / PAST_STEP_S), ratesOf(each, past[index - 1])];
+        if (!rates || step < 1 || step > SAMPLES_MAX) return;
+        if (!steps.has(step)) steps.set(step, { timeS: nowS - step * PAST_STEP_S, nodes: new Map(), mounts: new Map() });
+        steps.get(step)[group].set(name, rates);
+      });
+    }
+  }
+  return [...steps.values()].sort((a, b) => a.timeS - b.timeS);
+}
+
 /** The samples of the last minutes. Each has `timeS`, and for each group the rates by name. */
 function useSamples() {
   const [state, setState] = useState({ samples: [] });
@@ -41,10 +58,14 @@ function useSamples() {
     let [samples, last, timer, ended] = [[]];
     const look = async () => {
       try {
-        const now = await api.get("/activity");
+        const now = await api.get("/activity", { past: !last });
         const sample = { timeS: Date.now() / 1e3 };
+        if (!last) samples = pastSamples(now, sample.timeS);
         for (const group in GROUPS) {
-          for (const each of now[group]) each.rates = ratesOf(each, last?.[group].find(({ name }) => name === each.name));
+          for (const each of now[group]) {
+            const before = last ? last[group].find(({ name }) => name === each.name) : each.past.at(-1);
+            each.rates = ratesOf(each, before);
+          }
           sample[group] = new Map(now[group].map((each) => [each.name, each.rates]));
         }
         [samples, last] = [[...samples, sample].slice(-SAMPLES_MAX), now];

@@ -25,6 +25,8 @@ const PATHS = {
   close: "M6 6l12 12M18 6L6 18",
   trash: "M4 7h16M9 7V4h6v3M6 7l1 13h10l1-13",
   move: "M4 20l1-5L16 4l4 4L9 19z",
+  copy: "M9 9h11v11H9zM5 15H4V4h11v1",
+  search: "M11 4a7 7 0 1 0 0 14 7 7 0 0 0 0-14zM16 16l5 5",
   theme: "M20 14A8 8 0 1 1 10 4a7 7 0 0 0 10 10z",
   logout: "M10 4H4v16h6M15 8l5 4-5 4M20 12H9",
 };

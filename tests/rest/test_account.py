@@ -1,0 +1,58 @@
+"""What users without a role do for their own account, and what they cannot do for others."""
+
+import pytest
+
+from tests.admin_site import PASSWORD, ok, put, refused
+
+pytestmark = pytest.mark.cluster
+NEW = "another long password"
+
+
+def test_a_password_is_changed_only_with_the_old_one(site):
+    ben = site.new_user("ben")
+    elsewhere = site.logged_in("ben")
+    refused(ben.put("/account/password", json={"old_password": "a wrong guess", "password": NEW}), 403)
+    refused(ben.put("/account/password", json={"old_password": PASSWORD, "password": "short"}), 400)
+    ok(ben.put("/account/password", json={"old_password": PASSWORD, "password": NEW}))
+    assert [ok(each.get("/session"))["name"] for each in (ben, elsewhere)] == ["ben", ""]
+    refused(site.stranger.post("/session", json={"name": "ben", "password": PASSWORD}), 401)
+    site.logged_in("ben", NEW)
+
+
+def test_own_keys_give_no_more_than_the_account_has(site):
+    cleo, foreign = site.new_user("cleo", uid=1000), site.new_key("admin/foreign")
+    made = ok(cleo.post("/account/api-keys", json={"name": "backup", "role": "admin", "valid_s": 60}))
+    assert (made["api_key"]["name"], made["api_key"]["role"]) == ("cleo/backup", "none")
+    program = site.client(made["text"])
+    assert ok(program.get("/session"))["permissions"] == ["read", "write"]
+    refused(program.post("/account/api-keys", json={"name": "longer", "valid_s": 9999}), 403)
+    refused(program.put("/account/password", json={"old_password": PASSWORD, "password": NEW}), 403)
+    refused(cleo.post("/account/api-keys", json={"name": "admin/mine", "valid_s": 60}), 400)
+    refused(cleo.delete("/account/api-keys/admin/foreign"), 404)
+    ok(site.client(foreign).get("/status"))
+    assert [each["name"] for each in ok(cleo.get("/account/api-keys"))["api_keys"]] == ["cleo/backup"]
+    ok(cleo.delete("/account/api-keys/cleo/backup"))
+    refused(program.get("/files"), 401)
+    records = ok(site.admin.get("/audit", params={"identity": "user/cleo"}))["records"]
+    assert "Accounts/CreateOwnKey name=cleo/backup" in {each["what"] for each in records}
+
+
+def test_a_user_ends_the_own_links_only(site):
+    ok(put(site.admin, "/shown"))
+    dan = site.new_user("dan", uid=1000)
+    own, other = (ok(each.post("/links", json={"path": "/shown"}))["url"] for each in (dan, site.admin))
+    assert ok(site.stranger.get(own)) == b"x"
+    ok(dan.delete("/account/links"))
+    refused(site.stranger.get(own), 404)
+    assert ok(site.stranger.get(other)) == b"x"
+    assert ok(site.stranger.get(ok(dan.post("/links", json={"path": "/shown"}))["url"])) == b"x"
+
+
+def test_the_audit_is_searched_between_two_times(site):
+    times = []
+    for name in ("early", "middle", "late"):
+        ok(site.admin.post("/files/mkdir", json={"path": f"/{name}"}))
+        times.append(ok(site.admin.get("/files/metadata", params={"path": f"/{name}"}))["mtime_ns"])
+    found = ok(site.admin.get("/audit", params={"since_ns": times[1], "until_ns": times[1]}))["records"]
+    assert [each["path"] for each in found if each["kind"] == "change"] == ["/middle"]
+    assert not ok(site.admin.get("/audit", params={"until_ns": "2001-01-01"}))["records"]

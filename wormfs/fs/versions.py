@@ -1,0 +1,77 @@
+"""Earlier versions of a path, and deleted names, as snapshots have them."""
+
+import posixpath
+from dataclasses import dataclass
+
+from wormfs.core.model.snapshot_inodes import LIST_NAME, is_snapshot_list
+from wormfs.fs.namespace import Namespace, is_directory
+from wormfs.rpc.v1.types_pb2 import Attributes
+
+COMPARED_MAX = 100_000
+"""A search for deleted names reads this many directory entries at most."""
+
+
+@dataclass(frozen=True, slots=True)
+class Version:
+    """A path as one snapshot has it."""
+
+    taken_ns: int
+    snapshot: bytes
+    path: bytes  # through a `.snapshots`
+    attributes: Attributes
+
+
+async def versions_of(files: Namespace, path: bytes) -> list[Version]:
+    """One for each snapshot that has this absolute path, the newest first. Symlinks are not followed.
+
+    It looks in the `.snapshots` of each directory above the path: any of them may be renamed or made anew.
+    """
+    names, found = [name for name in path.split(b"/") if name], {}
+    above, directory = b"/", await files.resolve(b"/")
+    for depth in range(max(1, len(names))):
+        listing = await files.lookup(directory.inode, LIST_NAME)
+        if listing is not None and is_snapshot_list(listing.inode):
+            async for page in files.pages(listing.inode):
+                for snapshot, top in page:
+                    if (kept := await _below(files, top, names[depth:])) is not None:
+                        whole = posixpath.join(above, LIST_NAME, snapshot, *names[depth:])
+                        found[snapshot] = Version(top.birth_ns, snapshot, whole, kept)
+        below = await _below(files, directory, names[depth : depth + 1])
+        if below is None or not is_directory(below):
+            break
+        above, directory = posixpath.join(above, *names[depth : depth + 1]), below
+    return sorted(found.values(), key=lambda each: -each.taken_ns)
+
+
+async def _below(files: Namespace, top: Attributes, names: list[bytes]) -> Attributes | None:
+    found: Attributes | None = top
+    for name in names:
+        if found is None or not is_directory(found):
+            return None
+        found = await files.lookup(found.inode, name)
+    return found
+
+
+async def deleted_in(files: Namespace, path: bytes, limit: int) -> tuple[dict[bytes, Version], bool]:
+    """The newest version of each name that a directory has lost, and whether the search was complete."""
+    now = await files.resolve(path)
+    known: set[bytes] = set()
+    deleted: dict[bytes, Version] = {}
+    left, states = COMPARED_MAX, set()
+    for version in [Version(0, b"", path, now), *await versions_of(files, path)]:
+        directory = version.attributes
+        # Each change of a name gives the directory a new ctime.
+        if not is_directory(directory) or directory.ctime_ns in states:
+            continue
+        states.add(directory.ctime_ns)
+        async for page in files.pages(directory.inode):
+            for name, found in page:
+                if version.snapshot and name not in known:
+                    if len(deleted) == limit:
+                        return deleted, False
+                    whole = posixpath.join(version.path, name)
+                    deleted[name] = Version(version.taken_ns, version.snapshot, whole, found)
+                known.add(name)
+            if (left := left - len(page)) < 0:
+                return deleted, False
+    return deleted, True

@@ -1,0 +1,95 @@
+"""What a user who is logged in may do for the own account, without a role."""
+
+from wormfs.audit.records import RecordKind
+from wormfs.core.account_changes import existing_account
+from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.auth.rights import Role
+from wormfs.core.errors import BusyError, NotFoundError, RefusedError
+from wormfs.core.events import AccountSet
+from wormfs.core.state import Decision
+from wormfs.node.admin import accounts
+from wormfs.node.admin.operations import Cluster, operation
+from wormfs.rpc import methods as m
+from wormfs.rpc.v1 import accounts_pb2 as pb
+from wormfs.rpc.v1.types_pb2 import Empty
+
+KEYS_MAX = 20
+"""Every node has a copy of all keys, so a user without a role may have only this many."""
+
+
+def _own_name(principal: Principal) -> str:
+    """Raises RefusedError for a machine, and for an API key: it could outlive its own limits."""
+    if not principal.account or principal.short != principal.account:
+        raise RefusedError("only a user who has logged in with a password may do this")
+    return principal.account.partition("/")[2]
+
+
+def _key_name(principal: Principal, name: str) -> str:
+    own = _own_name(principal)
+    return f"{own}/{name.removeprefix(f'{own}/')}"
+
+
+@operation(m.ACCOUNTS_SET_OWN_PASSWORD, Permission.CONNECT)
+async def set_own_password(
+    cluster: Cluster, principal: Principal, request: pb.SetPasswordRequest
+) -> pb.Account:
+    """Logins exist only in the admin process, which has checked the old password."""
+    request.name = _own_name(principal)
+    changed = await accounts.set_password(cluster, principal, request)
+    cluster.trail.add(RecordKind.ADMIN, principal, m.ACCOUNTS_SET_OWN_PASSWORD.short_name)
+    return changed
+
+
+@operation(m.ACCOUNTS_LIST_OWN_KEYS, Permission.CONNECT)
+async def list_own_keys(
+    cluster: Cluster, principal: Principal, request: pb.ListKeysRequest
+) -> pb.ListKeysReply:
+    """The caller's API keys."""
+    prefix = _key_name(principal, "")
+    keys = (await accounts.list_keys(cluster, principal, request)).api_keys
+    return pb.ListKeysReply(api_keys=[key for key in keys if key.name.startswith(prefix)])
+
+
+@operation(m.ACCOUNTS_CREATE_OWN_KEY, Permission.CONNECT)
+async def create_own_key(
+    cluster: Cluster, principal: Principal, request: pb.CreateKeyRequest
+) -> pb.CreateKeyReply:
+    """Make a key with the caller's present role at most. Raises BusyError, and as `create_key`."""
+    request.name = _key_name(principal, request.name)
+    table = cluster.machine.cluster.access
+    if sum(key.account == _own_name(principal) for key in table.api_keys.values()) >= KEYS_MAX:
+        raise BusyError(f"you have {KEYS_MAX} API keys already: revoke one first")
+    rights = table.rights.get(principal.account)
+    request.role = min(request.role, rights.role if rights else Role.NONE)  # type: ignore[assignment]
+    if request.share and principal.grants is not None:
+        shares = cluster.machine.read(lambda state: list(state.shares.all.values()))
+        if not any(each.name == request.share and each.number in principal.grants for each in shares):
+            raise NotFoundError(f"you have no share {request.share}: name one of yours, or none")
+    made = await accounts.create_key(cluster, principal, request)
+    cluster.trail.add(
+        RecordKind.ADMIN, principal, f"{m.ACCOUNTS_CREATE_OWN_KEY.short_name} name={request.name}"
+    )
+    return made
+
+
+@operation(m.ACCOUNTS_REVOKE_OWN_KEY, Permission.CONNECT)
+async def revoke_own_key(cluster: Cluster, principal: Principal, request: pb.RevokeKeyRequest) -> Empty:
+    """Revoke one of the caller's keys. Raises NotFoundError."""
+    request.name = _key_name(principal, request.name)
+    await accounts.revoke_key(cluster, principal, request)
+    cluster.trail.add(
+        RecordKind.ADMIN, principal, f"{m.ACCOUNTS_REVOKE_OWN_KEY.short_name} name={request.name}"
+    )
+    return Empty()
+
+
+@operation(m.ACCOUNTS_END_OWN_LINKS, Permission.CONNECT)
+async def end_own_links(cluster: Cluster, principal: Principal, _: Empty) -> Empty:
+    """End all sharing links of the caller, also those that its API keys have made."""
+    name = _own_name(principal)
+    cluster.machine.change(
+        lambda state: Decision((AccountSet(existing_account(state, name).with_new_mark()),))
+    )
+    await accounts.wait_known(cluster)
+    cluster.trail.add(RecordKind.ADMIN, principal, m.ACCOUNTS_END_OWN_LINKS.short_name)
+    return Empty()

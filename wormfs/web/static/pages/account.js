@@ -1,0 +1,44 @@
+// The own password, API keys and sharing links. Every user has this page.
+import { api, session, useGet } from "../core/api.js";
+import { html } from "../core/view.js";
+import { ask } from "../ui/dialogs.js";
+import { Button, Card, Loaded, Page, Table } from "../ui/parts.js";
+import { createKey, KEYS, PASSWORD } from "./access-users.js";
+
+const changePassword = () => ask("Change your password", {
+  text: "Your other logins and your sharing links end. Your API keys go on working.",
+  fields: {
+    old_password: { label: "Old password", type: "password", autocomplete: "current-password" },
+    password: { ...PASSWORD, label: "New password" },
+  },
+  verb: "Save",
+  run: (values) => api.put("/account/password", values).then(() => "The password is changed."),
+});
+
+const revokeKey = (name) => ask(`Revoke ${name}`, {
+  text: "The key stops working at once.",
+  verb: "Revoke",
+  danger: true,
+  run: () => api.delete(`/account/api-keys/${name}`),
+});
+
+const endLinks = () => ask("End all your sharing links", {
+  text: "Nobody can download through them any more. You can make new ones.",
+  verb: "End the links",
+  danger: true,
+  run: () => api.delete("/account/links").then(() => "Your sharing links have ended."),
+});
+
+export const Account = () => html`
+  <${Page} title="Account of ${session.value.name}"
+    actions=${html`<${Button} onClick=${changePassword}>Change your password<//>`}>
+    <${Card} title="Your API keys" hint="A program with a key acts for you."
+      actions=${html`<${Button} icon="plus" onClick=${() => createKey("/account/api-keys")}>Create an API key<//>`}>
+      <${Loaded} of=${useGet("/account/api-keys")}>${({ api_keys }) => html`
+        <${Table} label="Your API keys" rows=${api_keys} columns=${KEYS} empty="You have no API keys." actions=${({ name }) =>
+          html`<${Button} kind="small" label="Revoke ${name}" onClick=${() => revokeKey(name)}>Revoke<//>`} />`}
+      <//>
+    <//>
+    <${Card} title="Your sharing links" hint="The cluster keeps no list of links. To end a single one, move or rename its file."
+      actions=${html`<${Button} onClick=${endLinks}>End all links<//>`} />
+  <//>`;
