@@ -22,7 +22,7 @@ const STEPS_PER_UPLOAD = 10;
 /** An upload is written under a hidden name. Keep only the step that gives the file its real one. */
 const withoutSteps = (records) => records.flatMap((record) => {
   if (!STAGED.test(record.path ?? "")) return [record];
-  return record.to && !STAGED.test(record.to) ? [{ ...record, what: "uploaded", path: record.to, to: "" }] : [];
+  return record.to && !STAGED.test(record.to) ? [{ ...record, what: "stored", path: record.to, to: "" }] : [];
 });
 
 const nanoseconds = (time, extraMs = 0) => (time ? `${Date.parse(time) + extraMs}000000` : undefined);
