@@ -124,9 +124,9 @@ def _up(arguments: argparse.Namespace) -> int:
         nodes = folder.nodes()
         down = [node for node in nodes if node.process() is None]
         try:
-            _start_nodes(folder, down, nodes, arguments.wait)
+            start_nodes(folder, down, nodes, arguments.wait)
         except BaseException:
-            _end(down, kill=False)  # as it was before: nothing half-started stays behind
+            end_nodes(down, kill=False)  # as it was before: nothing half-started stays behind
             raise
         lines = [f"cluster: {','.join(folder.addresses())}", *open_admin(folder)]
     print("\n".join(lines), flush=True)
@@ -181,7 +181,7 @@ def _check_same(folder: DevFolder, arguments: argparse.Namespace) -> None:
 def _stop(arguments: argparse.Namespace) -> int:
     folder = DevFolder(arguments.dir)
     with folder.locked():
-        _end([folder.node(arguments.node)], kill=arguments.kill)
+        end_nodes([folder.node(arguments.node)], kill=arguments.kill)
     return 0
 
 
@@ -199,7 +199,7 @@ def _start(arguments: argparse.Namespace) -> int:
                 file=sys.stderr,
             )
             return 0
-        _start_nodes(folder, started, [node])
+        start_nodes(folder, started, [node])
     return 0
 
 
@@ -211,13 +211,13 @@ def _down(arguments: argparse.Namespace) -> int:
         # Stop the master last: it takes note when the other nodes leave.
         if folder.client_config.exists():
             nodes = folder.nodes()
-            _end(nodes[1:], kill=arguments.kill)
-            _end(nodes[:1], kill=arguments.kill)
-            _end_members(nodes)
+            end_nodes(nodes[1:], kill=arguments.kill)
+            end_nodes(nodes[:1], kill=arguments.kill)
+            end_members(nodes)
     return 0
 
 
-def _end(nodes: Sequence[DevNode], *, kill: bool) -> None:
+def end_nodes(nodes: Sequence[DevNode], *, kill: bool) -> None:
     """Stop nodes side by side; returns when all are gone."""
     running = [(node, process) for node in nodes if (process := node.process()) is not None]
     if not kill:
@@ -231,7 +231,7 @@ def _end(nodes: Sequence[DevNode], *, kill: bool) -> None:
             node.pid_file.unlink()
 
 
-def _end_members(nodes: Sequence[DevNode]) -> None:
+def end_members(nodes: Sequence[DevNode]) -> None:
     """Members of etcd outlive a node that was killed, but not the cluster."""
     for node in nodes:
         folder = node.etcd_folder
@@ -261,7 +261,7 @@ def _node_command() -> list[str]:
     return [sys.executable, str(script)] if script.exists() else [sys.executable, "-m", "wormfs.cli.node"]
 
 
-def _start_nodes(
+def start_nodes(
     folder: DevFolder, down: Sequence[DevNode], awaited: Sequence[DevNode], limit_s: float = START_TIMEOUT_S
 ) -> None:
     """Start nodes and wait until all of `awaited` serve and are online in the master's map.

@@ -10,6 +10,7 @@ from wormfs.cli.gateway import open_gateway
 from wormfs.cli.output import print_json, printable, table, time_text
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.paths import places_of
+from wormfs.cli.progress import Progress
 from wormfs.cli.snapshot_changes import changes_between, lines_of
 from wormfs.client.calls import call_master
 from wormfs.core.wording import counted
@@ -143,8 +144,8 @@ def _restore(arguments: argparse.Namespace) -> int:
 def _diff(arguments: argparse.Namespace) -> int:
     target, (path,) = places_of(arguments, [arguments.path])
     request = pb.DiffRequest(old=_text(arguments.old), new=_text(arguments.new), path=os.fsencode(path))
-    with open_gateway(target) as gateway:
-        lines = list(lines_of(changes_between(gateway, request)))
+    with open_gateway(target) as gateway, Progress("comparing", unit="paths") as progress:
+        lines = list(lines_of(changes_between(gateway, request, progress.update)))
 
     def whole(below: bytes) -> bytes:
         return os.path.normpath(os.path.join(b"/", request.path, below))

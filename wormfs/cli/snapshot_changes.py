@@ -3,11 +3,10 @@
 import hashlib
 import os
 import stat
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
 from wormfs.cli.gateway import GrpcConnection
-from wormfs.cli.progress import Progress
 from wormfs.core.errors import UnavailableError
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.fs.tree import Tree
@@ -28,14 +27,15 @@ class Line(NamedTuple):
     old_path: bytes = b""  # of a renamed one
 
 
-def changes_between(gateway: GrpcConnection, request: pb.DiffRequest) -> Iterator[pb.PathChange]:
-    """All changes, in the master's order. Raises what the master does, UnavailableError."""
-    with Progress("comparing", unit="paths") as progress:
-        for reply in gateway.stream(methods.SNAPSHOTS_DIFF, request, timeout_s=REPLY_TIMEOUT_S):
-            progress.update(reply.compared)
-            yield from reply.changes
-            if reply.end:
-                return
+def changes_between(
+    gateway: GrpcConnection, request: pb.DiffRequest, compared: Callable[[int], None]
+) -> Iterator[pb.PathChange]:
+    """All changes, in the master's order. `compared` gets the count of paths so far. Raises WormError."""
+    for reply in gateway.stream(methods.SNAPSHOTS_DIFF, request, timeout_s=REPLY_TIMEOUT_S):
+        compared(reply.compared)
+        yield from reply.changes
+        if reply.end:
+            return
     raise UnavailableError("the comparison ended before it was through; run it again")
 
 

@@ -10,6 +10,7 @@ import os
 import posixpath
 import stat
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 
@@ -97,8 +98,8 @@ def _receive(arguments: argparse.Namespace) -> int:
     target, paths = places_of(arguments, [arguments.path]) if arguments.path else (target_of(arguments), [])
     with open_gateway(target) as gateway, open_tree(target) as tree:
         if arguments.token:
-            last = _receipt(tree, clean_path(paths[0] if paths else "/"))
-            if last is None or not last.is_cut_off(_snapshot_names(gateway)):
+            last = receipt_of(tree, clean_path(paths[0] if paths else "/"))
+            if last is None or not last.is_cut_off(snapshot_names(gateway)):
                 raise NotFoundError(f"no receive into {arguments.path or '/'} is interrupted")
             print(last.token)
             return 0
@@ -107,43 +108,50 @@ def _receive(arguments: argparse.Namespace) -> int:
         reader = StreamReader(sys.stdin.buffer)
         head = reader.read().head
         path = clean_path(paths[0] if paths else head.path)
-        receipt = _prepare(gateway, tree, head, path, arguments.name or head.snapshot.name)
+        with Progress("comparing", unit="paths") as progress:
+            receipt = prepare(
+                gateway, tree, head, path, arguments.name or head.snapshot.name, progress.update
+            )
         try:
             with Progress("receiving") as progress:
-                trio.run(_write_all, target, tree.locate(path).path, reader, receipt, progress)
+                trio.run(write_all, target, tree.locate(path).path, reader, receipt, progress.update)
         except WormError as error:
             raise type(error)(
                 f"{error.message}; go on with `snapshot send --resume {receipt.token}`"
             ) from error
-        request = snapshots_pb2.CreateSnapshotRequest(name=receipt.name)
-        gateway.call(methods.SNAPSHOTS_CREATE_SNAPSHOT, request, timeout_s=REPLY_TIMEOUT_S)
-        value = json.dumps(asdict(receipt) | {"is_taken": True}).encode()
-        inode = tree.resolve(path).inode
-        note = filesystem_pb2.SetXattrRequest(inode=inode, name=OWN_XATTR, value=value)
-        gateway.call(methods.FILESYSTEM_SET_XATTR, note)
+        finish(gateway, tree, path, receipt)
     print(f"received {head.snapshot.name} into {printable(path)}; the snapshot {receipt.name} keeps it")
     return 0
 
 
-def _snapshot_names(gateway: GrpcConnection) -> set[str]:
+def snapshot_names(gateway: GrpcConnection) -> set[str]:
+    """Of this cluster."""
     reply = gateway.call(methods.SNAPSHOTS_LIST_SNAPSHOTS, snapshots_pb2.ListSnapshotsRequest())
     return {each.name for each in reply.snapshots}
 
 
-def _receipt(tree: Tree, path: bytes) -> Receipt | None:
+def receipt_of(tree: Tree, path: bytes) -> Receipt | None:
+    """What a directory has received last; None if nothing."""
     try:
         return Receipt(**json.loads(tree.run(tree.backend.getxattr, tree.resolve(path).inode, OWN_XATTR)))
     except (NotFoundError, NoXattrError, ValueError, TypeError):
         return None
 
 
-def _prepare(gateway: GrpcConnection, tree: Tree, head: StreamHead, path: bytes, name: str) -> Receipt:
+def prepare(
+    gateway: GrpcConnection,
+    tree: Tree,
+    head: StreamHead,
+    path: bytes,
+    name: str,
+    compared: Callable[[int], None],
+) -> Receipt:
     """Check that the stream fits the directory, which is made if need be. Returns its receipt."""
-    names, shown = _snapshot_names(gateway), printable(path)
+    names, shown = snapshot_names(gateway), printable(path)
     check_snapshot_name(name)
     sender = head.cluster_id, os.fsdecode(head.path)
     new = Receipt(*sender, head.since.taken_ns, head.snapshot.taken_ns, "", name)
-    last = _receipt(tree, path)
+    last = receipt_of(tree, path)
     if last is not None and (last.cluster_id, last.path) != sender:
         last = None
     if last is not None and last.is_cut_off(names):
@@ -165,7 +173,7 @@ def _prepare(gateway: GrpcConnection, tree: Tree, head: StreamHead, path: bytes,
         new.base_name = last.name
         if not is_snapshot_list(tree.resolve(b"/" + LIST_NAME).inode):
             raise InvalidError("a real entry /.snapshots hides the snapshots here: give it another name")
-        _check_unchanged(gateway, tree, last.name, path)
+        _check_unchanged(gateway, tree, last.name, path, compared)
     return new
 
 
@@ -177,9 +185,11 @@ def _make_empty(tree: Tree, path: bytes) -> None:
         raise NotEmptyError(f"{printable(path)} is no empty directory, and the stream is a whole snapshot")
 
 
-def _check_unchanged(gateway: GrpcConnection, tree: Tree, name: str, path: bytes) -> None:
+def _check_unchanged(
+    gateway: GrpcConnection, tree: Tree, name: str, path: bytes, compared: Callable[[int], None]
+) -> None:
     """Compare attributes and content, not inode numbers: a restore makes new inodes."""
-    for change in changes_between(gateway, snapshots_pb2.DiffRequest(old=name, path=path)):
+    for change in changes_between(gateway, snapshots_pb2.DiffRequest(old=name, path=path), compared):
         is_alike = visible_attributes(change.old) == visible_attributes(change.new)
         if not is_alike or not has_old_content(tree, change):
             raise InvalidError(
@@ -193,9 +203,10 @@ def _makes_file(record: StreamRecord) -> bool:
     return begin.change.HasField("new") and not begin.link and not stat.S_ISDIR(begin.change.new.mode)
 
 
-async def _write_all(
-    target: Target, path: bytes, reader: StreamReader, receipt: Receipt, progress: Progress
+async def write_all(
+    target: Target, path: bytes, reader: StreamReader, receipt: Receipt, read_so_far: Callable[[int], None]
 ) -> None:
+    """Apply a stream to the directory at `path`. `read_so_far` gets the bytes read. Raises WormError."""
     async with open_filesystem(target.addresses, label="snapshot receive") as filesystem:
         top = (await filesystem.resolve(path)).attributes.inode
         base = posixpath.join(LIST_NAME, receipt.base_name.encode()) + path
@@ -227,7 +238,17 @@ async def _write_all(
             if after > start or (after == start and _makes_file(record)):
                 await writer.follow(record)
                 done = after
-            progress.update(reader.read_bytes)
+            read_so_far(reader.read_bytes)
             if trio.current_time() > saved_s + RECEIPT_S:
                 await save()
                 saved_s = trio.current_time()
+
+
+def finish(gateway: GrpcConnection, tree: Tree, path: bytes, receipt: Receipt) -> None:
+    """Take the snapshot that keeps what was received."""
+    request = snapshots_pb2.CreateSnapshotRequest(name=receipt.name)
+    gateway.call(methods.SNAPSHOTS_CREATE_SNAPSHOT, request, timeout_s=REPLY_TIMEOUT_S)
+    value = json.dumps(asdict(receipt) | {"is_taken": True}).encode()
+    inode = tree.resolve(path).inode
+    note = filesystem_pb2.SetXattrRequest(inode=inode, name=OWN_XATTR, value=value)
+    gateway.call(methods.FILESYSTEM_SET_XATTR, note)

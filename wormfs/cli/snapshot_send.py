@@ -5,9 +5,9 @@ import os
 import stat
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import IO
+from typing import IO, BinaryIO
 
 import trio
 
@@ -63,26 +63,33 @@ def _send(arguments: argparse.Namespace) -> int:
     target, (path,) = places_of(arguments, [arguments.path])
     with open_gateway(target) as gateway, tempfile.TemporaryFile() as spool:
         head = StreamHead(cluster_id=master_map(target).cluster_id, path=clean_path(path))
-        head.snapshot.CopyFrom(_named(gateway, arguments.name))
+        head.snapshot.CopyFrom(snapshot_named(gateway, arguments.name))
         if arguments.since:
-            head.since.CopyFrom(_named(gateway, arguments.since))
+            head.since.CopyFrom(snapshot_named(gateway, arguments.since))
         if arguments.resume:
             head.start.CopyFrom(place_in(arguments.resume, head.since.taken_ns, head.snapshot.taken_ns))
-        bases, names = _spool_changes(gateway, head, spool)
+        with Progress("comparing", unit="paths") as progress:
+            bases, names = spool_changes(gateway, head, spool, progress.update)
         with Progress("sending") as progress:
-            trio.run(_Sender(gateway, head, bases, progress).run, target, spool, names)
+            trio.run(
+                SnapshotSender(gateway, head, bases, sys.stdout.buffer, progress.advance).run,
+                target,
+                spool,
+                names,
+            )
     return 0
 
 
-def _named(gateway: GrpcConnection, name: str) -> pb.Snapshot:
+def snapshot_named(gateway: GrpcConnection, name: str) -> pb.Snapshot:
+    """The snapshot with this name. Raises NotFoundError."""
     for snapshot in gateway.call(methods.SNAPSHOTS_LIST_SNAPSHOTS, pb.ListSnapshotsRequest()).snapshots:
         if snapshot.name == name:
             return snapshot
     raise NotFoundError(f"there is no snapshot {name!r}: `wormfs snapshot list` shows all")
 
 
-def _spool_changes(
-    gateway: GrpcConnection, head: StreamHead, spool: IO[bytes]
+def spool_changes(
+    gateway: GrpcConnection, head: StreamHead, spool: IO[bytes], compared: Callable[[int], None]
 ) -> tuple[_Bases, dict[int, bytes]]:
     """Write all changes to a file. Also returns, by inode, an unchanged name of files with several."""
     bases: _Bases = {}
@@ -90,7 +97,7 @@ def _spool_changes(
     request = pb.DiffRequest(
         old=head.since.name, new=head.snapshot.name, path=head.path, details=True, may_leave_out_xattrs=True
     )
-    for change in changes_between(gateway, request):
+    for change in changes_between(gateway, request, compared):
         if change.stays:
             names[change.new.inode] = change.path
             continue
@@ -120,13 +127,22 @@ def _for_stream(change: pb.PathChange) -> pb.PathChange:
     return sent
 
 
-class _Sender:
-    def __init__(self, gateway: GrpcConnection, head: StreamHead, bases: _Bases, progress: Progress) -> None:
+class SnapshotSender:
+    """Writes the stream to `output`. `advance` gets the length of each piece."""
+
+    def __init__(
+        self,
+        gateway: GrpcConnection,
+        head: StreamHead,
+        bases: _Bases,
+        output: BinaryIO,
+        advance: Callable[[int], None],
+    ) -> None:
         self._gateway = gateway
         self._head = head
         self._bases = bases
-        self._progress = progress
-        self._writer = StreamWriter(sys.stdout.buffer)
+        self._advance = advance
+        self._writer = StreamWriter(output)
         self._waiting = [StreamRecord(head=head)]
         self._waiting_bytes = 0
 
@@ -149,7 +165,7 @@ class _Sender:
         self._waiting_bytes += record.ByteSize()
         if flush or self._waiting_bytes >= WHOLE_BYTES:
             await trio.to_thread.run_sync(self._writer.write, self._waiting)
-            self._progress.advance(self._waiting_bytes)
+            self._advance(self._waiting_bytes)
             self._waiting, self._waiting_bytes = [], 0
 
     async def _send_change(
