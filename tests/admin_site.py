@@ -17,7 +17,7 @@ import yaml
 from websockets.sync.client import ClientConnection, connect
 
 from tests.harness import Cluster, wait_until
-from wormfs.cli.dev_layout import DevFolder
+from wormfs.dev.layout import DevFolder
 from wormfs.system.processes import command_line
 
 PASSWORD = "correct horse battery"

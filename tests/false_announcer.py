@@ -15,7 +15,7 @@ import zeroconf
 from tests.unit.security.machines import CLUSTER, make_machine
 from wormfs.core.auth.access import Permission
 from wormfs.core.auth.identities import Kind
-from wormfs.hosting.mdns import GROUP, SERVICE
+from wormfs.discovery.mdns import GROUP, SERVICE
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.stream_server import serve_streams

@@ -10,7 +10,7 @@ from itertools import count
 import yaml
 
 from tests.harness import Cluster
-from wormfs.cli.dev_layout import DevFolder, DevSize
+from wormfs.dev.layout import DevFolder, DevSize
 
 EXT4 = ("mkfs.ext4", "-qF", "-Elazy_journal_init,nodiscard")
 XFS = ("mkfs.xfs", "-qf")

@@ -18,8 +18,8 @@ from benches import fs, programs
 from benches.heal.files import File
 from benches.peers import systems
 from benches.peers.host import ADDRESS, Host, open_host
-from wormfs.cli.dev import spawn_node
-from wormfs.cli.dev_layout import DevNode
+from wormfs.dev.layout import DevNode
+from wormfs.dev.processes import spawn_node
 from wormfs.rpc import methods
 from wormfs.rpc.grpc_client import call
 from wormfs.rpc.v1 import cluster_pb2

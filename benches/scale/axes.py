@@ -11,7 +11,7 @@ from typing import NamedTuple
 from benches.scale import simulated, stopped, workloads
 from benches.scale.cluster import Cluster
 from benches.scale.figures import MIB, Figures
-from wormfs.cli.dev_layout import ETCD_MEMBERS
+from wormfs.dev.layout import ETCD_MEMBERS
 
 _NODES = 6
 _FILES_EACH = 1_000

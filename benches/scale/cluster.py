@@ -8,8 +8,8 @@ from pathlib import Path
 from benches import fs
 from benches.programs import BenchError, run
 from benches.scale.figures import MIB, Figures, latencies, moved_mib, processor_s
-from wormfs.cli.dev_layout import DevFolder, DevNode
 from wormfs.client.calls import Target, call_master, node_map
+from wormfs.dev.layout import DevFolder, DevNode
 from wormfs.rpc.methods import CLUSTER_REPAIR_NOW
 from wormfs.rpc.v1.cluster_pb2 import RepairNowRequest
 from wormfs.security.credentials import find_identity, use

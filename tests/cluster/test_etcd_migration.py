@@ -8,8 +8,8 @@ import yaml
 
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, run, wait_until
-from wormfs.cli.dev import spawn_node
-from wormfs.cli.dev_layout import DevFolder, _etcd_endpoints
+from wormfs.dev.layout import DevFolder, _etcd_endpoints
+from wormfs.dev.processes import spawn_node
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(180)]
 

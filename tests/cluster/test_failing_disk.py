@@ -9,7 +9,7 @@ import pytest
 
 from tests.harness import run, run_well, wait_until
 from tests.monitoring.watched import figure, metrics_address, prepared
-from wormfs.cli.dev_layout import DevSize
+from wormfs.dev.layout import DevSize
 from wormfs.node.chunks.smart import drive_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

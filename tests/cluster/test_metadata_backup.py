@@ -17,9 +17,9 @@ from tests.cluster.files import LONG_BYTES, SHORT_BYTES, SMALL_BYTES, KnownFiles
 from tests.cluster.test_etcd_migration import node_log
 from tests.conftest import ClusterFactory
 from tests.harness import WORMFS, Cluster, drop_caches, run, run_well, wait_until
-from wormfs.cli.dev import spawn_node
-from wormfs.cli.dev_layout import DevFolder
 from wormfs.client.calls import Target, call_master
+from wormfs.dev.layout import DevFolder
+from wormfs.dev.processes import spawn_node
 from wormfs.rpc.methods import MONITORING_NOTE_BACKUP
 from wormfs.rpc.v1.monitoring_pb2 import NoteBackupRequest
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.harness import run_well
 from tests.monitoring.watched import prepared
-from wormfs.cli.dev_layout import DevSize
+from wormfs.dev.layout import DevSize
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

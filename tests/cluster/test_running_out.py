@@ -13,7 +13,7 @@ import pytest
 
 from tests.harness import run, wait_until
 from tests.small_disks import EXT4, XFS, cluster_on_small_disks, take_bytes, take_inodes, without_descriptors
-from wormfs.cli.dev_layout import DevFolder
+from wormfs.dev.layout import DevFolder
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.unsampled, pytest.mark.timeout(1200)]
 PATIENCE_S = 180

@@ -17,8 +17,8 @@ from tests.admin_site import PASSWORD, Site, begin, get, ok, put, put_part, refu
 from tests.cluster.test_metadata_backup import restore
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, run, wait_until
-from wormfs.cli.dev_layout import DevFolder
 from wormfs.cli.storage_credits import ROUTES
+from wormfs.dev.layout import DevFolder
 from wormfs.hosting.ledger import CREDIT_UNITS
 from wormfs.web.api.operations import ROUTES as API_ROUTES
 

@@ -14,8 +14,8 @@ import pytest
 
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, drop_caches, is_on_ext4, wait_until
-from wormfs.cli.gateway import open_gateway
 from wormfs.client.calls import Target
+from wormfs.client.gateway import open_gateway
 from wormfs.core.errors import StaleError
 from wormfs.rpc.methods import FILESYSTEM_GET_ATTR
 from wormfs.rpc.v1.filesystem_pb2 import GetAttrRequest

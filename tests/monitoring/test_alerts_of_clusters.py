@@ -11,7 +11,7 @@ import pytest
 
 from tests.harness import Cluster, run, wait_until
 from tests.monitoring.watched import QUICK, ask, prepared, settings_of, told
-from wormfs.cli.dev_layout import DevSize
+from wormfs.dev.layout import DevSize
 from wormfs.rpc import methods as m
 
 pytestmark = pytest.mark.cluster

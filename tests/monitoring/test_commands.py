@@ -17,8 +17,8 @@ import pytest
 
 from tests.harness import WORMFS, Cluster, run, run_well, wait_until
 from tests.monitoring.watched import ask, fetch, figure, free_address, metrics_address, prepared
-from wormfs.cli.dev_layout import DevSize
 from wormfs.cli.main import main
+from wormfs.dev.layout import DevSize
 from wormfs.rpc import methods as m
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse]

@@ -20,9 +20,9 @@ import yaml
 from tests.harness import Cluster, run, run_well, wait_until
 from tests.monitoring.watched import DOCS, ask, fetch, free_address, metrics_address, prepared
 from tests.server_programs import server_program
-from wormfs.cli.dev_layout import DevSize
 from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.placement.disk_health import Day
+from wormfs.dev.layout import DevSize
 from wormfs.node.monitoring.forecast import DAY_S, sample_of
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1.monitoring_pb2 import Ledger

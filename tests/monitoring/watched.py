@@ -13,8 +13,8 @@ import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.harness import Cluster
-from wormfs.cli.dev_layout import DevFolder, DevSize
 from wormfs.client.calls import Target, call_any_node
+from wormfs.dev.layout import DevFolder, DevSize
 from wormfs.rpc.methods import Method, Reply
 
 DOCS = Path(__file__).parents[2] / "docs/monitoring"

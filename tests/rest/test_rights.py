@@ -9,8 +9,8 @@ import wormfs
 from tests.admin_site import get, mkdir, names, next_event, ok, put, refused
 from tests.rest.test_door import BODIES, OPEN, VALUES
 from tests.security.test_accounts import read
-from wormfs.cli.dev_layout import DevFolder
 from wormfs.core.errors import AccessDeniedError
+from wormfs.dev.layout import DevFolder
 from wormfs.rpc import methods as m
 from wormfs.rpc.grpc_client import GrpcClient
 

@@ -10,10 +10,10 @@ from datetime import datetime
 from typing import Any
 
 from wormfs.cli.connection import add_cluster_options, target_of
-from wormfs.cli.gateway import open_gateway
 from wormfs.cli.output import print_json, printable, table
 from wormfs.cli.parsing import Subparsers, argument, command
 from wormfs.client.calls import call_master
+from wormfs.client.gateway import open_gateway
 from wormfs.core.values.dates import parse_time_ns
 from wormfs.rpc import methods
 from wormfs.rpc.plain import to_plain

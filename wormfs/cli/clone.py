@@ -5,14 +5,14 @@ import os
 import sys
 
 from wormfs.cli.connection import add_cluster_options
-from wormfs.cli.gateway import GrpcConnection, open_gateway
 from wormfs.cli.output import print_json, printable
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import Progress
-from wormfs.cli.snapshot_changes import REPLY_TIMEOUT_S
+from wormfs.client.gateway import GrpcConnection, open_gateway
 from wormfs.core.errors import UnavailableError
 from wormfs.core.wording import counted
+from wormfs.fs.replication.changes import REPLY_TIMEOUT_S
 from wormfs.rpc import methods
 from wormfs.rpc.methods import Method, Request
 from wormfs.rpc.v1 import snapshots_pb2 as pb

@@ -4,10 +4,10 @@ import argparse
 import sys
 
 from wormfs.cli.connection import add_cluster_options, target_of
-from wormfs.cli.gateway import open_gateway
 from wormfs.cli.output import print_json
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.progress import Progress
+from wormfs.client.gateway import open_gateway
 from wormfs.core.errors import UnavailableError
 from wormfs.core.escaping import escaped
 from wormfs.core.wording import counted

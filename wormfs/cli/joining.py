@@ -12,8 +12,8 @@ from wormfs.client.joining import Joiner, join
 from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.tokens import parse_token
 from wormfs.core.errors import ConfigError, NotPermittedError
+from wormfs.discovery.search import note_found
 from wormfs.fs.nearby import find_by_token
-from wormfs.hosting.discovery import note_found
 from wormfs.security.credentials import Credentials, has_identity
 from wormfs.settings.client import SYSTEM_FILE, ClientConfig, identity_folders, load_client_config
 

@@ -6,14 +6,14 @@ import os
 from wormfs.cli import snapshot_receive, snapshot_send
 from wormfs.cli.clone import follow_copy
 from wormfs.cli.connection import add_cluster_options, target_of
-from wormfs.cli.gateway import open_gateway
 from wormfs.cli.output import print_json, printable, table, time_text
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import Progress
-from wormfs.cli.snapshot_changes import changes_between, lines_of
 from wormfs.client.calls import call_master
+from wormfs.client.gateway import open_gateway
 from wormfs.core.wording import counted
+from wormfs.fs.replication.changes import changes_between, lines_of
 from wormfs.rpc import methods
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import snapshots_pb2 as pb

@@ -7,11 +7,11 @@ from contextlib import suppress
 
 from wormfs.cli.clone import follow_copy
 from wormfs.cli.connection import add_cluster_options
-from wormfs.cli.gateway import open_gateway
 from wormfs.cli.output import printable, table, time_text
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import CopyObserver, Progress
+from wormfs.client.gateway import open_gateway
 from wormfs.core.errors import ExistsError, NotFoundError, RefusedError
 from wormfs.fs.namespace import is_directory
 from wormfs.fs.tree import clean_path, open_tree

@@ -6,7 +6,7 @@ import trio
 
 from wormfs.core.auth.tokens import JoinToken
 from wormfs.core.errors import UnavailableError
-from wormfs.hosting.discovery import WantedCluster, find_servers, last_found, note_found
+from wormfs.discovery.search import WantedCluster, find_servers, last_found, note_found
 from wormfs.security.credentials import find_identity
 from wormfs.settings.client import ClientConfig, identity_folders
 

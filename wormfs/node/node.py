@@ -14,7 +14,7 @@ from wormfs.audit.sending import Sender
 from wormfs.audit.trail import NO_TRAIL, FileTrail, Trail
 from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import DataLossError, WrongClusterError
-from wormfs.hosting.discovery import note_found
+from wormfs.discovery.search import note_found
 from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin_process import keep_admin_running
 from wormfs.node.chunks.disks import NodeDisks

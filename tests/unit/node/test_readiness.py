@@ -11,8 +11,8 @@ import trio.testing
 
 from tests.unit.security.machines import CLUSTER, make_machine
 from wormfs.core.auth.identities import Kind
-from wormfs.hosting import mdns
-from wormfs.hosting.discovery import note_found
+from wormfs.discovery import mdns
+from wormfs.discovery.search import note_found
 from wormfs.node.node import tell_when_served
 from wormfs.node.trust.joining import join_with_token
 from wormfs.node.trust.nearby import with_found_cluster

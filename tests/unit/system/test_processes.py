@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from wormfs.cli.dev_layout import DevNode
+from wormfs.dev.layout import DevNode
 from wormfs.system.processes import (
     Process,
     command_line,

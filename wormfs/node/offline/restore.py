@@ -5,8 +5,8 @@ from pathlib import Path
 import trio
 
 from wormfs.core.errors import ConfigError, WormError, WrongClusterError
+from wormfs.discovery.search import FOUND_FILE
 from wormfs.etcd.client import EtcdClient
-from wormfs.hosting.discovery import FOUND_FILE
 from wormfs.metadata.etcd_seed import refuse_log
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import REPLICA_COPIES

@@ -11,7 +11,7 @@ import trio
 from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.tokens import parse_token
 from wormfs.core.errors import UnavailableError
-from wormfs.hosting.discovery import WantedCluster, find_servers, last_found
+from wormfs.discovery.search import WantedCluster, find_servers, last_found
 from wormfs.node.trust.joining import has_used_token
 from wormfs.node.trust.waiting import WaitForServers
 from wormfs.security.credentials import Credentials, own
@@ -75,7 +75,7 @@ async def announce_server(config: NodeConfig) -> None:
         await trio.sleep(_LOOK_S)
     if credentials.identity.kind is not Kind.NODE:
         return
-    from wormfs.hosting import mdns  # noqa: PLC0415 - a slow import
+    from wormfs.discovery import mdns  # noqa: PLC0415 - a slow import
 
     host = next((each.ip for each in mdns.own_interfaces() if each.ip in hosts), None)
     if host is None:

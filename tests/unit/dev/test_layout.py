@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from wormfs.cli import dev_layout
-from wormfs.cli.dev_layout import DevFolder, DevSize
 from wormfs.core.errors import ConfigError, DeadlineError, NotFoundError
+from wormfs.dev import layout as dev_layout
+from wormfs.dev.layout import DevFolder, DevSize
 from wormfs.settings.client import load_client_config
 from wormfs.settings.node import load_node_config, peer_address
 

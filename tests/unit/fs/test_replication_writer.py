@@ -4,8 +4,8 @@ import os
 import stat
 
 from tests.unit.client.masters import masters
-from wormfs.cli.snapshot_writer import TreeWriter
 from wormfs.core.limits import ROOT_INODE
+from wormfs.fs.replication.writer import TreeWriter
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamRecord
 
 

@@ -16,7 +16,7 @@ from tests.unit.security.machines import CLUSTER, make_machine
 from tests.waiting import until
 from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.errors import InvalidError, UnavailableError
-from wormfs.hosting import mdns
+from wormfs.discovery import mdns
 from wormfs.rpc import methods as m
 from wormfs.rpc.frames import KIND_REPLY, pack_frame
 from wormfs.rpc.stream_client import open_connection

@@ -78,7 +78,7 @@ class _Search:
                     nursery.start_soon(self._check, address)
         if last and len(self._found) == len(last):
             return last
-        from wormfs.hosting import mdns  # noqa: PLC0415 - a slow import
+        from wormfs.discovery import mdns  # noqa: PLC0415 - a slow import
 
         self._scope.deadline = trio.current_time() + (_MORE_S if self._found else SEARCH_S)
         with self._scope:

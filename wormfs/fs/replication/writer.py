@@ -8,7 +8,6 @@ import os
 import stat
 from contextlib import suppress
 
-from wormfs.cli.snapshot_stream import OWN_XATTR
 from wormfs.client.filesystem import FileSystem, Handle
 from wormfs.core.errors import (
     DataLossError,
@@ -20,6 +19,7 @@ from wormfs.core.errors import (
 )
 from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.namespace.changes import check_name
+from wormfs.fs.replication.stream import OWN_XATTR
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamChange, StreamRecord
 from wormfs.rpc.v1.snapshots_pb2 import PathChange, Xattr
 

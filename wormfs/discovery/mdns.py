@@ -1,6 +1,6 @@
 """Multicast DNS (RFC 6762) over IPv4: a server announces its address, and a machine asks for all servers.
 
-Anybody on the network can announce anything: discovery.py checks each address. Import this module only when
+Anybody on the network can announce anything: search.py checks each address. Import this module only when
 it is needed, because `zeroconf` is slow to import.
 """
 

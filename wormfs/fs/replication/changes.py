@@ -6,7 +6,7 @@ import stat
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
-from wormfs.cli.gateway import GrpcConnection
+from wormfs.client.gateway import GrpcConnection
 from wormfs.core.errors import UnavailableError
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.fs.tree import Tree

@@ -7,8 +7,8 @@ from contextlib import closing, suppress
 
 import trio
 
-from wormfs.cli.dev_layout import DevFolder
 from wormfs.core.errors import DeadlineError, ExistsError
+from wormfs.dev.layout import DevFolder
 from wormfs.rpc import methods
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import access_pb2, accounts_pb2

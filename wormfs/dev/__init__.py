@@ -1,0 +1,1 @@
+"""A whole cluster on this machine, for trying, tests and demos."""

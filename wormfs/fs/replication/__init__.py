@@ -1,0 +1,1 @@
+"""Compares snapshots, and sends them to another cluster (docs/use/snapshots.md)."""

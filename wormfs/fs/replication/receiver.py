@@ -1,0 +1,201 @@
+"""Makes a directory equal to the snapshot in a stream.
+
+The directory's attribute OWN_XATTR holds a `Receipt`. It moves on only when everything before is durable, so
+a receive that was cut off goes on from there.
+"""
+
+import json
+import os
+import posixpath
+import stat
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+
+import trio
+
+from wormfs.client.calls import Target
+from wormfs.client.filesystem import open_filesystem
+from wormfs.client.gateway import GrpcConnection
+from wormfs.core.errors import (
+    ExistsError,
+    InvalidError,
+    NotEmptyError,
+    NotFoundError,
+    NoXattrError,
+    WormError,
+)
+from wormfs.core.model.snapshot_inodes import LIST_NAME, is_snapshot_list
+from wormfs.core.namespace.snapshots import check_snapshot_name
+from wormfs.fs import errors
+from wormfs.fs.namespace import is_directory
+from wormfs.fs.replication.changes import (
+    REPLY_TIMEOUT_S,
+    changes_between,
+    has_old_content,
+    visible_attributes,
+)
+from wormfs.fs.replication.stream import OWN_XATTR, StreamReader, order_of, token_of
+from wormfs.fs.replication.writer import TreeWriter
+from wormfs.fs.tree import Tree
+from wormfs.rpc import methods
+from wormfs.rpc.v1 import filesystem_pb2, snapshots_pb2
+from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamPlace, StreamRecord
+
+RECEIPT_S = 2.0
+"""A receive that is killed repeats at most so much of its work."""
+
+
+@dataclass(slots=True)
+class Receipt:
+    """Which stream a directory receives, or received last."""
+
+    cluster_id: str  # of the sender, as the next three
+    path: str
+    since: int  # `taken_ns`, as the next field: a restore of the metadata gives numbers out again
+    snapshot: int
+    base_name: str  # of the snapshot here that equals `since`
+    name: str  # of the snapshot here that is taken at the end
+    change: int = 0  # with the next field: a StreamPlace
+    offset_bytes: int = 0
+    is_taken: bool = False  # the snapshot here was taken, although it may be deleted by now
+
+    def is_cut_off(self, snapshot_names: set[str]) -> bool:
+        """Whether the receive must go on. The snapshot itself holds a receipt without `is_taken`."""
+        return not self.is_taken and self.name not in snapshot_names
+
+    @property
+    def token(self) -> str:
+        """For `send --resume`."""
+        place = StreamPlace(change=self.change, offset_bytes=self.offset_bytes)
+        return token_of(self.since, self.snapshot, place)
+
+
+def snapshot_names(gateway: GrpcConnection) -> set[str]:
+    """Of this cluster."""
+    reply = gateway.call(methods.SNAPSHOTS_LIST_SNAPSHOTS, snapshots_pb2.ListSnapshotsRequest())
+    return {each.name for each in reply.snapshots}
+
+
+def receipt_of(tree: Tree, path: bytes) -> Receipt | None:
+    """What a directory has received last; None if nothing."""
+    try:
+        return Receipt(**json.loads(tree.run(tree.backend.getxattr, tree.resolve(path).inode, OWN_XATTR)))
+    except (NotFoundError, NoXattrError, ValueError, TypeError):
+        return None
+
+
+def prepare(
+    gateway: GrpcConnection,
+    tree: Tree,
+    head: StreamHead,
+    path: bytes,
+    name: str,
+    compared: Callable[[int], None],
+) -> Receipt:
+    """Check that the stream fits the directory, which is made if need be. Returns its receipt."""
+    names, shown = snapshot_names(gateway), errors.shown(path)
+    check_snapshot_name(name)
+    sender = head.cluster_id, os.fsdecode(head.path)
+    new = Receipt(*sender, head.since.taken_ns, head.snapshot.taken_ns, "", name)
+    last = receipt_of(tree, path)
+    if last is not None and (last.cluster_id, last.path) != sender:
+        last = None
+    if last is not None and last.is_cut_off(names):
+        if (last.since, last.snapshot) != (new.since, new.snapshot):
+            raise InvalidError(f"the receive of {last.name} into {shown} was cut off: send that stream again")
+        if order_of(head.start) > (last.change, last.offset_bytes):
+            raise InvalidError(f"the stream leaves out too much: send it with --resume {last.token}")
+        return last
+    if name in names:
+        raise ExistsError(f"there is a snapshot {name} here already: --name chooses another name")
+    if order_of(head.start) > (0, 0):
+        raise InvalidError(f"no receive of this stream into {shown} was cut off: send it without --resume")
+    if not new.since:
+        _make_empty(tree, path)
+    elif last is None or last.snapshot != new.since:
+        remedy = "send one without --since" if last is None else f"its last one is {last.name}"
+        raise InvalidError(f"{shown} does not have the snapshot {head.since.name}: {remedy}")
+    else:
+        new.base_name = last.name
+        if not is_snapshot_list(tree.resolve(b"/" + LIST_NAME).inode):
+            raise InvalidError("a real entry /.snapshots hides the snapshots here: give it another name")
+        _check_unchanged(gateway, tree, last.name, path, compared)
+    return new
+
+
+def _make_empty(tree: Tree, path: bytes) -> None:
+    place = tree.locate(path)
+    if place.attributes is None:
+        tree.make_directory(place.parent, place.name, stat.S_IRWXU)
+    elif not is_directory(place.attributes) or tree.page(place.attributes.inode, b"").names:
+        raise NotEmptyError(f"{errors.shown(path)} is no empty directory, and the stream is a whole snapshot")
+
+
+def _check_unchanged(
+    gateway: GrpcConnection, tree: Tree, name: str, path: bytes, compared: Callable[[int], None]
+) -> None:
+    """Compare attributes and content, not inode numbers: a restore makes new inodes."""
+    for change in changes_between(gateway, snapshots_pb2.DiffRequest(old=name, path=path), compared):
+        is_alike = visible_attributes(change.old) == visible_attributes(change.new)
+        if not is_alike or not has_old_content(tree, change):
+            raise InvalidError(
+                f"{errors.shown(posixpath.join(path, change.path))} was changed since the last receive: "
+                f"`wormfs snapshot restore {name} {errors.shown(path)}` takes that back"
+            )
+
+
+def _makes_file(record: StreamRecord) -> bool:
+    begin = record.begin
+    return begin.change.HasField("new") and not begin.link and not stat.S_ISDIR(begin.change.new.mode)
+
+
+async def write_all(
+    target: Target, path: bytes, reader: StreamReader, receipt: Receipt, read_so_far: Callable[[int], None]
+) -> None:
+    """Apply a stream to the directory at `path`. `read_so_far` gets the bytes read. Raises WormError."""
+    async with open_filesystem(target.addresses, label="snapshot receive") as filesystem:
+        top = (await filesystem.resolve(path)).attributes.inode
+        base = posixpath.join(LIST_NAME, receipt.base_name.encode()) + path
+        writer = TreeWriter(
+            filesystem, top, (await filesystem.resolve(base)).attributes.inode if receipt.base_name else 0
+        )
+        start = done = (receipt.change, receipt.offset_bytes)
+
+        async def save() -> None:
+            await writer.sync()
+            saved = asdict(receipt) | {"change": done[0], "offset_bytes": done[1]}
+            await filesystem.setxattr(top, OWN_XATTR, json.dumps(saved).encode(), beyond_limits=True)
+            await filesystem.fsync_directory(top)
+            receipt.change, receipt.offset_bytes = done
+
+        await save()
+        saved_s = trio.current_time()
+        while True:
+            try:
+                record: StreamRecord = await trio.to_thread.run_sync(reader.read, abandon_on_cancel=True)
+            except WormError:
+                with suppress(WormError):  # the stream's error says more
+                    await save()
+                raise
+            if record.end:
+                return await save()
+            after = order_of(record.after)
+            # The record that makes a file moves the place no further: it is repeated until bytes follow it.
+            if after > start or (after == start and _makes_file(record)):
+                await writer.follow(record)
+                done = after
+            read_so_far(reader.read_bytes)
+            if trio.current_time() > saved_s + RECEIPT_S:
+                await save()
+                saved_s = trio.current_time()
+
+
+def finish(gateway: GrpcConnection, tree: Tree, path: bytes, receipt: Receipt) -> None:
+    """Take the snapshot that keeps what was received."""
+    request = snapshots_pb2.CreateSnapshotRequest(name=receipt.name)
+    gateway.call(methods.SNAPSHOTS_CREATE_SNAPSHOT, request, timeout_s=REPLY_TIMEOUT_S)
+    value = json.dumps(asdict(receipt) | {"is_taken": True}).encode()
+    inode = tree.resolve(path).inode
+    note = filesystem_pb2.SetXattrRequest(inode=inode, name=OWN_XATTR, value=value)
+    gateway.call(methods.FILESYSTEM_SET_XATTR, note)
