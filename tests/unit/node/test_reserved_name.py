@@ -7,7 +7,6 @@ import pytest
 
 from tests.unit.master.test_share_gate import FOLDER, shared
 from tests.unit.node.serving import FILE
-from wormfs.cli import snapshot_receive
 from wormfs.cli.undelete import _copies
 from wormfs.client.content.entries import DirPage, Entry
 from wormfs.core.errors import InvalidError
@@ -16,6 +15,7 @@ from wormfs.core.model.snapshot_inodes import LIST_NAME, Shown, slot_of
 from wormfs.core.namespace.renaming import RENAME_EXCHANGE
 from wormfs.core.state import Decision
 from wormfs.fs.namespace import Namespace
+from wormfs.fs.replication import receiver
 from wormfs.fs.tree import Tree
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md
@@ -110,16 +110,16 @@ async def test_undelete_does_not_take_an_older_entry_for_the_snapshots(tmp_path)
 
 async def test_receive_does_not_build_on_an_older_entry(tmp_path, monkeypatch):
     head = StreamHead(cluster_id="c", path=b"/", since={"taken_ns": 1}, snapshot={"taken_ns": 2})
-    last = snapshot_receive.Receipt("c", "/", 0, 1, "", "first", is_taken=True)
-    monkeypatch.setattr(snapshot_receive, "_receipt", lambda *_: last)
-    monkeypatch.setattr(snapshot_receive, "_snapshot_names", lambda _: {"first"})
-    monkeypatch.setattr(snapshot_receive, "_check_unchanged", lambda *_: None)
+    last = receiver.Receipt("c", "/", 0, 1, "", "first", is_taken=True)
+    monkeypatch.setattr(receiver, "receipt_of", lambda *_: last)
+    monkeypatch.setattr(receiver, "snapshot_names", lambda _: {"first"})
+    monkeypatch.setattr(receiver, "_check_unchanged", lambda *_: None)
     async with shared(tmp_path) as world:
         machine = world.served.machine
         await world.cluster.snapshots.take("first")
         tree = tree_of(machine)
-        assert snapshot_receive._prepare(None, tree, head, b"/photos", "second").base_name == "first"
+        assert receiver.prepare(None, tree, head, b"/photos", "second", print).base_name == "first"
         world.make(world.make(1, b"forged", FOLDER), b"first", FOLDER)
         plant(machine, 1, b"forged")
         with pytest.raises(InvalidError, match="hides the snapshots"):
-            snapshot_receive._prepare(None, tree, head, b"/photos", "second")
+            receiver.prepare(None, tree, head, b"/photos", "second", print)

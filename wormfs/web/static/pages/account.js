@@ -1,7 +1,7 @@
 // The own password, API keys and sharing links. Every user has this page.
 import { api, session, useGet } from "../core/api.js";
 import { html } from "../core/view.js";
-import { ask } from "../ui/dialogs.js";
+import { ask, closeDialogs } from "../ui/dialogs.js";
 import { Button, Card, Loaded, Page, Table } from "../ui/parts.js";
 import { createKey, KEYS, PASSWORD } from "./access-users.js";
 
@@ -12,7 +12,13 @@ const changePassword = () => ask("Change your password", {
     password: { ...PASSWORD, label: "New password" },
   },
   verb: "Save",
-  run: (values) => api.put("/account/password", values).then(() => "The password is changed."),
+  async run(values) {
+    await api.put("/account/password", values);
+    // The old login ends a moment before the new one begins, so the login form may be showing.
+    closeDialogs();
+    session.set(await api.get("/session"));
+    return "The password is changed.";
+  },
 });
 
 const revokeKey = (name) => ask(`Revoke ${name}`, {
