@@ -7,7 +7,6 @@ import pytest
 
 from tests.unit.master.test_share_gate import FOLDER, shared
 from tests.unit.node.serving import FILE
-from wormfs.cli.undelete import _copies
 from wormfs.client.content.entries import DirPage, Entry
 from wormfs.core.errors import InvalidError
 from wormfs.core.events import EntryRenamed, NumbersSkipped
@@ -17,6 +16,7 @@ from wormfs.core.state import Decision
 from wormfs.fs.namespace import Namespace
 from wormfs.fs.replication import receiver
 from wormfs.fs.tree import Tree
+from wormfs.fs.versions import versions_of
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md
 from wormfs.rpc.v1 import snapshots_pb2
@@ -105,7 +105,8 @@ async def test_undelete_does_not_take_an_older_entry_for_the_snapshots(tmp_path)
         world.make(forged, b"inside")
         plant(machine, world.photos, b"forged")
         tree = tree_of(machine)
-        assert [each.path for each in _copies(tree, b"/photos/inside")] == [b"/.snapshots/real/photos/inside"]
+        versions = await versions_of(tree.namespace, b"/photos/inside")
+        assert [each.path for each in versions] == [b"/.snapshots/real/photos/inside"]
 
 
 async def test_receive_does_not_build_on_an_older_entry(tmp_path, monkeypatch):
