@@ -69,7 +69,7 @@ def test_an_archive_has_all_that_the_caller_may_read_and_names_the_rest(anna):
         "WORMFS-LEFT-OUT.txt": b"You may not read these:\n/private\n/secret\n",
     }
     refused(anna.get("/files/archive", params={"path": "/work/secret"}), 403)
-    assert "/work/private" in refused(anna.get("/files/archive", params={"path": "/work/private"}), 400)
+    assert "/work/private" in refused(anna.get("/files/archive", params={"path": "/work/private"}), 409)
 
 
 def test_a_user_sees_sizes_and_the_quota_of_the_share(site, anna):
