@@ -48,6 +48,11 @@ def decide_set_password(view: StateView, name: str, password_hash: str) -> Decis
     return Decision((AccountSet(changed), *_ended(view.accounts.logins(name))))
 
 
+def decide_end_links(view: StateView, name: str) -> Decision:
+    """End all sharing links of an account. Raises NotFoundError."""
+    return Decision((AccountSet(existing_account(view, name).with_new_mark()),))
+
+
 def decide_set_rights(view: StateView, rights: Rights) -> Decision:
     """Replace the rights of an identity. An account that may lose files by that loses its sharing links.
 

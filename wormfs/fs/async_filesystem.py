@@ -11,13 +11,13 @@ from typing import Generic, TypeVar
 import trio
 
 from wormfs.core import errors
-from wormfs.core.limits import FILE_SIZE_MAX_BYTES, LISTING_PAGE_DEFAULT, NUMBER_MAX
+from wormfs.core.limits import FILE_SIZE_MAX_BYTES, NUMBER_MAX
 from wormfs.core.namespace.conditions import Condition, Versions, parse_version, version_of, version_text
 from wormfs.core.times import pack_time
 from wormfs.fs.async_file import AsyncFile, QuickRead, os_errors
 from wormfs.fs.backend import CLEANUP_S, Handle, released
 from wormfs.fs.entries import DirEntry, DiskUsage, stat_of
-from wormfs.fs.namespace import Location, Namespace, is_directory
+from wormfs.fs.namespace import DirectoryReader, Location, Namespace, is_directory
 from wormfs.fs.replacing import check_replaceable, copy_content, publish, temporary_name
 from wormfs.fs.watching import Change, Watcher
 from wormfs.rpc.v1.types_pb2 import Attributes
@@ -89,16 +89,16 @@ class _Listing(Pages[DirEntry]):
         super().__init__()
         self._namespace = namespace
         self._path = os.fsdecode(path)
-        self._inode = 0
-        self._after = b""
+        self._reader: DirectoryReader | None = None
 
     async def next_page(self) -> list[DirEntry]:
         with os_errors(self._path):
-            self._inode = self._inode or (await self._namespace.resolve(_encoded(self._path))).inode
-            page = await self._namespace.backend.readdir(self._inode, self._after, LISTING_PAGE_DEFAULT)
-        self.has_ended = page.end or not page.names
-        self._after = page.names[-1] if page.names else b""
-        return [DirEntry(self._path, *each) for each in zip(page.names, page.attributes, strict=True)]
+            if self._reader is None:
+                directory = await self._namespace.resolve(_encoded(self._path))
+                self._reader = self._namespace.pages(directory.inode)
+            page = await self._reader.next_page()
+        self.has_ended = self._reader.has_ended
+        return [DirEntry(self._path, *each) for each in page]
 
 
 class Changes(Pages[Change]):

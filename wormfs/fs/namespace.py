@@ -51,33 +51,39 @@ class Location:
 
 
 @dataclass(slots=True)
+class DirectoryReader:
+    """Lists a directory, a page at a time. After an error the same page can be asked for again."""
+
+    backend: Backend
+    directory: int
+    has_ended: bool = False
+    _after: bytes = b""
+
+    async def next_page(self) -> list[tuple[bytes, Attributes]]:
+        """The next names with their attributes. Sets `has_ended` with the last ones."""
+        page = await self.backend.readdir(self.directory, self._after, LISTING_PAGE_DEFAULT)
+        self.has_ended = page.end or not page.names
+        self._after = page.names[-1] if page.names else b""
+        return list(zip(page.names, page.attributes, strict=True))
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> list[tuple[bytes, Attributes]]:
+        if self.has_ended:
+            raise StopAsyncIteration
+        return await self.next_page()
+
+
+@dataclass(slots=True)
 class _Level:
     """A directory on the stack of a tree walk."""
 
     parent: int
     name: bytes
     attributes: Attributes
+    reader: DirectoryReader
     entries: Iterator[tuple[bytes, Attributes]] = field(default_factory=lambda: iter(()))
-    after: bytes | None = b""  # None: the last page was fetched
-
-
-@dataclass(slots=True)
-class _Pages:
-    """An async iterator that needs no closing, unlike a generator."""
-
-    backend: Backend
-    directory: int
-    after: bytes | None = b""  # None: the last page was fetched
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> list[tuple[bytes, Attributes]]:
-        if self.after is None:
-            raise StopAsyncIteration
-        page = await self.backend.readdir(self.directory, self.after, LISTING_PAGE_DEFAULT)
-        self.after = page.names[-1] if page.names and not page.end else None
-        return list(zip(page.names, page.attributes, strict=True))
 
 
 _Visitor = Callable[[int, bytes, Attributes], Awaitable[None]]
@@ -253,9 +259,9 @@ class Namespace:
 
     # --- listing --------------------------------------------------------------------------------
 
-    def pages(self, directory: int) -> _Pages:
+    def pages(self, directory: int) -> DirectoryReader:
         """The names and attributes in a directory, for `async for`, a page at a time."""
-        return _Pages(self.backend, directory)
+        return DirectoryReader(self.backend, directory)
 
     async def visit_tree(
         self, top: Location, visit: Callable[[bytes, Attributes], Awaitable[None]]
@@ -317,7 +323,7 @@ class Namespace:
             return None
 
         async def enter(parent: int, name: bytes, found: Attributes) -> None:
-            stack.append(_Level(parent, name, found))
+            stack.append(_Level(parent, name, found, self.pages(found.inode)))
             if before is not None:
                 await request(b"", before, parent, name, found)
 
@@ -330,10 +336,10 @@ class Namespace:
                     await enter(inode, *entry)
                 elif after is not None:
                     await request(entry[0], after, inode, *entry)
-            elif level.after is not None:
-                page = await request(b"", self.backend.readdir, inode, level.after, LISTING_PAGE_DEFAULT)
-                level.after = page.names[-1] if page and page.names and not page.end else None
-                level.entries = zip(page.names, page.attributes, strict=True) if page else iter(())
+            elif not level.reader.has_ended:
+                page = await request(b"", level.reader.next_page)
+                level.reader.has_ended |= page is None  # removed meanwhile, or denied
+                level.entries = iter(page or ())
             else:
                 if after is not None:
                     await request(b"", after, level.parent, level.name, level.attributes)

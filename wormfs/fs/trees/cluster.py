@@ -54,13 +54,9 @@ class ClusterDirectory(Directory):
 
     def listing(self) -> Iterator[tuple[bytes, types_pb2.Attributes]]:
         """The names and their attributes, a page in memory at a time."""
-        after = b""
-        while True:
-            page = self.call(b"", partial(self._tree.page, self.inode, after))
-            yield from zip(page.names, page.attributes, strict=True)
-            if page.end or not page.names:
-                return
-            after = page.names[-1]
+        reader = self._tree.namespace.pages(self.inode)
+        while not reader.has_ended:
+            yield from self.call(b"", partial(self._tree.run, reader.next_page))
 
     def entries(self) -> Iterator[TreeEntry]:
         """As Directory."""

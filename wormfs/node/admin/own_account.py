@@ -1,12 +1,10 @@
 """What a user who is logged in may do for the own account, without a role."""
 
 from wormfs.audit.records import RecordKind
-from wormfs.core.account_changes import existing_account
+from wormfs.core.account_changes import decide_end_links
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.auth.rights import Role
 from wormfs.core.errors import BusyError, NotFoundError, RefusedError
-from wormfs.core.events import AccountSet
-from wormfs.core.state import Decision
 from wormfs.node.admin import accounts
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.rpc import methods as m
@@ -87,9 +85,7 @@ async def revoke_own_key(cluster: Cluster, principal: Principal, request: pb.Rev
 async def end_own_links(cluster: Cluster, principal: Principal, _: Empty) -> Empty:
     """End all sharing links of the caller, also those that its API keys have made."""
     name = _own_name(principal)
-    cluster.machine.change(
-        lambda state: Decision((AccountSet(existing_account(state, name).with_new_mark()),))
-    )
+    cluster.machine.change(lambda state: decide_end_links(state, name))
     await accounts.wait_known(cluster)
     cluster.trail.add(RecordKind.ADMIN, principal, m.ACCOUNTS_END_OWN_LINKS.short_name)
     return Empty()

@@ -14,10 +14,10 @@ from wormfs.core.auth.access import Permission
 from wormfs.core.errors import CrossShareError, ExistsError, InvalidError, NotEmptyError
 from wormfs.core.escaping import name_bytes, name_text
 from wormfs.core.limits import LISTING_PAGE_DEFAULT
+from wormfs.core.namespace.conditions import Condition
 from wormfs.fs.tree import Tree
 from wormfs.fs.trees.transfers import copy_in_cluster
 from wormfs.fs.uploads import Upload
-from wormfs.rpc.v1.types_pb2 import Attributes
 from wormfs.web.api.callers import Caller, Parts
 from wormfs.web.files.entries import FileEntry, entry_of
 from wormfs.web.files.places import VisitorPath, VisitorPaths, split_path
@@ -132,12 +132,9 @@ async def copy_file(
     person = await caller.admit(Permission.WRITE, "copy a file")
     async with services.places.at(person, body.path, about=f"cannot copy {body.path} to {body.to}") as place:
         target = await _target(services.places, place, body)
-        found = await place.attributes(follow=not body.recursive)
-        name = (await target.entry()).name
         if body.recursive:
-            if condition is not None:
-                raise InvalidError("a recursive copy takes no If-Match or If-None-Match: leave it out")
-            return entry_of(name, await _copy_tree(place, target, overwrite=body.overwrite))
+            return await _copy_tree(place, target, condition, overwrite=body.overwrite)
+        found, name = await place.attributes(), (await target.entry()).name
         directory = await replace(target, names=target.names[:-1]).uploads()
         async with (
             place.opened(found.inode, os.O_RDONLY) as source,
@@ -151,24 +148,26 @@ async def copy_file(
     return entry_of(name, made)
 
 
-async def _copy_tree(source: VisitorPath, target: VisitorPath, *, overwrite: bool) -> Attributes:
-    at, found = await target.entry(), await source.entry()
+async def _copy_tree(
+    source: VisitorPath, target: VisitorPath, condition: Condition | None, *, overwrite: bool
+) -> FileEntry:
+    found = await source.entry()
+    is_link, at = stat.S_ISLNK(found.existing.mode), await target.entry()
+    if condition is not None:
+        raise InvalidError("a recursive copy takes no If-Match or If-None-Match: leave it out")
     if at.attributes is not None and not overwrite:
         raise ExistsError
     backend = source.files.backend
-    if stat.S_ISLNK(found.existing.mode):
+    if is_link:
         if at.attributes is not None:
             await backend.unlink(at.parent, at.name)
         await source.files.make(at, stat.S_IFLNK | 0o777, await backend.readlink(found.existing.inode))
     else:
-        tree, paths = (
-            Tree(source.files, trio.from_thread.run),
-            (os.fsdecode(found.path), os.fsdecode(at.path)),
-        )
-        copy = partial(copy_in_cluster, tree, *paths, for_other=True)
+        tree = Tree(source.files, trio.from_thread.run)
+        copy = partial(copy_in_cluster, tree, os.fsdecode(found.path), os.fsdecode(at.path), for_other=True)
         await trio.to_thread.run_sync(copy, limiter=_TREE_COPIES)
     await source.sync()
-    return await target.attributes(follow=False)
+    return entry_of(at.name, await target.attributes(follow=False))
 
 
 async def _target(places: VisitorPaths, place: VisitorPath, body: FromTo) -> VisitorPath:
