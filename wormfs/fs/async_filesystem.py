@@ -3,10 +3,8 @@
 import errno
 import os
 import stat
-from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from typing import Generic, TypeVar
 
 import trio
 
@@ -17,14 +15,13 @@ from wormfs.core.times import pack_time
 from wormfs.fs.async_file import AsyncFile, QuickRead, os_errors
 from wormfs.fs.backend import CLEANUP_S, Handle, released
 from wormfs.fs.entries import DirEntry, DiskUsage, stat_of
-from wormfs.fs.namespace import DirectoryReader, Location, Namespace, is_directory
+from wormfs.fs.iterators import Changes, DirectoryEntries, Pages, PathLike, encoded_path
+from wormfs.fs.namespace import Location, Namespace, is_directory
 from wormfs.fs.replacing import check_replaceable, copy_content, publish, temporary_name
-from wormfs.fs.watching import Change, Watcher
+from wormfs.fs.watching import Watcher
 from wormfs.rpc.v1.types_pb2 import Attributes
 from wormfs.system.clocks import wall_time_ns
 
-T = TypeVar("T")
-PathLike = str | bytes | os.PathLike[str] | os.PathLike[bytes]
 _MODES = {"r": 0, "w": os.O_CREAT | os.O_TRUNC, "x": os.O_CREAT | os.O_EXCL, "a": os.O_CREAT | os.O_APPEND}
 _OPEN_TRIES = 8
 """Another client may replace a file between its lookup and its open."""
@@ -40,13 +37,6 @@ def flags_of(mode: str) -> int:
     return _MODES[kinds[0]] | (os.O_RDWR if "+" in mode else os.O_RDONLY if "r" in mode else os.O_WRONLY)
 
 
-def _encoded(path: PathLike) -> bytes:
-    encoded = os.fsencode(path)
-    if not encoded:
-        raise errors.NotFoundError
-    return encoded
-
-
 def _condition(if_match: str | None) -> Condition | None:
     if if_match is None:
         return None
@@ -60,61 +50,6 @@ def _within(number: int, most: int, what: str) -> int:
     if not 0 <= number <= most:
         raise errors.InvalidError(f"{what} is between 0 and {most}")
     return number
-
-
-class Pages(ABC, Generic[T]):
-    """An async iterator that fetches its items a page at a time."""
-
-    def __init__(self) -> None:
-        self._items: Iterator[T] = iter(())
-        self.has_ended = False
-
-    @abstractmethod
-    async def next_page(self) -> list[T]:
-        """The next items. Sets `has_ended` with the last ones."""
-
-    def __aiter__(self) -> "Pages[T]":
-        return self
-
-    async def __anext__(self) -> T:
-        while (item := next(self._items, None)) is None:
-            if self.has_ended:
-                raise StopAsyncIteration
-            self._items = iter(await self.next_page())
-        return item
-
-
-class _Listing(Pages[DirEntry]):
-    def __init__(self, namespace: Namespace, path: PathLike) -> None:
-        super().__init__()
-        self._namespace = namespace
-        self._path = os.fsdecode(path)
-        self._reader: DirectoryReader | None = None
-
-    async def next_page(self) -> list[DirEntry]:
-        with os_errors(self._path):
-            if self._reader is None:
-                directory = await self._namespace.resolve(_encoded(self._path))
-                self._reader = self._namespace.pages(directory.inode)
-            page = await self._reader.next_page()
-        self.has_ended = self._reader.has_ended
-        return [DirEntry(self._path, *each) for each in page]
-
-
-class Changes(Pages[Change]):
-    """The change feed of a directory. `since` is the cursor at which it began."""
-
-    def __init__(self, watcher: Watcher, path: str, *, follow: bool) -> None:
-        super().__init__()
-        self._watcher, self._path, self._follow = watcher, path, follow
-        self.since = watcher.cursor
-
-    async def next_page(self) -> list[Change]:
-        """As Pages."""
-        with os_errors(self._path):
-            page = await self._watcher.next_page()
-        self.has_ended = self._watcher.is_current and not self._follow
-        return page
 
 
 class AsyncFileSystem:
@@ -133,10 +68,10 @@ class AsyncFileSystem:
         self._files: set[AsyncFile] = set()
 
     async def _resolve(self, path: PathLike, *, follow: bool = True) -> Attributes:
-        return await self.namespace.resolve(_encoded(path), follow=follow)
+        return await self.namespace.resolve(encoded_path(path), follow=follow)
 
     async def _entry(self, path: PathLike) -> Location:
-        return await self.namespace.entry(_encoded(path))
+        return await self.namespace.entry(encoded_path(path))
 
     # --- content --------------------------------------------------------------------------------
 
@@ -153,7 +88,7 @@ class AsyncFileSystem:
 
     async def _open(self, path: str, flags: int, permissions: int) -> AsyncFile:
         follows, writes = not flags & os.O_EXCL, flags != os.O_RDONLY
-        at = await self.namespace.locate(_encoded(path), follow=follows, to_write=writes)
+        at = await self.namespace.locate(encoded_path(path), follow=follows, to_write=writes)
         if at.attributes is None and flags & os.O_CREAT:
             return await self._create(at.parent, at.name, path, flags, permissions)
         found = at.existing
@@ -216,7 +151,10 @@ class AsyncFileSystem:
         """The first step of `replacing`."""
         name, temporary = os.fsdecode(path), temporary_name()
         with os_errors(name):
-            at, condition = await self.namespace.locate(_encoded(path), to_write=True), _condition(if_match)
+            at, condition = (
+                await self.namespace.locate(encoded_path(path), to_write=True),
+                _condition(if_match),
+            )
             old = await check_replaceable(
                 self._backend, at.parent, at.name, overwrite=overwrite, condition=condition
             )
@@ -302,11 +240,11 @@ class AsyncFileSystem:
     async def realpath(self, path: PathLike) -> str:
         """The path without symbolic links and `..`. Its last name need not exist."""
         with os_errors(os.fsdecode(path)):
-            return os.fsdecode((await self.namespace.locate(_encoded(path))).path)
+            return os.fsdecode((await self.namespace.locate(encoded_path(path))).path)
 
     def scandir(self, path: PathLike = "/") -> Pages[DirEntry]:
         """The entries of a directory in byte order, for `async for`. One page is in memory at a time."""
-        return _Listing(self.namespace, path)
+        return DirectoryEntries(self.namespace, path)
 
     async def watch(self, path: PathLike = "/", since: str | None = None, *, follow: bool = True) -> Changes:
         """The changes below a directory, at any depth and by any client, for `async for`.
@@ -317,7 +255,7 @@ class AsyncFileSystem:
         """
         name = os.fsdecode(path)
         with os_errors(name):
-            watcher = Watcher(self.namespace, _encoded(path), since)
+            watcher = Watcher(self.namespace, encoded_path(path), since)
             if not since:
                 await watcher.next_page()
         return Changes(watcher, name, follow=follow)
@@ -338,7 +276,7 @@ class AsyncFileSystem:
     async def mkdir(self, path: PathLike, mode: int = 0o777) -> None:
         """Make a directory."""
         with os_errors(os.fsdecode(path)):
-            at = await self.namespace.locate(_encoded(path), follow=False, to_write=True)
+            at = await self.namespace.locate(encoded_path(path), follow=False, to_write=True)
             if at.attributes is not None:
                 raise errors.ExistsError
             await self.namespace.make(at, stat.S_IFDIR | self._new_mode(mode))
@@ -347,13 +285,13 @@ class AsyncFileSystem:
         """Make a directory, and those above it."""
         with os_errors(os.fsdecode(path)):
             modes = self._new_mode(mode), self._new_mode(0o777)
-            if not await self.namespace.make_directories(_encoded(path), *modes) and not exist_ok:
+            if not await self.namespace.make_directories(encoded_path(path), *modes) and not exist_ok:
                 raise errors.ExistsError
 
     async def symlink(self, target: PathLike, path: PathLike) -> None:
         """Make a symbolic link at `path`."""
         with os_errors(os.fsdecode(target), os.fsdecode(path)):
-            await self.namespace.make(await self._entry(path), stat.S_IFLNK | 0o777, _encoded(target))
+            await self.namespace.make(await self._entry(path), stat.S_IFLNK | 0o777, encoded_path(target))
 
     async def link(self, source: PathLike, path: PathLike) -> None:
         """Give a file another name."""

@@ -14,11 +14,12 @@ from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Self, Ty
 from weakref import WeakValueDictionary
 
 from wormfs.fs.async_file import os_errors
-from wormfs.fs.async_filesystem import AsyncFileSystem, Pages, PathLike, flags_of
+from wormfs.fs.async_filesystem import AsyncFileSystem, flags_of
 from wormfs.fs.blocking_file import BinaryFile, Loop, RawFile, TextFile, buffered
 from wormfs.fs.connecting import ConnectOptions, open_library
 from wormfs.fs.entries import DirEntry
 from wormfs.fs.event_loop import EventLoopThread, has_other_calls
+from wormfs.fs.iterators import Pages, PathLike
 from wormfs.fs.tree import Tree
 from wormfs.fs.trees.transfers import copy_in_cluster, download, upload
 from wormfs.fs.watching import Change
