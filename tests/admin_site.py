@@ -38,7 +38,7 @@ class Site(ExitStack):
         self.address, self.url, self.password = address, f"https://{address}", password
         self.authority = security_folder / "trusted.pem"
         self.context = ssl.create_default_context(cafile=self.authority)
-        self.stranger = self.client()
+        self.unauthenticated = self.client()
         self.wait_ready()
         self.admin = self.logged_in("admin", self.password)
 
@@ -86,7 +86,7 @@ class Site(ExitStack):
     def wait_ready(self) -> None:
         def is_ready() -> bool:
             try:
-                return self.stranger.get(f"{self.url}/readyz").is_success
+                return self.unauthenticated.get(f"{self.url}/readyz").is_success
             except httpx.TransportError:
                 return False
 

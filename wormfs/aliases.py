@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import find_spec
+from pkgutil import resolve_name
 from types import CodeType, ModuleType
 
 MODULES = {
@@ -98,6 +99,7 @@ MODULES = {
     "wormfs.node.trust.going_over": "wormfs.node.trust.tls_migration",
     "wormfs.node.trust.upkeep": "wormfs.node.trust.maintenance",
     "wormfs.node.upkeep": "wormfs.workers",
+    "wormfs.rpc.strangers": "wormfs.rpc.unauthenticated",
     "wormfs.security.authority": "wormfs.security.ca",
     "wormfs.settings.clocks": "wormfs.system.clocks",
     "wormfs.settings.durable": "wormfs.system.durable",
@@ -110,6 +112,13 @@ MODULES = {
 """The current name of each old module. The entry of a package also covers the modules in it."""
 
 NAMES: dict[str, dict[str, str]] = {
+    "wormfs.cli.dev": {"STOP_TIMEOUT_S": "wormfs.dev.processes:STOP_TIMEOUT_S"},
+    "wormfs.cli.snapshot_receive": {
+        "Receipt": "wormfs.fs.replication.receiver:Receipt",
+        "RECEIPT_S": "wormfs.fs.replication.receiver:RECEIPT_S",
+    },
+    "wormfs.cli.snapshot_send": {"WHOLE_BYTES": "wormfs.fs.replication.sender:WHOLE_BYTES"},
+    "wormfs.cli.undelete": {"Copy": "Version"},
     "wormfs.client.caches.fetched_ahead": {"Tree": "FetchedTree"},
     "wormfs.client.caches.held_state": {"Directory": "HeldDirectory"},
     "wormfs.client.caches.known_directories": {"Change": "PendingChange", "Listing": "PendingListing"},
@@ -128,7 +137,7 @@ NAMES: dict[str, dict[str, str]] = {
     "wormfs.client.requests.sharing": {"Sharing": "StripeSharer"},
     "wormfs.client.requests.writing": {"Writing": "WriteRequests"},
 }
-"""For a current module: the current name of each class or function that it once had under another name."""
+"""For a current module: what each name that it once had is called now; `module:name` if that has moved."""
 
 
 def current_name(name: str) -> str:
@@ -155,7 +164,7 @@ class _OldNamesLoader(SourceFileLoader):
     def exec_module(self, module: ModuleType) -> None:
         super().exec_module(module)
         for old, new in NAMES[self.name].items():
-            setattr(module, old, getattr(module, new))
+            setattr(module, old, resolve_name(new) if ":" in new else getattr(module, new))
 
 
 class AliasFinder:

@@ -187,31 +187,33 @@ def test_the_masters_setting_decides_and_mounts_see_a_new_share_at_once(cluster:
     wanted = {"name": "anna", "password": PASSWORD}
     reconfigure(made, 2, hosting=hosting, admin={"listen": f"127.0.0.1:{free_ports(1)[0]}"})
     with Site(made) as first, Site(made, 2) as second:
-        assert ok(first.stranger.get("/hosting")) == {"enabled": False, "registration": "nobody"}
+        assert ok(first.unauthenticated.get("/hosting")) == {"enabled": False, "registration": "nobody"}
         for site in (first, second):
-            assert "nobody can register here" in refused(site.stranger.post("/register", json=wanted), 403)
+            assert "nobody can register here" in refused(
+                site.unauthenticated.post("/register", json=wanted), 403
+            )
         reconfigure(made, 1, hosting=hosting)
         wait_all_online(made)
         mount = made.mount()
         (mount / "users").mkdir()
         (mount / "users" / "ben").touch()
         assert not (mount / "users" / "anna").exists()  # now the mount has that in its cache
-        ok(second.stranger.post("/register", json=wanted))
+        ok(second.unauthenticated.post("/register", json=wanted))
         assert os.listdir(mount / "users") == ["anna", "ben"]
         (mount / "users" / "anna" / "hello").write_bytes(b"hello" * 50_000)
-        refused(second.stranger.post("/register", json=wanted | {"name": "ben"}), 409)
+        refused(second.unauthenticated.post("/register", json=wanted | {"name": "ben"}), 409)
         assert os.listdir(mount / "users") == ["anna", "ben"]  # now under a read lease
-        ok(second.stranger.post("/register", json=wanted | {"name": "carla"}))
+        ok(second.unauthenticated.post("/register", json=wanted | {"name": "carla"}))
         assert os.listdir(mount / "users") == ["anna", "ben", "carla"]
         assert "no more users" in refused(
-            second.stranger.post("/register", json=wanted | {"name": "dora"}), 403
+            second.unauthenticated.post("/register", json=wanted | {"name": "dora"}), 403
         )
         made.unmount(mount)
         made.stop(1, kill=True)
         made.start(1)
         wait_all_online(made)
-        wait_until(lambda: second.stranger.post("/session", json=wanted).is_success, "anna logs in")
-        assert ok(get(second.stranger, "/anna/hello")) == b"hello" * 50_000
+        wait_until(lambda: second.unauthenticated.post("/session", json=wanted).is_success, "anna logs in")
+        assert ok(get(second.unauthenticated, "/anna/hello")) == b"hello" * 50_000
     run_well("fsck", "--config", made.config)
 
 
@@ -228,12 +230,14 @@ def test_accounts_are_whole_or_absent_when_the_master_dies_during_registrations(
     master = made.master()
     with Site(made, master % 3 + 1) as site, ThreadPoolExecutor(4) as pool:
         wanted = [{"name": f"user{number}", "password": PASSWORD} for number in range(12)]
-        asked = [pool.submit(site.stranger.post, "/register", json=each) for each in wanted]
+        asked = [pool.submit(site.unauthenticated.post, "/register", json=each) for each in wanted]
         ok(asked[0].result())
         cut_power(made, master)
         promised = {each.result().json()["name"] for each in asked if each.result().is_success}
         wait_until(
-            lambda: site.stranger.post("/register", json=wanted[0]).status_code == 409, "a new master", 60
+            lambda: site.unauthenticated.post("/register", json=wanted[0]).status_code == 409,
+            "a new master",
+            60,
         )
         users = {each["name"] for each in ok(site.admin.get("/users"))["accounts"]} - {"admin"}
         shares = ok(site.admin.get("/shares"))["shares"]

@@ -15,7 +15,7 @@ def test_a_password_is_changed_only_with_the_old_one(site):
     refused(ben.put("/account/password", json={"old_password": PASSWORD, "password": "short"}), 400)
     ok(ben.put("/account/password", json={"old_password": PASSWORD, "password": NEW}))
     assert [ok(each.get("/session"))["name"] for each in (ben, elsewhere)] == ["ben", ""]
-    refused(site.stranger.post("/session", json={"name": "ben", "password": PASSWORD}), 401)
+    refused(site.unauthenticated.post("/session", json={"name": "ben", "password": PASSWORD}), 401)
     site.logged_in("ben", NEW)
 
 
@@ -41,11 +41,11 @@ def test_a_user_ends_the_own_links_only(site):
     ok(put(site.admin, "/shown"))
     dan = site.new_user("dan", uid=1000)
     own, other = (ok(each.post("/links", json={"path": "/shown"}))["url"] for each in (dan, site.admin))
-    assert ok(site.stranger.get(own)) == b"x"
+    assert ok(site.unauthenticated.get(own)) == b"x"
     ok(dan.delete("/account/links"))
-    refused(site.stranger.get(own), 404)
-    assert ok(site.stranger.get(other)) == b"x"
-    assert ok(site.stranger.get(ok(dan.post("/links", json={"path": "/shown"}))["url"])) == b"x"
+    refused(site.unauthenticated.get(own), 404)
+    assert ok(site.unauthenticated.get(other)) == b"x"
+    assert ok(site.unauthenticated.get(ok(dan.post("/links", json={"path": "/shown"}))["url"])) == b"x"
 
 
 def test_the_audit_is_searched_between_two_times(site):

@@ -31,7 +31,7 @@ BODIES = {
 
 
 def test_every_route_refuses_strangers_and_users_without_rights(site: Site) -> None:
-    nobody, document = site.new_user("nobody"), ok(site.stranger.get("/openapi.json"))
+    nobody, document = site.new_user("nobody"), ok(site.unauthenticated.get("/openapi.json"))
     assert document["openapi"].startswith("3.1")
     asked = 0
     for template, verbs in document["paths"].items():
@@ -42,13 +42,13 @@ def test_every_route_refuses_strangers_and_users_without_rights(site: Site) -> N
             # Users may call these, but hosting is off.
             is_own = path == "/hosts" or (path.startswith("/credits") and path != "/credits/gifts")
             users = [] if path.startswith("/account/") else [(nobody, 400 if is_own else 403)]
-            for client, status in ((site.stranger, 401), *users):
+            for client, status in ((site.unauthenticated, 401), *users):
                 refused(
                     client.request(verb, path, json=body, params={"path": "/x", "sha256": "0" * 64}), status
                 )
             asked += 1
     assert asked > 60
-    with pytest.raises(InvalidStatus, match="401"), site.events(site.stranger):
+    with pytest.raises(InvalidStatus, match="401"), site.events(site.unauthenticated):
         pass
     records = ok(site.admin.get("/audit", params={"identity": "user/nobody"}))["records"]
     assert ("refusal", "Cluster/SetPolicy") in {(each["kind"], each["what"]) for each in records}
@@ -70,9 +70,9 @@ def test_the_cookie_is_hidden_from_scripts_and_useless_after_the_logout(site: Si
     cookie = client.post("/session", json={"name": "admin", "password": site.password}).headers["set-cookie"]
     assert {"HttpOnly", "Secure", "SameSite=strict"} <= set(cookie.split("; "))
     stolen = {"Cookie": cookie_of(client)}
-    ok(site.stranger.get("/status", headers=stolen))
+    ok(site.unauthenticated.get("/status", headers=stolen))
     ok(client.delete("/session"))
-    refused(site.stranger.get("/status", headers=stolen), 401)
+    refused(site.unauthenticated.get("/status", headers=stolen), 401)
 
 
 def test_guessing_passwords_is_stopped(site: Site) -> None:
@@ -80,10 +80,13 @@ def test_guessing_passwords_is_stopped(site: Site) -> None:
     for attempt in range(5):
         forged = {"X-Forwarded-For": f"10.0.0.{attempt}"}
         refused(
-            site.stranger.post("/session", json={"name": "victim", "password": "guess"}, headers=forged), 401
+            site.unauthenticated.post(
+                "/session", json={"name": "victim", "password": "guess"}, headers=forged
+            ),
+            401,
         )
     assert "try again in" in refused(
-        site.stranger.post("/session", json={"name": "victim", "password": PASSWORD}), 429
+        site.unauthenticated.post("/session", json={"name": "victim", "password": PASSWORD}), 429
     )
 
 
@@ -91,7 +94,9 @@ def test_guessing_passwords_is_stopped(site: Site) -> None:
 def test_other_sites_cannot_use_the_cookie(site: Site, origin: str) -> None:
     for headers in ({"Origin": origin}, {"Sec-Fetch-Site": "same-site"}):
         refused(site.admin.post("/files/mkdir", json={"path": "/forged"}, headers=headers), 403)
-        refused(site.stranger.post("/session", json={"name": "a", "password": "b"}, headers=headers), 403)
+        refused(
+            site.unauthenticated.post("/session", json={"name": "a", "password": "b"}, headers=headers), 403
+        )
     with pytest.raises(InvalidStatus, match="403"), site.events(site.admin, origin=origin):
         pass
     assert "forged" not in names(site.admin, "/")
@@ -99,7 +104,7 @@ def test_other_sites_cannot_use_the_cookie(site: Site, origin: str) -> None:
 
 def test_every_answer_forbids_frames_and_foreign_scripts(site: Site) -> None:
     for path, status in {"/": 200, "/api/v1/status": 401, "/web/%2e%2e/app.py": 404, "/nothing": 404}.items():
-        answer = site.stranger.get(site.url + path)
+        answer = site.unauthenticated.get(site.url + path)
         policy = set(answer.headers["content-security-policy"].split("; "))
         assert {"default-src 'none'", "script-src 'self'", "frame-ancestors 'none'"} <= policy
         assert (answer.status_code, answer.headers["x-frame-options"]) == (status, "DENY")
@@ -113,8 +118,8 @@ def test_errors_have_the_sentence_of_the_command_line(site: Site) -> None:
     )
     assert answer.json()["remedy"] == "`wormfs user list` shows all"
     assert refused(site.admin.post("/jobs/scrub", json={"depe": True}), 400).startswith("depe: ")
-    assert "hunter2" not in site.stranger.post("/session", json={"password": "hunter2"}).text
-    refused(site.stranger.post("/session", json={"name": "x" * (1 << 20)}), 413)
+    assert "hunter2" not in site.unauthenticated.post("/session", json={"password": "hunter2"}).text
+    refused(site.unauthenticated.post("/session", json={"name": "x" * (1 << 20)}), 413)
 
 
 def test_only_tls_1_3_is_spoken(site: Site) -> None:

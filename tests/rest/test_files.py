@@ -202,7 +202,7 @@ def test_a_user_with_shares_sees_nothing_else(site: Site, mount: Path) -> None:
 
 
 def test_a_link_ends_with_its_date_its_file_and_its_maker(site: Site) -> None:
-    maker, stranger = site.new_user("maker", uid=0), site.stranger
+    maker, stranger = site.new_user("maker", uid=0), site.unauthenticated
     ok(put(maker, "/sent", DATA))
 
     def link(valid_s: int) -> str:
@@ -317,9 +317,9 @@ def test_a_share_that_cannot_be_deleted_keeps_its_files(site: Site) -> None:
 def test_a_new_password_ends_the_links_of_a_thief(site: Site) -> None:
     ok(put(site.admin, "/stolen"))
     link = ok(site.new_user("robbed", uid=0).post("/links", json={"path": "/stolen"}))["url"]
-    ok(site.stranger.get(link))
+    ok(site.unauthenticated.get(link))
     ok(site.admin.put("/users/robbed/password", json={"password": "a better one"}))
-    refused(site.stranger.get(link), 404)
+    refused(site.unauthenticated.get(link), 404)
 
 
 def test_an_upload_with_foreign_bytes_is_not_completed(site: Site, mount: Path) -> None:

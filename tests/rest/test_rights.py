@@ -28,7 +28,7 @@ def shares(site):
 def routes_not_refused(site, client):
     """`VERB /path` of each route of the API that does not answer 403."""
     found = set()
-    for template, verbs in ok(site.stranger.get("/openapi.json"))["paths"].items():
+    for template, verbs in ok(site.unauthenticated.get("/openapi.json"))["paths"].items():
         path = re.sub(r"{(\w+)}", lambda name: VALUES.get(name[1], "x"), template).removeprefix("/api/v1")
         for verb, route in verbs.items() if path not in OPEN else ():
             content = route.get("requestBody", {}).get("content", {}).get("application/json")
@@ -111,7 +111,7 @@ def test_a_grant_with_an_owner_has_the_rights_of_that_owner(site, others):
 def test_a_link_that_ended_with_its_makers_access_stays_ended(site):
     def link(client, path):
         url = ok(client.post("/links", json={"path": path}))["url"]
-        assert ok(site.stranger.get(url)) == b"x"
+        assert ok(site.unauthenticated.get(url)) == b"x"
         return url
 
     sender = site.new_user("sender")
@@ -119,16 +119,16 @@ def test_a_link_that_ended_with_its_makers_access_stays_ended(site):
     url = link(sender, "/mine/file")
     grant(site, "sender", "theirs")
     grant(site, "sender", read_only=True)
-    assert ok(site.stranger.get(url)) == b"x"  # the maker could read the file all the time
+    assert ok(site.unauthenticated.get(url)) == b"x"  # the maker could read the file all the time
     ok(site.admin.delete("/shares/mine/grants/user/sender"))
     grant(site, "sender")
-    refused(site.stranger.get(url), 404)
+    refused(site.unauthenticated.get(url), 404)
     link(sender, "/mine/file")
 
     url = link(site.new_user("whole", uid=0), "/mine-dir/file")
     for all_files in (False, True):
         ok(site.admin.patch("/rights/user/whole", json={"all_files": all_files}))
-    refused(site.stranger.get(url), 404)
+    refused(site.unauthenticated.get(url), 404)
 
 
 @pytest.mark.usefixtures("shares")

@@ -82,7 +82,7 @@ def test_uploads_and_links_of_one_server_are_good_on_another(first: Site, site: 
         ok(put_part(each.admin, upload, DATA, number))
     ok(site.admin.post(f"/uploads/{upload['id']}/complete"))
     link = ok(first.admin.post("/links", json={"path": "/both"}))["url"]
-    assert ok(site.stranger.get(link.replace(first.url, site.url))) == DATA
+    assert ok(site.unauthenticated.get(link.replace(first.url, site.url))) == DATA
 
 
 def test_uploads_are_compressed_where_the_settings_say_so(site: Site) -> None:
@@ -98,8 +98,8 @@ def test_uploads_are_compressed_where_the_settings_say_so(site: Site) -> None:
 
 
 def test_metrics_need_a_key_unless_they_are_public(first: Site, site: Site) -> None:
-    assert b"# TYPE wormfs_" in ok(first.stranger.get(f"{first.url}/metrics"))
-    refused(site.stranger.get(f"{site.url}/metrics"), 401)
+    assert b"# TYPE wormfs_" in ok(first.unauthenticated.get(f"{first.url}/metrics"))
+    refused(site.unauthenticated.get(f"{site.url}/metrics"), 401)
     assert b"# TYPE wormfs_" in ok(site.client(site.new_key("admin/m", "viewer")).get(f"{site.url}/metrics"))
 
 

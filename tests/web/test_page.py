@@ -106,7 +106,7 @@ def test_files_are_dropped_previewed_shared_moved_and_deleted(tab: Tab, mount: P
         tab.dialog.get_by_role("link", name="Download").click()
     assert (download.value.suggested_filename, download.value.path().read_bytes()) == ("a.png", picture)
     tab.do("Share by link")
-    assert ok(tab.site.stranger.get(tab.copied())) == picture
+    assert ok(tab.site.unauthenticated.get(tab.copied())) == picture
     tab.close_dialog()
     expect(tab.button("a.png")).to_be_focused()
 

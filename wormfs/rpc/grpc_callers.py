@@ -37,8 +37,8 @@ class GrpcCallers:
         peer = urllib.parse.unquote(context.peer())  # ipv4:127.0.0.1:50000 or ipv6:[::1]:50000
         identity = identity_of(context)
         if peer.startswith("unix"):
-            stranger = Principal("a local program that goes around the node's socket", link=Link.TLS)
-            found = self._admission.local_callers.find(peer) or stranger
+            unauthenticated = Principal("a local program that goes around the node's socket", link=Link.TLS)
+            found = self._admission.local_callers.find(peer) or unauthenticated
             if identity:
                 found = replace(found, identity=identity, user=None, issued_s=certified_s(context))
         elif identity:

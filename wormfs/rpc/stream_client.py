@@ -22,7 +22,7 @@ import trio
 from google.protobuf.message import DecodeError, Message
 
 from wormfs.core.errors import DeadlineError, ProtocolError, UnavailableError, WormError
-from wormfs.rpc import hops, hosted_rules, local_identity, strangers
+from wormfs.rpc import hops, hosted_rules, local_identity, unauthenticated
 from wormfs.rpc.errors_wire import from_reply
 from wormfs.rpc.frames import (
     HELD_BACK,
@@ -455,7 +455,7 @@ class StreamConnection:
 class _UncheckedConnection(StreamConnection):
     """A connection to a server whose certificate was not checked. Anybody may answer there."""
 
-    _message_max_bytes = strangers.MESSAGE_MAX_BYTES
+    _message_max_bytes = unauthenticated.MESSAGE_MAX_BYTES
 
 
 class _HostedConnection(StreamConnection):

@@ -32,7 +32,7 @@ from wormfs.core.errors import (
 )
 from wormfs.core.limits import BOUND_MESSAGE_MAX_BYTES
 from wormfs.core.repeats import RepeatFilter
-from wormfs.rpc import strangers
+from wormfs.rpc import unauthenticated
 from wormfs.rpc.admission import Admission, admit, is_local_grpc, is_meeting, relay_grpc
 from wormfs.rpc.errors_wire import to_reply
 from wormfs.rpc.frames import (
@@ -490,7 +490,7 @@ class _Clients:
         self._admission = admission
         self._registry = registry
         self._connections: dict[ServerConnection, None] = {}  # the oldest first
-        self._strangers = strangers.UnauthenticatedClients()
+        self._unauthenticated = unauthenticated.UnauthenticatedClients()
         self._nursery: trio.Nursery
 
     async def run(self, *, task_status: trio.TaskStatus[None]) -> None:
@@ -515,24 +515,24 @@ class _Clients:
 
     async def _serve(self, sock: socket.socket) -> None:
         """One client's failure, even a bug of ours, is not the others'."""
-        with self._strangers.enter() as scope:
+        with self._unauthenticated.enter() as scope:
             address = address_of(sock)
             try:
                 if await is_local_grpc(sock):
-                    self._strangers.welcome(scope)
+                    self._unauthenticated.welcome(scope)
                     await relay_grpc(sock, self._admission)
                     return
                 if self._admission.meet is not None and await is_meeting(sock):
-                    await self._admission.meet(sock, lambda: self._strangers.welcome(scope))
+                    await self._admission.meet(sock, lambda: self._unauthenticated.welcome(scope))
                     return
                 link, principal = await admit(sock, self._admission)
             except OSError as error:
                 self._note_refused(address, error)
                 return
             if principal.is_unauthenticated:
-                frames = FrameLink(link, message_max_bytes=strangers.MESSAGE_MAX_BYTES)
+                frames = FrameLink(link, message_max_bytes=unauthenticated.MESSAGE_MAX_BYTES)
             else:
-                self._strangers.welcome(scope)
+                self._unauthenticated.welcome(scope)
                 frames = self._frames_of(link, principal)
                 self._make_space(principal)
             if principal.identity:
@@ -556,7 +556,7 @@ class _Clients:
 
     def _note_refused(self, address: str, error: OSError) -> None:
         reason = error.strerror or str(error)
-        self._strangers.tell(f"a client left at once: {reason}")
+        self._unauthenticated.tell(f"a client left at once: {reason}")
         if isinstance(error, PermissionError) or error.errno == errno.EPROTO:
             self._registry.trail.refused(Principal(address), "connect", reason)
 

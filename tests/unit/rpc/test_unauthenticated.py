@@ -13,7 +13,7 @@ from tests.unit.security.machines import CLUSTER, make_machine
 from wormfs.core.auth.access import Permission
 from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import UnavailableError
-from wormfs.rpc import strangers
+from wormfs.rpc import unauthenticated as strangers
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_client import open_connection

@@ -209,7 +209,7 @@ class PeerTable:
         self._refreshing = trio.Lock()
         self.map = cluster_pb2.ClusterMap()
         self.cluster_id = cluster_id
-        self._reported_strangers = False
+        self._reported_foreign_nodes = False
 
     def peer_of_disk(self, disk: int) -> Peer:
         """Return the node that serves a disk; NotFoundError for a disk the map does not know."""
@@ -339,7 +339,7 @@ class PeerTable:
             if search.connection is not None:
                 search.connection.close()
             raise
-        self._tell_strangers(search)
+        self._tell_foreign_nodes(search)
         # The master's map always counts. Another node's map may be older than the one here.
         found = search.map
         if found is not None:
@@ -348,13 +348,13 @@ class PeerTable:
             self._refreshed_s = trio.current_time()
         return search
 
-    def _tell_strangers(self, search: MasterSearch) -> None:
+    def _tell_foreign_nodes(self, search: MasterSearch) -> None:
         """Log once that nodes of another cluster answer at addresses of this cluster."""
-        if search.strangers and not self._reported_strangers:
+        if search.foreign_nodes and not self._reported_foreign_nodes:
             log.error(
                 "this is not cluster %s any more, and is not used: %s; were that server's disks not mounted "
                 "when its node was started?",
                 self.cluster_id,
-                "; ".join(search.strangers),
+                "; ".join(search.foreign_nodes),
             )
-        self._reported_strangers = bool(search.strangers)
+        self._reported_foreign_nodes = bool(search.foreign_nodes)

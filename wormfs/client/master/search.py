@@ -61,7 +61,7 @@ class MasterSearch:
         self._log_members = cluster_pb2.LogMembersReply()
         self._cluster_id = cluster_id
         self._refusal: NotPermittedError | None = None
-        self._strangers: set[str] = set()  # addresses where nodes of another cluster answer
+        self._foreign: set[str] = set()  # addresses where nodes of another cluster answer
         self.map: cluster_pb2.ClusterMap | None = None
         self.connection: StreamConnection | None = None
 
@@ -79,16 +79,18 @@ class MasterSearch:
 
     def explain(self) -> WormError:
         """Return an error that explains why no master was found."""
-        if self._strangers and self._strangers == self._tried.keys():
+        if self._foreign and self._foreign == self._tried.keys():
             return OtherClusterError(f"no node of cluster {self._cluster_id} answers: {shown(self._tried)}")
         if self._refusal is not None:
             return self._refusal
         return explain_no_master(self.map, self._log_members, self._tried)
 
     @property
-    def strangers(self) -> list[str]:
+    def foreign_nodes(self) -> list[str]:
         """Addresses where nodes of another cluster answered, with the name of that cluster."""
-        return [f"{address} ({self._tried[address]})" for address in sorted(self._strangers)]
+        return [f"{address} ({self._tried[address]})" for address in sorted(self._foreign)]
+
+    strangers = foreign_nodes  # its released name
 
     def _ask_soon(self, addresses: Sequence[str]) -> bool:
         """Ask a node, unless that is under way."""
@@ -153,7 +155,7 @@ class MasterSearch:
             self._tried[addresses[0]] = "has no cluster map yet"
             return False
         if self._cluster_id and found.cluster_id != self._cluster_id:
-            self._strangers.add(addresses[0])
+            self._foreign.add(addresses[0])
             raise OtherClusterError(f"a node of another cluster: {found.name} ({found.cluster_id})")
         if self.map is None or found.version > self.map.version:
             self.map = found

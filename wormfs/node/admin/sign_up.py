@@ -70,17 +70,19 @@ class SignUpService:
         self, _: RequestContext, request: pb.SignUpRequest, __: DataBuffer | None
     ) -> pb.SignUpReply:
         """Raises RefusedError, TooManyAttemptsError, InvalidError, ExistsError, UnavailableError."""
-        cluster, stranger = self._cluster, Principal(request.address, link=Link.TLS)
+        cluster, unauthenticated = self._cluster, Principal(request.address, link=Link.TLS)
         try:
-            await self._admit(request, stranger.host)
+            await self._admit(request, unauthenticated.host)
         except RefusedError as error:
-            cluster.trail.refused(stranger, "register", error.message)
+            cluster.trail.refused(unauthenticated, "register", error.message)
             raise
         if self._hashing.statistics().tasks_waiting >= _WAITING_MAX:
             raise UnavailableError("too many people register now: try again")
         password_hash = await trio.to_thread.run_sync(hash_password, request.password, limiter=self._hashing)
         try:
-            await self._make(Account(request.name, password_hash, cluster.machine.now_ns()), stranger.host)
+            await self._make(
+                Account(request.name, password_hash, cluster.machine.now_ns()), unauthenticated.host
+            )
         except (ExistsError, RefusedError, TooManyAttemptsError):
             raise
         except WormError as error:
