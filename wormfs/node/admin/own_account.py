@@ -2,7 +2,7 @@
 
 from wormfs.audit.records import RecordKind
 from wormfs.core.account_changes import decide_end_links
-from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal, authorize
 from wormfs.core.auth.rights import Role
 from wormfs.core.errors import BusyError, NotFoundError, RefusedError
 from wormfs.node.admin import accounts
@@ -17,6 +17,8 @@ KEYS_MAX = 20
 
 def _own_name(principal: Principal) -> str:
     """Raises RefusedError for a machine, and for an API key: it could outlive its own limits."""
+    if not principal.account:
+        authorize(principal, Permission.ADMINISTER)  # a machine gets the same refusal as for all of Accounts
     if not principal.account or principal.short != principal.account:
         raise RefusedError("only a user who has logged in with a password may do this")
     return principal.account.partition("/")[2]
