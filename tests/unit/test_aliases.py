@@ -9,6 +9,7 @@ import pytest
 from wormfs import aliases
 
 
+@pytest.mark.process  # the first import of mDNS runs ldconfig
 @pytest.mark.parametrize("old", [*aliases.MODULES, "wormfs.admin.api.files", "wormfs.node.master.service"])
 def test_an_old_path_gives_the_same_module_as_the_new_one(old):
     module = import_module(old)
@@ -19,7 +20,9 @@ def test_an_old_path_gives_the_same_module_as_the_new_one(old):
 def test_old_names_are_the_current_objects():
     for name, renamed in aliases.NAMES.items():
         module = import_module(name)
-        assert all(getattr(module, old) is getattr(module, new) for old, new in renamed.items())
+        for old, new in renamed.items():
+            home, _, current = new.rpartition(":")
+            assert getattr(module, old) is getattr(import_module(home or name), current)
 
 
 def test_a_module_that_never_existed_is_not_found():
