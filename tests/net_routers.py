@@ -88,6 +88,10 @@ class RoutedHosts(NetHosts):
         """The router forgets a connection that has carried no packet for so long."""
         self._set(router, "netfilter/nf_conntrack_tcp_timeout_established", idle_s)
 
+    def use_ports(self, host: str, ports: range) -> None:
+        """The machine takes the local ports of new connections from this range."""
+        self._set(host, "ipv4/ip_local_port_range", f"{ports[0]} {ports[-1]}")
+
     def restart(self, router: str, address: str) -> None:
         """The router forgets all connections, and has this outside address from now on."""
         self._ip(router, "address", "flush", "dev", "eth0")
@@ -121,5 +125,5 @@ class RoutedHosts(NetHosts):
             finally:
                 assert setns(own.fileno(), 0) == 0
 
-    def _set(self, host: str, name: str, value: int) -> None:
+    def _set(self, host: str, name: str, value: int | str) -> None:
         run_tool(*self.within(host), "sysctl", "-qw", f"net/{name}={value}")

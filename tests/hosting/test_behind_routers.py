@@ -5,9 +5,10 @@ import os
 import random
 import re
 import signal
+import socket
 import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -21,6 +22,7 @@ from tests.net_routers import Manner
 from wormfs.client.master import peers
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import ProtocolError, UnavailableError
+from wormfs.rpc import relayed
 from wormfs.rpc.frames import HEADER_BYTES, KIND_REPLY, MAGIC, VERSION, pack_frame, parse_header
 from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS
 from wormfs.rpc.sockets import peer_of
@@ -136,6 +138,41 @@ def test_the_link_is_direct_where_the_routers_allow_it(
     addresses = cluster.addresses("box-1")
     ways = [way(cluster, caller, addresses) for _ in range(5)]
     assert ways.count(expected) >= 4, ways  # on a busy machine a direct link may come too late
+
+
+def test_a_machine_with_many_other_connections_gets_direct_links(cluster: RoutedCluster) -> None:
+    """Linux lets connections to different peers share a local port, which then cannot be bound."""
+    addresses = cluster.addresses("box-1")
+    with ExitStack() as stack:
+        cluster.net.use_ports("laptop", range(20_000, 20_200))
+        stack.callback(cluster.net.use_ports, "laptop", range(32_768, 61_000))
+        with cluster.net.entered("laptop"):
+            listener = stack.enter_context(
+                socket.create_server((cluster.net.inside["laptop"], 0), backlog=200)
+            )
+            for _ in range(150):
+                stack.enter_context(socket.create_connection(listener.getsockname()))
+        ways = [way(cluster, "laptop", addresses) for _ in range(5)]
+    assert ways.count(HOME) >= 4, ways
+
+
+def test_a_direct_link_wins_although_its_handshake_is_slow(
+    cluster: RoutedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shake_hands = relayed.shake_hands
+
+    async def after_a_lost_packet(sock, *arguments, **named):
+        link = await shake_hands(sock, *arguments, **named)
+        if link.getpeername()[0] == cluster.net.addresses[HOME]:
+            with ExitStack() as if_cancelled:
+                if_cancelled.enter_context(link)
+                await trio.sleep(0.3)
+                if_cancelled.pop_all()
+        return link
+
+    monkeypatch.setattr(relayed, "shake_hands", after_a_lost_packet)
+    ways = [way(cluster, "laptop", cluster.addresses("box-1")) for _ in range(5)]
+    assert ways.count(HOME) >= 4, ways
 
 
 def test_a_relayed_link_becomes_direct_when_the_router_allows_it(
@@ -268,9 +305,9 @@ def test_a_node_finds_out_that_its_router_forwards_a_port(cluster: RoutedCluster
     for box in ("box-2", "box-3"):
         cluster.wait_serving(box)
     assert len(cluster.addresses("box-2")) == 1  # another node answers at its outside address
-    direct, relayed = cluster.addresses("box-3")
+    direct, via_relay = cluster.addresses("box-3")
     assert direct.endswith(f"@{cluster.net.addresses[HOME]}:{PORT}")
     assert way(cluster, "laptop", [direct]) == HOME
     cluster.net.behave(HOME, "random ports")  # the port is closed again
     cluster.wait_attached(*SERVERS)
-    assert way(cluster, "laptop", [direct, relayed]) == "relay"
+    assert way(cluster, "laptop", [direct, via_relay]) == "relay"

@@ -91,6 +91,8 @@ async def meet(relay: TcpAddress, ticket: bytes) -> Rendezvous:
     The caller holds the deadline, and owns the socket.
     """
     with _sharing_socket(relay) as stream:
+        # A port that `connect` chooses may be in use for another peer, and `punch` could then not bind it.
+        await stream.bind(("", 0))
         await stream.connect((relay.host, relay.port))
         own = TcpAddress(*stream.getsockname()[:2])
         sock = adopt(stream)

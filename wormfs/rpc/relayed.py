@@ -11,6 +11,7 @@ import socket
 import ssl
 from dataclasses import dataclass
 from itertools import takewhile
+from math import inf
 
 import trio
 from google.protobuf.message import DecodeError
@@ -33,6 +34,8 @@ STAGGER_S = 0.3
 """If a relay gives no link within this time, the next one is asked, too."""
 _PATIENCE_S = 0.1
 """A relayed link waits at least so long for a direct one; on a slow network as long as it took itself."""
+_HANDSHAKE_S = 1.0
+"""It waits so much longer while TLS is starting on a direct link: one lost packet costs 0.2 s."""
 VIA = "via/"
 """A hosted node registers this as an address. The master adds the node's name and its relays."""
 _SEPARATOR = f"@{VIA}"
@@ -88,6 +91,8 @@ class _Race:
         self._best: TlsSocket | None = None
         self._way = ""  # of the best link, for the log
         self._reasons: list[str] = []
+        self._handshake_count = 0  # under way on direct links
+        self._settle_s = self._settle_latest_s = inf  # when the relayed link is taken
 
     async def run(self) -> TlsSocket:
         try:
@@ -122,8 +127,13 @@ class _Race:
             else:
                 self._offer(link, f"through the relay {relay}")
                 now_s = trio.current_time()
-                patience_s = min(max(_PATIENCE_S, now_s - began_s), (self._last_s - now_s) / 2)
-                self._scope.deadline = min(self._scope.deadline, now_s + patience_s)
+                self._settle_s = min(self._settle_s, now_s + max(_PATIENCE_S, now_s - began_s))
+                self._settle_latest_s = min(self._settle_latest_s, (now_s + self._last_s) / 2)
+                self._set_deadline()
+
+    def _set_deadline(self) -> None:
+        longer_s = _HANDSHAKE_S if self._handshake_count else 0.0
+        self._scope.deadline = min(self._settle_s + longer_s, self._settle_latest_s)
 
     def _note(self, relay: TcpAddress, error: OSError | WormError, failed: trio.Event) -> None:
         reason = error.message if isinstance(error, WormError) else reason_of(error)
@@ -151,11 +161,15 @@ class _Race:
             frames.close()
 
     async def _try_direct(self, sock: socket.socket) -> None:
+        self._handshake_count += 1
+        self._set_deadline()
         try:
             way = f"directly, at {address_of(sock)}"
             link = TlsSocket(await self._secure(sock))
         except OSError as error:
             log.debug("a direct link to %s failed: %s", self._address.name, reason_of(error))
+            self._handshake_count -= 1
+            self._set_deadline()
         else:
             self._offer(link, way)
             self._scope.cancel()
