@@ -118,7 +118,7 @@ def eager_owners(mounts: Sequence[DelegateMount], *, packs: bool, pages: bool) -
         return expire(table, number, now_s)
 
     with (
-        replaced(LeaseTable, "lapse", expiry_noted),
+        replaced(LeaseTable, "expire", expiry_noted),
         replaced(misses, "ASK_EVERY", 1),
         replaced(takeover, "EXCLUSIVE_PAGE_MAX", _SHORT_PAGE if pages else EXCLUSIVE_PAGE_MAX),
         replaced(operations, "INLINE_MAX_BYTES", _PACKED_ABOVE_BYTES if packs else INLINE_MAX_BYTES),
