@@ -9,6 +9,13 @@ from pkgutil import resolve_name
 from types import CodeType, ModuleType
 
 MODULES = {
+    "wormfs.hosting.network.choice": "wormfs.rpc.relay_choice",
+    "wormfs.hosting.reports": "wormfs.master.host_reports",
+    "wormfs.node.admin.storage_credits": "wormfs.hosting.admin.storage_credits",
+    "wormfs.node.admin.sign_up": "wormfs.hosting.admin.sign_up",
+    "wormfs.node.admin.hosts": "wormfs.hosting.admin.hosts",
+    "wormfs.node.chunks.proving": "wormfs.hosting.proof_service",
+    "wormfs.node.hosted_role": "wormfs.hosting.hosted_role",
     "wormfs.admin": "wormfs.web",
     "wormfs.cli.authorities": "wormfs.cli.ca",
     "wormfs.cli.dev_admin": "wormfs.dev.admin",
@@ -93,7 +100,7 @@ MODULES = {
     "wormfs.metadata.operations.own": "wormfs.metadata.operations.delegated",
     "wormfs.metadata.state.kept_rows": "wormfs.metadata.state.undo_records",
     "wormfs.node.access": "wormfs.rpc.access_copy",
-    "wormfs.node.hosts": "wormfs.workers.hosts",
+    "wormfs.node.hosts": "wormfs.hosting.workers",
     "wormfs.node.master": "wormfs.master",
     "wormfs.node.snapshots": "wormfs.master.snapshots",
     "wormfs.node.trust.going_over": "wormfs.node.trust.tls_migration",

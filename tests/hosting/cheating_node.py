@@ -10,15 +10,15 @@ import trio
 from wormfs.cli.node import main
 from wormfs.codec.chunk_format import parse_header
 from wormfs.core.errors import UnavailableError
+from wormfs.hosting import proof_service
 from wormfs.hosting.proofs import ANSWER_S, Challenge, answer
-from wormfs.node.chunks import proving
 from wormfs.node.chunks.service import ChunkService
 from wormfs.rpc.chunk_ids import key_from
 from wormfs.rpc.v1 import hosts_pb2 as pb
 from wormfs.store.chunk_store import ChunkStore
 
 FOLDER = Path(sys.argv[sys.argv.index("--disk") + 1]).parent
-answer_honestly, get_honestly = proving._answer, ChunkService._get
+answer_honestly, get_honestly = proof_service._answer, ChunkService._get
 
 
 def cheat() -> str:
@@ -47,6 +47,6 @@ async def get_cheating(service: ChunkService, *arguments: Any) -> Any:
     return await get_honestly(service, *arguments)
 
 
-proving._answer = answer_cheating
+proof_service._answer = answer_cheating
 ChunkService._get = get_cheating  # type: ignore[method-assign,assignment]
 sys.exit(main())

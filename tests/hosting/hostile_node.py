@@ -12,7 +12,8 @@ import trio
 
 from wormfs.cli.node import main
 from wormfs.core.errors import CapabilityError, NotMasterError, RefusedError
-from wormfs.node import hosted_role, registration
+from wormfs.hosting import hosted_role
+from wormfs.node import registration
 from wormfs.node.chunks.service import ChunkService
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import Registry, RequestContext

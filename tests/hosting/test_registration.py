@@ -19,8 +19,8 @@ from tests.etcd_members import free_ports
 from tests.harness import Cluster, run, run_well, wait_until
 from tests.hosting.hosted_site import INVITATION, HostedSite, hosted_site
 from wormfs.core.errors import TooManyAttemptsError
+from wormfs.hosting.admin.sign_up import TRIES_MAX
 from wormfs.hosting.sign_up import RateLimit
-from wormfs.node.admin.sign_up import TRIES_MAX
 
 pytestmark = pytest.mark.cluster
 EXAMPLE = Path(__file__).parents[2] / "examples" / "store_a_file.py"

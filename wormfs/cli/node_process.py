@@ -15,6 +15,7 @@ from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.tokens import is_token
 from wormfs.core.errors import ConfigError, WormError
 from wormfs.etcd.client import check_options
+from wormfs.hosting.extension import HostingExtension
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.logging import set_up_logging
 from wormfs.node.node import run_node
@@ -142,7 +143,7 @@ async def _serve(config: NodeConfig) -> None:
             nursery.start_soon(_stop_on_signal, signals, stop)
             nursery.start_soon(announce_server, config)  # not in run_node, which the simulator runs, too
             with stop:
-                await run_node(config)
+                await run_node(config, HostingExtension())
             nursery.cancel_scope.cancel()
 
 

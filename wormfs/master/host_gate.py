@@ -1,11 +1,11 @@
-"""The reports of all nodes pass here. Those of hosted nodes are paced, and checked (hosting/reports.py)."""
+"""The reports of all nodes pass here. Those of hosted nodes are paced, and checked (host_reports.py)."""
 
 import trio
 
 from wormfs.core.auth.access import Principal
 from wormfs.core.auth.identities import owner_of
 from wormfs.core.errors import InvalidError, UnavailableError
-from wormfs.hosting.reports import believed_heartbeat, believed_registration, is_hosted
+from wormfs.master.host_reports import believed_heartbeat, believed_registration, is_hosted
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import cluster_pb2 as pb

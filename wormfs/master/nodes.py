@@ -20,10 +20,10 @@ from wormfs.core.placement.free_space import room_bytes, space_of
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
-from wormfs.hosting.network.choice import name_relays
 from wormfs.master.registration_rules import check_registration
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import policy_message
+from wormfs.rpc.relay_choice import name_relays
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.system.clocks import wall_time_ns
 

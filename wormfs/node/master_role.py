@@ -4,6 +4,7 @@ import logging
 import random
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -12,7 +13,6 @@ import trio
 from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
 from wormfs.core.model.jobs import JobKind
 from wormfs.core.state import Decision
-from wormfs.hosting.bookkeeper import Bookkeeper
 from wormfs.master.links import NodeLinks
 from wormfs.master.node_service import NodeService
 from wormfs.master.nodes import Nodes
@@ -25,7 +25,6 @@ from wormfs.node.admin.authorities import mind_cas
 from wormfs.node.admin.enrollment import take_over
 from wormfs.node.admin.logins import LoginService
 from wormfs.node.admin.operations import Cluster, register_operations
-from wormfs.node.admin.sign_up import SignUpService
 from wormfs.node.parts import NodeParts
 from wormfs.node.registration import HEARTBEAT_S, disk_info, heartbeat_message, take_number
 from wormfs.node.replica.status import ReplicationStatus
@@ -44,7 +43,6 @@ from wormfs.workers.compaction import Compactor
 from wormfs.workers.dedup import Dedup
 from wormfs.workers.disk_watch import DiskWatch
 from wormfs.workers.health import Health
-from wormfs.workers.hosts.watch import HostWatch
 from wormfs.workers.jobs import Jobs
 from wormfs.workers.packing import Packer
 from wormfs.workers.repair import Repair
@@ -138,6 +136,7 @@ class MasterRole:
         parts, machine, nodes = self._parts, self._machine, self.nodes
         async with trio.open_nursery() as nursery:
             cluster = self._make_parts(nursery)
+            cluster = replace(cluster, hosting=parts.hosting.lead(parts.config, registry, cluster))
             assert cluster.catalog is not None
             master, found_damaged, catch_up = (
                 cluster.master,
@@ -151,7 +150,6 @@ class MasterRole:
             )
             register_operations(registry, cluster)
             LoginService(cluster).register(registry)
-            SignUpService(cluster, parts.config.hosting).register(registry)
             nursery.start_soon(witness.run, cluster)
             if cluster.past is not None:
                 master.changes.source = partial(cluster.past.feed, fill=partial(fill_history, cluster))
@@ -186,12 +184,6 @@ class MasterRole:
         disk_watch = DiskWatch(machine, nodes, links, repair, jobs, parts.config.disk_health)
         catalog = Catalog(machine, nodes, links, every_s=parts.config.catalog_every_s)
         share_marker = ShareMarker(machine, master)
-        hosting = parts.config.hosting
-        hosts = (
-            HostWatch(machine, nodes, links, repair, hosting, random.SystemRandom())
-            if hosting.enabled
-            else None
-        )
         return Cluster(
             machine=machine,
             nodes=nodes,
@@ -200,13 +192,11 @@ class MasterRole:
             links=links,
             repair=repair,
             jobs=jobs,
-            hosts=hosts,
             retention=BackupRetention(
                 machine, nodes, repair, parts.monitoring.backups, keep_s=parts.config.backup_keep_s
             ),
             catalog=catalog,
             disk_watch=disk_watch,
-            bookkeeper=Bookkeeper(machine, master, hosting, hosts.kept) if hosts else None,
             share_marker=share_marker,
             snapshots=SnapshotKeeper(machine, master),
             savings=ClusterSavings(machine),
@@ -233,14 +223,10 @@ class MasterRole:
         self._start_saving(master, cluster.links, cluster.jobs, nursery)
         nursery.start_soon(cluster.jobs.run)
         nursery.start_soon(self._start_disk_care, cluster, nursery)
-        if cluster.hosts is not None:
-            nursery.start_soon(cluster.hosts.run)
+        cluster.hosting.start(nursery)
         nursery.start_soon(cluster.share_marker.run)
         nursery.start_soon(cluster.snapshots.run)
         nursery.start_soon(cluster.savings.run)
-        if cluster.bookkeeper is not None:
-            nursery.start_soon(cluster.bookkeeper.run)
-            nursery.start_soon(master.watch_unpaid)
         nursery.start_soon(Compactor(machine, master, parts.seeds).run, parts.config.fold_after_s)
         nursery.start_soon(Routine(machine, nodes, cluster.jobs).run)
         copies = cluster.repair.mover.copies

@@ -18,7 +18,7 @@ from wormfs.discovery.search import note_found
 from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin_process import keep_admin_running
 from wormfs.node.chunks.disks import NodeDisks
-from wormfs.node.hosted_role import HostedRole
+from wormfs.node.hosting_port import NO_HOSTING, NodeHosting
 from wormfs.node.master_role import MasterRole
 from wormfs.node.parts import NodeParts
 from wormfs.node.registration import NodeRegistration
@@ -44,7 +44,7 @@ _DESCRIPTORS_S = 1.0
 log = logging.getLogger(__name__)
 
 
-async def run_node(config: NodeConfig) -> None:
+async def run_node(config: NodeConfig, hosting: NodeHosting = NO_HOSTING) -> None:
     """Serve until cancelled, then drain: refuse new work, let running work end, commit everything.
 
     Raises ConfigError, WrongClusterError, DiskError and similar errors when the node cannot start or the
@@ -52,7 +52,7 @@ async def run_node(config: NodeConfig) -> None:
     """
     while True:
         try:
-            return await _run_once(config)
+            return await _run_once(config, hosting)
         except BaseException as error:
             # Any part may open a file. The reserve of descriptors makes this rare, but cannot rule it out.
             if not descriptors.is_shortage(error):
@@ -64,7 +64,7 @@ async def run_node(config: NodeConfig) -> None:
             await trio.sleep(_DESCRIPTORS_S)
 
 
-async def _run_once(config: NodeConfig) -> None:
+async def _run_once(config: NodeConfig, hosting: NodeHosting) -> None:
     given, config = config, await with_found_cluster(config)
     disks = NodeDisks(config)
     trail = open_trail(config)
@@ -78,10 +78,10 @@ async def _run_once(config: NodeConfig) -> None:
         use(credentials)
         await IdentityMaintenance(config).wait_usable()
         if credentials is not None and credentials.identity.kind is Kind.HOST:
-            await HostedRole(config, disks, credentials.identity.short, trail).run()
+            await hosting.run_hosted(config, disks, credentials.identity.short, trail)
         else:
             config.check_advertised()
-            await _Node(config, disks, credentials, trail).run()
+            await _Node(config, disks, credentials, trail, hosting).run()
     finally:
         disks.close()
         trail.close()
@@ -120,7 +120,12 @@ class _Node:
     """One node, in the role its configuration gives it."""
 
     def __init__(
-        self, config: NodeConfig, disks: NodeDisks, credentials: Credentials | None, trail: Trail
+        self,
+        config: NodeConfig,
+        disks: NodeDisks,
+        credentials: Credentials | None,
+        trail: Trail,
+        hosting: NodeHosting,
     ) -> None:
         self.config = config
         self.credentials = credentials
@@ -130,7 +135,7 @@ class _Node:
         joins = bool(config.join) and config.metadata.engine == "embedded"
         seeds = list(config.join) if joins else config.stream_addresses()
         self.seeds = seeds
-        self.parts = NodeParts(config, disks, seeds, credentials, trail)
+        self.parts = NodeParts(config, disks, seeds, credentials, trail, hosting)
         self.registration: NodeRegistration | ReplicaRole | StandingRole | None = None
 
     async def run(self) -> None:
@@ -185,7 +190,9 @@ class _Node:
             why = _message_of(error)
         # The end of the role also ended its servers and the store's tasks; the disks are still open.
         seeds = self.config.stream_addresses()
-        self.parts = NodeParts(self.config, self.watched, seeds, self.credentials, self.trail)
+        self.parts = NodeParts(
+            self.config, self.watched, seeds, self.credentials, self.trail, self.parts.hosting
+        )
         standing = self.registration = StandingRole(self.parts, why)
         await standing.run(task_status)
 

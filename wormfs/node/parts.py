@@ -11,7 +11,6 @@ import trio
 from wormfs.audit.trail import NO_TRAIL, Trail
 from wormfs.core.types import ChunkKey
 from wormfs.core.wording import counted
-from wormfs.hosting.network.relay import Relay
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.audit.past_keeper import PastKeeper
@@ -20,9 +19,9 @@ from wormfs.node.chunks.catalog_service import CatalogService
 from wormfs.node.chunks.disk_records import DiskRecords
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.chunks.drain import Drain
-from wormfs.node.chunks.proving import register_proofs
 from wormfs.node.chunks.service import ChunkService
 from wormfs.node.gateways import Gateways
+from wormfs.node.hosting_port import NO_HOSTING, NodeHosting
 from wormfs.node.monitoring.service import MonitoringService
 from wormfs.node.people import People
 from wormfs.node.people_service import PeopleService
@@ -54,9 +53,11 @@ class NodeParts:
         seeds: Sequence[str],
         credentials: Credentials | None,
         trail: Trail = NO_TRAIL,
+        hosting: NodeHosting = NO_HOSTING,
     ) -> None:
         """`seeds`: addresses where the gateway finds the cluster. `credentials`: None in an open cluster."""
         self.trail = trail
+        self.hosting = hosting
         self.config = config
         self.seeds = seeds
         self.credentials = credentials
@@ -77,14 +78,11 @@ class NodeParts:
             lambda: self.store, self.pool, self.drain, self._note_damaged, lambda: self.access.table.keys
         )
         chunks.register(self.registry)
-        register_proofs(self.registry, lambda: self.store)
         CatalogService(self.disks, self.pool).register(self.registry)
         self.disk_records = DiskRecords(self.disks, config.disk_health, config.home)
         self.disk_records.register(self.registry)
-        relay = Relay(config.hosting, self.admission)
-        relay.register(self.registry)
         self.monitoring = MonitoringService(config, self.registry, self.access, chunks.counts, self.disks)
-        self.monitoring.relay = relay
+        hosting.add_services(config, self.registry, self.admission, lambda: self.store, self.monitoring)
         self.gateway_label = f"gateway of {config.name}"
         self.gateway = Gateways(lambda: list(seeds), self.gateway_label)
         self.gateway.register(self.registry)

@@ -11,6 +11,7 @@ import trio
 from wormfs.core.errors import UnavailableError, WormError
 from wormfs.etcd.member.changes import MemberState
 from wormfs.etcd.types import EtcdMember
+from wormfs.hosting.extension import HostingExtension
 from wormfs.master import service as master_service
 from wormfs.master import speculative_replies
 from wormfs.metadata.log.etcd import EtcdLog
@@ -178,7 +179,7 @@ class SimNode:
         )
 
     async def _run(self) -> None:
-        await run_node(self._config())
+        await run_node(self._config(), HostingExtension())
 
     async def _live(self, process: NodeProcess) -> None:
         self.note("starts")

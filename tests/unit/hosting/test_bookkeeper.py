@@ -22,11 +22,12 @@ from wormfs.core.shares.membership import decide_make_share
 from wormfs.core.state import Decision
 from wormfs.core.types import Policy
 from wormfs.hosting import bookkeeper, meter
+from wormfs.hosting.admin.parts import HostingParts
+from wormfs.hosting.admin.storage_credits import purchase, transfer
 from wormfs.hosting.bookkeeper import Bookkeeper
 from wormfs.hosting.ledger import CREDIT_UNITS, Kept, decide_set_payer
 from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin.operations import Cluster
-from wormfs.node.admin.storage_credits import purchase, transfer
 from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 from wormfs.rpc.v1.storage_credits_pb2 import PurchaseRequest, TransferRequest
@@ -194,7 +195,9 @@ async def test_the_audit_trail_has_each_payment_once_also_after_a_failed_try(
     lines: list[str] = []
     keeper = Bookkeeper(server.machine, server, HostingConfig(payment_provider="mock"), list)
     trail = SimpleNamespace(add=lambda _kind, _principal, what: lines.append(what))
-    parts = SimpleNamespace(machine=server.machine, bookkeeper=keeper, trail=trail, access=AccessCopy())
+    parts = SimpleNamespace(
+        machine=server.machine, hosting=HostingParts(None, keeper), trail=trail, access=AccessCopy()
+    )
     cluster, anna = cast("Cluster", parts), Principal("here", user_uri("anna"))
     order = PurchaseRequest(units=2 * CREDIT_UNITS, request_id="one")
     async with trio.open_nursery() as nursery:

@@ -16,12 +16,12 @@ from tests.waiting import until
 from wormfs.core.errors import DeadlineError
 from wormfs.core.model.jobs import JobKind
 from wormfs.core.placement.moving import Move
-from wormfs.hosting.reports import believed_heartbeat
+from wormfs.hosting.workers.history import HostHistory
+from wormfs.master.host_reports import believed_heartbeat
 from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.workers import routine
-from wormfs.workers.hosts.history import HostHistory
 from wormfs.workers.stripe_copier import PutFailedError
 
 pytestmark = pytest.mark.timeout(90)

@@ -38,7 +38,7 @@ async def test_a_node_starts_again_only_after_a_shortage_of_descriptors(monkeypa
     wrapped.__cause__ = OSError(errno.ENFILE, "")
     errors = [ExceptionGroup("", [OSError(errno.EMFILE, "")]), wrapped, OSError(errno.EIO, "broken")]
 
-    async def fail(_):
+    async def fail(*_):
         await trio.lowlevel.checkpoint()
         raise errors.pop(0)
 

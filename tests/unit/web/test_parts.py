@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from starlette.exceptions import HTTPException
 
+import wormfs.hosting.extension  # noqa: F401 - it adds operations
 from wormfs.core.errors import NotFoundError
 from wormfs.core.escaping import name_bytes, name_text
 from wormfs.fs.spools import Spool

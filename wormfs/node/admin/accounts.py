@@ -81,8 +81,7 @@ async def remove_account(cluster: Cluster, _: Principal, request: pb.RemoveAccou
     """Remove an account. Raises NotFoundError, BusyError."""
     cluster.machine.read(lambda state: _check_no_hosted_nodes(state, request.name))
     await _change(cluster, lambda state: decide_remove_account(state, request.name))
-    if cluster.bookkeeper is not None:
-        cluster.bookkeeper.name_unpaid()
+    cluster.hosting.payers_changed()
     end_sessions(cluster, f"{Kind.USER}/{request.name}")
     return Empty()
 

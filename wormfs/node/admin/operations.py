@@ -29,7 +29,6 @@ from wormfs.audit.records import RecordKind
 from wormfs.audit.trail import NO_TRAIL, Trail
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import UnavailableError, WormError
-from wormfs.hosting.bookkeeper import Bookkeeper
 from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
@@ -37,6 +36,7 @@ from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.master.speculative_replies import confirming
 from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin.forwarding import register_forwarding
+from wormfs.node.admin.hosting_port import MasterHosting
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.audit.past_keeper import PastKeeper
 from wormfs.node.replica.status import ReplicationStatus
@@ -50,7 +50,6 @@ from wormfs.workers.backup_retention import BackupRetention
 from wormfs.workers.catalog import Catalog
 from wormfs.workers.disk_watch import DiskWatch
 from wormfs.workers.health import Health
-from wormfs.workers.hosts.watch import HostWatch
 from wormfs.workers.jobs import Jobs
 from wormfs.workers.repair import Repair
 from wormfs.workers.savings import ClusterSavings
@@ -85,13 +84,10 @@ class Cluster:
     replication: ReplicationStatus | None = None
     """None with the embedded engine, as log_members."""
     log_members: LogMembers | None = None
-    hosts: HostWatch | None = None
-    """None: hosting is off."""
+    hosting: MasterHosting = field(default_factory=MasterHosting)
     retention: BackupRetention | None = None
     catalog: Catalog | None = None
     disk_watch: DiskWatch | None = None
-    bookkeeper: Bookkeeper | None = None
-    """Of storage credits. None: hosting is off."""
     trail: Trail = NO_TRAIL
     access: AccessCopy = field(default_factory=AccessCopy)
     """Of the master's node."""

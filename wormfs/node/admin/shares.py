@@ -13,13 +13,11 @@ from wormfs.core.shares.membership import decide_make_share, decide_remove_share
 from wormfs.core.shares.share_access import decide_grant, decide_revoke, revoked_with
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.core.state import Decision, StateView
-from wormfs.hosting.ledger import account_named, decide_set_payer
 from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import resolve
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.paths import path_filter
-from wormfs.node.admin.storage_credits import bookkeeper_of
 from wormfs.rpc import methods as m
 from wormfs.rpc.hidden_paths import HIDDEN, HIDDEN_LINE
 from wormfs.rpc.v1 import shares_pb2 as pb
@@ -35,9 +33,8 @@ async def create_share(cluster: Cluster, _: Principal, request: pb.CreateShareRe
     """
     if cluster.nodes.is_upgrading:
         raise UnavailableError("some nodes run another version of WormFS: upgrade them all, then make shares")
-    bookkeeper = bookkeeper_of(cluster) if request.payer else None
-    if bookkeeper is not None:
-        await cluster.master.admit_ledger()
+    if request.payer:
+        await cluster.hosting.admit_payer()
     await cluster.master.admit_to_names()
     inode = resolve(cluster.machine, request.path)
 
@@ -46,17 +43,15 @@ async def create_share(cluster: Cluster, _: Principal, request: pb.CreateShareRe
         if not row.is_dir:
             raise NotDirectoryError(f"{request.path.decode(errors='replace')} is not a directory")
         made = decide_make_share(state, request.name, row)
-        paid = decide_set_payer(
-            state, state.shares.next_number, request.payer and account_named(request.payer)
-        )
+        paid = cluster.hosting.decide_payer(state, state.shares.next_number, request.payer)
         return Decision((*made.events, *paid.events))
 
     if request.encrypted:
         await cluster.master.share_keys.make_share(decide)
     else:
         cluster.machine.change(decide)
-    if bookkeeper is not None:
-        bookkeeper.name_unpaid()
+    if request.payer:
+        cluster.hosting.payers_changed()
     cluster.share_marker.begin()
     cluster.master.foreign_packs.directories.add(inode)
     return await _changed(cluster, request.name)

@@ -15,14 +15,12 @@ from wormfs.core.types import Policy
 from wormfs.core.wording import counted
 from wormfs.metadata.state.convert import policy_message
 from wormfs.node.admin.disk_care import add_disk_care
-from wormfs.node.admin.hosts import host_problems
 from wormfs.node.admin.jobs import job_reports
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.paths import hide_job_paths
 from wormfs.node.admin.problems import Grade, Problem, find_problems, judge
 from wormfs.node.admin.running_out import running_out
-from wormfs.node.admin.storage_credits import credit_problems
 from wormfs.node.admin.weak_points import weak_points
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
@@ -86,10 +84,9 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str) -> None:
     problems = find_problems(
         reply, disk_count=cluster.own_disk_count, metadata_full=full, replication=cluster.replication
     )
-    problems += host_problems(cluster)
+    problems += cluster.hosting.problems()
     problems += _crowded(cluster, reply)
     problems += _without_keys(cluster, reply)
-    problems += credit_problems(cluster)
     problems += running_out(cluster, reply)
     problems = sorted([*problems, *add_disk_care(cluster, reply)], key=lambda problem: problem.grade)
     for problem in problems:

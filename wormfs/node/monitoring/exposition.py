@@ -3,7 +3,6 @@
 from collections.abc import Iterable
 
 from wormfs.core.placement.free_space import space_of
-from wormfs.hosting.network.relay import Relay
 from wormfs.master.service import MasterService
 from wormfs.metrics.page import MetricsPage
 from wormfs.node.chunks.service import ChunkCounts
@@ -35,14 +34,6 @@ def add_chunks(page: MetricsPage, counts: ChunkCounts, disks: Iterable[Disk]) ->
             page.gauge(
                 "node_disk_free_bytes", "Bytes that chunks may still take.", status.free_bytes, disk=disk
             )
-
-
-def add_relay(page: MetricsPage, relay: Relay) -> None:
-    """What this node does for hosted nodes behind routers."""
-    page.gauge("relay_nodes", "Hosted nodes that keep a stream to this node.", relay.node_count)
-    page.gauge("relay_links", "Relayed links that this node carries.", relay.link_count)
-    page.counter("relay_bytes_total", "Bytes copied for relayed links.", relay.copier.copied_bytes)
-    page.counter("relay_refusals_total", "Bad tickets, and requests above a limit.", relay.refused_count)
 
 
 def add_leases(page: MetricsPage, master: MasterService) -> None:

@@ -2,7 +2,7 @@
 
 import logging
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 import trio
@@ -11,10 +11,9 @@ from wormfs.audit.records import RecordKind
 from wormfs.core.auth.access import Permission
 from wormfs.core.errors import NotMasterError, WormError
 from wormfs.core.timings import BOUNDS_S
-from wormfs.hosting.network.relay import Relay
 from wormfs.master.service import MasterService
 from wormfs.metrics.endpoint import METRICS_TYPE, Endpoint, EndpointRoute
-from wormfs.metrics.page import new_page
+from wormfs.metrics.page import MetricsPage, new_page
 from wormfs.metrics.process import ProcessFigures
 from wormfs.metrics.report import process_report
 from wormfs.node.chunks.service import ChunkCounts
@@ -71,7 +70,7 @@ class MonitoringService:
         self._master: MasterService | None = None
         self._retention: BackupRetention | None = None
         self.backups: BackupRecords = self._shared
-        self.relay: Relay | None = None
+        self.more_metrics: list[Callable[[MetricsPage], None]] = []
         self._status = cluster_pb2.StatusReply()
         self._status_s = -math.inf
         registry.add(m.MONITORING_GET_METRICS, self._get_metrics, permission=Permission.VIEW)
@@ -139,8 +138,8 @@ class MonitoringService:
         )
         page.operations("node_request", "method", self._figures.timings)
         exposition.add_chunks(page, self._chunks, self._disks)
-        if self.relay is not None:
-            exposition.add_relay(page, self.relay)
+        for add in self.more_metrics:
+            add(page)
         if master is not None:
             exposition.add_leases(page, master)
             exposition.add_status(page, self._status)

@@ -8,8 +8,8 @@ from wormfs.audit.trail import NO_TRAIL
 from wormfs.codec.checksums import block_checksums
 from wormfs.codec.chunk_format import pack_header, parse_header
 from wormfs.core.auth.identities import Kind
+from wormfs.hosting.hosted_role import HostedRole
 from wormfs.node.chunks.disks import NodeDisks
-from wormfs.node.hosted_role import HostedRole
 from wormfs.settings.hosting import HostingConfig
 from wormfs.settings.node import MetadataConfig, NodeConfig, PolicyConfig, SecurityConfig
 from wormfs.sim.node import CHUNK_BYTES, PORT, SimNode

@@ -5,24 +5,18 @@ from collections.abc import Iterator
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.auth.accounts import check_whole_account
 from wormfs.core.auth.identities import owner_of
-from wormfs.core.errors import NotFoundError, NotSupportedError, RefusedError
+from wormfs.core.errors import NotFoundError, RefusedError
 from wormfs.core.wording import human_bytes
+from wormfs.hosting.admin.parts import watch_of
+from wormfs.hosting.workers.watch import HostWatch
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.problems import Grade, Problem
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import hosts_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
-from wormfs.settings.hosting import HOSTING_IS_OFF
-from wormfs.workers.hosts.watch import HostWatch
 
 NOTED_BELOW = 900
 """`status` names a disk with a lower reputation."""
-
-
-def _watch_of(cluster: Cluster) -> HostWatch:
-    if cluster.hosts is None:
-        raise NotSupportedError(HOSTING_IS_OFF)
-    return cluster.hosts
 
 
 def _disks(cluster: Cluster, watch: HostWatch) -> Iterator[pb.HostedDisk]:
@@ -49,7 +43,7 @@ async def list_hosts(cluster: Cluster, principal: Principal, _: pb.ListHostsRequ
     sees_all = Permission.VIEW in principal.permissions
     if not sees_all and not principal.account:
         raise RefusedError(f"{principal.short} may not do this: only users and viewers see hosted disks")
-    watch = _watch_of(cluster)
+    watch = watch_of(cluster)
     disks = [each for each in _disks(cluster, watch) if sees_all or each.owner == principal.account]
     return pb.ListHostsReply(disks=disks, day=watch.history.progress.day)
 
@@ -57,21 +51,23 @@ async def list_hosts(cluster: Cluster, principal: Principal, _: pb.ListHostsRequ
 @operation(m.HOSTS_PARDON, Permission.ADMINISTER)
 async def pardon(cluster: Cluster, _: Principal, request: pb.PardonRequest) -> Empty:
     """Forget the history of a hosted disk. Raises NotFoundError, NotSupportedError."""
-    watch = _watch_of(cluster)
+    watch = watch_of(cluster)
     if request.disk not in cluster.nodes.hosted:
         raise NotFoundError(f"there is no hosted disk {request.disk}: `wormfs hosts list` shows all")
     watch.history.pardon(request.disk)
     return Empty()
 
 
-def host_problems(cluster: Cluster) -> Iterator[Problem]:
+def unproved_hosts(cluster: Cluster) -> Iterator[Problem]:
+    """The problem of a master that has hosted nodes, although hosting is off."""
+    if cluster.nodes.hosted:
+        text = "there are hosted nodes, but hosting is off on the master: nobody asks them for proofs"
+        yield Problem(Grade.DEGRADED, text, "set `hosting.enabled` on all servers that may be master")
+
+
+def host_problems(cluster: Cluster, watch: HostWatch) -> Iterator[Problem]:
     """Which hosted disks have a low reputation, and why."""
-    if cluster.hosts is None:
-        if cluster.nodes.hosted:
-            text = "there are hosted nodes, but hosting is off on the master: nobody asks them for proofs"
-            yield Problem(Grade.DEGRADED, text, "set `hosting.enabled` on all servers that may be master")
-        return
-    for each in _disks(cluster, cluster.hosts):
+    for each in _disks(cluster, watch):
         if each.reputation >= NOTED_BELOW or not (each.online or each.chunk_bytes):
             continue
         subject = f"disk {each.disk}"

@@ -12,10 +12,9 @@ from wormfs.audit.trail import Trail
 from wormfs.core.errors import ConfigError
 from wormfs.core.wording import counted
 from wormfs.hosting.network import uplinks
-from wormfs.hosting.network.choice import relays_in
+from wormfs.hosting.proof_service import register_proofs
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.chunks.drain import Drain
-from wormfs.node.chunks.proving import register_proofs
 from wormfs.node.chunks.service import ChunkService
 from wormfs.node.parts import node_info
 from wormfs.node.registration import NodeRegistration
@@ -23,6 +22,7 @@ from wormfs.node.trust.maintenance import IdentityMaintenance
 from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.registry import Registry
+from wormfs.rpc.relay_choice import relays_in
 from wormfs.rpc.relayed import VIA
 from wormfs.rpc.sockets import TcpAddress
 from wormfs.rpc.stream_server import serve_streams

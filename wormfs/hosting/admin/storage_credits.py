@@ -11,11 +11,12 @@ from wormfs.core.alert_names import AlertName
 from wormfs.core.auth.access import Permission, Principal, authorize
 from wormfs.core.auth.accounts import check_whole_account, key_of
 from wormfs.core.auth.identities import owner_of
-from wormfs.core.errors import NotSupportedError, RefusedError
+from wormfs.core.errors import RefusedError
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.bookings import CLUSTER, HISTORY_DAYS, PROVIDER, Balance, BookingKind, Payment
 from wormfs.core.shares.membership import share_named
 from wormfs.core.wording import counted
+from wormfs.hosting.admin.parts import bookkeeper_of
 from wormfs.hosting.bookkeeper import Bookkeeper
 from wormfs.hosting.ledger import CREDIT_UNITS, account_named, check_account, credits_text, decide_set_payer
 from wormfs.hosting.standing import REMEDY, AccountStanding, Outlook
@@ -29,13 +30,6 @@ DAYS_DEFAULT = 31
 PAYMENTS_DEFAULT, PAYMENTS_MAX = 100, 1000
 PROBLEMS_MAX = 10
 """`wormfs status` names so many accounts, and counts the others."""
-
-
-def bookkeeper_of(cluster: Cluster) -> Bookkeeper:
-    """Raises NotSupportedError if hosting is off."""
-    if cluster.bookkeeper is None:
-        raise NotSupportedError("this cluster has no storage credits: set `hosting.enabled` on its servers")
-    return cluster.bookkeeper
 
 
 def _account(cluster: Cluster, principal: Principal, text: str, *, pays: bool = False) -> str:
@@ -215,9 +209,9 @@ def _kind_name(kind: int) -> str:
     return f"BOOKING_KIND_{BookingKind(kind).name}"
 
 
-def credit_problems(cluster: Cluster) -> Iterator[Problem]:
+def credit_problems(bookkeeper: Bookkeeper) -> Iterator[Problem]:
     """Accounts that run out, the worst first. They are notes: the cluster itself is well."""
-    outlooks = cluster.bookkeeper.outlooks() if cluster.bookkeeper is not None else []
+    outlooks = bookkeeper.outlooks()
     short = sorted([each for each in outlooks if each.warning], key=lambda each: -each.standing)
     for each in short[:PROBLEMS_MAX]:
         alert: AlertName = "CreditsLow" if each.standing is AccountStanding.WARNED else "CreditsOut"

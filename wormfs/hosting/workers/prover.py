@@ -14,13 +14,13 @@ from wormfs.core.layout.owners import chunk_key
 from wormfs.core.model.records import FileStripe
 from wormfs.hosting import proofs
 from wormfs.hosting.proofs import Challenge, ProofAnswer, ProofVerdict, Reply
+from wormfs.hosting.workers.history import HostHistory
 from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.chunk_ids import id_from
 from wormfs.rpc.methods import PROOFS_PROVE
 from wormfs.rpc.v1 import hosts_pb2 as pb
-from wormfs.workers.hosts.history import HostHistory
 from wormfs.workers.repair import Repair
 
 TIMEOUT_S = 6.0

@@ -20,13 +20,13 @@ from wormfs.core.errors import NotMasterError, WormError
 from wormfs.core.model.records import FileStripe
 from wormfs.core.placement.spreading import Levels, plan_moves
 from wormfs.hosting.ledger import Kept
+from wormfs.hosting.workers.history import HostHistory
+from wormfs.hosting.workers.prover import Prover
 from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.settings.hosting import HostingConfig
 from wormfs.system.worker import Worker
-from wormfs.workers.hosts.history import HostHistory
-from wormfs.workers.hosts.prover import Prover
 from wormfs.workers.repair import Repair
 from wormfs.workers.walk import Page, StripeWalk, Task, work_through
 

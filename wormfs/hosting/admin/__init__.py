@@ -1,0 +1,1 @@
+"""The admin operations that hosting adds to a master."""
