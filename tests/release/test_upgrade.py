@@ -91,11 +91,14 @@ def test_upgrade_and_downgrade_under_load(engine: str, short_folder: Callable[[]
         OLD.run("wormfs", "dev", "up", "--dir", cluster.folder, *size)
         with load.running(OLD.mount(cluster, "old"), NEW.mount(cluster, "new")):
             load.goes_on()
+            with logged_in(cluster, OLD) as client:
+                old_link = client.post("/api/v1/links", json={"path": "/old-0"}).json()["url"]
             if engine == "etcd":
                 begin_upgrade_of_etcd_and_go_back(cluster, load)
             roll(cluster, OLD, NEW, load)
             with logged_in(cluster) as client:  # the way back stays open after the web page was used
-                client.post("/api/v1/links", json={"path": "/old-0"}).raise_for_status()
+                assert client.post("/api/v1/links", json={"path": "/old-0"}).json()["number"]
+                assert client.get(old_link).status_code == 200
             if engine == "etcd":
                 keep_new_etcd(cluster)
             roll(cluster, NEW, OLD, load)

@@ -56,3 +56,26 @@ def test_the_audit_is_searched_between_two_times(site):
     found = ok(site.admin.get("/audit", params={"since_ns": times[1], "until_ns": times[1]}))["records"]
     assert [each["path"] for each in found if each["kind"] == "change"] == ["/middle"]
     assert not ok(site.admin.get("/audit", params={"until_ns": "2001-01-01"}))["records"]
+
+
+def test_links_are_listed_and_revoked_one_by_one(site):
+    eve, other = site.new_user("eve", uid=0), site.new_user("eve2", uid=0)
+    program = site.client(site.new_key("eve/program"))
+    ok(put(eve, "/listed"))
+    first, second, _ = (ok(each.post("/links", json={"path": "/listed"})) for each in (eve, program, other))
+    listed = ok(eve.get("/account/links"))["links"]
+    assert [(each["number"], each["maker"], each["path"]) for each in listed] == [
+        (second["number"], "eve/program", "/listed"),
+        (first["number"], "eve", "/listed"),
+    ]
+    assert ok(site.unauthenticated.get(listed[1]["url"])) == b"x"
+    assert first["number"] not in site.admin.get("/logins").raise_for_status().text
+
+    refused(program.get("/account/links"), 403)
+    refused(other.delete(f"/account/links/{first['number']}"), 404)
+    ok(eve.delete(f"/account/links/{first['number']}"))
+    for url in (first["url"], listed[1]["url"]):
+        refused(site.unauthenticated.get(url), 404)
+    assert ok(site.unauthenticated.get(second["url"])) == b"x"
+    ok(eve.delete("/account/links"))
+    assert ok(eve.get("/account/links")) == {"links": []}

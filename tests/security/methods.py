@@ -31,7 +31,7 @@ FOR_OTHERS = {
     "Access": "Enforce FetchTable Forward ListRights Revoke SetRights",
     "Accounts": "AddAccount CreateKey EndLogins FindLogin ListAccounts ListKeys ListLogins LogIn "
     "RemoveAccount RevokeKey SetPassword SignUp "
-    "CreateOwnKey EndOwnLinks ListOwnKeys RevokeOwnKey SetOwnPassword",
+    "AddOwnLink CreateOwnKey EndOwnLink EndOwnLinks ListLinks ListOwnKeys RevokeOwnKey SetOwnPassword",
     "Audit": "Check CheckTrail ReadPast ReadTrail Search",
     "Catalog": "PutCatalogChunk TrimCatalog",
     "DiskHealth": "ExchangeDiskRecords",

@@ -123,13 +123,18 @@ def test_drives_are_described_charts_have_a_past_and_alerts_are_silenced(tab, si
 
 
 def test_a_user_without_a_role_makes_a_key_and_changes_the_password(tab, site):
-    site.new_user("ben", uid=1000)
+    ben = site.new_user("ben", uid=0)
+    ok(put(ben, "/<b>sent"))
+    url = ok(ben.post("/links", json={"path": "/<b>sent"}))["url"]
     tab.button("Log out").click()
     tab.log_in("ben", PASSWORD)
     tab.page.get_by_role("link", name="ben").click()
     tab.do("Create an API key", {"Name": "ben/laptop"})
     assert ok(site.client(tab.copied()).get("/session"))["name"] == "ben/laptop"
     picture(tab, "account")
+    tab.do("Revoke the link to /<b>sent")
+    tab.shows("You have no sharing links")
+    assert site.unauthenticated.get(url).status_code == 404
     tab.do("End all links")
     with tab.failing("401"):  # the live connection ends with the old login
         tab.do("Change your password", {"Old password": PASSWORD, "New password": "another long password"})

@@ -1,6 +1,6 @@
 """What administrators and people change about accounts, API keys and logins. Pure rules."""
 
-from wormfs.core.auth.accounts import Account, Login, ended_logins
+from wormfs.core.auth.accounts import Account, Login, ended_logins, link_key
 from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.rights import ApiKey, Rights
 from wormfs.core.errors import ExistsError, NotFoundError
@@ -18,6 +18,9 @@ from wormfs.core.state import Decision, StateView
 
 KEY_SHOWN_NS = 30 * 86400 * 10**9
 """An API key is shown for this long after it expired."""
+LINKS_MAX = 1000
+LINKS_MAX_BYTES = 1 << 20
+"""Limits of one account's recorded sharing links, and of their notes together."""
 
 
 def existing_account(view: StateView, name: str) -> Account:
@@ -45,25 +48,44 @@ def decide_add_account(view: StateView, account: Account, rights: Rights) -> Dec
 def decide_set_password(view: StateView, name: str, password_hash: str) -> Decision:
     """Give an account another password. Whoever knew the old one is logged out. Raises NotFoundError."""
     changed = existing_account(view, name).with_new_mark()._replace(password_hash=password_hash)
-    return Decision((AccountSet(changed), *_ended(view.accounts.logins(name))))
+    return Decision((AccountSet(changed), *_ended(view.accounts.logins(name) + view.accounts.links(name))))
 
 
 def decide_end_links(view: StateView, name: str) -> Decision:
     """End all sharing links of an account. Raises NotFoundError."""
-    return Decision((AccountSet(existing_account(view, name).with_new_mark()),))
+    return Decision(
+        (AccountSet(existing_account(view, name).with_new_mark()), *_ended(view.accounts.links(name)))
+    )
+
+
+def decide_add_link(view: StateView, record: Login) -> Decision:
+    """Record a sharing link, and forget the account's expired ones. Beyond the limits nothing happens."""
+    links = view.accounts.links(existing_account(view, record.account).name)
+    kept = [record, *[each for each in links if record.made_ns < each.until_ns]]
+    if len(kept) > LINKS_MAX or sum(len(each.address.encode()) for each in kept) > LINKS_MAX_BYTES:
+        return Decision(())
+    return Decision((*_ended(ended_logins(links, record.made_ns)), LoginBegun(record)))
+
+
+def decide_end_link(view: StateView, name: str, number: str) -> Decision:
+    """Revoke one recorded sharing link of an account. Raises NotFoundError."""
+    record = view.accounts.login(link_key(name, number))
+    if record is None:
+        raise NotFoundError("you have no sharing link with this number: list your links again")
+    return Decision(_ended([record]))
 
 
 def decide_set_rights(view: StateView, rights: Rights) -> Decision:
     """Replace the rights of an identity. An account that may lose files by that loses its sharing links.
 
-    Links are not stored. Without a new mark they would work again when the access comes back.
+    Otherwise they would work again when the access comes back.
     """
     before = view.access.table.rights.get(rights.identity)
     kind, _, name = rights.identity.partition("/")
     account = view.accounts.get(name) if kind == Kind.USER else None
     if account is None or before is None or _keeps_files(before, rights):
         return Decision((RightsSet(rights),))
-    return Decision((RightsSet(rights), AccountSet(account.with_new_mark())))
+    return Decision((RightsSet(rights), *decide_end_links(view, name).events))
 
 
 def _keeps_files(before: Rights, after: Rights) -> bool:

@@ -477,6 +477,9 @@ class AccountsView(Protocol):
     def logins(self, account: str = "") -> list[Login]:
         """Those of an account, or of all; the newest first."""
 
+    def links(self, account: str = "") -> list[Login]:
+        """As `logins`, for the records of sharing links."""
+
 
 class Accounts(AccountsView, Protocol):
     """Accounts and logins, as `apply` may change them."""

@@ -62,6 +62,18 @@ class Login(NamedTuple):
     """Where the person logged in from."""
 
 
+LINK_PREFIX = "~link/"
+
+
+def link_key(account: str, number: str) -> str:
+    """The `secret_hash` of the Login that records a sharing link; its `address` is the link's note.
+
+    No secret has such a hash, so nobody can log in with the record. A table for links would keep
+    release 0.4.0 from reading the state.
+    """
+    return f"{LINK_PREFIX}{account}/{number}"
+
+
 def key_text(name: str, secret: str) -> str:
     """An API key as programs show it."""
     return f"{_FORMAT}.{name}.{secret}"

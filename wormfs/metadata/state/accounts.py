@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Sequence
 
-from wormfs.core.auth.accounts import Account, Login
+from wormfs.core.auth.accounts import LINK_PREFIX, Account, Login, link_key
 
 
 class SqliteAccounts:
@@ -37,8 +37,17 @@ class SqliteAccounts:
 
     def logins(self, account: str = "") -> list[Login]:
         """Those of an account, or of all; the newest first."""
+        return [each for each in self._between("", LINK_PREFIX) if account in ("", each.account)]
+
+    def links(self, account: str = "") -> list[Login]:
+        """As `logins`, for the records of sharing links."""
+        prefix = link_key(account, "") if account else LINK_PREFIX
+        return self._between(prefix, f"{prefix}~")
+
+    def _between(self, first: str, end: str) -> list[Login]:
         rows = self._execute(
-            "SELECT * FROM logins WHERE ? IN (account, '') ORDER BY made_ns DESC, number", (account,)
+            "SELECT * FROM logins WHERE secret_hash >= ? AND secret_hash < ? ORDER BY made_ns DESC, number",
+            (first, end),
         )
         return [Login._make(row) for row in rows]
 

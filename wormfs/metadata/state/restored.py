@@ -122,7 +122,7 @@ def begin_again(state: SqliteState) -> None:
         for allocation in state.allocations.of_session(session.session_id):
             state.allocations.delete(allocation.stripe_id)
         state.sessions.delete(session.session_id)
-    state.accounts.delete_logins([login.number for login in state.accounts.logins()])
+    state.accounts.delete_logins([each.number for each in state.accounts.logins() + state.accounts.links()])
     stripe_id = state.allocations.next_id + NUMBERS_STEP
     state.allocations.use_id(stripe_id)
     state.inodes.use_number(state.inodes.next_number + NUMBERS_STEP)

@@ -1,10 +1,14 @@
 """What a user who is logged in may do for the own account, without a role."""
 
+import secrets
+
 from wormfs.audit.records import RecordKind
-from wormfs.core.account_changes import decide_end_links
+from wormfs.core.account_changes import decide_add_link, decide_end_link, decide_end_links, existing_account
 from wormfs.core.auth.access import Permission, Principal, authorize
+from wormfs.core.auth.accounts import Login, link_key
 from wormfs.core.auth.rights import Role
-from wormfs.core.errors import BusyError, NotFoundError, RefusedError
+from wormfs.core.errors import BusyError, NoSpaceError, NotFoundError, RefusedError
+from wormfs.core.state import StateView
 from wormfs.node.admin import accounts
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.rpc import methods as m
@@ -15,11 +19,11 @@ KEYS_MAX = 20
 """Every node has a copy of all keys, so a user without a role may have only this many."""
 
 
-def _own_name(principal: Principal) -> str:
+def _own_name(principal: Principal, *, keys_too: bool = False) -> str:
     """Raises RefusedError for a machine, and for an API key: it could outlive its own limits."""
     if not principal.account:
         authorize(principal, Permission.ADMINISTER)  # a machine gets the same refusal as for all of Accounts
-    if not principal.account or principal.short != principal.account:
+    if not principal.account or (principal.short != principal.account and not keys_too):
         raise RefusedError("only a user who has logged in with a password may do this")
     return principal.account.partition("/")[2]
 
@@ -91,3 +95,54 @@ async def end_own_links(cluster: Cluster, principal: Principal, _: Empty) -> Emp
     await accounts.wait_known(cluster)
     cluster.trail.add(RecordKind.ADMIN, principal, m.ACCOUNTS_END_OWN_LINKS.short_name)
     return Empty()
+
+
+@operation(m.ACCOUNTS_ADD_OWN_LINK, Permission.CONNECT)
+async def add_own_link(cluster: Cluster, principal: Principal, request: pb.LinkRecord) -> pb.LinkRecord:
+    """Record a sharing link if that is possible now. A link works without a record, too."""
+    name, number = _own_name(principal, keys_too=True), secrets.token_hex(8)
+    if not cluster.nodes.have_one_version:  # an older server would refuse a recorded link
+        return pb.LinkRecord()
+    machine = cluster.machine
+    record = Login(number, name, link_key(name, number), machine.now_ns(), request.until_ns, request.note)
+    try:
+        if not machine.change(lambda state: decide_add_link(state, record)).events:
+            return pb.LinkRecord()
+    except NoSpaceError:
+        return pb.LinkRecord()
+    await machine.log.wait_durable(machine.sequence)
+    return _link_message(record)
+
+
+@operation(m.ACCOUNTS_END_OWN_LINK, Permission.CONNECT)
+async def end_own_link(cluster: Cluster, principal: Principal, request: pb.EndLinkRequest) -> Empty:
+    """Revoke one of the caller's sharing links. Raises NotFoundError."""
+    name, machine = _own_name(principal), cluster.machine
+    machine.change(lambda state: decide_end_link(state, name, request.number))
+    await machine.log.wait_durable(machine.sequence)
+    cluster.trail.add(
+        RecordKind.ADMIN, principal, f"{m.ACCOUNTS_END_OWN_LINK.short_name} number={request.number}"
+    )
+    return Empty()
+
+
+@operation(m.ACCOUNTS_LIST_LINKS, Permission.VIEW)
+async def list_links(cluster: Cluster, _: Principal, request: pb.ListLinksRequest) -> pb.ListLinksReply:
+    """The recorded links of an account. Only a web server can read their notes. Raises NotFoundError."""
+
+    def find(state: StateView) -> list[Login]:
+        name = existing_account(state, request.account).name
+        if not request.number:
+            return state.accounts.links(name)
+        record = state.accounts.login(link_key(name, request.number))
+        return [] if record is None else [record]
+
+    now_ns = cluster.machine.now_ns()
+    found = cluster.machine.read(find)
+    return pb.ListLinksReply(links=[_link_message(each) for each in found if now_ns < each.until_ns])
+
+
+def _link_message(record: Login) -> pb.LinkRecord:
+    return pb.LinkRecord(
+        number=record.number, note=record.address, made_ns=record.made_ns, until_ns=record.until_ns
+    )

@@ -177,3 +177,35 @@ class FindLoginRequest(_message.Message):
     SECRET_HASH_FIELD_NUMBER: _ClassVar[int]
     secret_hash: str
     def __init__(self, secret_hash: _Optional[str] = ...) -> None: ...
+
+class LinkRecord(_message.Message):
+    __slots__ = ("number", "note", "made_ns", "until_ns")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    NOTE_FIELD_NUMBER: _ClassVar[int]
+    MADE_NS_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_NS_FIELD_NUMBER: _ClassVar[int]
+    number: str
+    note: str
+    made_ns: int
+    until_ns: int
+    def __init__(self, number: _Optional[str] = ..., note: _Optional[str] = ..., made_ns: _Optional[int] = ..., until_ns: _Optional[int] = ...) -> None: ...
+
+class EndLinkRequest(_message.Message):
+    __slots__ = ("number",)
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    number: str
+    def __init__(self, number: _Optional[str] = ...) -> None: ...
+
+class ListLinksRequest(_message.Message):
+    __slots__ = ("account", "number")
+    ACCOUNT_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    account: str
+    number: str
+    def __init__(self, account: _Optional[str] = ..., number: _Optional[str] = ...) -> None: ...
+
+class ListLinksReply(_message.Message):
+    __slots__ = ("links",)
+    LINKS_FIELD_NUMBER: _ClassVar[int]
+    links: _containers.RepeatedCompositeFieldContainer[LinkRecord]
+    def __init__(self, links: _Optional[_Iterable[_Union[LinkRecord, _Mapping]]] = ...) -> None: ...

@@ -121,6 +121,21 @@ class AccountsStub:
                 request_serializer=wormfs_dot_v1_dot_types__pb2.Empty.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_types__pb2.Empty.FromString,
                 _registered_method=True)
+        self.AddOwnLink = channel.unary_unary(
+                '/wormfs.v1.Accounts/AddOwnLink',
+                request_serializer=wormfs_dot_v1_dot_accounts__pb2.LinkRecord.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_accounts__pb2.LinkRecord.FromString,
+                _registered_method=True)
+        self.EndOwnLink = channel.unary_unary(
+                '/wormfs.v1.Accounts/EndOwnLink',
+                request_serializer=wormfs_dot_v1_dot_accounts__pb2.EndLinkRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+                _registered_method=True)
+        self.ListLinks = channel.unary_unary(
+                '/wormfs.v1.Accounts/ListLinks',
+                request_serializer=wormfs_dot_v1_dot_accounts__pb2.ListLinksRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_accounts__pb2.ListLinksReply.FromString,
+                _registered_method=True)
 
 
 class AccountsServicer:
@@ -246,6 +261,27 @@ class AccountsServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def AddOwnLink(self, request, context):
+        """records a sharing link. No `number` in the reply: it was not recorded
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def EndOwnLink(self, request, context):
+        """at once
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListLinks(self, request, context):
+        """those that have not expired
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_AccountsServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -333,6 +369,21 @@ def add_AccountsServicer_to_server(servicer, server):
                     servicer.EndOwnLinks,
                     request_deserializer=wormfs_dot_v1_dot_types__pb2.Empty.FromString,
                     response_serializer=wormfs_dot_v1_dot_types__pb2.Empty.SerializeToString,
+            ),
+            'AddOwnLink': grpc.unary_unary_rpc_method_handler(
+                    servicer.AddOwnLink,
+                    request_deserializer=wormfs_dot_v1_dot_accounts__pb2.LinkRecord.FromString,
+                    response_serializer=wormfs_dot_v1_dot_accounts__pb2.LinkRecord.SerializeToString,
+            ),
+            'EndOwnLink': grpc.unary_unary_rpc_method_handler(
+                    servicer.EndOwnLink,
+                    request_deserializer=wormfs_dot_v1_dot_accounts__pb2.EndLinkRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_types__pb2.Empty.SerializeToString,
+            ),
+            'ListLinks': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListLinks,
+                    request_deserializer=wormfs_dot_v1_dot_accounts__pb2.ListLinksRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_accounts__pb2.ListLinksReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -795,6 +846,87 @@ class Accounts:
             '/wormfs.v1.Accounts/EndOwnLinks',
             wormfs_dot_v1_dot_types__pb2.Empty.SerializeToString,
             wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AddOwnLink(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Accounts/AddOwnLink',
+            wormfs_dot_v1_dot_accounts__pb2.LinkRecord.SerializeToString,
+            wormfs_dot_v1_dot_accounts__pb2.LinkRecord.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def EndOwnLink(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Accounts/EndOwnLink',
+            wormfs_dot_v1_dot_accounts__pb2.EndLinkRequest.SerializeToString,
+            wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListLinks(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Accounts/ListLinks',
+            wormfs_dot_v1_dot_accounts__pb2.ListLinksRequest.SerializeToString,
+            wormfs_dot_v1_dot_accounts__pb2.ListLinksReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -107,6 +107,7 @@ ROUTES = {
         Route("POST /account/api-keys", m.ACCOUNTS_CREATE_OWN_KEY, "Create an own API key", _OWN_KEY),
         Route("DELETE /account/api-keys/{name:path}", m.ACCOUNTS_REVOKE_OWN_KEY, "Revoke an own API key"),
         Route("DELETE /account/links", m.ACCOUNTS_END_OWN_LINKS, "End all own sharing links"),
+        Route("DELETE /account/links/{number}", m.ACCOUNTS_END_OWN_LINK, "Revoke an own sharing link"),
     ),
     "audit": (Route("POST /audit/verify", m.AUDIT_CHECK, "Verify the audit trails", slow=True),),
     "monitoring": (

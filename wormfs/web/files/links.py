@@ -1,4 +1,4 @@
-"""Sharing links. A link is an encrypted note that every server of the cluster can read: nothing is stored."""
+"""Sharing links. A link is an encrypted note that every server of the cluster can read."""
 
 import base64
 import json
@@ -25,6 +25,8 @@ class LinkToken(NamedTuple):
     """As in Person. An API key of the same name that was made later is not the maker."""
     until_ns: int
     """Nanoseconds since 1970 UTC."""
+    number: str = ""
+    """Of its record at the master: the link ends with that record. Empty: it has none."""
 
 
 class Links:
@@ -39,12 +41,15 @@ class Links:
 
     def token_of(self, link: LinkToken) -> str:
         """The text for the URL."""
-        return self._cipher().encrypt(json.dumps(link, ensure_ascii=False).encode()).decode().rstrip("=")
+        # Release 0.4.0 cannot check a record. Text behind the JSON makes it refuse the link.
+        text = f"{json.dumps(link[:-1], ensure_ascii=False)}\n{link.number}"
+        return self._cipher().encrypt(text.encode()).decode().rstrip("=")
 
     def read(self, token: str, now_ns: int) -> LinkToken:
         """The link of a token. Raises NotFoundError for a false token, and after the link's end."""
         try:
-            link = LinkToken(*json.loads(self._cipher().decrypt(token + "=" * (-len(token) % 4))))
+            fields, _, number = self._cipher().decrypt(token + "=" * (-len(token) % 4)).partition(b"\n")
+            link = LinkToken(*json.loads(fields))._replace(number=number.decode())
         except (InvalidToken, ValueError):
             raise NotFoundError(ENDED) from None
         if now_ns >= link.until_ns:

@@ -1,7 +1,8 @@
 // The own password, API keys and sharing links. Every user has this page.
 import { api, session, useGet } from "../core/api.js";
+import { date } from "../core/format.js";
 import { html } from "../core/view.js";
-import { ask, closeDialogs } from "../ui/dialogs.js";
+import { ask, closeDialogs, showToCopy } from "../ui/dialogs.js";
 import { Button, Card, Loaded, Page, Table } from "../ui/parts.js";
 import { createKey, KEYS, PASSWORD } from "./access-users.js";
 
@@ -35,6 +36,24 @@ const endLinks = () => ask("End all your sharing links", {
   run: () => api.delete("/account/links").then(() => "Your sharing links have ended."),
 });
 
+const revokeLink = (link) => ask(`Revoke the link to ${link.path}`, {
+  text: "Nobody can start a download through it any more.",
+  verb: "Revoke",
+  danger: true,
+  run: () => api.delete(`/account/links/${link.number}`),
+});
+
+const LINKS = {
+  File: (link) => html`<b>${link.path}</b>`,
+  "Made by": (link) => link.maker,
+  "Good until": (link) => date(link.until_ns),
+};
+
+const linkActions = (link) => html`
+  <${Button} kind="small" label="Show the link to ${link.path}"
+    onClick=${() => showToCopy("Sharing link", `The link ends on ${date(link.until_ns)}.`, link.url)}>Show<//>
+  <${Button} kind="small" label="Revoke the link to ${link.path}" onClick=${() => revokeLink(link)}>Revoke<//>`;
+
 export const Account = () => html`
   <${Page} title="Account of ${session.value.name}"
     actions=${html`<${Button} onClick=${changePassword}>Change your password<//>`}>
@@ -45,6 +64,10 @@ export const Account = () => html`
           html`<${Button} kind="small" label="Revoke ${name}" onClick=${() => revokeKey(name)}>Revoke<//>`} />`}
       <//>
     <//>
-    <${Card} title="Your sharing links" hint="The cluster keeps no list of links. To end a single one, move or rename its file."
-      actions=${html`<${Button} onClick=${endLinks}>End all links<//>`} />
+    <${Card} title="Your sharing links" hint="Links from before WormFS 0.5 are not listed. End all links ends those, too."
+      actions=${html`<${Button} onClick=${endLinks}>End all links<//>`}>
+      <${Loaded} of=${useGet("/account/links")}>${({ links }) => html`
+        <${Table} label="Your sharing links" rows=${links} columns=${LINKS} empty="You have no sharing links." actions=${linkActions} />`}
+      <//>
+    <//>
   <//>`;

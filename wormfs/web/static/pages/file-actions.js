@@ -57,7 +57,8 @@ export const makeLink = (path) => ask("Share by link", {
   verb: "Create the link",
   async run(values) {
     const link = await api.post("/links", { path, ...values });
-    showToCopy("Sharing link", `The link ends on ${date(link.until_ns)}.`, link.url);
+    const revoking = link.number ? "You can revoke it on your account's page." : "It could not be listed: only End all links revokes it.";
+    showToCopy("Sharing link", `The link ends on ${date(link.until_ns)}. ${revoking}`, link.url);
   },
 });
 
