@@ -227,7 +227,7 @@ lease: 6s
 silent_after: 3s
 # SIGTERM: how long requests under way, and commits of what gRPC clients wrote, may take to end.
 drain: 10s
-# Read on the master. A disk offline for so long is given up: what it held is rebuilt on others.
+# Read on the master. A disk offline for so long is marked out: what it held is rebuilt on others.
 repair_after: 5m
 # File bytes that repair rebuilds each second, at most; 0: as many as it can.
 repair_rate: 256MiB/s

@@ -61,7 +61,7 @@ def split_time(time_s: float) -> tuple[int, int]:
     return whole_s, int((time_s - whole_s) * _S_NS)
 
 
-class Packer:
+class ReplyPacker:
     """Packs replies, with the access times that this mount noted. Needs the compiled extension.
 
     The caller counts one more lookup of each inode in an `entry` or a `listing`.
@@ -80,8 +80,8 @@ def to_statvfs(reply: StatFsReply) -> StatvfsData:
     made.f_bsize = made.f_frsize = _BLOCK_BYTES
     made.f_blocks = reply.total_bytes // _BLOCK_BYTES
     made.f_bfree = reply.free_bytes // _BLOCK_BYTES
-    room_bytes = reply.room_bytes if reply.HasField("room_bytes") else reply.free_bytes
-    made.f_bavail = min(room_bytes, reply.free_bytes) // _BLOCK_BYTES
+    available_bytes = reply.room_bytes if reply.HasField("room_bytes") else reply.free_bytes
+    made.f_bavail = min(available_bytes, reply.free_bytes) // _BLOCK_BYTES
     made.f_files = reply.inode_count + reply.free_inodes
     made.f_ffree = made.f_favail = reply.free_inodes
     made.f_namemax = NAME_MAX_BYTES

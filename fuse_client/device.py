@@ -63,19 +63,19 @@ def attach(
 
 
 @contextlib.contextmanager
-def _captured_stderr() -> Iterator["_Reader"]:
+def _captured_stderr() -> Iterator["_DeviceReader"]:
     """Capture what C code prints to standard error: libfuse reports its errors only there."""
     with tempfile.TemporaryFile() as caught:
         before = os.dup(2)
         os.dup2(caught.fileno(), 2)
         try:
-            yield _Reader(caught.fileno())
+            yield _DeviceReader(caught.fileno())
         finally:
             os.dup2(before, 2)
             os.close(before)
 
 
-class _Reader:
+class _DeviceReader:
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
 

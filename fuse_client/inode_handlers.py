@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from pyfuse3 import FUSEError
 
-from fuse_client.attributes import ST_BLOCK_BYTES, Packer, io_size_bytes, split_time, to_statvfs
+from fuse_client.attributes import ST_BLOCK_BYTES, ReplyPacker, io_size_bytes, split_time, to_statvfs
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import Opcode, RawRequest, answers
 from fuse_client.tables import OpenFile
@@ -80,7 +80,7 @@ class InodeHandlers:
         self._tables.lookups.add(handle.inode)
         self._filesystem.pages.opened(handle)
         number = self._tables.files.add(OpenFile(handle, request.uid != 0))
-        return Packer(self._filesystem.access_times).entry(entry) + _OPEN_OUT.pack(number, 0, 0)
+        return ReplyPacker(self._filesystem.access_times).entry(entry) + _OPEN_OUT.pack(number, 0, 0)
 
     @answers(Opcode.STATX)
     async def statx(self, request: RawRequest) -> bytes:

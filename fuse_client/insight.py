@@ -76,7 +76,7 @@ class Insight:
         page.counter("mount_connects_total", "Attempts to open or resume the session.", session.attempts)
         page.counter("mount_recalls_total", "Leases that the master recalled.", session.recall_count)
         page.gauge(
-            "mount_unsaved_bytes", "Bytes that wait for write-back.", filesystem.write_back.unsaved_bytes
+            "mount_unsaved_bytes", "Bytes that wait for write-back.", filesystem.write_back.dirty_bytes
         )
         return page.text()
 

@@ -8,7 +8,7 @@ import errno
 import struct
 from typing import TYPE_CHECKING
 
-from fuse_client.attributes import Packer
+from fuse_client.attributes import ReplyPacker
 from fuse_client.counters import traffic
 from fuse_client.handlers import CAPABILITY, MountOperations
 from fuse_client.kernel_tables import KernelTables
@@ -44,7 +44,7 @@ class QuickAnswers:
 
     def __init__(self, filesystem: "FileSystem", tables: KernelTables, operations: MountOperations) -> None:
         self._filesystem = filesystem
-        self._pack = Packer(filesystem.access_times)
+        self._pack = ReplyPacker(filesystem.access_times)
         self._lacks = filesystem.known_missing
         self._keeps_cache = operations.keeps_cache
         self._may_fill = filesystem.pages.may_fill

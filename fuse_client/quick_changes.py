@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from fuse_client import native
-from fuse_client.attributes import Packer
+from fuse_client.attributes import ReplyPacker
 from fuse_client.handlers import MountOperations
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.quick_answers import OPEN_OUT, Answer
@@ -40,7 +40,7 @@ class QuickChanges:
         self._filesystem = filesystem
         self._own = filesystem.own
         self._commands = filesystem.session.own
-        self._pack = Packer(filesystem.access_times)
+        self._pack = ReplyPacker(filesystem.access_times)
         self._operations = operations
         self._tables = tables
 

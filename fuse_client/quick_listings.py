@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from fuse_client.attributes import Packer
+from fuse_client.attributes import ReplyPacker
 from fuse_client.handlers import DOTS, UNKNOWN_INODE, MountOperations
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import Opcode, answers_at_once
@@ -31,7 +31,7 @@ class QuickListings:
 
     def __init__(self, filesystem: "FileSystem", tables: KernelTables, operations: MountOperations) -> None:
         self._filesystem = filesystem
-        self._pack = Packer(filesystem.access_times)
+        self._pack = ReplyPacker(filesystem.access_times)
         self._reads = operations.reads
         self._listings = tables.listings
         self._lookups = tables.lookups

@@ -107,14 +107,14 @@ async def serve_mount(settings: MountSettings, on_ready: Callable[[], None]) -> 
             )
             try:
                 handlers = _raw_handlers(filesystem, tables, kernel, operations, settings.options)
-                upkeep = partial(_maintenance, filesystem, settings)
-                await _serve(settings.point, kernel, on_ready, handlers, upkeep)
+                maintenance = partial(_maintenance, filesystem, settings)
+                await _serve(settings.point, kernel, on_ready, handlers, maintenance)
                 failure: Exception | None = None
             except Exception as error:  # written bytes are flushed below all the same
                 failure = error
             finally:
                 stopping()
-                signal.signal(signal.SIGTERM, signal.SIG_IGN)  # a shutdown may send it again while we save
+                signal.signal(signal.SIGTERM, signal.SIG_IGN)  # a shutdown may send it again during the flush
                 tell_stopping()
                 phase = (
                     f"the cluster did not confirm within {settings.stop_s:.0f} s that all is written: "

@@ -8,7 +8,7 @@ import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from wormfs.aliases import AliasFinder
+from wormfs.alias_finder import AliasFinder
 
 if TYPE_CHECKING:
     from wormfs.fs.async_file import AsyncFile

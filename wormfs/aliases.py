@@ -1,21 +1,6 @@
-"""Keeps the import paths and names of released versions working after a module or a class is renamed."""
-
-import sys
-from collections.abc import Sequence
-from importlib import import_module
-from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
-from importlib.util import find_spec
-from pkgutil import resolve_name
-from types import CodeType, ModuleType
+"""The import paths and names of released versions, and their current ones. alias_finder.py applies them."""
 
 MODULES = {
-    "wormfs.hosting.network.choice": "wormfs.rpc.relay_choice",
-    "wormfs.hosting.reports": "wormfs.master.host_reports",
-    "wormfs.node.admin.storage_credits": "wormfs.hosting.admin.storage_credits",
-    "wormfs.node.admin.sign_up": "wormfs.hosting.admin.sign_up",
-    "wormfs.node.admin.hosts": "wormfs.hosting.admin.hosts",
-    "wormfs.node.chunks.proving": "wormfs.hosting.proof_service",
-    "wormfs.node.hosted_role": "wormfs.hosting.hosted_role",
     "wormfs.admin": "wormfs.web",
     "wormfs.cli.authorities": "wormfs.cli.ca",
     "wormfs.cli.dev_admin": "wormfs.dev.admin",
@@ -23,11 +8,13 @@ MODULES = {
     "wormfs.cli.gateway": "wormfs.client.gateway",
     "wormfs.cli.importing": "wormfs.system.importing",
     "wormfs.cli.mounts": "wormfs.system.mounts",
+    "wormfs.cli.nearby": "wormfs.fs.nearby",
     "wormfs.cli.node_user": "wormfs.node.user",
     "wormfs.cli.processes": "wormfs.system.processes",
     "wormfs.cli.snapshot_changes": "wormfs.fs.replication.changes",
     "wormfs.cli.snapshot_stream": "wormfs.fs.replication.stream",
     "wormfs.cli.snapshot_writer": "wormfs.fs.replication.writer",
+    "wormfs.cli.tree": "wormfs.fs.tree",
     "wormfs.client.content.extent_room": "wormfs.client.content.inline_space",
     "wormfs.client.going_over": "wormfs.client.tls_migration",
     "wormfs.client.leases.credits": "wormfs.client.leases.reservations",
@@ -91,19 +78,30 @@ MODULES = {
     "wormfs.core.totals": "wormfs.core.model.totals",
     "wormfs.core.unnamed": "wormfs.core.namespace.unnamed",
     "wormfs.core.writing": "wormfs.core.content.writing",
+    "wormfs.etcd.member.queries": "wormfs.etcd.queries",
     "wormfs.hosting.discovery": "wormfs.discovery.search",
     "wormfs.hosting.mdns": "wormfs.discovery.mdns",
+    "wormfs.hosting.network.choice": "wormfs.rpc.relay_choice",
+    "wormfs.hosting.reports": "wormfs.master.host_reports",
     "wormfs.master.early_answers": "wormfs.master.speculative_replies",
     "wormfs.master.own_commands": "wormfs.master.delegated_commands",
     "wormfs.master.unsaved": "wormfs.master.dirty_data",
     "wormfs.metadata.master": "wormfs.metadata.machine",
     "wormfs.metadata.operations.own": "wormfs.metadata.operations.delegated",
     "wormfs.metadata.state.kept_rows": "wormfs.metadata.state.undo_records",
+    "wormfs.metadata.state.kept_tables": "wormfs.metadata.state.undo_tables",
     "wormfs.node.access": "wormfs.rpc.access_copy",
+    "wormfs.node.admin.authorities": "wormfs.node.admin.ca_rotation",
+    "wormfs.node.admin.hosts": "wormfs.hosting.admin.hosts",
+    "wormfs.node.admin.sign_up": "wormfs.hosting.admin.sign_up",
+    "wormfs.node.admin.storage_credits": "wormfs.hosting.admin.storage_credits",
+    "wormfs.node.chunks.proving": "wormfs.hosting.proof_service",
+    "wormfs.node.hosted_role": "wormfs.hosting.hosted_role",
     "wormfs.node.hosts": "wormfs.hosting.workers",
     "wormfs.node.master": "wormfs.master",
     "wormfs.node.snapshots": "wormfs.master.snapshots",
     "wormfs.node.trust.going_over": "wormfs.node.trust.tls_migration",
+    "wormfs.node.trust.lost_authority": "wormfs.node.trust.lost_ca",
     "wormfs.node.trust.upkeep": "wormfs.node.trust.maintenance",
     "wormfs.node.upkeep": "wormfs.workers",
     "wormfs.rpc.strangers": "wormfs.rpc.unauthenticated",
@@ -113,28 +111,93 @@ MODULES = {
     "wormfs.settings.machine": "wormfs.system.machine",
     "wormfs.settings.service_manager": "wormfs.system.service_manager",
     "wormfs.sim.owner": "wormfs.sim.delegate",
+    "wormfs.web.files.transfer": "wormfs.fs.spools",
+    "wormfs.web.files.uploads": "wormfs.fs.uploads",
     "wormfs.workers.folding": "wormfs.workers.compaction",
     "wormfs.workers.given_up": "wormfs.workers.marked_out",
 }
 """The current name of each old module. The entry of a package also covers the modules in it."""
 
 NAMES: dict[str, dict[str, str]] = {
+    "fuse_client.attributes": {"Packer": "ReplyPacker", "take_set_id": "fuse_client.set_id:take_set_id"},
+    "fuse_client.counters": {"Traffic": "KernelTraffic"},
+    "fuse_client.tables": {"Listing": "OpenDirectory"},
+    "wormfs.audit.chain": {"Checked": "TrailCheck"},
+    "wormfs.audit.search": {"Wanted": "AuditQuery"},
+    "wormfs.cli.bench_work": {"Worker": "BenchThread"},
+    "wormfs.cli.commands": {"Group": "CommandGroup"},
+    "wormfs.cli.connection": {
+        "SEARCH_S": "wormfs.client.calls:SEARCH_S",
+        "master_map": "wormfs.client.calls:master_map",
+        "node_map": "wormfs.client.calls:node_map",
+        "call_master": "wormfs.client.calls:call_master",
+        "call_any_node": "wormfs.client.calls:call_any_node",
+        "wait_for_master": "wormfs.client.calls:wait_for_master",
+        "master_of": "wormfs.client.calls:master_of",
+        "refuse_other_cluster": "wormfs.client.calls:refuse_other_cluster",
+        "check_cluster": "wormfs.client.calls:check_cluster",
+    },
     "wormfs.cli.dev": {"STOP_TIMEOUT_S": "wormfs.dev.processes:STOP_TIMEOUT_S"},
+    "wormfs.cli.output": {
+        "to_plain": "wormfs.rpc.plain:to_plain",
+        "from_plain": "wormfs.rpc.plain:from_plain",
+        "enum_name": "wormfs.rpc.plain:enum_name",
+    },
+    "wormfs.cli.parsing": {"Version": "VersionAction"},
+    "wormfs.cli.profile": {"Call": "CallProfile", "Operation": "OperationProfile"},
     "wormfs.cli.snapshot_receive": {
         "Receipt": "wormfs.fs.replication.receiver:Receipt",
         "RECEIPT_S": "wormfs.fs.replication.receiver:RECEIPT_S",
     },
     "wormfs.cli.snapshot_send": {"WHOLE_BYTES": "wormfs.fs.replication.sender:WHOLE_BYTES"},
-    "wormfs.cli.undelete": {"Copy": "Version"},
+    "wormfs.cli.status": {
+        "ELECTION_S": "wormfs.client.status:ELECTION_S",
+        "without_master": "wormfs.client.status:without_master",
+    },
+    "wormfs.cli.undelete": {"Copy": "wormfs.fs.versions:SnapshotVersion"},
     "wormfs.client.caches.fetched_ahead": {"Tree": "FetchedTree"},
     "wormfs.client.caches.held_state": {"Directory": "HeldDirectory"},
     "wormfs.client.caches.known_directories": {"Change": "PendingChange", "Listing": "PendingListing"},
     "wormfs.client.caches.scans": {"Plan": "FetchPlan"},
-    "wormfs.client.content.inode_state": {"Storing": "StripeInFlight"},
+    "wormfs.client.content.buffers": {"BytesPool.acquire_room": "acquire_at_least"},
+    "wormfs.client.content.commits": {"EXTENTS_PER_COMMIT_BYTES": "INLINE_PER_COMMIT_BYTES"},
+    "wormfs.client.content.inline_space": {"ExtentRoom": "InlineSpace"},
+    "wormfs.client.content.inode_leases": {"InodeLeases.all_saved": "all_flushed"},
+    "wormfs.client.content.inode_state": {
+        "Storing": "StripeInFlight",
+        "InodeState.lay_extents": "lay_inline_data",
+        "InodeState.credit_bytes": "reserved_bytes",
+    },
+    "wormfs.client.content.overlay_plan": {"FOLDS_PER_OVERLAY": "COMPACTIONS_PER_OVERLAY"},
+    "wormfs.client.content.patch_reader": {
+        "READS_AT_ONCE": "wormfs.client.content.parallel_reads:READS_AT_ONCE"
+    },
+    "wormfs.client.delegated.grants": {
+        "ASK_AT": "wormfs.client.caches.misses:ASK_AT",
+        "ASK_EVERY": "wormfs.client.caches.misses:ASK_EVERY",
+        "NAMES_PER_CHANGE": "wormfs.client.caches.misses:NAMES_PER_CHANGE",
+        "COUNTED_MAX": "wormfs.client.caches.misses:COUNTED_MAX",
+    },
     "wormfs.client.delegated.operations": {"OwnAnswers": "DelegatedOperations"},
+    "wormfs.client.gateway": {"Gateway": "GrpcConnection"},
+    "wormfs.client.joining": {"fetch_authority": "fetch_ca"},
     "wormfs.client.leases.recalls": {"Recalls": "RecallHandler"},
     "wormfs.client.leases.reservations": {"Credits": "Reservations"},
+    "wormfs.client.leases.session_events": {"SessionEvents.on_lapse": "on_expiry"},
+    "wormfs.client.leases.write_back": {
+        "WriteBack.has_room": "has_space",
+        "WriteBack.make_room": "make_space",
+        "WriteBack.unsaved_bytes": "dirty_bytes",
+    },
+    "wormfs.client.leases.write_leases": {"WriteLeases.ready_to_save": "ready_to_flush"},
     "wormfs.client.master.delegated_commands": {"OwnCommands": "DelegatedCommands"},
+    "wormfs.client.master.lease": {"SessionLease.has_lapsed": "has_expired"},
+    "wormfs.client.master.owner": {
+        "SessionOwner.give_up_credits": "release_reservations",
+        "SessionOwner.on_asked_unsaved": "on_asked_dirty",
+        "SessionOwner.on_lapse": "on_expiry",
+    },
+    "wormfs.client.master.search": {"MasterSearch.strangers": "foreign_nodes"},
     "wormfs.client.requests.copying": {"Copying": "CopyRequests"},
     "wormfs.client.requests.flushing": {"Saving": "FlushRequests"},
     "wormfs.client.requests.names": {"Names": "NameRequests"},
@@ -143,54 +206,203 @@ NAMES: dict[str, dict[str, str]] = {
     "wormfs.client.requests.reading": {"Reading": "ReadRequests"},
     "wormfs.client.requests.sharing": {"Sharing": "StripeSharer"},
     "wormfs.client.requests.writing": {"Writing": "WriteRequests"},
+    "wormfs.codec.catalog_format": {"Kind": "CatalogKind", "Head": "CatalogHead"},
+    "wormfs.core.auth.tokens": {"Joining": "JoinView"},
+    "wormfs.core.batches": {"Limit": "BatchLimit"},
+    "wormfs.core.content": {
+        "MERGE_MAX_BYTES": "wormfs.core.layout.file_map:MERGE_MAX_BYTES",
+        "SCATTERED_SHARE": "wormfs.core.layout.file_map:SCATTERED_SHARE",
+        "plan_write": "wormfs.core.layout.file_map:plan_write",
+        "plan_truncate": "wormfs.core.layout.file_map:plan_truncate",
+        "complete_stripe": "wormfs.core.layout.file_map:complete_stripe",
+        "extents_max_bytes": "wormfs.core.layout.file_map:inline_limit_bytes",
+        "check_extents": "wormfs.core.layout.file_map:check_inline_data",
+        "plan_fold": "wormfs.core.layout.file_map:plan_compact",
+    },
+    "wormfs.core.content.copying": {"COPY_MAX_EXTENT_BYTES": "COPY_MAX_INLINE_BYTES"},
+    "wormfs.core.content.writing": {"Placement": "AllocatedPlacement", "decide_fold": "decide_compact"},
+    "wormfs.core.events": {"Upkeep": "Maintenance"},
+    "wormfs.core.layout.overlays": {"has_room": "has_space"},
+    "wormfs.core.leases": {
+        "first_recall_of": "wormfs.core.leases.table:first_recall_of",
+        "Recall": "wormfs.core.leases.table:Recall",
+        "SessionLeases": "wormfs.core.leases.table:SessionLeases",
+        "LeaseTable": "wormfs.core.leases.table:LeaseTable",
+    },
+    "wormfs.core.leases.lock_table": {"Verdict": "LockVerdict"},
+    "wormfs.core.leases.ordering": {
+        "Place": "EntryOrigin",
+        "is_upkeep": "is_maintenance",
+        "EARLY_MAX_ENTRIES": "SPECULATIVE_MAX_ENTRIES",
+    },
+    "wormfs.core.limits": {
+        "PAGE_EXTENTS_MAX_BYTES": "PAGE_INLINE_MAX_BYTES",
+        "EXCLUSIVE_NAMES_MAX": "EXCLUSIVE_PAGE_MAX",
+        "OWN_CREDIT_BYTES": "NEW_FILE_RESERVATION_BYTES",
+    },
+    "wormfs.core.namespace": {
+        "XATTR_CREATE": "wormfs.core.namespace.changes:XATTR_CREATE",
+        "XATTR_REPLACE": "wormfs.core.namespace.changes:XATTR_REPLACE",
+        "Granted": "wormfs.core.namespace.changes:Granted",
+        "check_name": "wormfs.core.namespace.changes:check_name",
+        "existing_inode": "wormfs.core.namespace.changes:existing_inode",
+        "directory": "wormfs.core.namespace.changes:directory",
+        "existing_child": "wormfs.core.namespace.changes:existing_child",
+        "made_inode": "wormfs.core.namespace.changes:made_inode",
+        "root_inode": "wormfs.core.namespace.changes:root_inode",
+        "relinked": "wormfs.core.namespace.changes:relinked",
+        "moved_to": "wormfs.core.namespace.changes:moved_to",
+        "entries_changed": "wormfs.core.namespace.changes:entries_changed",
+        "attributes_set": "wormfs.core.namespace.changes:attributes_set",
+        "flags_set": "wormfs.core.namespace.changes:flags_set",
+        "decide_make_node": "wormfs.core.namespace.changes:decide_make_node",
+        "decide_link": "wormfs.core.namespace.changes:decide_link",
+        "decide_unlink": "wormfs.core.namespace.changes:decide_unlink",
+        "decide_remove_dir": "wormfs.core.namespace.changes:decide_remove_dir",
+        "check_removable": "wormfs.core.namespace.changes:check_removable",
+        "decide_set_attr": "wormfs.core.namespace.changes:decide_set_attr",
+        "check_size": "wormfs.core.namespace.changes:check_size",
+        "check_content": "wormfs.core.namespace.changes:check_content",
+        "decide_set_xattr": "wormfs.core.namespace.changes:decide_set_xattr",
+        "decide_remove_xattr": "wormfs.core.namespace.changes:decide_remove_xattr",
+    },
+    "wormfs.core.placement": {
+        "FREE_RESERVE_BYTES": "wormfs.core.placement.new_stripes:FREE_RESERVE_BYTES",
+        "DiskView": "wormfs.core.placement.new_stripes:DiskView",
+        "Placement": "wormfs.core.placement.new_stripes:Placement",
+        "usable_count": "wormfs.core.placement.new_stripes:usable_count",
+        "disk_counts": "wormfs.core.placement.new_stripes:disk_counts",
+        "place_stripes": "wormfs.core.placement.new_stripes:place_stripes",
+    },
+    "wormfs.core.placement.disk_health": {"Verdict": "DiskVerdict"},
+    "wormfs.core.placement.free_space": {"room_bytes": "available_bytes"},
+    "wormfs.core.quotas": {
+        "user_subject": "wormfs.core.quotas.subjects:user_subject",
+        "uid_of": "wormfs.core.quotas.subjects:uid_of",
+        "way_up": "wormfs.core.quotas.subjects:way_up",
+        "quotas_over": "wormfs.core.quotas.subjects:quotas_over",
+        "used": "wormfs.core.quotas.subjects:used",
+        "decide_set_quota": "wormfs.core.quotas.subjects:decide_set_quota",
+    },
+    "wormfs.core.quotas.reservations": {"Room": "QuotaSpace", "Ledger": "ReservationTable"},
+    "wormfs.core.repeats": {"Lasting": "RepeatFilter"},
+    "wormfs.core.shares": {
+        "share_of": "wormfs.core.shares.membership:share_of",
+        "share_with": "wormfs.core.shares.membership:share_with",
+        "share_below": "wormfs.core.shares.membership:share_below",
+        "share_named": "wormfs.core.shares.membership:share_named",
+        "check_same_share": "wormfs.core.shares.membership:check_same_share",
+        "check_no_share": "wormfs.core.shares.membership:check_no_share",
+        "marked_by_move": "wormfs.core.shares.membership:marked_by_move",
+        "decide_make_share": "wormfs.core.shares.membership:decide_make_share",
+        "decide_remove_share": "wormfs.core.shares.membership:decide_remove_share",
+        "decide_mark_page": "wormfs.core.shares.membership:decide_mark_page",
+    },
+    "wormfs.core.state": {
+        "Names": "NameTable",
+        "Content": "ContentTable",
+        "Quotas": "QuotaTable",
+        "KeptRows": "UndoRecords",
+        "Cluster": "ClusterTable",
+    },
+    "wormfs.discovery.search": {"Wanted": "WantedCluster"},
+    "wormfs.etcd.member.begin": {"Beginning": "MemberStart"},
+    "wormfs.fs.uploads": {"Plan": "UploadPlan"},
+    "wormfs.hosting.network.limits": {"Pair": "LinkEnds"},
+    "wormfs.hosting.proofs": {"Answer": "ProofAnswer", "Verdict": "ProofVerdict"},
+    "wormfs.hosting.sign_up": {"Limit": "RateLimit"},
+    "wormfs.hosting.standing": {"Standing": "AccountStanding"},
+    "wormfs.hosting.workers.history": {"History": "HostHistory"},
+    "wormfs.master.delegated_commands": {"OwnCommandService": "DelegatedCommandService"},
+    "wormfs.master.dirty_data": {"UnsavedFile": "DirtyFile", "Unsaved": "DirtyDataReports"},
+    "wormfs.master.figures": {"unsaved_below": "dirty_below"},
+    "wormfs.master.foreign_packs": {"Waiting": "WorkQueue"},
+    "wormfs.master.nodes": {"ROOM_FRESH_S": "SPACE_FRESH_S"},
+    "wormfs.master.snapshots.comparing": {"Pair": "PathPair"},
+    "wormfs.master.speculative_replies": {
+        "EarlyAnswer": "SpeculativeReply",
+        "EarlyAnswers": "SpeculativeReplies",
+    },
+    "wormfs.metadata.history.places": {"Place": "DirectoryEntry", "Places": "PastPaths"},
+    "wormfs.metadata.log.etcd": {"EARLY_MAX_BYTES": "SPECULATIVE_MAX_BYTES"},
+    "wormfs.metadata.log.port": {"UPKEEP": "MAINTENANCE"},
+    "wormfs.metadata.log.recovery": {"Recovered": "RecoveredLog"},
+    "wormfs.metadata.machine.cluster": {"Cluster": "ClusterRegistry"},
+    "wormfs.metadata.machine.content": {"Content": "ClusterStripes"},
+    "wormfs.metadata.machine.garbage": {"Garbage": "GarbageQueue"},
+    "wormfs.metadata.machine.sessions": {"Sessions": "SessionRegistry"},
+    "wormfs.metadata.operations.content": {"FOLD_PATCHES": "COMPACT_PATCHES"},
+    "wormfs.metadata.operations.delegated": {"OWN_COMMAND": "DELEGATED_COMMAND"},
+    "wormfs.metadata.operations.sessions": {"TELL_UNSAVED": "TELL_DIRTY"},
+    "wormfs.metadata.state.access": {"Access": "SqliteAccess"},
+    "wormfs.metadata.state.accounts": {"Accounts": "SqliteAccounts"},
+    "wormfs.metadata.state.allocations": {"Allocations": "SqliteAllocations"},
+    "wormfs.metadata.state.cluster": {"Cluster": "SqliteCluster"},
+    "wormfs.metadata.state.content": {"Content": "SqliteContent"},
+    "wormfs.metadata.state.enrollment": {"Enrollment": "SqliteEnrollment"},
+    "wormfs.metadata.state.entries": {"Entry": "LogEntry"},
+    "wormfs.metadata.state.garbage": {"Garbage": "SqliteGarbage"},
+    "wormfs.metadata.state.head": {"Head": "StateHead"},
+    "wormfs.metadata.state.hosted_days": {"HostedDays": "SqliteHostedDays"},
+    "wormfs.metadata.state.inodes": {"Inodes": "SqliteInodes"},
+    "wormfs.metadata.state.ledger": {"Day": "AccountDay"},
+    "wormfs.metadata.state.names": {"Names": "SqliteNames"},
+    "wormfs.metadata.state.policies": {"Policies": "SqlitePolicies"},
+    "wormfs.metadata.state.sessions": {"Sessions": "SqliteSessions"},
+    "wormfs.metadata.state.share_keys": {"ShareKeys": "SqliteShareKeys"},
+    "wormfs.metadata.state.shares": {"Shares": "SqliteShares"},
+    "wormfs.metadata.state.undo_records": {"KeptRows": "SqliteUndoRecords"},
+    "wormfs.metadata.state.undo_tables": {"KeptTable": "UndoTable"},
+    "wormfs.metadata.state.usage_rows": {"Owned": "OwnedStripe"},
+    "wormfs.metrics.endpoint": {"Route": "EndpointRoute"},
+    "wormfs.metrics.page": {"Page": "MetricsPage"},
+    "wormfs.node.admin.ca_rotation": {"mind_authorities": "mind_cas"},
+    "wormfs.node.admin.operations": {"no_authority": "no_ca"},
+    "wormfs.node.chunks.rebuilding": {"Rebuilding": "ChunkRebuilder"},
+    "wormfs.node.monitoring.exposition": {"add_relay": "wormfs.hosting.extension:add_relay"},
+    "wormfs.node.monitoring.service": {"Monitoring": "MonitoringService"},
+    "wormfs.node.registration": {"Registration": "NodeRegistration"},
+    "wormfs.node.trust.enroller": {"Records": "EnrollmentRecords", "trusted_authority": "trusted_ca"},
+    "wormfs.node.trust.lost_ca": {"replace_lost_authority": "replace_lost_ca"},
+    "wormfs.node.trust.maintenance": {"IdentityUpkeep": "IdentityMaintenance"},
+    "wormfs.node.trust.tls_migration": {"form_authority": "form_ca"},
+    "wormfs.rescue.content": {"Content": "RescuedContent"},
+    "wormfs.rescue.report": {"Report": "RescueReport"},
+    "wormfs.rescue.tree": {"Tree": "RescueWalk"},
+    "wormfs.rpc.frames": {"Kind": "FrameKind"},
+    "wormfs.rpc.link": {"Outgoing": "OutgoingFrame"},
+    "wormfs.rpc.meeting": {"Meeting": "Rendezvous"},
+    "wormfs.rpc.registry": {"Entry": "RegistryEntry"},
+    "wormfs.rpc.unauthenticated": {"Strangers": "UnauthenticatedClients"},
+    "wormfs.security.ca": {"Authority": "CertificateAuthority", "AUTHORITY_VALID_DAYS": "CA_VALID_DAYS"},
+    "wormfs.security.credentials": {
+        "note_authority": "note_ca",
+        "is_authority_unknown": "is_ca_unknown",
+        "stranger_context": "unauthenticated_context",
+        "save_authority": "save_ca",
+        "Credentials.authority": "ca",
+    },
+    "wormfs.settings.kinds": {"Kind": "ValueKind"},
+    "wormfs.store.disk": {"Identity": "DiskIdentity"},
+    "wormfs.store.disk_history": {"History": "DiskHistory"},
+    "wormfs.web.api.downloads": {
+        "NewLink": "wormfs.web.api.links:NewLink",
+        "SharingLink": "wormfs.web.api.links:SharingLink",
+        "create_link": "wormfs.web.api.links:create_link",
+        "download_by_link": "wormfs.web.api.links:download_by_link",
+    },
+    "wormfs.web.files.links": {"Link": "LinkToken"},
+    "wormfs.web.files.places": {"Places": "VisitorPaths", "Place": "VisitorPath"},
+    "wormfs.web.live.journal": {"Event": "JournalEvent"},
+    "wormfs.workers.compaction": {"Folding": "Compactor", "fold_stripes": "compact_stripes"},
+    "wormfs.workers.jobs": {"Progress": "JobProgress"},
+    "wormfs.workers.marked_out": {"Pending": "PendingDisk", "GivenUp": "MarkedOutDisks"},
+    "wormfs.workers.packing": {"Packing": "Packer"},
+    "wormfs.workers.parity_check": {"Checked": "ParityResult"},
+    "wormfs.workers.planners": {"Plan": "JobPlan"},
+    "wormfs.workers.rebuilder": {"Replacement": "ChunkReplacement"},
+    "wormfs.workers.repair": {"Progress": "RepairProgress"},
+    "wormfs.workers.tally": {"Tally": "JobTally"},
+    "wormfs.workers.usage": {"Tally": "UsageTally"},
 }
-"""For a current module: what each name that it once had is called now; `module:name` if that has moved."""
-
-
-def current_name(name: str) -> str:
-    """The name that a module has now. A module that never moved keeps its name."""
-    prefix = name
-    while prefix and prefix not in MODULES:
-        prefix = prefix.rpartition(".")[0]
-    return current_name(MODULES[prefix] + name.removeprefix(prefix)) if prefix else name
-
-
-class _AliasLoader(SourceFileLoader):
-    """Gives the current module under its old name. `python -m` runs the current module's code."""
-
-    def exec_module(self, module: ModuleType) -> None:
-        sys.modules[self.name] = import_module(current_name(self.name))
-
-    def get_code(self, fullname: str) -> CodeType | None:
-        return SourceFileLoader(fullname, self.path).get_code(fullname)
-
-
-class _OldNamesLoader(SourceFileLoader):
-    """Loads a module, and adds its old names."""
-
-    def exec_module(self, module: ModuleType) -> None:
-        super().exec_module(module)
-        for old, new in NAMES[self.name].items():
-            setattr(module, old, resolve_name(new) if ":" in new else getattr(module, new))
-
-
-class AliasFinder:
-    """An entry for `sys.meta_path`. It comes first: the usual finder would load a moved module twice."""
-
-    def find_spec(
-        self, name: str, path: Sequence[str] | None, _target: ModuleType | None = None
-    ) -> ModuleSpec | None:
-        """As importlib.abc.MetaPathFinder."""
-        if not name.startswith("wormfs."):
-            return None
-        if name in NAMES:
-            spec = PathFinder.find_spec(name, path)
-            if spec is not None and spec.origin:
-                spec.loader = _OldNamesLoader(name, spec.origin)
-            return spec
-        current = current_name(name)
-        spec = None if current == name else find_spec(current)
-        if spec is None or not spec.origin:
-            return None
-        is_package = spec.submodule_search_locations is not None
-        return ModuleSpec(name, _AliasLoader(name, spec.origin), origin=spec.origin, is_package=is_package)
+"""For a current module: the new name of each old `name` or `Class.member`; `module:name` if it has moved."""

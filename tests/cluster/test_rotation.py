@@ -42,7 +42,7 @@ def test_a_stolen_authority_opens_neither_nodes_nor_etcd_once_it_is_dropped(
         first = cluster.folder / "node-1"
         metadata = yaml.safe_load((first / "node.yaml").read_text(encoding="utf-8"))["metadata"]
         own = Credentials(first / "security")
-        stolen, identity = own.authority(), Identity(own.identity.cluster_id, Kind.NODE, "node-2")
+        stolen, identity = own.ca(), Identity(own.identity.cluster_id, Kind.NODE, "node-2")
         assert stolen is not None
         thief = give_identity(cluster.folder / "thief", stolen, identity, datetime.datetime.now(datetime.UTC))
         assert all(lets_in(each, thief) for each in metadata["endpoints"])

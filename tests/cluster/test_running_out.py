@@ -40,7 +40,7 @@ def alerts(cluster):
     return {each.get("alert") for each in status(cluster)["problems"]}
 
 
-def has_room(cluster):
+def has_space(cluster):
     return not alerts(cluster) & {"CannotWrite", "DiskFull"}
 
 
@@ -90,11 +90,11 @@ def test_a_full_cluster_comes_back(short_folder, request, name):
         cluster.wormfs("snapshot delete", "empty")
         shutil.rmtree(mount / "first")
         wait_until(lambda: status(cluster)["garbage_chunk_count"] == 0, "the chunks are deleted", PATIENCE_S)
-        wait_until(lambda: has_room(cluster), "there is space again", PATIENCE_S)
+        wait_until(lambda: has_space(cluster), "there is space again", PATIENCE_S)
         refilled = []
 
         def is_full_again():  # a fast writer meets ENOSPC until a checkpoint without the old files is written
-            if has_room(cluster):
+            if has_space(cluster):
                 refilled.append(fill(cluster, mount / f"again-{len(refilled)}", size_bytes)[0])
             return sum(refilled) > 0.6 * first
 

@@ -77,7 +77,7 @@ def test_hosts_get_encrypted_chunks_only_and_no_owner_more_than_m(cluster: Hoste
             "sealing.json",
             "catalog",
         }
-        assert host.credentials.authority() is None
+        assert host.credentials.ca() is None
 
 
 def test_status_names_the_room_of_encrypted_shares(cluster: HostedCluster) -> None:

@@ -64,7 +64,7 @@ class ClosedNode:
     ) -> Credentials:
         """A machine with a certificate of this cluster's authority, or another one. `made`: so long ago."""
         own = Credentials(self.folder / "security")
-        issuer = authority or own.authority()
+        issuer = authority or own.ca()
         assert issuer is not None
         key, folder = new_key(), self.folder / f"{kind}-{name}"
         certificate = issuer.issue(

@@ -63,8 +63,8 @@ class Damage:
         """Choose chunks of one disk, and count them against their stripes."""
         allowed: defaultdict[int, list[Chunk]] = defaultdict(list)
         for chunk in self._unhurt:
-            has_room = self._others[chunk.key.stripe_id] + len(self._victims) < M
-            if chunk.node in nodes and (has_room or chunk.node in self._victims):
+            has_space = self._others[chunk.key.stripe_id] + len(self._victims) < M
+            if chunk.node in nodes and (has_space or chunk.node in self._victims):
                 allowed[chunk.node].append(chunk)
         choices = [chunks for chunks in allowed.values() if len(chunks) >= count]
         taken = random.sample(random.choice(choices), count) if choices else []

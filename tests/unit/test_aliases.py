@@ -3,26 +3,30 @@
 import subprocess
 import sys
 from importlib import import_module
+from operator import attrgetter
 
 import pytest
 
 from wormfs import aliases
+from wormfs.alias_finder import current_name
 
 
 @pytest.mark.process  # the first import of mDNS runs ldconfig
 @pytest.mark.parametrize("old", [*aliases.MODULES, "wormfs.admin.api.files", "wormfs.node.master.service"])
 def test_an_old_path_gives_the_same_module_as_the_new_one(old):
     module = import_module(old)
-    assert module.__name__ == module.__spec__.name == aliases.current_name(old) != old
+    assert module.__name__ == module.__spec__.name == current_name(old) != old
     assert module is import_module(module.__name__)
 
 
+@pytest.mark.process
 def test_old_names_are_the_current_objects():
     for name, renamed in aliases.NAMES.items():
         module = import_module(name)
         for old, new in renamed.items():
             home, _, current = new.rpartition(":")
-            assert getattr(module, old) is getattr(import_module(home or name), current)
+            current = ".".join([*old.split(".")[:-1], current])
+            assert attrgetter(old)(module) is attrgetter(current)(import_module(home or name))
 
 
 def test_a_module_that_never_existed_is_not_found():

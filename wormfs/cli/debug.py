@@ -55,7 +55,7 @@ def add_parsers(subparsers: Subparsers) -> None:
     parser.add_argument("--json", action="store_true", help="for programs")
 
 
-class _Archive:
+class _DebugArchive:
     """The files of the archive, and what could not be had. `aliases`: None if names may stay."""
 
     def __init__(self, aliases: Aliases | None) -> None:
@@ -117,7 +117,7 @@ def _debug(arguments: argparse.Namespace) -> int:
     path = arguments.file or Path(time.strftime("wormfs-debug-%Y%m%d-%H%M%S.tar.gz"))
     if os.path.lexists(path):
         raise ExistsError(f"{path} exists already; name another file")
-    archive = _Archive(Aliases() if arguments.no_names else None)
+    archive = _DebugArchive(Aliases() if arguments.no_names else None)
     with open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
         try:
             with archive.trying("cluster"):
@@ -143,7 +143,7 @@ def _debug(arguments: argparse.Namespace) -> int:
     return 0
 
 
-async def _add_cluster(archive: _Archive, addresses: Sequence[str]) -> None:
+async def _add_cluster(archive: _DebugArchive, addresses: Sequence[str]) -> None:
     nodes = {address: [address] for address in addresses}
     with archive.trying("status.json"):
         status = await ask_status(addresses, STATUS_LIMIT_S)
@@ -154,7 +154,7 @@ async def _add_cluster(archive: _Archive, addresses: Sequence[str]) -> None:
             nursery.start_soon(_add_node, archive, archive.folder_of(name), reached)
 
 
-async def _add_node(archive: _Archive, folder: str, addresses: Sequence[str]) -> None:
+async def _add_node(archive: _DebugArchive, folder: str, addresses: Sequence[str]) -> None:
     with archive.trying(folder):
         async with open_connection(addresses, timeout_s=_ASK_S) as connection:
 
@@ -169,7 +169,7 @@ async def _add_node(archive: _Archive, folder: str, addresses: Sequence[str]) ->
             archive.add_report(folder, (await ask(m.MONITORING_GET_REPORT, pb.GetReportRequest())).report)
 
 
-def _add_mounts(archive: _Archive) -> None:
+def _add_mounts(archive: _DebugArchive) -> None:
     """The mounts of this machine. Nothing here uses a mount's files: the mount may hang."""
     for number, mount in enumerate(kernel_mounts(), 1):
         folder = f"mounts/{number}"
@@ -184,7 +184,7 @@ def _add_mounts(archive: _Archive) -> None:
                     archive.add_free_text(f"{folder}/log-file.txt", file.read(_LOG_BYTES))
 
 
-def _add_machine(archive: _Archive) -> None:
+def _add_machine(archive: _DebugArchive) -> None:
     """With what is known of this machine's node, even if the node does not start."""
     archive.add_json("machine.json", machine_facts())
     with archive.trying("journal.txt"), suppress(FileNotFoundError):  # no systemd

@@ -70,7 +70,7 @@ def build_parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--new-ca",
         "--new-authority",
-        dest="new_authority",
+        dest="new_ca",
         action="store_true",
         help="make a new CA for a closed cluster that lost the key of the old one, and end",
     )

@@ -47,7 +47,7 @@ def run(parsed: argparse.Namespace, flags: Mapping[str, str]) -> int:
         if parsed.forget_missing_disks:
             _forget_missing(config)
             return 0
-        if parsed.new_authority:
+        if parsed.new_ca:
             _replace_ca(config)
             return 0
         raise_mmap_threshold()

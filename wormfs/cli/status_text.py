@@ -59,12 +59,12 @@ def _figures(reply: cluster_pb2.StatusReply, say: Callable[[str, str], None]) ->
     online = [disk for disk in found.disks if _online(disk)]
     total, free = space_of(online)
     policy = found.policy
-    room = human_bytes(reply.room_bytes) if reply.room_bytes else "none, but for files up to 64 KiB"
+    space = human_bytes(reply.room_bytes) if reply.room_bytes else "none, but for files up to 64 KiB"
     if reply.HasField("encrypted_room_bytes"):
-        room += f", in encrypted shares {human_bytes(reply.encrypted_room_bytes)}"
+        space += f", in encrypted shares {human_bytes(reply.encrypted_room_bytes)}"
     say(
         "free space",
-        f"{room}"
+        f"{space}"
         f" (policy {policy.k}+{policy.m}; {human_bytes(free)} of {human_bytes(total)} on disks are free)",
     )
     if reply.HasField("savings") and not reply.savings.counted_ns:

@@ -135,13 +135,13 @@ def _processes(title: str, every: Sequence[Rates], width: int) -> list[str]:
     header = [title, *_FIGURES, "READ/S", "WRITE/S", "CPU", "LAG", "MEMORY"]
     if 0 < width < 100:
         del header[-2:]
-    room = max(12, width - (60 if width < 100 else 80)) if width else 1000
+    space = max(12, width - (60 if width < 100 else 80)) if width else 1000
     rows = []
     for each in sorted(every, key=lambda each: -sum(each.total.buckets)):
         sample = each.sample
         name = f"{sample.name} (master)" if sample.master else sample.name
-        if len(name) > room:  # the host is at the start, the mount point at the end
-            name = f"{name[: room // 2 - 1]}..{name[1 - room // 2 :]}"
+        if len(name) > space:  # the host is at the start, the mount point at the end
+            name = f"{name[: space // 2 - 1]}..{name[1 - space // 2 :]}"
         moved = [human_bytes(round(each.read_bytes_s)), human_bytes(round(each.written_bytes_s))]
         used = [f"{each.cores:.0%}", human_latency(sample.loop_lag_s), human_bytes(sample.memory_bytes)]
         if not each.problem:

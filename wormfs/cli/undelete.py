@@ -17,7 +17,7 @@ from wormfs.fs.namespace import is_directory
 from wormfs.fs.tree import clean_path, open_tree
 from wormfs.fs.trees.copying import TreeCopier
 from wormfs.fs.trees.transfers import copy_to
-from wormfs.fs.versions import Version, versions_of
+from wormfs.fs.versions import SnapshotVersion, versions_of
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import snapshots_pb2
 
@@ -77,6 +77,6 @@ def _undelete(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _row(copy: Version) -> list[str]:
+def _row(copy: SnapshotVersion) -> list[str]:
     size = "-" if is_directory(copy.attributes) else str(copy.attributes.size_bytes)
     return [printable(copy.snapshot), time_text(copy.taken_ns), size, time_text(copy.attributes.mtime_ns)]

@@ -108,7 +108,7 @@ class FileSystem:
         self.inodes = inodes = OpenInodes(session, maps, reader, writer, self.stripe_writer)
         self.forget = inodes.forget
         self.leases = leases = WriteLeases(session, inodes, maps, writer, commits, kernel, nursery, options)
-        self.write_back = WriteBack(writer, nursery, options, leases.ready_to_save, session.sync)
+        self.write_back = WriteBack(writer, nursery, options, leases.ready_to_flush, session.sync)
         self.locks = locks = FileLocks(session, nursery, deadline_s=options.deadline_s)
         self._losses = losses = LostChanges()
         self.pages = pages = PageLeases(leases, locks, kernel, nursery, deadline_s=options.deadline_s)
@@ -191,7 +191,7 @@ class FileSystem:
         writing = WriteRequests(
             session, maps, leases, writer, self.write_back, locks, self.credits, self._kernel, options
         )
-        saving = FlushRequests(session, inodes, leases, locks, self._losses, self.own, options)
+        flushing = FlushRequests(session, inodes, leases, locks, self._losses, self.own, options)
         sparse = SparseFiles(session, inodes, self.caches, leases, writer, writing, locks, options)
         search = DataSearch(session, maps)
         sharing = StripeSharer(session, leases, sparse, locks)
@@ -202,10 +202,10 @@ class FileSystem:
         self.read_now = QuickReader(self.peers, maps, self.reader, self._cache, locks, local, packs).read_now
         self.write = writing.write
         self.known_write = writing.known_write
-        self.flush = saving.flush
-        self.fsync = saving.fsync
-        self.fsync_directory = saving.fsync_directory
-        self.sync = saving.sync
+        self.flush = flushing.flush
+        self.fsync = flushing.fsync
+        self.fsync_directory = flushing.fsync_directory
+        self.sync = flushing.sync
         self.allocate = sparse.allocate
         self.seek = search.seek
         self.copy_range = copying.copy_range

@@ -75,7 +75,7 @@ def _worst(failures: Sequence[WormError]) -> WormError:
 
 
 async def _ask(joiner: Joiner, address: str, key: PrivateKey) -> pb.IdentityReply:
-    authority = await _find_ca(joiner.token, address)
+    ca = await _find_ca(joiner.token, address)
     request = pb.JoinRequest(
         number=joiner.token.number,
         secret=joiner.token.secret,
@@ -86,7 +86,7 @@ async def _ask(joiner: Joiner, address: str, key: PrivateKey) -> pb.IdentityRepl
     async with open_connection(
         [address],
         timeout_s=TIMEOUT_S,
-        tls=unauthenticated_context(authority),
+        tls=unauthenticated_context(ca),
         as_root=joiner.token == NO_TOKEN,
     ) as connection:
         return (await connection.call(m.ENROLLMENT_JOIN, request, timeout_s=TIMEOUT_S)).message
@@ -113,7 +113,7 @@ async def _trusted_by(connection: StreamConnection) -> Sequence[bytes]:
     ).message.certificates
 
 
-async def fetch_authority(credentials: Credentials, addresses: Sequence[str], sha256: str) -> None:
+async def fetch_ca(credentials: Credentials, addresses: Sequence[str], sha256: str) -> None:
     """Get the key of the CA with this fingerprint from another node; only a node may.
 
     Raises WormError.
@@ -129,9 +129,9 @@ async def fetch_authority(credentials: Credentials, addresses: Sequence[str], sh
             failure = error
             continue
         both = reply.message.authority
-        authority = CertificateAuthority(both, both)
-        if authority.fingerprint == sha256:
-            credentials.keep_ca(authority)
+        ca = CertificateAuthority(both, both)
+        if ca.fingerprint == sha256:
+            credentials.keep_ca(ca)
             return
         failure = UnavailableError(f"{address} has the key of an older CA")
     raise failure

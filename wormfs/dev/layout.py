@@ -287,13 +287,13 @@ class DevFolder:
     def _identify(self, nodes: int, *, masters: int) -> None:
         """Form the cluster's CA, and give each node its identity; the first ones may be master."""
         now, cluster_id = datetime.datetime.now(datetime.UTC), str(uuid.uuid4())
-        authority = CertificateAuthority.form(cluster_id, now)
+        ca = CertificateAuthority.form(cluster_id, now)
         for number in range(1, nodes + 1):
             node = DevNode(number, self.path / f"node-{number}")
             identity = Identity(cluster_id, Kind.NODE, node.name)
             give_identity(
                 node.security_folder,
-                authority,
+                ca,
                 identity,
                 now,
                 may_be_master=number <= masters,

@@ -80,8 +80,8 @@ async def ask(heard: Callable[[str], None]) -> NoReturn:
                 while True:
                     packet, (sender, _) = await sock.recvfrom(_PACKET_MAX_BYTES)
                     address = announced_address(packet, interfaces)
-                    has_room = counts[sender] < ADDRESSES_PER_SENDER and len(known) < ADDRESSES_MAX
-                    if address and address not in known and has_room:
+                    has_space = counts[sender] < ADDRESSES_PER_SENDER and len(known) < ADDRESSES_MAX
+                    if address and address not in known and has_space:
                         known.add(address)
                         counts[sender] += 1
                         heard(address)

@@ -19,7 +19,7 @@ DEFERRED_S = 0.02
 _CLOSED = "the connection to the cluster is closed"
 
 
-class _Call:
+class _BlockingCall:
     """One call on its way into the loop and back. `done` is held until it has ended."""
 
     __slots__ = ("arguments", "done", "error", "function", "has_ended", "result", "scope")
@@ -104,16 +104,16 @@ class EventLoopThread(Generic[T]):
         """Whether the caller runs in the loop's thread, and so must not wait for a call."""
         return threading.current_thread() is self._thread
 
-    def _start(self, function: Callable[..., Awaitable[Any]], *arguments: Any) -> _Call:
+    def _start(self, function: Callable[..., Awaitable[Any]], *arguments: Any) -> _BlockingCall:
         """Begin a call without waiting for it. Raises UnavailableError after `close`."""
-        call = _Call(function, arguments)
+        call = _BlockingCall(function, arguments)
         try:
             self._token.run_sync_soon(self._begin, call)
         except trio.RunFinishedError:
             raise UnavailableError(_CLOSED) from None
         return call
 
-    def _begin(self, call: _Call) -> None:
+    def _begin(self, call: _BlockingCall) -> None:
         if self._nursery is None:
             call.end(False)
         else:
@@ -145,7 +145,7 @@ class EventLoopThread(Generic[T]):
     async def _run_deferred(self) -> None:
         await trio.sleep(DEFERRED_S)
         self._is_deferring = False
-        self._begin(_Call(self._call_deferred, ()))
+        self._begin(_BlockingCall(self._call_deferred, ()))
 
     async def _call_deferred(self) -> None:
         while self._deferred:

@@ -69,7 +69,7 @@ def new_spool() -> Iterator[Spool]:
                 _spools.remove(spool)
     except OSError as error:
         raise NoSpaceError(
-            f"this server cannot write a temporary file ({error.strerror}): make room there, or set TMPDIR"
+            f"this server cannot write a temporary file ({error.strerror}): free space there, or set TMPDIR"
         ) from None
 
 

@@ -12,7 +12,7 @@ COMPARED_MAX = 100_000
 
 
 @dataclass(frozen=True, slots=True)
-class Version:
+class SnapshotVersion:
     """A path as one snapshot has it."""
 
     taken_ns: int
@@ -21,7 +21,7 @@ class Version:
     attributes: Attributes
 
 
-async def versions_of(files: Namespace, path: bytes) -> list[Version]:
+async def versions_of(files: Namespace, path: bytes) -> list[SnapshotVersion]:
     """One for each snapshot that has this absolute path, the newest first. Symlinks are not followed.
 
     It looks in the `.snapshots` of each directory above the path: any of them may be renamed or made anew.
@@ -35,7 +35,7 @@ async def versions_of(files: Namespace, path: bytes) -> list[Version]:
                 for snapshot, top in page:
                     if (kept := await _below(files, top, names[depth:])) is not None:
                         whole = posixpath.join(above, LIST_NAME, snapshot, *names[depth:])
-                        found[snapshot] = Version(top.birth_ns, snapshot, whole, kept)
+                        found[snapshot] = SnapshotVersion(top.birth_ns, snapshot, whole, kept)
         below = await _below(files, directory, names[depth : depth + 1])
         if below is None or not is_directory(below):
             break
@@ -52,13 +52,13 @@ async def _below(files: Namespace, top: Attributes, names: list[bytes]) -> Attri
     return found
 
 
-async def deleted_in(files: Namespace, path: bytes, limit: int) -> tuple[dict[bytes, Version], bool]:
+async def deleted_in(files: Namespace, path: bytes, limit: int) -> tuple[dict[bytes, SnapshotVersion], bool]:
     """The newest version of each name that a directory has lost, and whether the search was complete."""
     now = await files.resolve(path)
     known: set[bytes] = set()
-    deleted: dict[bytes, Version] = {}
+    deleted: dict[bytes, SnapshotVersion] = {}
     left, states = COMPARED_MAX, set()
-    for version in [Version(0, b"", path, now), *await versions_of(files, path)]:
+    for version in [SnapshotVersion(0, b"", path, now), *await versions_of(files, path)]:
         directory = version.attributes
         # Each change of a name gives the directory a new ctime.
         if not is_directory(directory) or directory.ctime_ns in states:
@@ -70,7 +70,7 @@ async def deleted_in(files: Namespace, path: bytes, limit: int) -> tuple[dict[by
                     if len(deleted) == limit:
                         return deleted, False
                     whole = posixpath.join(version.path, name)
-                    deleted[name] = Version(version.taken_ns, version.snapshot, whole, found)
+                    deleted[name] = SnapshotVersion(version.taken_ns, version.snapshot, whole, found)
                 known.add(name)
             if (left := left - len(page)) < 0:
                 return deleted, False

@@ -78,8 +78,8 @@ class HostedRole:
         services = trio.CancelScope(shield=True)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._serve, services)
-            upkeep = IdentityMaintenance(self._config, known=lambda: self._registration.map)
-            nursery.start_soon(upkeep.run, lambda: self._access.table.trusted)
+            maintenance = IdentityMaintenance(self._config, known=lambda: self._registration.map)
+            nursery.start_soon(maintenance.run, lambda: self._access.table.trusted)
             nursery.start_soon(self._disks.watch, lambda: self._store)
             try:
                 await trio.sleep_forever()

@@ -14,6 +14,7 @@ from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.rights import Rights, Role, ShareGrant
 from wormfs.core.errors import ExistsError, InvalidError, RefusedError, TooManyAttemptsError
 from wormfs.core.events import Event, NewFormatUsed, PayerSet, QuotaSet
+from wormfs.core.lru import LruDict
 from wormfs.core.namespace.changes import decide_make_node
 from wormfs.core.shares.membership import decide_make_share
 from wormfs.core.state import At, Decision
@@ -91,7 +92,7 @@ class RateLimit:
     def __init__(self, count: int, period_s: float) -> None:
         self._count = count
         self._period_s = period_s
-        self._times_s: dict[str, deque[float]] = {}  # by network; the least recent first
+        self._times_s = LruDict[str, deque[float]](_NETWORKS_MAX)  # by network
 
     def check(self, host: str, now_s: float) -> None:
         """Raise TooManyAttemptsError if the network of this IP address has reached the limit."""
@@ -104,7 +105,6 @@ class RateLimit:
     def add(self, host: str, now_s: float) -> None:
         """Count one more."""
         network = network_of(host)
-        times_s = self._times_s[network] = self._times_s.pop(network, deque(maxlen=self._count))
+        times_s = self._times_s.get(network, deque(maxlen=self._count))
         times_s.append(now_s)
-        if len(self._times_s) > _NETWORKS_MAX:
-            del self._times_s[next(iter(self._times_s))]
+        self._times_s.put(network, times_s)

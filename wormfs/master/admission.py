@@ -107,7 +107,7 @@ class SessionAdmission:
         """
         if session and session not in self._leases.sessions:
             raise SessionExpiredError(f"session {session} is unknown or has ended: open a new one")
-        if session in self._leases.lapsed:
+        if session in self._leases.expired_sessions:
             # Its client may not know yet that the leases are gone. It learns this when it resumes.
             raise UnavailableError(f"session {session} was silent for too long: resume it")
         check_connection(self.connections, session, connection)

@@ -40,7 +40,7 @@ Source = Callable[[int], Awaitable[tuple[list[LoggedChange], int]]]
 """Gives the first changes after a log entry, and the last entry that they cover. Raises WormError."""
 
 
-class _Batch(NamedTuple):
+class _FeedPage(NamedTuple):
     after: int
     through: int
     changes: list[LoggedChange]
@@ -53,7 +53,7 @@ class ChangeFeed:
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self.source: Source | None = None
-        self._batches: deque[_Batch] = deque(maxlen=256)
+        self._batches: deque[_FeedPage] = deque(maxlen=256)
         self._wanted: dict[int, None] = {}  # the entries after which a batch should begin, in order
         self._asked, self._arrived = trio.Event(), trio.Event()
 
@@ -93,7 +93,7 @@ class ChangeFeed:
         if not row.is_dir:
             raise NotDirectoryError(f"inode {inode} is not a directory")
 
-    async def _batch_after(self, after: int) -> _Batch:
+    async def _batch_after(self, after: int) -> _FeedPage:
         while (batch := self._cached(after)) is None:
             if len(self._wanted) < WANTED_MAX:
                 self._wanted[after] = None
@@ -104,10 +104,10 @@ class ChangeFeed:
             raise batch.error
         return batch
 
-    def _cached(self, after: int) -> _Batch | None:
+    def _cached(self, after: int) -> _FeedPage | None:
         return next((each for each in self._batches if each.after <= after < each.through), None)
 
-    def _page(self, batch: _Batch, top: int, after: int, last: int) -> pb.ReadChangesReply:
+    def _page(self, batch: _FeedPage, top: int, after: int, last: int) -> pb.ReadChangesReply:
         reply, through, size_bytes = pb.ReadChangesReply(), batch.through, 0
         for logged, change, following in _below(batch.changes, top, after):
             # An entry may have several changes. Resuming within it repeats them, and loses none.
@@ -147,12 +147,12 @@ class ChangeFeed:
             changes, through = await self.source(after)
         except OSError as error:
             self._batches.append(
-                _Batch(after, after + 1, [], UnavailableError(f"the changes cannot be read: {error}"))
+                _FeedPage(after, after + 1, [], UnavailableError(f"the changes cannot be read: {error}"))
             )
         except WormError as error:
-            self._batches.append(_Batch(after, after + 1, [], error))
+            self._batches.append(_FeedPage(after, after + 1, [], error))
         else:
-            self._batches.append(_Batch(after, through, changes))
+            self._batches.append(_FeedPage(after, through, changes))
         while sum(len(each.changes) for each in self._batches) > CACHED_CHANGES:
             self._batches.popleft()
 

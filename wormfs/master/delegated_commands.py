@@ -34,7 +34,7 @@ class DelegatedCommandService:
         admission: SessionAdmission,
         exclusive: Exclusive,
         recalls: Recalls,
-        unsaved: DirtyDataReports,
+        dirty_data: DirtyDataReports,
         queues: DelegatedQueues,
         gate: DelegatedGate,
         shares: ShareGate,
@@ -44,7 +44,7 @@ class DelegatedCommandService:
         self._admission = admission
         self._exclusive = exclusive
         self._recalls = recalls
-        self._unsaved = unsaved
+        self._dirty_data = dirty_data
         self._queues = queues
         self._gate = gate
         self._shares = shares
@@ -143,7 +143,7 @@ class DelegatedCommandService:
             log.warning("session %d comes too late with its changes: %s", session, error.message)
             reply.failure = error.message
         self._leases.end_exclusive(session)  # it has only those that it claimed for these commands
-        self._unsaved.resent(session)
+        self._dirty_data.resent(session)
         await self._recalls.wait_answered(self._leases.untold_to(session, inodes))
 
     def _changed_by_others(self, request: metadata_pb2.ConfirmOwnRequest, inodes: set[int]) -> set[int]:

@@ -33,7 +33,7 @@ QUEUE_MAX = 4096
 """Beyond these limits nothing waits. They are above the credit of a mount."""
 
 
-class _Waiting(NamedTuple):
+class _QueuedCommand(NamedTuple):
     command: metadata_pb2.OwnCommand
     inodes: Sequence[int]
     size_bytes: int
@@ -42,7 +42,7 @@ class _Waiting(NamedTuple):
 
 @dataclass(slots=True)
 class _Queue:
-    waiting: deque[_Waiting] = field(default_factory=deque)
+    waiting: deque[_QueuedCommand] = field(default_factory=deque)
     inodes: Counter[int] = field(default_factory=Counter)
     size_bytes: int = 0
     bound_identity: str = ""
@@ -85,7 +85,7 @@ class DelegatedQueues:
             # It may lie about the size. A copy does not keep the rest of the request in memory.
             command = copy(command)
             size_bytes, queue.bound_identity = weight_bytes(command), notes.identity
-        queue.waiting.append(_Waiting(command, inodes, size_bytes, trio.current_time()))
+        queue.waiting.append(_QueuedCommand(command, inodes, size_bytes, trio.current_time()))
         queue.inodes.update(inodes)
         queue.size_bytes += size_bytes
         if self._counted_bytes(queue) > QUEUE_MAX_BYTES or len(queue.waiting) > QUEUE_MAX:

@@ -1,6 +1,6 @@
 """Asks sessions how long their files are with dirty bytes, and recalls their reservations.
 
-A session answers without saving anything, and behind all its delegated commands. So when the answers are
+A session answers without flushing anything, and behind all its delegated commands. So when the answers are
 here, the master knows all that programs were told.
 See docs/use/quotas.md.
 """
@@ -32,7 +32,7 @@ LOOK_AGAIN_S = 0.25
 """For sessions that expire or end: nobody reports that."""
 
 
-class UnsavedFile(NamedTuple):
+class DirtyFile(NamedTuple):
     """A file as the metadata has it, and as its writer has it."""
 
     row: Inode
@@ -105,16 +105,16 @@ class DirtyDataReports:
             self.reporters[session].resends = False
             self._wake()
 
-    def _note(self, session: int, unsaved: metadata_pb2.Unsaved) -> None:
+    def _note(self, session: int, dirty_data: metadata_pb2.Unsaved) -> None:
         reporter, opens = self.reporters[session], self._leases.sessions[session].opens
         files = {
             each.inode: each
-            for each in unsaved.files
+            for each in dirty_data.files
             if each.inode in opens and each.inode <= NUMBER_MAX and each.size_bytes <= FILE_SIZE_MAX_BYTES
         }
         reporter.files = list(files.values())  # each file once, however often a session lists it
-        if unsaved.round > reporter.round:
-            reporter.round = unsaved.round
+        if dirty_data.round > reporter.round:
+            reporter.round = dirty_data.round
             sizes = {each.inode: each.size_bytes for each in reporter.files}
             if reporter.is_bound and sizes:
                 self._machine.read(lambda state: self._replace_checked(state, session, sizes))
@@ -125,7 +125,7 @@ class DirtyDataReports:
     def _replace_checked(self, state: SqliteState, session: int, sizes: dict[int, int]) -> None:
         """A session that may lie keeps what it had. More it gets only as far as the quotas have space."""
         ledger = self._ledger
-        had = {inode: ledger.credits.get(inode, {}).get(session, 0) for inode in sizes}
+        had = {inode: ledger.reservations.get(inode, {}).get(session, 0) for inode in sizes}
         ledger.replace(session, {inode: min(sizes[inode], had[inode]) for inode in sizes})
         for inode, size_bytes in sizes.items():
             if self._leases.writers.get(inode) == session and state.totals.are_counted:
@@ -158,7 +158,7 @@ class DirtyDataReports:
         message = metadata_pb2.AskUnsaved(recalls=True, wants_closes=bool(self._ledger.nameless))
         await self._ask(sessions, message, RECALL_WAIT_S)
 
-    async def files(self) -> list[UnsavedFile]:
+    async def files(self) -> list[DirtyFile]:
         """All files with dirty data. All delegated commands so far are performed then.
 
         Raises NotMasterError.
@@ -174,7 +174,7 @@ class DirtyDataReports:
         ]
         rows = self._machine.read(lambda state: [state.inodes.get(each.inode) for each in told])
         return [
-            UnsavedFile(row, max(0, each.size_bytes - row.size_bytes), each.mtime_ns)
+            DirtyFile(row, max(0, each.size_bytes - row.size_bytes), each.mtime_ns)
             for row, each in zip(rows, told, strict=True)
             if row is not None and row.nlink
         ]
@@ -200,7 +200,7 @@ class DirtyDataReports:
             reporter.is_silent = True
 
     def _may_answer(self, session: int) -> bool:
-        return session in self._leases.sessions and session not in self._leases.lapsed
+        return session in self._leases.sessions and session not in self._leases.expired_sessions
 
     async def _wait(self, is_over: Callable[[], bool], limit_s: float) -> None:
         until_s = trio.current_time() + limit_s

@@ -12,7 +12,7 @@ from wormfs.core.model.totals import XATTR_PREFIX, Totals, xattr_value
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.quotas.subjects import quotas_over, uid_of, used, way_up
 from wormfs.master.admission import SessionAdmission
-from wormfs.master.dirty_data import DirtyDataReports, UnsavedFile
+from wormfs.master.dirty_data import DirtyDataReports, DirtyFile
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.registry import DataBuffer, RequestContext
@@ -21,7 +21,7 @@ from wormfs.rpc.v1 import filesystem_pb2
 COUNTING_WAIT_S = 5.0
 
 
-def dirty_below(state: SqliteState, directory: int, files: Sequence[UnsavedFile]) -> Totals:
+def dirty_below(state: SqliteState, directory: int, files: Sequence[DirtyFile]) -> Totals:
     """What dirty data add to a directory's totals."""
     totals = Totals()
     for file in files:
@@ -31,29 +31,29 @@ def dirty_below(state: SqliteState, directory: int, files: Sequence[UnsavedFile]
     return totals
 
 
-def used_now(state: SqliteState, subject: int, files: Sequence[UnsavedFile]) -> Amount:
+def used_now(state: SqliteState, subject: int, files: Sequence[DirtyFile]) -> Amount:
     """What is used of a quota, with dirty data. The bytes fit 63 bits."""
     if subject < 0:
         more_bytes = sum(file.more_bytes for file in files if file.row.uid == uid_of(subject))
     else:
         more_bytes = dirty_below(state, subject, files).bytes
-    saved = used(state, subject)
-    return Amount(min(saved.bytes + more_bytes, NUMBER_MAX), saved.files)
+    flushed = used(state, subject)
+    return Amount(min(flushed.bytes + more_bytes, NUMBER_MAX), flushed.files)
 
 
 class Figures:
     """Directory totals and quota limits, as extended attributes and for statfs."""
 
-    def __init__(self, machine: Machine, admission: SessionAdmission, unsaved: DirtyDataReports) -> None:
+    def __init__(self, machine: Machine, admission: SessionAdmission, dirty_data: DirtyDataReports) -> None:
         self._machine = machine
         self._admission = admission
-        self._unsaved = unsaved
+        self._dirty_data = dirty_data
 
-    async def dirty_files(self) -> list[UnsavedFile]:
+    async def dirty_files(self) -> list[DirtyFile]:
         """Complete the totals, and return what they lack. Raises UnavailableError."""
         if not await self._machine.keeper.count_totals(COUNTING_WAIT_S):
             raise UnavailableError("the master is still counting the totals of directories: try again soon")
-        return await self._unsaved.files()
+        return await self._dirty_data.files()
 
     def getting(self, handler: Any) -> Any:
         """Serve GetXattr: by `handler`, unless it asks for totals."""
@@ -102,12 +102,12 @@ class Figures:
                 (state.quotas.all[each], used_now(state, each, files)) for each in _quotas_of(state, inode)
             ]
         )
-        if rooms := [(limit.bytes - has.bytes, limit.bytes) for limit, has in found if limit.bytes]:
-            left_bytes, reply.total_bytes = min(rooms)
+        if spaces := [(limit.bytes - has.bytes, limit.bytes) for limit, has in found if limit.bytes]:
+            left_bytes, reply.total_bytes = min(spaces)
             reply.free_bytes = max(0, left_bytes)
             reply.room_bytes = min(reply.room_bytes, reply.free_bytes)
-        if rooms := [(limit.files - has.files, has.files) for limit, has in found if limit.files]:
-            left, reply.inode_count = min(rooms)
+        if spaces := [(limit.files - has.files, has.files) for limit, has in found if limit.files]:
+            left, reply.inode_count = min(spaces)
             reply.free_inodes = max(0, left)
 
 

@@ -16,7 +16,7 @@ from wormfs.client.master.search import trusted_nodes
 from wormfs.core.auth.identities import owner_of
 from wormfs.core.errors import InvalidError, NotFoundError, WrongClusterError
 from wormfs.core.placement.doubts import Doubts, with_their_owners
-from wormfs.core.placement.free_space import room_bytes, space_of
+from wormfs.core.placement.free_space import available_bytes, space_of
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
@@ -112,7 +112,7 @@ class Nodes:
         """By node, the version of the access table that it had at its last heartbeat."""
         self.shortages: dict[int, tuple[cluster_pb2.Shortage, ...]] = {}
         """By node, what was running out at its last heartbeat."""
-        self._rooms: dict[tuple[Policy, bool], tuple[float, int]] = {}  # computed when, and bytes
+        self._spaces: dict[tuple[Policy, bool], tuple[float, int]] = {}  # computed when, and bytes
 
     def adopt(self, seen: cluster_pb2.ClusterMap) -> None:
         """Start with the nodes that were online in an earlier master's map, until they are silent."""
@@ -464,17 +464,17 @@ class Nodes:
         owner = self.owners[disk.number]
         return replace(disk, owner=owner, weight=weight, free_bytes=disk.free_bytes if weight else 0)
 
-    def room_bytes(self, policy: Policy | None = None, *, hosted: bool = False) -> int:
+    def available_bytes(self, policy: Policy | None = None, *, hosted: bool = False) -> int:
         """Bytes of files that still fit, with the root's policy or another. `hosted`: as for `views`.
 
         Kept for a second, because computing it takes milliseconds.
         """
         policy = policy or self._machine.cluster.policy
         now_s = self._clock_s()
-        computed_s, found_bytes = self._rooms.get((policy, hosted), (float("-inf"), 0))
+        computed_s, found_bytes = self._spaces.get((policy, hosted), (float("-inf"), 0))
         if now_s >= computed_s + SPACE_FRESH_S:
-            found_bytes = room_bytes(self.views(hosted=hosted), policy)
-            self._rooms[policy, hosted] = now_s, found_bytes
+            found_bytes = available_bytes(self.views(hosted=hosted), policy)
+            self._spaces[policy, hosted] = now_s, found_bytes
         return found_bytes
 
     def space_bytes(self, *, hosted: bool = False) -> tuple[int, int]:

@@ -52,7 +52,7 @@ class Quotas:
         self._leases = leases
         self._admission = admission
         self.ledger = ReservationTable(leases)
-        self.unsaved = DirtyDataReports(machine, leases, admission, self.ledger)
+        self.dirty_data = DirtyDataReports(machine, leases, admission, self.ledger)
         self.recall_exclusive: Callable[[Collection[int]], Awaitable[None]]
         """Ends the exclusive leases of sessions. Set it before use: its owner needs this object."""
         self.tight: Counter[int] = Counter()
@@ -98,34 +98,38 @@ class Quotas:
         """
         session = request.caller.session_id  # type: ignore[attr-defined]
         if isinstance(request, metadata_pb2.OwnCommand):
-            has_credit = request.make_node.open and bool(quotas_over(state, request.make_node.parent))
+            has_reservation = request.make_node.open and bool(quotas_over(state, request.make_node.parent))
             notes = self._admission.notes.get(session)
             if notes is not None and notes.grants is not None and may_grow(decision.events):
-                self._check_own(state, session, decision, NEW_FILE_RESERVATION_BYTES if has_credit else 0)
+                self._check_own(
+                    state, session, decision, NEW_FILE_RESERVATION_BYTES if has_reservation else 0
+                )
             self.ledger.note_nameless(state, decision.events)
-            if has_credit:
+            if has_reservation:
                 self.ledger.give(session, request.made, NEW_FILE_RESERVATION_BYTES)
             return
-        reporter = self.unsaved.reporters.get(session)
+        reporter = self.dirty_data.reporters.get(session)
         if not isinstance(request, metadata_pb2.CommitWriteRequest) or reporter is None or reporter.is_bound:
             self.check(state, decision, self._settled.get(id(request), ()))
 
-    def _check_own(self, state: SqliteState, session: int, decision: Decision, credit_bytes: int) -> None:
+    def _check_own(self, state: SqliteState, session: int, decision: Decision, reserved_bytes: int) -> None:
         """Check that a delegated command fits into the free space plus what its leases reserved."""
         self._check_figures(state, (_FIGURES,))
         ledger = self.ledger
         grown = ledger.growth(state).add_events(decision.events).amounts()
-        amounts = {each: Amount(amount.bytes + credit_bytes, amount.files) for each, amount in grown.items()}
+        amounts = {
+            each: Amount(amount.bytes + reserved_bytes, amount.files) for each, amount in grown.items()
+        }
         for subject in ledger.short(state, amounts):
-            room = ledger.counted_space(state, subject)
+            space = ledger.counted_space(state, subject)
             if subject in ledger.answering.get(session, ()):
-                room = room.minus(Amount(-OWN_AMOUNT.bytes, -OWN_AMOUNT.files))
-            if not room.holds(amounts[subject]):
+                space = space.minus(Amount(-OWN_AMOUNT.bytes, -OWN_AMOUNT.files))
+            if not space.holds(amounts[subject]):
                 raise self._exceeded(state, subject, amounts[subject])
         ledger.take(amounts)
 
     def _check_figures(self, state: SqliteState, settled: Collection[int]) -> None:
-        if _FIGURES not in settled and (not state.totals.are_counted or self.unsaved.resending):
+        if _FIGURES not in settled and (not state.totals.are_counted or self.dirty_data.resending):
             raise UnsettledError([_FIGURES])
         if not state.totals.are_counted:
             raise UnavailableError("the master is still counting what the quotas hold: try again soon")
@@ -141,9 +145,9 @@ class Quotas:
             raise UnsettledError(short, self.ledger.holders(state, set(short)))
 
     def _exceeded(self, state: SqliteState, subject: int, amount: Amount) -> QuotaError:
-        limit, room = state.quotas.all[subject], self.ledger.room(state, subject, amount)
+        limit, space = state.quotas.all[subject], self.ledger.free_space(state, subject, amount)
         whose = f"user {uid_of(subject)}" if subject < 0 else f"directory {subject}"
-        if room.holds(Amount(amount.bytes)):
+        if space.holds(Amount(amount.bytes)):
             what = f"{limit.files} files has no space for {amount.files} more"
         else:
             what = f"{human_bytes(limit.bytes)} has no space for {human_bytes(amount.bytes)} more"
@@ -195,13 +199,13 @@ class Quotas:
     async def _recall(self, keys: set[int], sessions: set[int]) -> None:
         if _FIGURES in keys:
             await self._machine.keeper.count_totals(RECALL_WAIT_S)
-            await self.unsaved.wait_resent()
+            await self.dirty_data.wait_resent()
         if ALL in keys:
             answering = set(self._leases.exclusive.sessions)
         else:
             answering = {key for key, each in self.ledger.answering.items() if not keys.isdisjoint(each)}
         await self.recall_exclusive(answering)  # first: delegated operations make files with reservations
-        await self.unsaved.recall_reservations(sessions | answering)
+        await self.dirty_data.recall_reservations(sessions | answering)
 
     # --- reservations ------------------------------------------------------------------------------
 
@@ -226,7 +230,7 @@ class Quotas:
     def add_reservation(self, session: int, reply: metadata_pb2.FileMapReply) -> None:
         """Give a new file its first reservation, to save its session the question."""
         state = self._machine.keeper.state
-        if state.quotas.all and state.totals.are_counted and not self.unsaved.resending:
+        if state.quotas.all and state.totals.are_counted and not self.dirty_data.resending:
             inode = reply.attributes.inode
             reply.credit.CopyFrom(self._machine.read(lambda state: self._grant(state, session, inode, 0, ())))
 
@@ -234,28 +238,28 @@ class Quotas:
         self, state: SqliteState, session: int, inode: int, size_bytes: int, settled: Collection[int]
     ) -> metadata_pb2.Credit:
         check_content(existing_inode(state, inode))
-        ledger, reporter = self.ledger, self.unsaved.reporters.get(session)
-        credit = metadata_pb2.Credit(round=reporter.round if reporter else 0, has_quotas=self.exist)
+        ledger, reporter = self.ledger, self.dirty_data.reporters.get(session)
+        reservation = metadata_pb2.Credit(round=reporter.round if reporter else 0, has_quotas=self.exist)
         growth = ledger.growth(state)
         weights, had_bytes = growth.weights(inode), growth.weight_bytes(inode)
         is_tight = not self.tight.keys().isdisjoint((ALL, inode, *weights))
         if not weights and not is_tight:
-            credit.size_bytes = FILE_SIZE_MAX_BYTES
-            return credit
+            reservation.size_bytes = FILE_SIZE_MAX_BYTES
+            return reservation
         if size_bytes > had_bytes:
             needed = {each: Amount(times * (size_bytes - had_bytes)) for each, times in weights.items()}
             self._check_space(state, needed, settled)
             ledger.take(needed)
             ledger.give(session, inode, size_bytes)
-        credit.size_bytes = size_bytes
+        reservation.size_bytes = size_bytes
         if not is_tight:
             ahead_bytes = min(
                 ledger.ahead_bytes(state, weights, size_bytes), FILE_SIZE_MAX_BYTES - size_bytes
             )
             ledger.take({each: Amount(times * ahead_bytes) for each, times in weights.items()})
-            credit.size_bytes += ahead_bytes
-        ledger.give(session, inode, credit.size_bytes)
-        return credit
+            reservation.size_bytes += ahead_bytes
+        ledger.give(session, inode, reservation.size_bytes)
+        return reservation
 
     # --- delegated operations --------------------------------------------------------------------------
 
@@ -264,7 +268,7 @@ class Quotas:
         self.ledger.end_answers(session)
         if not state.quotas.all:
             return ALL not in self.tight
-        if ALL in self.tight or session not in self.unsaved.reporters or not state.totals.are_counted:
+        if ALL in self.tight or session not in self.dirty_data.reporters or not state.totals.are_counted:
             return False
         below = self.ledger.answering.get(session, set()) & state.quotas.all.keys() if gets_numbers else ()
         return all(min(self.ledger.counted_space(state, each)) >= 0 for each in below)
@@ -277,7 +281,7 @@ class Quotas:
         subjects = quotas_over(state, directory) if state.quotas.all else []
         if not subjects:
             return 0
-        if self.unsaved.resending or not self.tight.keys().isdisjoint(subjects):
+        if self.dirty_data.resending or not self.tight.keys().isdisjoint(subjects):
             return None
         new = set(subjects).difference(self.ledger.answering.get(session, ()))
         twice = Amount(2 * OWN_AMOUNT.bytes, 2 * OWN_AMOUNT.files)  # as much is left for others

@@ -73,7 +73,7 @@ class RemovedInodes:
     def _ask(self, session: int, inodes: Collection[int]) -> bool:
         """Ask a session; False if it cannot be reached."""
         connection = self._connections.get(session)
-        if connection is None or session in self._leases.lapsed:
+        if connection is None or session in self._leases.expired_sessions:
             return False
         try:
             connection.push(metadata_pb2.AskUsed(question=self._question, inodes=inodes))

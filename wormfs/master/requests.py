@@ -90,7 +90,7 @@ class Requests:
             # Requests over gRPC have neither connection nor session; all others have both.
             known = connection_of(session) is connection and (not session) == (connection is None)
             current = known and admission.has_served
-            if not current or leases.in_grace or leases.lapsed:
+            if not current or leases.in_grace or leases.expired_sessions:
                 await admission.admit(session, connection)
             exclusive = exclusive_inode(request) if exclusive_inode is not None else 0
             if self._recall_exclusive(session, request) or self._meets_leases(session, request, exclusive):

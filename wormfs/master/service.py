@@ -98,7 +98,7 @@ class MasterService:
             machine, connections, lambda: nodes.is_upgrading, capability_keys
         )
         self.quotas = quotas = Quotas(machine, self.leases, self._admission)
-        self.figures = Figures(machine, self._admission, quotas.unsaved)
+        self.figures = Figures(machine, self._admission, quotas.dirty_data)
         self.changes = ChangeFeed(machine)
         self._unpaid = UnpaidShares(machine)
         self.formats = FormatGate(machine, nodes, self._admission)
@@ -152,7 +152,7 @@ class MasterService:
             self._admission,
             self._exclusive,
             recalls,
-            quotas.unsaved,
+            quotas.dirty_data,
             queues,
             own_gate,
             self._gate,
@@ -184,7 +184,7 @@ class MasterService:
             sessions.CLOSE_SESSION: self.sessions.close,
             sessions.RECALL_DONE: self.sessions.recall_done,
             sessions.TELL_USED: self.sessions.tell_used,
-            sessions.TELL_DIRTY: self.quotas.unsaved.tell,
+            sessions.TELL_DIRTY: self.quotas.dirty_data.tell,
             sessions.TAKE_CREDIT: self.quotas.guarded(self.quotas.reserve),
             attributes.GET_XATTR: self.figures.getting(self._requests.handler(attributes.GET_XATTR)),
             attributes.SET_XATTR: self.figures.setting(self._requests.handler(attributes.SET_XATTR)),
@@ -215,7 +215,7 @@ class MasterService:
     def _speculative_reply(self, operation: Operation[Any, Any]) -> SpeculativeReply | None:
         if operation is content.ALLOCATE_STRIPES:
             return self._allocates_speculatively
-        return self._speculative.answers if operation.early else None
+        return self._speculative.answers if operation.speculative else None
 
     def _allocates_speculatively(
         self, context: RequestContext, request: metadata_pb2.AllocateStripesRequest
@@ -397,7 +397,7 @@ class MasterService:
             free_inodes=1 << 40,
             room_bytes=0
             if self._machine.keeper.short_of_space
-            else self._nodes.room_bytes(policy, hosted=hosted),
+            else self._nodes.available_bytes(policy, hosted=hosted),
         )
         if not request.without_quotas:
             await self.figures.narrow(request.inode or ROOT_INODE, reply)

@@ -61,7 +61,7 @@ class SessionService:
         admission: SessionAdmission,
         recalls: Recalls,
         locks: LockService,
-        early: SpeculativeReplies,
+        speculative: SpeculativeReplies,
         removed: RemovedInodes,
         gate: ShareGate,
         quotas: Quotas,
@@ -74,7 +74,7 @@ class SessionService:
         self._admission = admission
         self._recalls = recalls
         self._locks = locks
-        self._speculative = early
+        self._speculative = speculative
         self._removed = removed
         self._gate = gate
         self._quotas = quotas
@@ -122,7 +122,7 @@ class SessionService:
                 self._locks.wake()
                 self._recalls.wake()
                 self._admission.grace_changed()
-            for session in self._leases.given_up(now_s):
+            for session in self._leases.abandoned(now_s):
                 log.warning("session %d expired; its unfinished writes are gone", session)
                 self.end(session)
             for session in tuple(self._unclosed):
@@ -180,7 +180,7 @@ class SessionService:
         notes = self._note(number, request, principal)
         notes.host, notes.share = context.principal.host, share
         notes.numbers = numbers if reply.resumed else GrantedNumbers()
-        self._quotas.unsaved.opened(number, request, principal)
+        self._quotas.dirty_data.opened(number, request, principal)
         reply.has_quotas = self._quotas.exist
         self._recalls.wake()
         self._admission.grace_changed()
@@ -328,7 +328,9 @@ class SessionService:
         """The sessions that report their activity, and whether each is silent. They report faster then."""
         self._watched_until_s = trio.current_time() + WATCHED_S
         every = self._admission.notes.items()
-        return [(notes, session in self._leases.lapsed) for session, notes in every if notes.activity]
+        return [
+            (notes, session in self._leases.expired_sessions) for session, notes in every if notes.activity
+        ]
 
     def label_at(self, host: str) -> str:
         """Who has a session from this host, for people; empty: nobody."""

@@ -23,11 +23,11 @@ _SUFFIX_BYTES = len(_MAC_FIELD) + MAC_BYTES
 
 
 def confirming(
-    machine: Machine, handler: Any, early: SpeculativeReply | None = None, *, hurry: bool = True
+    machine: Machine, handler: Any, speculative: SpeculativeReply | None = None, *, hurry: bool = True
 ) -> Any:
     """Serve by `handler`. Replies and errors wait until the entries that they show cannot be taken back.
 
-    `early`: returns True if the caller may be answered before that, and has then sent the caller the entries.
+    `speculative`: returns True if the caller may be answered sooner, and has then sent it the entries.
     `hurry=False`: for maintenance, which does not make the log commit sooner.
     """
 
@@ -36,10 +36,10 @@ def confirming(
         try:
             reply = await handler(context, request, data)
         except Exception:  # also if the mastership ended meanwhile: the caller asks the next master
-            if early is None or not early(context, request):
+            if speculative is None or not speculative(context, request):
                 await machine.log.confirm(hurry=hurry)
             raise
-        if early is None or not early(context, request):
+        if speculative is None or not speculative(context, request):
             await machine.log.confirm(hurry=hurry)
         return reply
 

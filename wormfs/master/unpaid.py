@@ -32,7 +32,7 @@ _ALLOWED = frozenset(
         cloning.CLONE_STEP,
     }
 )
-_SAVING = frozenset({content.COMMIT_WRITE, content.ALLOCATE_STRIPES})
+_FLUSHES = frozenset({content.COMMIT_WRITE, content.ALLOCATE_STRIPES})
 
 
 class UnpaidShares:
@@ -45,14 +45,14 @@ class UnpaidShares:
         self._machine = machine
         self.reasons: Mapping[int, str] = {}
         """Why each read-only share is so, by its number."""
-        self._saved: set[int] = set()  # those after step 2
+        self._flushed: set[int] = set()  # those after step 2
         self._changed = trio.Event()
 
     def set(self, reasons: Mapping[int, str]) -> None:
         """Make these shares read-only, and no others."""
         if reasons != self.reasons:
             self.reasons = reasons
-            self._saved &= reasons.keys()
+            self._flushed &= reasons.keys()
             self._changed.set()
 
     async def run(self, recall_all: Callable[[], Awaitable[None]]) -> None:
@@ -60,11 +60,11 @@ class UnpaidShares:
         while True:
             await self._changed.wait()
             self._changed = trio.Event()
-            while self.reasons.keys() - self._saved and not self._changed.is_set():
+            while self.reasons.keys() - self._flushed and not self._changed.is_set():
                 with suppress(UnavailableError):
                     await recall_all()
                     if not self._changed.is_set():
-                        self._saved = {*self.reasons}
+                        self._flushed = {*self.reasons}
                     break
                 await trio.sleep(RETRY_S)
 
@@ -77,7 +77,7 @@ class UnpaidShares:
             return
         if operation is attributes.SET_ATTR and not request.HasField("size_bytes"):
             return
-        refused = self._saved if is_answered or operation in _SAVING else self.reasons
+        refused = self._flushed if is_answered or operation in _FLUSHES else self.reasons
         inodes = [getattr(request, field) for field in operation.inodes if field not in operation.only_reads]
         for share in self._machine.read(lambda state: [share_with(state, inode) for inode in inodes]):
             # A command from before keeps its reply when the client repeats it.

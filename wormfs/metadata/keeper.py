@@ -87,7 +87,7 @@ class StateKeeper:
         """Set from outside while the shared log has no space, as "WHAT: REMEDY"; see `short_of_space`."""
         self.replicas_full: Callable[[], str] = str
         """Likewise, while other replicas have no space."""
-        self.has_room = True  # False: something else has filled the disks, and another node should be master
+        self.has_space = True  # False: something else has filled the disks, and another node should be master
         self.on_loss: Callable[[str], None] | None = None
         """Called with the reason when the state is lost, or has no space left."""
         self._state: SqliteState | None = None
@@ -557,8 +557,8 @@ class StateKeeper:
     async def _move_wal(self) -> None:
         """Move the write-ahead log into the database: the bulk in a thread, the rest here."""
         path = state_files.state_path(self.disk)
-        room = self.space.budget.space_of(self.disk)
-        is_tight = room is not None and room.headroom_bytes < 8 * self._log.segment_bytes
+        space = self.space.budget.space_of(self.disk)
+        is_tight = space is not None and space.headroom_bytes < 8 * self._log.segment_bytes
         if is_tight:  # the file itself takes space that writers need
             if wal_path(path).stat().st_size < self._log.segment_bytes // 8:
                 return

@@ -79,23 +79,23 @@ class SpaceBudget:
         self._log = log
         self._etcd = places.etcd
         self.size = StateSize(0, 0)
-        self.rooms: dict[int, FileSystemSpace] = {}  # by device
+        self.spaces: dict[int, FileSystemSpace] = {}  # by device
         self._devices: dict[Path, int] = {}
 
     def measure(self, size: StateSize, state_disk: Path) -> None:
         """Look at the disks of the log, the disk of the state and etcd's folder. Raises OSError."""
-        rooms: dict[int, FileSystemSpace] = {}
+        spaces: dict[int, FileSystemSpace] = {}
         devices: dict[Path, int] = {}
 
         def add(folder: Path, needed_bytes: int, reserve_bytes: int) -> None:
             device = devices[folder] = spare_disks.device(folder)
-            room = rooms.get(device) or FileSystemSpace(
+            space = spaces.get(device) or FileSystemSpace(
                 folder, spare_disks.free_bytes(folder), 0, 0, files.free_inodes(folder) >= INODES_NEEDED
             )
-            rooms[device] = replace(
-                room,
-                needed_bytes=room.needed_bytes + needed_bytes + reserve_bytes,
-                reserve_bytes=room.reserve_bytes + reserve_bytes,
+            spaces[device] = replace(
+                space,
+                needed_bytes=space.needed_bytes + needed_bytes + reserve_bytes,
+                reserve_bytes=space.reserve_bytes + reserve_bytes,
             )
 
         self.size = size
@@ -108,9 +108,9 @@ class SpaceBudget:
             add(state_disk, growth_bytes, 0 if state_disk in devices else self.reserve_bytes)
         if self._etcd is not None:
             with _unless_failing():
-                needed_bytes = _etcd_needs(self._etcd, is_shared=spare_disks.device(self._etcd) in rooms)
+                needed_bytes = _etcd_needs(self._etcd, is_shared=spare_disks.device(self._etcd) in spaces)
                 add(self._etcd, needed_bytes - ETCD_LOG_BYTES // 2, ETCD_LOG_BYTES // 2)
-        self.rooms = {device: self._with_cause(device, room) for device, room in rooms.items()}
+        self.spaces = {device: self._with_cause(device, space) for device, space in spaces.items()}
         self._devices = devices
 
     def _unfinished_bytes(self, disk: Path) -> int:
@@ -119,15 +119,15 @@ class SpaceBudget:
         found = [each for each in files.checkpoint_path(disk, 0).parent.iterdir() if each != stored]
         return _bytes_of([*found, staged_path(disk)])
 
-    def _with_cause(self, device: int, room: FileSystemSpace) -> FileSystemSpace:
-        if not room.is_short or room.is_exhausted:
-            return room
-        before = self.rooms.get(device)
+    def _with_cause(self, device: int, space: FileSystemSpace) -> FileSystemSpace:
+        if not space.is_short or space.is_exhausted:
+            return space
+        before = self.spaces.get(device)
         if before is not None and before.is_short:
-            return replace(room, filled_gradually=before.filled_gradually)
+            return replace(space, filled_gradually=before.filled_gradually)
         # A new segment is allocated at once, and a checkpoint begins one more.
         step_bytes = 2 * self._log.segment_bytes + self.size.used_bytes // RESERVE_PART // 2
-        return replace(room, filled_gradually=room.headroom_bytes >= -step_bytes)
+        return replace(space, filled_gradually=space.headroom_bytes >= -step_bytes)
 
     @property
     def reserve_bytes(self) -> int:
@@ -136,25 +136,27 @@ class SpaceBudget:
 
     def space_of(self, folder: Path) -> FileSystemSpace | None:
         """None for a folder that was not measured."""
-        return self.rooms.get(self._devices.get(folder, -1))
+        return self.spaces.get(self._devices.get(folder, -1))
 
     def shares_space(self, folder: Path) -> bool:
         """Whether a folder is on a file system that was measured. Raises OSError."""
-        return spare_disks.device(folder) in self.rooms
+        return spare_disks.device(folder) in self.spaces
 
     def tightest(self) -> FileSystemSpace | None:
         """The file system that runs out first."""
-        return min(self.rooms.values(), key=lambda each: (each.has_inodes, each.headroom_bytes), default=None)
+        return min(
+            self.spaces.values(), key=lambda each: (each.has_inodes, each.headroom_bytes), default=None
+        )
 
-    def is_low(self, room: FileSystemSpace) -> bool:
+    def is_low(self, space: FileSystemSpace) -> bool:
         """Whether it is time for an alert: the metadata can grow by about a third at most."""
-        return room.is_short or room.headroom_bytes < max(4 * self._log.segment_bytes, self.size.used_bytes)
+        return space.is_short or space.headroom_bytes < max(4 * self._log.segment_bytes, self.size.used_bytes)
 
-    def is_worth(self, gain_bytes: int, room: FileSystemSpace | None) -> bool:
+    def is_worth(self, gain_bytes: int, space: FileSystemSpace | None) -> bool:
         """Whether to copy the whole state in order to free so many bytes on a file system."""
         segment_bytes = self._log.segment_bytes
         is_much = gain_bytes >= max(segment_bytes // 4, self.size.used_bytes // RESERVE_PART // 4)
-        return is_much and room is not None and room.headroom_bytes < segment_bytes + 8 * gain_bytes
+        return is_much and space is not None and space.headroom_bytes < segment_bytes + 8 * gain_bytes
 
     def fits(self, folder: Path) -> bool:
         """Whether a copy of the state can be written into a folder now, with space left for a new segment."""

@@ -28,7 +28,7 @@ class Keeper(Protocol):
     """What a SpaceKeeper needs of its StateKeeper, which describes these."""
 
     disk: Path
-    has_room: bool
+    has_space: bool
     is_copying: bool
     on_loss: Callable[[str], None] | None
 
@@ -69,9 +69,9 @@ class SpaceKeeper:
         if self._log.written_bytes >= self._measure_at_bytes:
             with suppress(OSError, sqlite3.Error, UnavailableError):  # the care round deals with it
                 self._measure()
-        for room in self.budget.rooms.values():
-            if room.filled_gradually:
-                return self._full(room)
+        for space in self.budget.spaces.values():
+            if space.filled_gradually:
+                return self._full(space)
         return ""
 
     @property
@@ -82,25 +82,27 @@ class SpaceKeeper:
     @property
     def warning(self) -> str:
         """What an admin should know before writers are stopped; empty: there is plenty of space."""
-        room = self.budget.tightest()
-        if room is None or not self.budget.is_low(room):
+        space = self.budget.tightest()
+        if space is None or not self.budget.is_low(space):
             return self._stuck
-        if room.is_short:
-            return self._full(room)
-        return f"{self._called(room)} has only {human_bytes(room.headroom_bytes)} left for more metadata"
+        if space.is_short:
+            return self._full(space)
+        return f"{self._called(space)} has only {human_bytes(space.headroom_bytes)} left for more metadata"
 
     def require_space_for_copy(self) -> None:
         """Raise NoSpaceError unless a further copy of the state fits beside it, outside of the reserve."""
         self._measure()
-        disk, room = self._keeper.disk, self.budget.space_of(self._keeper.disk)
-        if self.is_spilled or (room is not None and room.headroom_bytes < self.budget.size.total_bytes):
+        disk, space = self._keeper.disk, self.budget.space_of(self._keeper.disk)
+        if self.is_spilled or (space is not None and space.headroom_bytes < self.budget.size.total_bytes):
             raise NoSpaceError(f"{disk} has no space for a copy of the metadata state: {REMEDY}")
 
-    def _called(self, room: FileSystemSpace) -> str:
-        return f"the disk of {'etcd' if room.folder == self.places.etcd else 'the metadata'}, {room.folder},"
+    def _called(self, space: FileSystemSpace) -> str:
+        return (
+            f"the disk of {'etcd' if space.folder == self.places.etcd else 'the metadata'}, {space.folder},"
+        )
 
-    def _full(self, room: FileSystemSpace) -> str:
-        return f"{self._called(room)} is {'nearly full' if room.has_inodes else 'out of inodes'}"
+    def _full(self, space: FileSystemSpace) -> str:
+        return f"{self._called(space)} is {'nearly full' if space.has_inodes else 'out of inodes'}"
 
     # --- the spill folder ---------------------------------------------------------------------
 
@@ -153,13 +155,13 @@ class SpaceKeeper:
 
     def _judge(self) -> None:
         """A master with etcd whose disk was filled by others gives way once; if elected again, it refuses."""
-        keeper, room = self._keeper, self.budget.space_of(self._keeper.disk)
+        keeper, space = self._keeper, self.budget.space_of(self._keeper.disk)
         stuck = ""
         if self.is_spilled:
             stuck = f"no metadata disk has space for the state, which is in {keeper.disk} for now"
-        elif room is not None and room.is_short and not room.filled_gradually:
-            stuck = self._full(room)
-        had_space, keeper.has_room = keeper.has_room, not stuck
+        elif space is not None and space.is_short and not space.filled_gradually:
+            stuck = self._full(space)
+        had_space, keeper.has_space = keeper.has_space, not stuck
         if stuck and had_space and keeper.on_loss is not None:  # another replica may have space
             keeper.on_loss(stuck)
             return
@@ -171,8 +173,8 @@ class SpaceKeeper:
         self._told = self.shortage
 
     def _is_tight(self, disk: Path) -> bool:
-        room = self.budget.space_of(disk)
-        return room is not None and (room.is_short or room.headroom_bytes < self._log.segment_bytes)
+        space = self.budget.space_of(disk)
+        return space is not None and (space.is_short or space.headroom_bytes < self._log.segment_bytes)
 
     async def _drop_past(self) -> bool:
         """Give up segments that wait for the audit history."""
@@ -186,12 +188,12 @@ class SpaceKeeper:
         """Take a checkpoint early if that frees space, as it does after deletes."""
         budget, log = self.budget, self._log
         stored_bytes = log.log_bytes + (log.checkpoint.length_bytes if log.checkpoint is not None else 0)
-        rooms = {disk: budget.space_of(disk) for disk in log.copy_disks()}
-        fitting = [disk for disk in rooms if budget.fits(disk)]
+        spaces = {disk: budget.space_of(disk) for disk in log.copy_disks()}
+        fitting = [disk for disk in spaces if budget.fits(disk)]
         # A disk that cannot take the checkpoint loses its copy. Wait for more deletes while it has any space.
-        if any(room and not room.is_exhausted for disk, room in rooms.items() if disk not in fitting):
+        if any(space and not space.is_exhausted for disk, space in spaces.items() if disk not in fitting):
             return False
-        if not any(budget.is_worth(stored_bytes - budget.size.used_bytes, rooms[disk]) for disk in fitting):
+        if not any(budget.is_worth(stored_bytes - budget.size.used_bytes, spaces[disk]) for disk in fitting):
             return False
         await self._keeper.checkpoint()
         return True
@@ -199,21 +201,21 @@ class SpaceKeeper:
     async def _place_state(self) -> bool:
         """Move the state to a disk with more space, shrink its file, or as a last resort spill it."""
         budget, disk = self.budget, self._keeper.disk
-        room, size = budget.space_of(disk), budget.size
-        if room is None:
+        space, size = budget.space_of(disk), budget.size
+        if space is None:
             return False
         targets = []
         if self.is_spilled or self._is_tight(disk):
             wanted_bytes = size.used_bytes + self._log.segment_bytes // 2
-            wanted_bytes += 0 if self.is_spilled or not room.has_inodes else max(0, room.headroom_bytes)
+            wanted_bytes += 0 if self.is_spilled or not space.has_inodes else max(0, space.headroom_bytes)
             for other in self._log.copy_disks():
                 there = budget.space_of(other)
                 if there is not None and there.has_inodes and there.headroom_bytes >= wanted_bytes:
                     targets.append(other)
         free_bytes = size.total_bytes - size.used_bytes
-        if 4 * free_bytes > size.total_bytes and budget.is_worth(free_bytes, room) and budget.fits(disk):
+        if 4 * free_bytes > size.total_bytes and budget.is_worth(free_bytes, space) and budget.fits(disk):
             targets.append(disk)
-        if not targets and room.is_exhausted and not self.is_spilled:
+        if not targets and space.is_exhausted and not self.is_spilled:
             device = spare_disks.device(disk)
             targets.extend(each for each in self.spill_folder() if spare_disks.device(each) != device)
         if targets:

@@ -50,7 +50,7 @@ class _Held:
     saved_bytes: int = 0  # of those, known to be committed
 
     @property
-    def unsaved_bytes(self) -> int:
+    def dirty_bytes(self) -> int:
         """Written, and not known to be committed."""
         return self.written_bytes - self.saved_bytes
 
@@ -151,7 +151,7 @@ class Gateway:
             if filesystem is not None:
                 async with trio.open_nursery() as nursery:
                     for held in self._handles.values():
-                        if held.unsaved_bytes:
+                        if held.dirty_bytes:
                             nursery.start_soon(self._save, filesystem, held)
 
     async def _save(self, filesystem: FileSystem, held: _Held) -> None:
@@ -165,8 +165,8 @@ class Gateway:
         """Log one line about all bytes that may be lost with the session, or were flushed by the client."""
         lost: Counter[int] = Counter()
         for held in self._handles.values():
-            if held.unsaved_bytes:
-                lost[held.handle.inode] += held.unsaved_bytes
+            if held.dirty_bytes:
+                lost[held.handle.inode] += held.dirty_bytes
         if lost:
             which = ", ".join(
                 f"inode {inode}: {count} bytes" for inode, count in list(lost.items())[:LOST_SHOWN]

@@ -21,7 +21,7 @@ from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin import witness
 from wormfs.node.admin.audit import fill_history
-from wormfs.node.admin.authorities import mind_cas
+from wormfs.node.admin.ca_rotation import mind_cas
 from wormfs.node.admin.enrollment import take_over
 from wormfs.node.admin.logins import LoginService
 from wormfs.node.admin.operations import Cluster, register_operations
@@ -242,7 +242,9 @@ class MasterRole:
         nursery.start_soon(collector.run)
         nursery.start_soon(self._watch_disks)
         nursery.start_soon(self._sweep)
-        nursery.start_soon(self._keep_trust)
+        purpose = "records enrolled machines, and retires an old CA"
+        trust = Worker("trust", purpose, log, level=logging.DEBUG, errors=(WormError, OSError))
+        nursery.start_soon(partial(trust.run, at_once=True), self._keep_trust, HEARTBEAT_S)
 
     async def _start_disk_care(self, cluster: Cluster, nursery: trio.Nursery) -> None:
         await cluster.repair.comparison.settled()  # a new catalog deletes the one from before a restore
@@ -282,14 +284,9 @@ class MasterRole:
             await trio.sleep(HEARTBEAT_S)
 
     async def _keep_trust(self) -> None:
-        """Take over what this node enrolled without a master; give up an old CA in time."""
-        while True:
-            try:
-                await hand_over(partial(take_over, self._machine))
-                await mind_cas(self._machine)
-            except (WormError, OSError) as error:
-                log.debug("what was enrolled is not in the metadata yet: %s", error)
-            await trio.sleep(HEARTBEAT_S)
+        """Take over what this node enrolled without a master; retire an old CA in time."""
+        await hand_over(partial(take_over, self._machine))
+        await mind_cas(self._machine)
 
     async def _sweep(self) -> None:
         while True:

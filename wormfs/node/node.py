@@ -140,13 +140,13 @@ class _Node:
 
     async def run(self) -> None:
         """Serve until cancelled; the parts outlive the cancellation until the drain is over."""
-        listening = _Listening()
+        listening = _ListenStatus()
         services = trio.CancelScope(shield=True)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._run_services, services, listening)
             nursery.start_soon(self._tell_ready, listening)
-            upkeep = IdentityMaintenance(self.config, self.config.stream_addresses())
-            nursery.start_soon(upkeep.run, lambda: self.parts.access.table.trusted)
+            maintenance = IdentityMaintenance(self.config, self.config.stream_addresses())
+            nursery.start_soon(maintenance.run, lambda: self.parts.access.table.trusted)
             nursery.start_soon(self.watched.watch, lambda: self.parts.store)
             nursery.start_soon(keep_admin_running, self.config)
             nursery.start_soon(follow_closing, self.config, self.parts.access, self.seeds)
@@ -164,7 +164,7 @@ class _Node:
                         await self.registration.say_goodbye()
                 services.cancel()
 
-    async def _tell_ready(self, listening: "_Listening") -> None:
+    async def _tell_ready(self, listening: "_ListenStatus") -> None:
         until = trio.current_time() + READY_S
         await listening.event.wait()
         await tell_when_served(lambda: self.parts.store.cluster_id if self.parts.store else None, until)
@@ -273,7 +273,7 @@ class _Node:
         return machine
 
 
-class _Listening(trio.TaskStatus[None]):
+class _ListenStatus(trio.TaskStatus[None]):
     """Sets `event` when the servers of a role listen. Each role that the node takes calls `started`."""
 
     def __init__(self) -> None:

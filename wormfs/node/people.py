@@ -13,6 +13,7 @@ from wormfs.core.auth.accounts import Login, find_key
 from wormfs.core.auth.identities import user_uri
 from wormfs.core.auth.tokens import hash_secret
 from wormfs.core.errors import RefusedError, UnavailableError
+from wormfs.core.lru import LruDict
 from wormfs.rpc import methods as m
 from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.account_messages import login_record
@@ -36,7 +37,7 @@ class People:
         """`registry`: the node's. The master answers there, or the node asks the master."""
         self._registry = registry
         self._access = access
-        self._found: dict[str, Login] = {}  # by hash of the secret; the oldest first
+        self._found = LruDict[str, Login](_REMEMBERED_MAX)  # by hash of the secret
         self._version = 0  # of the access table when they were found: it changes when a login ends
 
     async def log_in(self, name: str, password: str, address: str) -> str:
@@ -96,9 +97,7 @@ class People:
                 await self._ask(m.ACCOUNTS_FIND_LOGIN, pb.FindLoginRequest(secret_hash=secret_hash))
             )
             if version == self._access.table.version:
-                self._found[secret_hash] = login
-                if len(self._found) > _REMEMBERED_MAX:
-                    del self._found[next(iter(self._found))]
+                self._found.put(secret_hash, login)
         if wall_time_ns() >= login.until_ns:
             raise RefusedError("this login has ended: log in again")
         return login

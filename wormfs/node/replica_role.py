@@ -279,7 +279,7 @@ class ReplicaRole:
             return
         if own() is None and parts.access.table.closing:
             await trio.sleep(_HEAD_START_S)  # only a master with the CA can finish the closing
-        if not replica.keeper.has_room:
+        if not replica.keeper.has_space:
             await trio.sleep(_HEAD_START_S)  # as master it would refuse all that makes the metadata grow
         await self._name_replica()
         candidate = replication_pb2.LeaderRecord(

@@ -26,10 +26,10 @@ def places_of(config: NodeConfig) -> NodeFolders:
 async def reserve_for_metadata(keeper: Callable[[], StateKeeper], disks: Sequence[Disk]) -> NoReturn:
     """Tell each disk how much of its file system the metadata need, until cancelled."""
     while True:
-        rooms = keeper().space.budget.rooms
+        spaces = keeper().space.budget.spaces
         for disk in disks:
-            room = rooms.get(disk.status().device)
-            disk.metadata_bytes = room.needed_bytes if room is not None else 0
+            space = spaces.get(disk.status().device)
+            disk.metadata_bytes = space.needed_bytes if space is not None else 0
         await trio.sleep(LOOK_S)
 
 

@@ -17,7 +17,7 @@ from wormfs.rescue.report import Finding, RescueReport
 _PAGE = 1000
 
 
-class _Level(NamedTuple):
+class _OpenDirectory(NamedTuple):
     """A directory that is being filled."""
 
     row: Inode
@@ -48,7 +48,7 @@ class RescueWalk:
         query = "SELECT total(allocated_bytes) FROM inodes WHERE inode IN (SELECT inode FROM entries)"
         self._report.begin("copying files", int(self._state.connection.execute(query).fetchone()[0]), "bytes")
         self._here = target.open_directory(target.FILES, self._top)
-        levels = [_Level(root, target.FILES, b"", target.FILES, self._entries(ROOT_INODE))]
+        levels = [_OpenDirectory(root, target.FILES, b"", target.FILES, self._entries(ROOT_INODE))]
         try:
             while levels:
                 level = levels[-1]
@@ -73,7 +73,7 @@ class RescueWalk:
         left, self._here = self._here, target.open_directory(name, self._here)
         os.close(left)
 
-    async def _write_entry(self, level: _Level, name: bytes, inode: int) -> _Level | None:
+    async def _write_entry(self, level: _OpenDirectory, name: bytes, inode: int) -> _OpenDirectory | None:
         """Make one entry. A directory is entered, and returned."""
         safe = name if target.is_safe(name) else b"unsafe-name-%d-%d" % (inode, len(self._report.findings))
         finding = Finding("lost", inode, level.path + b"/" + name, level.saved_as + b"/" + safe)
@@ -89,7 +89,7 @@ class RescueWalk:
                 self._go(safe)
                 self._directories.add(inode)
                 self._report.directories += 1
-                return _Level(row, safe, finding.path, finding.saved_as, self._entries(inode))
+                return _OpenDirectory(row, safe, finding.path, finding.saved_as, self._entries(inode))
             if inode in self._linked:
                 self._link_again(safe, finding)
             else:

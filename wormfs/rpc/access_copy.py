@@ -123,11 +123,11 @@ class AccessCopy:
         numbers = range(max(1, newest - KEYS_KEPT + 1), newest + 1)
         if any(number not in keys for number in numbers):
             credentials = self._admission.credentials
-            authority = credentials.authority() if credentials is not None else None
-            if authority is None:
+            ca = credentials.ca() if credentials is not None else None
+            if ca is None:
                 return table
             for number in numbers:
-                secret = authority.secret_for(f"capability key {number}")
+                secret = ca.secret_for(f"capability key {number}")
                 keys.setdefault(number, CapabilityKey(number, secret))
         return replace(table, keys=tuple(keys[number] for number in numbers))
 

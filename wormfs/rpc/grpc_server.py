@@ -142,7 +142,7 @@ def _bind(server: grpc.Server, address: str, credentials: Credentials | None) ->
     return f"{address.rpartition(':')[0]}:{port}"
 
 
-class _Call:
+class _ServedCall:
     """A call under way."""
 
     def __init__(self, principal: Principal, timeout_s: float) -> None:
@@ -163,7 +163,7 @@ class _Bridge:
         self.callers = GrpcCallers(admission)
         self._admission = admission
         self._token = token
-        self._calls: set[_Call] = set()  # trio's side only
+        self._calls: set[_ServedCall] = set()  # trio's side only
         self._stopped = False
 
     def soon(self, function: Callable[..., object], *arguments: Any) -> bool:
@@ -174,7 +174,7 @@ class _Bridge:
             return False
         return True
 
-    def _end_soon(self, call: _Call) -> None:
+    def _end_soon(self, call: _ServedCall) -> None:
         self.soon(call.end)
 
     def run(
@@ -186,14 +186,14 @@ class _Bridge:
     ) -> "Future[T]":
         """Run an async function as a trio task, which ends when the call does."""
         future: Future[T] = Future()
-        call = _Call(principal, timeout_s)
+        call = _ServedCall(principal, timeout_s)
         if not context.add_callback(partial(self._end_soon, call)):
             future.set_exception(UnavailableError("the call has ended"))
         elif not self.soon(self._start, function, future, call):
             future.set_exception(UnavailableError("the node is stopping"))
         return future
 
-    def _start(self, function: Callable[[], Awaitable[T]], future: "Future[T]", call: _Call) -> None:
+    def _start(self, function: Callable[[], Awaitable[T]], future: "Future[T]", call: _ServedCall) -> None:
         call.scope.deadline = trio.current_time() + call.timeout_s
         if self.nursery is None or self._stopped:
             future.set_exception(UnavailableError("the node is stopping"))
@@ -202,7 +202,9 @@ class _Bridge:
         else:
             self.nursery.start_soon(self._task, function, future, call)
 
-    async def _task(self, function: Callable[[], Awaitable[T]], future: "Future[T]", call: _Call) -> None:
+    async def _task(
+        self, function: Callable[[], Awaitable[T]], future: "Future[T]", call: _ServedCall
+    ) -> None:
         self._calls.add(call)
         self._admission.admitted.add(call)
         try:

@@ -137,7 +137,7 @@ class FrameLink:
         self._unmade = 0  # of those in the queue
         self.queued_bytes = 0
         self._writer: trio.lowlevel.Task | None = None  # parked
-        self._room: trio.Event | None = None
+        self._space_freed: trio.Event | None = None
         self.lost: UnavailableError | None = None  # why nothing can be sent any more
 
     @property
@@ -477,9 +477,9 @@ class FrameLink:
                 break
             queue.popleft()
             head.done()
-        if self._room is not None:
-            self._room.set()
-            self._room = None
+        if self._space_freed is not None:
+            self._space_freed.set()
+            self._space_freed = None
 
     def wake(self) -> None:
         """Let the writer's task send what is queued."""
@@ -509,9 +509,9 @@ class FrameLink:
     async def wait_for_space(self) -> None:
         """Wait until some of the queue was sent, or the connection is lost."""
         if self._queue and self.lost is None:
-            if self._room is None:
-                self._room = trio.Event()
-            await self._room.wait()
+            if self._space_freed is None:
+                self._space_freed = trio.Event()
+            await self._space_freed.wait()
 
     def fail(self, error: OSError) -> UnavailableError:
         """Sending failed: give everything queued back, and end the stream for the receiving task."""
@@ -526,9 +526,9 @@ class FrameLink:
             self.lost = lost
         queue, self._queue = self._queue, deque()
         self.queued_bytes = self._unmade = 0
-        if self._room is not None:
-            self._room.set()
-            self._room = None
+        if self._space_freed is not None:
+            self._space_freed.set()
+            self._space_freed = None
         for entry in queue:
             if isinstance(entry, OutgoingFrame):
                 entry.done()

@@ -122,7 +122,7 @@ class SslRecords:
 def _pieces(buffers: Sequence[Buffer], skip: int) -> Iterator[Buffer]:
     """What one call sends each: a part of one buffer, or several in one record. `skip` bytes are left out."""
     joined: list[Buffer] = []
-    room = _RECORD_BYTES
+    space = _RECORD_BYTES
     for buffer in buffers:
         view, end = memoryview(buffer), len(buffer)
         while skip < end:
@@ -132,15 +132,15 @@ def _pieces(buffers: Sequence[Buffer], skip: int) -> Iterator[Buffer]:
                 yield view[skip : skip + count]
                 skip += count
                 continue
-            count = min(left, room)
+            count = min(left, space)
             if count > 1 or left == 1:
                 joined.append(view[skip : skip + count])
                 skip += count
-                room -= count
-                if room:
+                space -= count
+                if space:
                     continue
             yield b"".join(joined)
-            joined, room = [], _RECORD_BYTES
+            joined, space = [], _RECORD_BYTES
         skip = 0
     if joined:
         yield b"".join(joined)

@@ -29,7 +29,7 @@ from wormfs.system.durable import write_file
 
 _TRUSTED = "trusted.pem"
 _IDENTITY = "identity.pem"
-_AUTHORITY = "authority.pem"
+_CA_FILE = "authority.pem"
 _OPEN = "open"
 _JOINING = "joining.pem"
 _UNKNOWN = "unknown-to-cluster"
@@ -74,8 +74,8 @@ class Credentials:
             raise ConfigError(f"the identity in {self.folder} cannot be used: {error}") from error
         self.identity = identity_in(self.certificate)
         self.plain_allowed = (self.folder / _OPEN).exists()
-        authority = self.authority()
-        self.ca_sha256 = authority.fingerprint if authority is not None else ""
+        ca = self.ca()
+        self.ca_sha256 = ca.fingerprint if ca is not None else ""
         self._server, self._client = server, client
 
     def trust(self, trusted_pem: bytes) -> None:
@@ -83,10 +83,10 @@ class Credentials:
         write_file(self.folder / _TRUSTED, trusted_pem, keep_owner=True)
         self.reload()
 
-    def keep_ca(self, authority: CertificateAuthority) -> None:
+    def keep_ca(self, ca: CertificateAuthority) -> None:
         """Keep the key of the cluster's CA here. Raises OSError."""
-        save_ca(self.folder, authority)
-        self.ca_sha256 = authority.fingerprint
+        save_ca(self.folder, ca)
+        self.ca_sha256 = ca.fingerprint
 
     def allow_plain(self, allowed: bool) -> None:
         """Note, also for the next start, whether the cluster is open. Raises OSError."""
@@ -124,7 +124,7 @@ class Credentials:
         ends = {"identity": self.certificate.not_valid_after_utc, "authority": newest}
         return {kind: int(end.timestamp()) for kind, end in ends.items()}
 
-    def authority(self) -> CertificateAuthority | None:
+    def ca(self) -> CertificateAuthority | None:
         """The cluster's CA, on nodes that may be master; else None."""
         return _ca_in(self.folder)
 
@@ -156,7 +156,7 @@ def split_pem(certificates_pem: bytes) -> list[bytes]:
 
 def _ca_in(folder: Path) -> CertificateAuthority | None:
     try:
-        both = (folder / _AUTHORITY).read_bytes()
+        both = (folder / _CA_FILE).read_bytes()
     except FileNotFoundError:
         return None
     return CertificateAuthority(both, both)
@@ -275,12 +275,12 @@ def save_identity(
     write_file(folder / _TRUSTED, trusted_pem, keep_owner=True)
     write_file(folder / _IDENTITY, private_key_pem + certificate_pem, mode=0o600, keep_owner=True)
     (folder / _JOINING).unlink(missing_ok=True)
-    authority = _ca_in(folder)
-    if authority is not None and pinned(split_pem(trusted_pem), authority.fingerprint) is None:
-        (folder / _AUTHORITY).unlink()
+    ca = _ca_in(folder)
+    if ca is not None and pinned(split_pem(trusted_pem), ca.fingerprint) is None:
+        (folder / _CA_FILE).unlink()
 
 
-def save_ca(folder: Path, authority: CertificateAuthority) -> None:
+def save_ca(folder: Path, ca: CertificateAuthority) -> None:
     """Keep the cluster's CA, private key included."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    write_file(folder / _AUTHORITY, authority.pem, mode=0o600)
+    write_file(folder / _CA_FILE, ca.pem, mode=0o600)

@@ -12,7 +12,7 @@ from wormfs.security.credentials import Credentials, save_ca, save_identity
 
 def give_identity(
     folder: Path,
-    authority: CertificateAuthority,
+    ca: CertificateAuthority,
     identity: Identity,
     now: datetime.datetime,
     *,
@@ -26,12 +26,12 @@ def give_identity(
     looks at them.
     """
     key = new_key()
-    certificate = authority.issue(signing_request(key), identity, now, addresses=addresses)
+    certificate = ca.issue(signing_request(key), identity, now, addresses=addresses)
     if may_be_master:
-        save_ca(folder, authority)
+        save_ca(folder, ca)
     save_identity(
         folder,
-        trusted_pem=trusted_pem or authority.certificate_pem,
+        trusted_pem=trusted_pem or ca.certificate_pem,
         certificate_pem=certificate,
         private_key_pem=key_pem(key),
     )

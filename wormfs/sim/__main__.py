@@ -30,7 +30,7 @@ def _arguments() -> argparse.Namespace:
 def _run(seeds: Iterable[int], until_s: float) -> int:
     """Run seeds up to the first that fails; answers the exit code."""
     begun_s = time.monotonic()
-    ran = commands = faults = undecided = adopted = losses = cached = locks = own = overlays = folds = 0
+    ran = commands = faults = undecided = adopted = losses = cached = locks = own = overlays = compactions = 0
     own_commits = compressed = packs = merges = snapshots = 0
     simulated_s = 0.0
     failed: RunReport | None = None
@@ -47,7 +47,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         losses += report.losses
         cached += report.cached
         overlays += report.overlays
-        folds += report.folds
+        compactions += report.compactions
         compressed += report.compressed
         packs += report.packs
         merges += report.merges
@@ -63,7 +63,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         f"{ran} seeds, {commands} commands, {faults} faults, {simulated_s / 3600:.1f} simulated hours "
         f"in {took_s:.0f} s ({ran / max(took_s, 1e-9):.1f} seeds/s); {undecided} undecided\n"
         f"{adopted} entries that were answered speculatively were replayed; {losses} mounts lost answers; "
-        f"{cached} answers from caches; {overlays} overlays, {folds} compacted when cold; "
+        f"{cached} answers from caches; {overlays} overlays, {compactions} compacted when cold; "
         f"{compressed} compressed stripes; "
         f"{packs} packs, {merges} stripes merged; "
         f"{snapshots} snapshots read again; "

@@ -59,9 +59,9 @@ class _Events:
         _mount().changes_lost()
         self._owner.on_lost(inodes, in_log=in_log)
 
-    def on_lapse(self) -> None:
+    def on_expiry(self) -> None:
         _mount().leases_expired()
-        self._owner.on_lapse()
+        self._owner.on_expiry()
 
     def on_changed(self, request: Message, reply: Message | None) -> None:
         _mount().changed(request)

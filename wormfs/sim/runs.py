@@ -81,7 +81,7 @@ class RunReport:
     own: int = 0  # changes that mounts answered by themselves
     own_commits: int = 0  # those of them that saved bytes
     overlays: int = 0  # that were committed
-    folds: int = 0  # by the master
+    compactions: int = 0  # by the master
     compressed: int = 0  # stripes that were committed
     packs: int = 0  # that were written
     merges: int = 0  # of equal stripes

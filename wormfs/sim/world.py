@@ -363,7 +363,7 @@ class World:
         report.epochs = self._watcher.epoch_count
         report.adopted = self._watcher.adopted_count
         self.report.overlays = 0 if self.size.saving else self._watcher.overlay_count
-        self.report.folds = self._watcher.kinds["patches_folded"]
+        self.report.compactions = self._watcher.kinds["patches_folded"]
         self.report.compressed = self._watcher.compressed_count
         self.report.packs = self._watcher.kinds["files_packed"]
         self.report.merges = self._watcher.kinds["stripes_merged"]

@@ -63,7 +63,7 @@ class StoreOptions:
 
 
 @dataclass(slots=True, eq=False)
-class _Waiting:
+class _QueuedPut:
     put: Put
     done: trio.Event = field(default_factory=trio.Event)
 
@@ -74,9 +74,9 @@ class _Lane:
     def __init__(self, disk: Disk, options: StoreOptions) -> None:
         self.disk = disk
         self.writer = ChunkWriter(disk)
-        self.waiting: deque[_Waiting] = deque()
+        self.waiting: deque[_QueuedPut] = deque()
         self.lock = threading.Lock()  # held to take from `waiting`
-        self.round: list[_Waiting] | None = None  # the puts of the only round that may take more
+        self.round: list[_QueuedPut] | None = None  # the puts of the only round that may take more
         self.wake = trio.Event()
         self.committers = DiskThreads(1)  # rounds of one disk never overlap
         # A read may be cancelled: its thread holds the descriptors' owner, and its buffer is then freed by
@@ -99,7 +99,7 @@ class _Lane:
             self._patient.failed()
         return found
 
-    def take_puts(self, taken: list[_Waiting]) -> Iterator[Put]:
+    def take_puts(self, taken: list[_QueuedPut]) -> Iterator[Put]:
         """For the round's thread: move puts into the round, also those that arrive while it writes."""
         size_bytes = 0
         while len(taken) < _ROUND_CHUNKS_MAX and size_bytes < _ROUND_MAX_BYTES:
@@ -220,7 +220,7 @@ class ChunkStore:
             raise ChunkSizeError(f"{buffer.length_bytes} bytes for a chunk of {header.chunk_length_bytes}")
         if self._nursery is None:
             raise UnavailableError("the chunk store is not running")
-        waiting = _Waiting(Put(header, buffer, replace))
+        waiting = _QueuedPut(Put(header, buffer, replace))
         lane.waiting.append(waiting)
         lane.wake.set()
         try:
@@ -370,7 +370,7 @@ class ChunkStore:
             await self._commit_round(lane)
 
     async def _commit_round(self, lane: _Lane) -> None:
-        taken: list[_Waiting] = []
+        taken: list[_QueuedPut] = []
         lane.round = taken
         # A round that has begun is finished even when the node stops, but with a time limit.
         with trio.move_on_after(self._options.disk_timeout_s, shield=True) as patience:

@@ -18,7 +18,7 @@ _IDLE_S: Final = 10.0
 _Result = TypeVar("_Result")
 
 
-class _Call:
+class _DiskCall:
     """One call of a function, and the task that waits for it."""
 
     __slots__ = ("arguments", "function", "task", "token")
@@ -43,7 +43,7 @@ class DiskThreads:
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
-        self._queue: SimpleQueue[_Call] = SimpleQueue()
+        self._queue: SimpleQueue[_DiskCall] = SimpleQueue()
         self._lock = threading.Lock()  # for both counts
         self._threads = 0
         self._calls = 0  # queued or running
@@ -53,7 +53,7 @@ class DiskThreads:
 
         A cancellation ends the wait at once. A call that has begun runs on, and its result is dropped.
         """
-        call = _Call(function, arguments)
+        call = _DiskCall(function, arguments)
         with self._lock:
             if self._threads <= self._calls and self._threads < self._limit:
                 threading.Thread(target=self._work, name="disk", daemon=True).start()
@@ -73,7 +73,7 @@ class DiskThreads:
                         self._threads -= 1
                         return
 
-    def _perform(self, call: _Call) -> None:
+    def _perform(self, call: _DiskCall) -> None:
         result = None if call.task is None else outcome.capture(call.function, *call.arguments)
         with self._lock:
             self._calls -= 1

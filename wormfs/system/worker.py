@@ -82,14 +82,20 @@ class Worker:
             self.round_count += 1
 
     async def run(
-        self, work: Callable[[], Awaitable[object]], every_s: float, retry_s: float = 0.0, share: float = 1.0
+        self,
+        work: Callable[[], Awaitable[object]],
+        every_s: float,
+        retry_s: float = 0.0,
+        share: float = 1.0,
+        *,
+        at_once: bool = False,
     ) -> None:
         """Pause for `every_s`, and do a round, until cancelled or no longer master.
 
         `retry_s`: the pause after a failure is at least this long. `share`: work at most this part of the
-        time.
+        time. `at_once`: do not pause before the first round.
         """
-        pause_s = every_s
+        pause_s = 0.0 if at_once else every_s
         with suppress(NotMasterError):
             while True:
                 await trio.sleep(pause_s)

@@ -72,4 +72,4 @@ async def is_ready(services: Parts) -> Response:
 @router.get("/authority.pem")
 async def authority(services: Parts) -> Response:
     """The certificate that browsers and curl need to trust this server."""
-    return Response(services.certificate.authority.certificate_pem, media_type="application/x-pem-file")
+    return Response(services.certificate.ca.certificate_pem, media_type="application/x-pem-file")

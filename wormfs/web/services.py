@@ -21,9 +21,9 @@ class Services:
         self.node = OwnNode(config.stream_addresses()[:1], nursery)
         self.places = VisitorPaths(self.node, f"web page of {config.name}")
         nursery.start_soon(self.places.sessions.run)
-        self.links = Links(lambda: certificate.authority.secret_for("sharing links"))
+        self.links = Links(lambda: certificate.ca.secret_for("sharing links"))
         # Another secret, so that a record from a backup of the metadata is no working link.
-        self.link_notes = Links(lambda: certificate.authority.secret_for("notes of sharing links"))
+        self.link_notes = Links(lambda: certificate.ca.secret_for("notes of sharing links"))
         self.journal = Journal()
         self.cluster_watch = ClusterWatch(self.node, self.journal, nursery)
         self.folder_watches = FolderWatches(self.places, self.journal, nursery)

@@ -59,7 +59,7 @@ MARKED_S = 0.2
 _NEVER_NS, _ALWAYS_NS = -NUMBER_MAX, NUMBER_MAX
 
 
-class _Wanted(NamedTuple):
+class _Candidate(NamedTuple):
     """A file that needs work."""
 
     row: Inode
@@ -77,18 +77,18 @@ class _Chooser:
         self._is_written = is_written
         self._dead: dict[int, bool] = {}  # by stripe id
 
-    def choose(self, state: SqliteState, inodes: Iterable[int]) -> list[_Wanted]:
+    def choose(self, state: SqliteState, inodes: Iterable[int]) -> list[_Candidate]:
         files = [state.inodes.get(inode) for inode in inodes if not is_in_snapshot(inode)]
         rows = [row for row in files if row is not None and row.allocated_bytes]
         return list(filter(None, [self._look(state, row) for row in rows]))
 
-    def _look(self, state: SqliteState, row: Inode) -> _Wanted | None:
+    def _look(self, state: SqliteState, row: Inode) -> _Candidate | None:
         owned = packs.packs_of(state, row.inode) if state.stripe_notes.pack_count else []
         worn = [each for each in owned if self._is_worn(state, row, each)]
         if packs.fits(state, row):
             if not worn and not (self._is_due(state, row) and packs.gains(state, row)):
                 return None
-            return _Wanted(row, bool(worn), compresses=settings_for(state, row).compression != OFF)
+            return _Candidate(row, bool(worn), compresses=settings_for(state, row).compression != OFF)
         to_compact = [
             index
             for first in [page_of(each.index) * FILE_MAP_PAGE_DEFAULT for each in worn]
@@ -97,7 +97,7 @@ class _Chooser:
             ).items()
             if PACK_NUMBER in overlays_in(packed)
         ]
-        return _Wanted(row, True, tuple(to_compact)) if to_compact else None
+        return _Candidate(row, True, tuple(to_compact)) if to_compact else None
 
     def _is_due(self, state: SqliteState, row: Inode) -> bool:
         """A pack without parity is less safe than the metadata, so only a job makes one."""
@@ -119,8 +119,8 @@ class _Group:
     content_bytes: int = 0
     has_worn: bool = False
 
-    def has_room(self, row: Inode) -> bool:
-        return len(self.rows) < packs.FILES_MAX and packs.has_room(
+    def has_space(self, row: Inode) -> bool:
+        return len(self.rows) < packs.FILES_MAX and packs.has_space(
             self.content_bytes, row.size_bytes, row.stripe_size_bytes, self.policy.k
         )
 
@@ -144,14 +144,14 @@ class _Pass:
         self._work = work
         self._groups: dict[tuple[int, int, int, bool], _Group] = {}
 
-    async def take(self, wanted: Iterable[_Wanted]) -> None:
+    async def take(self, wanted: Iterable[_Candidate]) -> None:
         """Add files. Writes the packs that become full."""
         for row, is_worn, to_compact, compresses in wanted:
             if to_compact:
                 await self._compact(row, to_compact)
                 continue
             kind = row.share, row.policy, row.stripe_size_bytes, compresses
-            if kind in self._groups and not self._groups[kind].has_room(row):
+            if kind in self._groups and not self._groups[kind].has_space(row):
                 await self._write(self._groups.pop(kind))
             group = self._groups.setdefault(kind, _Group(self._machine.cluster.policies[row.policy]))
             group.content_bytes += 0 if row.inode in group.rows else row.size_bytes  # a hard link
@@ -302,7 +302,7 @@ class Packer:
             return
         chooser = self._chooser(self._machine.now_ns() - int(after_s * 1e9))
 
-        def choose(state: SqliteState, inodes: Iterable[int]) -> list[_Wanted]:
+        def choose(state: SqliteState, inodes: Iterable[int]) -> list[_Candidate]:
             inline = [
                 inode for inode in inodes if not any(state.content.stripes_from(inode, 0, 1, NUMBER_MAX))
             ]
@@ -338,7 +338,7 @@ class Packer:
     async def _separate_files(self, inode: int, work: Shift) -> None:
         """Move a file out of its foreign packs, with all other files of shares that are in them."""
 
-        def choose(state: SqliteState) -> list[_Wanted]:
+        def choose(state: SqliteState) -> list[_Candidate]:
             row, owned = state.inodes.get(inode), packs.packs_of(state, inode)
             foreign = [each for each in owned if row and packs.is_foreign(state, row, each.stripe_id)]
             files = [owner.inode for each in foreign for owner in owners_of(state, inode, each)]

@@ -48,7 +48,7 @@ _SEEN_BEFORE = {"missing-chunk", "damaged-chunk", "offline-disk"}
 """Problems that fsck reports again: the scrub has them already, and fsck passes new damage to repair."""
 
 
-class _Wanted(NamedTuple):
+class _ExpectedChunk(NamedTuple):
     """A chunk that must be there."""
 
     length_bytes: int
@@ -59,7 +59,7 @@ class _Wanted(NamedTuple):
 class _Damage(NamedTuple):
     disk: int
     key: ChunkKey
-    wanted: _Wanted
+    wanted: _ExpectedChunk
     problem: str
 
 
@@ -99,13 +99,13 @@ class Scrub:
         if job.kind == JobKind.PARITY:
             await self._check_parity(page, job, tally)
             return
-        wanted: dict[int, dict[ChunkKey, _Wanted]] = {}  # by disk
+        wanted: dict[int, dict[ChunkKey, _ExpectedChunk]] = {}  # by disk
         for inode, stripe in page:
             for index, disk in enumerate(stripe.disks):
                 if not self._nodes.is_online(disk):
                     self._skip(tally, disk, "it is offline")
                     continue
-                chunk = _Wanted(stripe.chunk_length_bytes, inode, stripe.index)
+                chunk = _ExpectedChunk(stripe.chunk_length_bytes, inode, stripe.index)
                 wanted.setdefault(disk, {})[chunk_key(inode, stripe, index)] = chunk
         damaged: list[_Damage] = []
         async with trio.open_nursery() as nursery:
@@ -135,7 +135,7 @@ class Scrub:
                 self._repair.doubted.add(stripe.stripe_id)
                 contradicting.append(each)
             else:
-                wanted = _Wanted(stripe.chunk_length_bytes, inode, stripe.index)
+                wanted = _ExpectedChunk(stripe.chunk_length_bytes, inode, stripe.index)
                 for index, why in checked.bad.items():
                     damage = _Damage(stripe.disks[index], chunk_key(inode, stripe, index), wanted, why)
                     if self._is_needed(damage):
@@ -152,7 +152,7 @@ class Scrub:
     async def _check_disk(
         self,
         disk: int,
-        chunks: dict[ChunkKey, _Wanted],
+        chunks: dict[ChunkKey, _ExpectedChunk],
         tally: JobTally,
         damaged: list[_Damage],
         *,

@@ -278,7 +278,7 @@ class Mount:
     fs: FileSystem
     kernel: Kernel
 
-    async def lapsed(self) -> None:
+    async def expired_sessions(self) -> None:
         """Wait until the leases have run out, nobody having renewed them; a file is open."""
         with trio.fail_after(2 * LEASE_S):
             while self.fs.session.lease_left_s() > 0:

@@ -28,7 +28,7 @@ async def test_unsaved_bytes_survive_a_failover_behind_changes_of_our_own(tmp_pa
         await one.fs.setxattr(handles[b"setxattr"].inode, b"user.a", b"1")  # as cp -a
         await one.fs.removexattr(handles[b"removexattr"].inode, b"user.a")
         await made.depose()
-        await one.lapsed()
+        await one.expired_sessions()
         await made.lead(1)
         with trio.fail_after(10):
             for name, handle in handles.items():
@@ -52,13 +52,13 @@ async def test_names_changed_right_behind_a_failover_cost_no_unsaved_bytes(
         await made.depose()
         async with trio.open_nursery() as nursery:
             if not asked_in_time:
-                await one.lapsed()
+                await one.expired_sessions()
             nursery.start_soon(fs.unlink, ROOT_INODE, b"unlink")
             nursery.start_soon(fs.rename, ROOT_INODE, b"rename", ROOT_INODE, b"renamed", 0)
             nursery.start_soon(fs.link, handles[b"link"].inode, ROOT_INODE, b"linked")
             nursery.start_soon(fs.setxattr, handles[b"setxattr"].inode, b"user.a", b"1")
             if asked_in_time:
-                await one.lapsed()
+                await one.expired_sessions()
             await made.lead(1)
         with trio.fail_after(10):
             for name, handle in handles.items():
@@ -87,7 +87,7 @@ async def test_what_another_wrote_behind_our_commit_is_read(tmp_path: Path) -> N
             await made.lost.wait()
         await made.depose()
         change_by_another(tmp_path, handle.inode)
-        await one.lapsed()
+        await one.expired_sessions()
         nursery.start_soon(tail)
         await made.lead(1)
         with trio.fail_after(10):

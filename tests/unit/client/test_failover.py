@@ -106,7 +106,7 @@ async def test_unsaved_bytes_are_saved_when_the_next_master_comes_after_the_leas
         other = await two.fs.open(handle.inode, APPEND)
         await one.fs.write(handle, 0, b"one")
         await made.depose()
-        await one.lapsed()
+        await one.expired_sessions()
 
         async def append_other() -> None:
             await two.fs.write(other, 0, b"two")
@@ -128,7 +128,7 @@ async def test_a_commit_whose_answer_was_lost_is_done_once(tmp_path: Path) -> No
             nursery.start_soon(one.fs.fsync, handle)
             await made.lost.wait()
             await made.depose()
-            await one.lapsed()
+            await one.expired_sessions()
             await made.lead(1)
         await one.fs.write(handle, 0, b"two")
         await one.fs.fsync(handle)
@@ -153,7 +153,7 @@ async def test_bytes_of_others_are_not_written_over(tmp_path: Path, under_way: b
             await trio.testing.wait_all_tasks_blocked(0.05)
         await made.depose()
         change_by_another(tmp_path, handle.inode)
-        await one.lapsed()
+        await one.expired_sessions()
         await made.lead(1)
         if not under_way:
             nursery.start_soon(save)
@@ -169,7 +169,7 @@ async def test_bytes_given_up_for_another_are_told_to_their_owner(tmp_path: Path
         handle = await appended(one, b"f", b"mine.")
         await made.depose()
         change_by_another(tmp_path, handle.inode)
-        await one.lapsed()
+        await one.expired_sessions()
         await made.lead(1)
         await until(lambda: handle.state.leases.in_doubt, "the client knows that its session had expired")
         with trio.fail_after(10):

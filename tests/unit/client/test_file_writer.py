@@ -61,9 +61,9 @@ async def commit(fs: FileSystem, state: InodeState, offset_bytes: int, data: byt
     await fs.commits.send(state, [], [extent])
 
 
-@pytest.mark.parametrize("lapsed", [False, True], ids=["leased", "lapsed"])
+@pytest.mark.parametrize("expired", [False, True], ids=["leased", "expired"])
 async def test_the_newest_of_several_commits_counts_whatever_answer_comes_last(
-    tmp_path: Path, lapsed: bool
+    tmp_path: Path, expired: bool
 ) -> None:
     async with holding(tmp_path) as made, made.mount("one") as one, trio.open_nursery() as nursery:
         fs = one.fs
@@ -82,8 +82,8 @@ async def test_the_newest_of_several_commits_counts_whatever_answer_comes_last(
             for size_bytes in (10, 12):
                 nursery.start_soon(two_bytes, size_bytes)
                 await made.done[size_bytes].wait()
-            if lapsed:
-                fs.session.owner.on_lapse()
+            if expired:
+                fs.session.owner.on_expiry()
                 assert state.leases.in_doubt
             for size_bytes in (12, 10):
                 made.answers[size_bytes].set()
@@ -91,7 +91,7 @@ async def test_the_newest_of_several_commits_counts_whatever_answer_comes_last(
                 assert (state.attributes.size_bytes, state.size_bytes) == (12, 12)
         newest = (await fs.getattr(handle.inode)).attributes.change
         assert state.attributes.change == newest
-        assert state.leases.base_change == (newest if lapsed else 0)
+        assert state.leases.base_change == (newest if expired else 0)
         await fs.fsync(handle)  # what was written under a lease in doubt is not given up: only we changed it
         async with made.mount("reader") as reader:
             seen = await reader.fs.open(handle.inode, os.O_RDONLY)

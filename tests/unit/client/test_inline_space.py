@@ -8,7 +8,7 @@ from wormfs.client.content.inode_state import InodeState, StripeInFlight
 from wormfs.client.content.pieces import DirtyStripe, Piece
 from wormfs.core.content.writing import WrittenStripe
 from wormfs.core.errors import InvalidError
-from wormfs.core.limits import INLINE_MAX_BYTES, PAGE_EXTENTS_MAX_BYTES, SCATTERED_MAX_BYTES
+from wormfs.core.limits import INLINE_MAX_BYTES, PAGE_INLINE_MAX_BYTES, SCATTERED_MAX_BYTES
 from wormfs.core.model.records import Extent
 from wormfs.core.types import Policy
 from wormfs.rpc.v1 import types_pb2
@@ -55,7 +55,7 @@ def test_all_that_the_client_has_room_for_is_taken() -> None:
         taken += len(allowed)
         for first in range(0, len(allowed), COMMIT):
             world.commit(allowed[first : first + COMMIT], number)
-    assert PAGE_EXTENTS_MAX_BYTES * 9 // 10 < taken * INLINE_MAX_BYTES < PAGE_EXTENTS_MAX_BYTES
+    assert PAGE_INLINE_MAX_BYTES * 9 // 10 < taken * INLINE_MAX_BYTES < PAGE_INLINE_MAX_BYTES
     last = count - 1
     assert not InlineSpace(world.client).allows(last, 2 * INLINE_MAX_BYTES, INLINE_MAX_BYTES)
     assert InlineSpace(world.client).allows(last, INLINE_MAX_BYTES, INLINE_MAX_BYTES)

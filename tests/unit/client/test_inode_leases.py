@@ -126,7 +126,7 @@ def save(world: World) -> World:
         leases = new.leases
         if new.unsaved and leases.in_doubt and not leases.may_commit_over(new.change):
             assert new.overtaken or new.forbidden, "bytes were dropped without need"
-            leases.all_saved()
+            leases.all_flushed()
             return new.then(unsaved=False, overtaken=False, forbidden=False)
         leases.write_granted()
     if not new.unsaved:
@@ -134,7 +134,7 @@ def save(world: World) -> World:
     assert not new.overtaken, "bytes of another mount were written over"
     assert not new.forbidden, "bytes were saved that a lost lock no longer protected"
     leases.own_commit(new.change + 1)
-    leases.all_saved()
+    leases.all_flushed()
     return new.then(change=new.change + 1, known_change=new.change + 1, unsaved=False)
 
 
@@ -167,7 +167,7 @@ def resume_in_time(world: World) -> World:
 def drop_unsaved(world: World) -> World:
     """The last close gives up what could not be saved."""
     new = world.then(unsaved=False, overtaken=False, forbidden=False)
-    new.leases.all_saved()
+    new.leases.all_flushed()
     return new
 
 
@@ -279,7 +279,7 @@ def _keep_base(leases: InodeLeases) -> None:
         ("write_ended", _take_the_newest_base),
         ("own_commit", _ignore_own_commits),
         ("own_commit", _revive_void_bytes),
-        ("all_saved", _keep_base),
+        ("all_flushed", _keep_base),
     ],
     ids=lambda value: value if isinstance(value, str) else value.__name__.strip("_"),
 )

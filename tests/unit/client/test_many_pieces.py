@@ -59,7 +59,7 @@ async def test_what_frames_a_piece_counts_as_its_bytes_do(
 ) -> None:
     """Of pieces of one byte an entry holds little else."""
     limit = 4096
-    monkeypatch.setattr(commits, "EXTENTS_PER_COMMIT_BYTES", limit)
+    monkeypatch.setattr(commits, "INLINE_PER_COMMIT_BYTES", limit)
     async with masters(tmp_path) as made, made.mount("one") as one:
         handle = await new_file(one.fs)
         for number in range(PIECES_MAX):

@@ -38,7 +38,7 @@ async def test_a_recall_commits_part_of_a_stripe_over_what_was_there(tmp_path: P
             await one.fs.setxattr(handle.inode, b"user.a", b"1")
         else:  # what is cached is not trusted any more; the write lease is kept
             await made.depose()
-            await one.lapsed()
+            await one.expired_sessions()
             await made.lead(1)
             add_disks(made)
         await one.fs.release(await one.fs.open(handle.inode, os.O_RDONLY))

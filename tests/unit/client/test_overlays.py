@@ -288,6 +288,6 @@ async def test_an_unanswered_fold_is_no_change_of_another_mount(
             await world.one.fsync(file.handle)
         assert len(world.overlays(file)) == 1
         await world.write(file, 0, 100)
-        world.one.session.owner.on_lapse()
+        world.one.session.owner.on_expiry()
         await world.one.fsync(file.handle)
         await world.check(file, world.other)

@@ -279,7 +279,7 @@ async def test_a_change_of_the_master_gets_unused_credits_back(tmp_path: Path) -
 async def test_a_client_that_asks_for_no_credit_is_refused_at_its_commit(tmp_path: Path) -> None:
     async with limited(tmp_path) as site:
         handle = await begin(site.one, site.limited, b"file")
-        reporter = site.made.service.quotas.unsaved.reporters[site.one.session.session_id]
+        reporter = site.made.service.quotas.dirty_data.reporters[site.one.session.session_id]
         reporter.is_bound, site.one.credits.are_needed = True, False
         await site.one.write(handle, 0, bytes(LIMIT + 1))
         site.one.credits.asked(metadata_pb2.AskUnsaved(recalls=True))  # it claims the bytes, too
@@ -296,7 +296,7 @@ async def test_a_session_that_never_answers_delays_only_one_question(
     monkeypatch.setattr(dirty_data, "FIGURES_WAIT_S", 0.5)
     async with limited(tmp_path, 0) as site:
         await begin(site.one, site.limited, b"file", 100)
-        monkeypatch.setattr(site.one.session.owner, "on_asked_unsaved", lambda _: None)
+        monkeypatch.setattr(site.one.session.owner, "on_asked_dirty", lambda _: None)
         assert (await figures(site.two, site.limited))["bytes"] == 0
         monkeypatch.setattr(dirty_data, "FIGURES_WAIT_S", 60.0)
         with trio.fail_after(9):

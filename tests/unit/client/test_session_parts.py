@@ -72,8 +72,8 @@ async def test_leases_end_before_the_master_fences_a_session_that_owes_an_answer
         lease.renewed(trio.current_time(), connection)
     assert lease.left_s() == 0
     assert lease.trusted_until_s <= start_s + RECALL_LIMIT_S - LEASE_MARGIN_S
-    assert lease.has_lapsed()
-    assert not lease.has_lapsed()  # reported once
+    assert lease.has_expired()
+    assert not lease.has_expired()  # reported once
     lease.answered(1)
     lease.renewed(trio.current_time(), connection)
     assert lease.left_s() == LEASE_S - LEASE_MARGIN_S

@@ -64,7 +64,7 @@ async def content(made: Masters, stripes: Stripes, length: int) -> bytes:
 async def change_masters(made: Masters, mount: Mount) -> None:
     """The next master comes after the leases have run out."""
     await made.depose()
-    await mount.lapsed()
+    await mount.expired_sessions()
     await made.lead(1)
     add_disks(made)
 
@@ -126,7 +126,7 @@ async def test_a_file_changed_since_an_unanswered_commit_is_not_written_over(tmp
         await one.fs.write(handle, 5, b"lost")
         await made.depose()
         change_by_another(tmp_path, handle.inode)
-        await one.lapsed()
+        await one.expired_sessions()
         await made.lead(1)
         with pytest.raises(DataLossError, match="changed since"):
             await one.fs.fsync(handle)

@@ -34,7 +34,7 @@ def test_last_words_are_the_last_complaints_since_the_start_with_advice(tmp_path
         etcd.write(line("fatal", msg="three", error="wal: no space left on device", stacktrace="long"))
         etcd.write("goroutine 1 [running]:\n")
     assert etcd_output.last_words(file, start) == (
-        f"one; two; three: wal: no space left on device; make room on the file system of {tmp_path}"
+        f"one; two; three: wal: no space left on device; free some space on the file system of {tmp_path}"
     )
     assert etcd_output.last_words(file, 10**9).startswith("one; two;")  # begun anew meanwhile
 

@@ -7,7 +7,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fuse_client.attributes import Packer, io_size_bytes
+from fuse_client.attributes import ReplyPacker, io_size_bytes
 from wormfs.client.caches.held_state import row_of
 from wormfs.client.content.entries import Entry, held_entry
 from wormfs.core.times import unpack_time
@@ -26,10 +26,10 @@ def test_every_time_and_number_arrives(
     has.uid, has.gid = (1 << 32) - 2, 5
     has.atime_ns, has.mtime_ns, has.ctime_ns = 77 if is_noted else atime_ns, mtime_ns, ctime_ns
     times: Any = SimpleNamespace(noted={has.inode * is_noted}, of=lambda _: atime_ns)
-    packed = Packer(times).attributes(Entry(has, 2.5))
+    packed = ReplyPacker(times).attributes(Entry(has, 2.5))
     seconds, rests = zip(
         *[divmod(unpack_time(each), 10**9) for each in (atime_ns, mtime_ns, ctime_ns)], strict=True
     )
     numbers = mode, 3, has.uid, 5, 9, io_size_bytes(mode)
-    assert Packer(times).attributes(held_entry(row_of(has), 2.5)) == packed
+    assert ReplyPacker(times).attributes(held_entry(row_of(has), 2.5)) == packed
     assert ATTR_OUT.unpack(packed) == (2, 500_000_000, 1 << 40, 1 << 53, 2, *seconds, *rests, *numbers)

@@ -270,7 +270,7 @@ async def test_an_unpaid_share_and_a_full_metadata_disk_stop_it(tmp_path, monkey
         keeper.log_full = ""
         nursery.start_soon(master.watch_unpaid)
         master.set_unpaid({liar.row(liar.world.photos).share: "unpaid"})
-        await until(lambda: master._unpaid._saved, "the mounts have saved their bytes")
+        await until(lambda: master._unpaid._flushed, "the mounts have flushed their bytes")
         assert await liar.again(liar.make(b"late")) == "unpaid"
         nursery.cancel_scope.cancel()
 

@@ -109,7 +109,9 @@ async def test_entries_of_one_that_comes_when_others_were_served_are_lost(kept: 
 async def test_a_session_that_was_silent_loses_nothing_while_nobody_was_served(kept: Kept) -> None:
     """One user, whose machine slept while a master failed."""
     async with serving(kept.folder, lease_s=0.5) as served, mounts(served) as (mine, _):
-        await until(lambda: served.master.leases.lapsed == {MINE, OTHER}, "both sessions are silent")
+        await until(
+            lambda: served.master.leases.expired_sessions == {MINE, OTHER}, "both sessions are silent"
+        )
         assert not (await resume(mine, MINE, kept.entries)).entries_lost
         assert await mine.lookup(b"two") == kept.told[1]
 
@@ -146,7 +148,7 @@ async def test_a_session_that_is_not_heard_of_loses_its_lease_in_time(kept: Kept
             with trio.fail_after(5):
                 assert await mine.lookup(b"two") == kept.told[1]
             nursery.cancel_scope.cancel()
-        assert served.master.leases.lapsed == {OTHER}
+        assert served.master.leases.expired_sessions == {OTHER}
 
 
 async def test_an_attempt_that_was_given_up_moves_no_session_back(kept: Kept) -> None:

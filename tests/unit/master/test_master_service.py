@@ -167,7 +167,7 @@ async def test_an_unreachable_session_holds_others_up_until_its_lease_ends(tmp_p
                 await one.getattr(inode)
                 nursery.cancel_scope.cancel()
         assert trio.current_time() - started_s < 2.0
-        assert served.master.leases.lapsed == {gone.session}
+        assert served.master.leases.expired_sessions == {gone.session}
 
 
 async def test_a_session_that_was_silent_comes_back_for_its_answers(tmp_path: Path) -> None:
@@ -176,7 +176,7 @@ async def test_a_session_that_was_silent_comes_back_for_its_answers(tmp_path: Pa
         async with served.mount() as one:
             inode = (await one.create(b"f")).attributes.inode
             done = await one.commit(inode, b"hello")
-            await until(lambda: served.master.leases.lapsed, "the session's leases expire")
+            await until(lambda: served.master.leases.expired_sessions, "the session's leases expire")
             with pytest.raises(UnavailableError, match="resume it"):
                 await one.getattr(inode)
             renewal = metadata_pb2.RenewSessionRequest(session_id=one.session)
@@ -201,7 +201,7 @@ async def test_a_session_that_stays_away_ends(tmp_path: Path) -> None:
             inode = (await gone.create(b"f")).attributes.inode
         await until(lambda: not served.machine.sessions.all(), "the session ends")
         assert not served.master.leases.is_open(inode)
-        assert not served.master.leases.lapsed
+        assert not served.master.leases.expired_sessions
 
 
 @pytest.mark.process

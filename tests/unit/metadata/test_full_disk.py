@@ -161,11 +161,11 @@ async def test_a_master_that_can_give_way_does_so_once_before_it_refuses(disks: 
     keeper.on_loss = ended.append
     ballast = [fill_up(disk, 2 * SEGMENT) for disk in disks]
     await keeper.mind_space()
-    assert (len(ended), keeper.has_room, keeper.short_of_space) == (1, False, "")
+    assert (len(ended), keeper.has_space, keeper.short_of_space) == (1, False, "")
     await keeper.mind_space()
-    assert (len(ended), keeper.has_room, "nearly full" in keeper.short_of_space) == (1, False, True)
+    assert (len(ended), keeper.has_space, "nearly full" in keeper.short_of_space) == (1, False, True)
     for path in ballast:
         path.unlink()
     await keeper.mind_space()
-    assert (len(ended), keeper.has_room, keeper.short_of_space) == (1, True, "")
+    assert (len(ended), keeper.has_space, keeper.short_of_space) == (1, True, "")
     machine.close()

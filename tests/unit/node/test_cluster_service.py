@@ -121,7 +121,7 @@ async def test_status_says_that_the_metadatas_disk_is_full(
     """Every create fails with ENOSPC then, however much room the other disks have."""
     async with deposable(tmp_path, client, EtcdKeys("full")) as served:
         monkeypatch.setattr(spare_disks, "RESERVE_SEGMENTS", 1 << 40)  # no disk has so much
-        served.machine.keeper.has_room = False  # it gave way before, and was elected again
+        served.machine.keeper.has_space = False  # it gave way before, and was elected again
         await served.machine.keeper.mind_space()
         async with open_connection([served.address], timeout_s=5) as connection:
             reply = (await connection.call(m.CLUSTER_GET_STATUS, pb.GetStatusRequest(), timeout_s=10)).message
@@ -164,4 +164,4 @@ async def test_who_waits_for_a_grace_that_the_mastership_does_not_outlive_is_tol
                     served.mastership.end("the test says so")
                     mastership.cancel_scope.cancel()
         assert sorted(told) == ["fsck", "locate"]
-        assert session not in served.master.leases.lapsed
+        assert session not in served.master.leases.expired_sessions

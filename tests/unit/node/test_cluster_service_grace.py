@@ -118,7 +118,7 @@ async def test_what_was_told_without_the_entries_is_not_overtaken_by_them(kept: 
                 with pytest.raises(NotFoundError):
                     await (cluster.locate(b"/two") if call == "locate" else cluster.forget_disk(77))
             nursery.cancel_scope.cancel()
-        assert MINE in served.master.leases.lapsed
+        assert MINE in served.master.leases.expired_sessions
         assert (await resume(mine, MINE, kept.entries)).entries_lost
 
 
@@ -139,6 +139,8 @@ async def test_the_status_never_waits_for_sessions_and_costs_them_nothing(kept: 
 async def test_the_status_counts_no_mount_that_went_silent(kept: Kept) -> None:
     async with serving(kept.folder, lease_s=1.0) as served, cluster_of(served, kept.folder) as cluster:
         assert len(served.master.leases.sessions) == 2
-        await until(lambda: served.master.leases.lapsed == {MINE, OTHER}, "both sessions are silent")
+        await until(
+            lambda: served.master.leases.expired_sessions == {MINE, OTHER}, "both sessions are silent"
+        )
         assert (await cluster.status(timeout_s=10)).session_count == 0
         assert len(served.master.leases.sessions) == 2  # the sessions are kept, because they may still resume

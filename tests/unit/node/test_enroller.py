@@ -34,7 +34,7 @@ async def test_an_old_authority_certifies_nobody(node: Credentials) -> None:
     enroller = Enroller(FileRecords(node.folder))
     request = pb.CreateTokenRequest(kind=kind_number(Kind.CLIENT), valid_s=60)
     await enroller.create_token(request)
-    old = node.authority()
+    old = node.ca()
     assert old is not None
     new = CertificateAuthority.form(CLUSTER, NOW, old)
     node.trust(new.certificate_pem + old.certificate_pem)

@@ -23,7 +23,7 @@ def test_the_first_start_forms_an_authority_and_later_ones_find_it(tmp_path: Pat
     made = own_credentials(config(tmp_path), "", NOW)
     assert made is not None
     assert made.identity.short == "node/server-1"
-    authority = made.authority()
+    authority = made.ca()
     assert authority is not None
     note_formed(made.folder)
     for cluster_id in ("", made.identity.cluster_id):

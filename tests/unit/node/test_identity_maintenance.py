@@ -33,7 +33,7 @@ async def test_a_node_gives_itself_no_certificate_of_an_authority_that_was_repla
             assert "the identity of this node cannot be renewed now" in caplog.text  # it is alone
             own.reload()
             assert own.identity_pem == before
-            assert own.authority() is not None
+            assert own.ca() is not None
     finally:
         use(None)
 

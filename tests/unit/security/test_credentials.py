@@ -59,9 +59,9 @@ def test_files_with_private_keys_are_the_owners_alone(
     tmp_path: Path, authority: CertificateAuthority
 ) -> None:
     node = make_machine(tmp_path, authority, Kind.NODE, "server-1")
-    assert node.authority() is None
+    assert node.ca() is None
     save_ca(node.folder, authority)
-    found = node.authority()
+    found = node.ca()
     assert found is not None
     assert found.fingerprint == authority.fingerprint
     modes = {path.name: path.stat().st_mode & 0o777 for path in node.folder.iterdir()}

@@ -45,7 +45,7 @@ def test_the_new_authority_is_whole_on_disk(tmp_path: Path, old: CertificateAuth
     new = CertificateAuthority.form(CLUSTER, NOW, old)
     folder = make_machine(tmp_path, new, Kind.NODE, "node").folder
     save_ca(folder, new)
-    kept = Credentials(folder).authority()
+    kept = Credentials(folder).ca()
     assert kept is not None
     assert kept.pem == new.pem
     assert kept.fingerprint == new.fingerprint != old.fingerprint

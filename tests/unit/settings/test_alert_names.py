@@ -10,7 +10,9 @@ NAME = r"[A-Z][a-z]+(?:[A-Z][a-z]+)+|Unhealthy"
 
 
 def test_the_names_are_those_of_the_code_and_of_the_manual():
-    texts = [file.read_text() for file in (ROOT / "wormfs/node").rglob("*.py")]
+    texts = [
+        file.read_text() for name in ("node", "hosting") for file in (ROOT / "wormfs" / name).rglob("*.py")
+    ]
     code = "".join(text for text in texts if re.search(r"\b(Problem|Alert)\(", text))
     assert set(re.findall(f'"({NAME})"', code)) == set(ALERT_NAMES)
     manual = (ROOT / "docs/monitoring/README.md").read_text()

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from wormfs.core.errors import NoSpaceError, NotMasterError, UnavailableError
-from wormfs.core.lru import LruDict
+from wormfs.core.lru import LruDict, SizedLru
 from wormfs.system.retry import retry
 from wormfs.system.worker import Worker, listing_workers
 
@@ -49,3 +49,13 @@ def test_the_entry_that_was_put_longest_ago_is_evicted():
     cache = LruDict(2)
     assert [cache.put(key, value) for key, value in ("a1", "b2", "a3", "c4")] == [None, None, None, "2"]
     assert cache == {"a": "3", "c": "4"}
+
+
+def test_a_sized_cache_evicts_by_bytes_and_by_count():
+    cache = SizedLru(10, len, limit=3)
+    assert [cache.put(*each) for each in enumerate(["aaaa", "bbbb"])] == [[], []]
+    cache.move_to_end(0)
+    assert cache.put(2, "ccc") == ["bbbb"]
+    assert (cache.put(2, "c"), cache.put(3, "d"), cache.used_bytes) == ([], [], 6)
+    assert (cache.put(4, "e"), cache.pop(3), cache.used_bytes) == (["aaaa"], "d", 2)
+    assert (cache.put(5, "f" * 11), cache.used_bytes) == (["c", "e", "f" * 11], 0)

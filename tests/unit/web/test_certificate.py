@@ -35,7 +35,7 @@ def shown(certificate: WebCertificate, authority: CertificateAuthority, host: st
 
 def test_it_outlives_a_restart_but_not_its_names_or_its_time(tmp_path: Path) -> None:
     first = begun(tmp_path)
-    authority = first.authority
+    authority = first.ca
     assert shown(begun(tmp_path), authority, "localhost") == shown(first, authority, "127.0.0.1")
     named = begun(tmp_path, "files.example.org", NODE_DNS_NAME)
     before = shown(named, authority, "files.example.org")

@@ -45,7 +45,7 @@ async def orphaned(tmp_path: Path) -> tuple[int, int]:
 async def test_a_silent_session_keeps_its_open_files(tmp_path: Path) -> None:
     async with serving(tmp_path, lease_s=LEASE_S) as served, served.mount() as mine:
         inode = await make_orphan(mine)
-        await until(lambda: mine.session in served.master.leases.lapsed, "the session is silent")
+        await until(lambda: mine.session in served.master.leases.expired_sessions, "the session is silent")
         assert await collect(served) == [inode]
 
 
@@ -56,7 +56,7 @@ async def test_also_across_a_failover_within_which_its_lease_ends(
     async with serving(tmp_path, lease_s=LEASE_S) as served, served.mount(session=False) as back:
         leases = served.master.leases
         assert await collect(served) == [inode]
-        await until(lambda: session in leases.lapsed, "the session is silent")
+        await until(lambda: session in leases.expired_sessions, "the session is silent")
         assert not leases.in_grace
         assert await collect(served) == [inode]
         assert (await back.open_session(session, open_inodes=[inode])).resumed
@@ -73,7 +73,7 @@ async def test_they_are_freed_once_the_session_is_given_up(tmp_path: Path, orpha
     async with serving(tmp_path, lease_s=LEASE_S) as served:
         leases = served.master.leases
         leases.keep_s = 1.5
-        await until(lambda: session in leases.lapsed, "the session is silent")
+        await until(lambda: session in leases.expired_sessions, "the session is silent")
         assert await collect(served) == [inode]
         await until(lambda: session not in leases.sessions, "the session is given up")
         assert await collect(served) == []
@@ -88,7 +88,7 @@ async def test_one_that_came_back_does_not_answer_for_another(
         second = (await late.open_session()).session_id
     async with serving(tmp_path, lease_s=LEASE_S) as served, served.mount(session=False) as back:
         await back.open_session(second)
-        await until(lambda: session in served.master.leases.lapsed, "the session is silent")
+        await until(lambda: session in served.master.leases.expired_sessions, "the session is silent")
         assert await collect(served) == [inode]
 
 

@@ -106,7 +106,7 @@ class _Inodes:
         self.orphans.append(inode)
 
 
-class _Names:
+class _HeldNames:
     def __init__(self, directories: dict[int, HeldDirectory]) -> None:
         self._directories = directories
         self.places: dict[int, tuple[int, bytes]] = {}
@@ -159,7 +159,7 @@ class HeldState:
         self.rows: dict[int, Inode] = {}  # the oldest first; `change` is 0 after a delegated change
         self.directories: dict[int, HeldDirectory] = {}
         self.inodes = _Inodes(self.rows)
-        self.names = _Names(self.directories)
+        self.names = _HeldNames(self.directories)
         self.policies = _Policies()
         self.space_settings = _SpaceSettings()
         self.shares = _Shares()

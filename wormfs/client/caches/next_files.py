@@ -17,7 +17,7 @@ _PAGES_MAX = 8
 
 
 @dataclass(slots=True)
-class _Walk:
+class _PageWalk:
     """A program's way through one page."""
 
     files: list[filesystem_pb2.DirEntry]  # short ones that have a stripe
@@ -31,7 +31,7 @@ class NextFiles:
 
     def __init__(self, stripes: StripesAhead) -> None:
         self._stripes = stripes
-        self._walks = LruDict[Page, _Walk](_PAGES_MAX)
+        self._walks = LruDict[Page, _PageWalk](_PAGES_MAX)
         self._in_order = 0
 
     def opened(self, found: Fetched) -> None:
@@ -45,19 +45,19 @@ class NextFiles:
         window = min(self._in_order, FILES_MAX)
         if walk.fetched > position + window // 2:  # fetch several at once: then each node wakes once
             return
-        room_bytes = self._stripes.limit_bytes // 2
+        available_bytes = self._stripes.limit_bytes // 2
         for at, entry in enumerate(walk.files[position : position + window], position):
-            room_bytes -= coded_bytes(entry.stripes[0])
-            if room_bytes >= 0 and at >= walk.fetched:
+            available_bytes -= coded_bytes(entry.stripes[0])
+            if available_bytes >= 0 and at >= walk.fetched:
                 self._stripes.fetch(entry.inode, entry.stripes[0])
                 walk.fetched = at + 1
 
-    def _begin(self, page: Page) -> _Walk:
+    def _begin(self, page: Page) -> _PageWalk:
         files = [
             each
             for each in page.entries
             if each.has_content and each.stripes and each.attributes.size_bytes <= FILE_MAX_BYTES
         ]
-        walk = _Walk(files, [each.name for each in files])
+        walk = _PageWalk(files, [each.name for each in files])
         self._walks.put(page, walk)
         return walk

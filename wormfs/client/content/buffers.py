@@ -23,7 +23,7 @@ class BytesPool:
         self._idle_bytes -= length_bytes
         return idle.pop()
 
-    def acquire_room(self, length_bytes: int) -> bytearray:
+    def acquire_at_least(self, length_bytes: int) -> bytearray:
         """As `acquire`, perhaps longer. For lengths that seldom repeat, as those of compressed stripes."""
         return self.acquire(1 << (length_bytes - 1).bit_length() if length_bytes else 0)
 

@@ -17,7 +17,7 @@ from wormfs.rpc.methods import METADATA_COMMIT_WRITE
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 from wormfs.security.sealing import ShareKey, seal_extent
 
-EXTENTS_PER_COMMIT_BYTES = 1 << 19  # even with one more piece far below the limit of etcd's log entries
+INLINE_PER_COMMIT_BYTES = 1 << 19  # even with one more piece far below the limit of etcd's log entries
 EXTENT_OVERHEAD_BYTES = 32  # at most, for the offset and lengths of an extent
 
 
@@ -52,7 +52,7 @@ class Commits:
         while pieces:
             batch: list[tuple[int, Piece]] = []
             batch_bytes = 0
-            while pieces and batch_bytes < EXTENTS_PER_COMMIT_BYTES:
+            while pieces and batch_bytes < INLINE_PER_COMMIT_BYTES:
                 batch.append(pieces.pop(0))
                 batch_bytes += len(batch[-1][1].data) + EXTENT_OVERHEAD_BYTES
                 if key is not None:  # up to two more blocks, in part

@@ -76,7 +76,7 @@ class Handle:
         return self.flags & os.O_ACCMODE != os.O_RDONLY
 
 
-class _LockedForWriting:
+class _WriteLock:
     """Hold the state's lock in a block that may need the write lease.
 
     For an append, pass `handle` and the kernel's `offset_bytes`: see InodeGate.lock_for_writing.
@@ -94,7 +94,7 @@ class _LockedForWriting:
         self._gate.lock.release()
 
 
-locked_for_writing = _LockedForWriting
+locked_for_writing = _WriteLock
 
 
 class KernelCache(Protocol):

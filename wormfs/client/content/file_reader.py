@@ -148,7 +148,7 @@ class FileReader:
             if part.index not in state.extents:
                 return bytes(part.length_bytes)
             out = bytearray(part.length_bytes)
-            state.lay_extents(part.index, memoryview(out), part.start_bytes)
+            state.lay_inline_data(part.index, memoryview(out), part.start_bytes)
             return out
         entry = self._cache.get(state.inode, part.index, state.map_version)
         if entry is None and not (sequential or _is_read_whole(stripe, part.length_bytes)):
@@ -171,7 +171,7 @@ class FileReader:
             clear_holes(stripe, view, part.start_bytes)
         if runs:
             await lay_patches(self._stripes, state.inode, runs, view, part.start_bytes)
-        state.lay_extents(part.index, view, part.start_bytes)
+        state.lay_inline_data(part.index, view, part.start_bytes)
         return out
 
     async def _whole(self, state: InodeState, index: int) -> memoryview:

@@ -192,8 +192,8 @@ class FileWriter:
                 await self._merger.have_map(state, index)
         scattered = self._start_overlays(state, chosen, behind=True)
         chosen = [index for index in chosen if index in state.dirty]
-        room = InlineSpace(state, scattered=not self._session.master_is_older)
-        inline = [await self._goes_inline(state, index, state.dirty[index], room) for index in chosen]
+        space = InlineSpace(state, scattered=not self._session.master_is_older)
+        inline = [await self._goes_inline(state, index, state.dirty[index], space) for index in chosen]
         # No await from here on: each stripe in `storing` must get a task that ends its `StripeInFlight`.
         begun = {index: StripeInFlight(state.dirty.pop(index), behind=True) for index in chosen}
         state.storing.update(begun)
@@ -201,7 +201,7 @@ class FileWriter:
         return [*scattered, *begun.values()]
 
     def _start(self, state: InodeState, begun: dict[int, StripeInFlight], inline: Sequence[bool]) -> None:
-        """Start the tasks that save these stripes, which are in `storing`: as extents, or whole."""
+        """Start the tasks that flush these stripes, which are in `storing`: as inline data, or whole."""
         small = dict(compress(begun.items(), inline))
         for index, storing in begun.items():
             if index not in small:
@@ -228,11 +228,11 @@ class FileWriter:
             log.log(level, "inode %d stripe %d could not be written: %s", state.inode, index, error.message)
         else:
             state.committed_stripe(storing.stripe)
-            self._saved(state, index)
+            self._flushed(state, index)
         finally:
             storing.ended.set()
 
-    def _saved(self, state: InodeState, index: int) -> None:
+    def _flushed(self, state: InodeState, index: int) -> None:
         """A stripe leaves `storing`: the map has all its bytes."""
         self._reader.drop(state.inode, index)
         storing = state.storing.pop(index)
@@ -250,7 +250,7 @@ class FileWriter:
             else:
                 if state.unanswered:  # the commit may be done: the next write must ask for `change`
                     state.leases.read_ended()
-                self._saved(state, index)
+                self._flushed(state, index)
 
     async def stored(self, state: InodeState) -> None:
         """Wait until no stripe is on its way any more: each is committed, or failed."""
@@ -266,12 +266,12 @@ class FileWriter:
         if state.size_bytes <= state.stripe_size_bytes or trio.current_time() < self._overlays_from_s:
             return []
         plan = plan_overlays(state, indexes, self._options.overlay_min_bytes)
-        taken = [*plan.folds, *[each.index for ranges in plan.overlays for each in ranges]]
+        taken = [*plan.compactions, *[each.index for ranges in plan.overlays for each in ranges]]
         for index in taken:
             state.storing[index] = StripeInFlight(state.dirty.pop(index, DirtyStripe()), behind=behind)
         for ranges in plan.overlays:
             self._nursery.start_soon(self._store_overlay, state, ranges)
-        for index in plan.folds:
+        for index in plan.compactions:
             self._nursery.start_soon(self._store_in_turn, state, index, state.storing[index])
         return [state.storing[index] for index in taken]
 
@@ -298,16 +298,16 @@ class FileWriter:
         else:
             state.committed_overlay(overlay, patches)
             for index in begun:
-                self._saved(state, index)
+                self._flushed(state, index)
 
     async def _store_without_overlay(self, state: InodeState, begun: dict[int, StripeInFlight]) -> None:
         for index in [index for index, storing in begun.items() if not storing.dirty.end_bytes]:
             del begun[index]
-            self._saved(state, index)
-        room = InlineSpace(state, scattered=not self._session.master_is_older)
+            self._flushed(state, index)
+        space = InlineSpace(state, scattered=not self._session.master_is_older)
         try:
             inline = [
-                await self._goes_inline(state, index, each.dirty, room) for index, each in begun.items()
+                await self._goes_inline(state, index, each.dirty, space) for index, each in begun.items()
             ]
         except WormError as error:
             self._failed(state, begun, error)
@@ -324,11 +324,11 @@ class FileWriter:
             return
         self.take_back_failed(state)
         small = []
-        room = InlineSpace(state, scattered=not self._session.master_is_older)
+        space = InlineSpace(state, scattered=not self._session.master_is_older)
         await self._wait_for_earlier(state)
         self._start_overlays(state, state.dirty, behind=False)
         for index in sorted(state.dirty):
-            if await self._goes_inline(state, index, state.dirty[index], room):
+            if await self._goes_inline(state, index, state.dirty[index], space):
                 small.append(index)
             else:
                 await self._seal(state, index)
@@ -378,7 +378,7 @@ class FileWriter:
                 self._take_back_failed(state, index)
 
     async def _goes_inline(
-        self, state: InodeState, index: int, dirty: DirtyStripe, room: InlineSpace
+        self, state: InodeState, index: int, dirty: DirtyStripe, space: InlineSpace
     ) -> bool:
         """Whether a dirty stripe's bytes go into the metadata, as extents."""
         if dirty.dirty_bytes > SCATTERED_MAX_BYTES or not dirty.has_short_pieces:
@@ -387,14 +387,14 @@ class FileWriter:
         if len(state.extents.get(index, ())) + len(dirty.pieces) > PIECES_MAX:
             return False
         new_bytes = 0 if index in state.storing else dirty.dirty_bytes  # the space counts `storing` itself
-        return room.allows(index, state.merged_inline_bytes(index, dirty), new_bytes)
+        return space.allows(index, state.merged_inline_bytes(index, dirty), new_bytes)
 
     def _clean(self, state: InodeState) -> None:
         """If no byte is dirty: the master's attributes are correct again, and the inode leaves `_held`."""
         if state.has_dirty:
             return
         state.mtime_ns = 0
-        state.leases.all_saved()
+        state.leases.all_flushed()
         state.turn.error = None
         self._commits.settled(state, *state.unanswered)
         self._held.pop(state.inode, None)

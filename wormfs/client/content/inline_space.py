@@ -8,8 +8,8 @@ stripes are rewritten, which makes room for extents of other stripes.
 from collections import Counter
 
 from wormfs.client.content.inode_state import InodeState
-from wormfs.core.layout.file_map import extents_max_bytes
-from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, INLINE_MAX_BYTES, PAGE_EXTENTS_MAX_BYTES
+from wormfs.core.layout.file_map import inline_limit_bytes
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, INLINE_MAX_BYTES, PAGE_INLINE_MAX_BYTES
 
 COMMIT_SLACK_BYTES = 1 << 20
 """Space kept free on a page of the map: the master also counts the commit's extents on other pages."""
@@ -30,12 +30,12 @@ class InlineSpace:
         page = index // FILE_MAP_PAGE_DEFAULT
         if merged_bytes > INLINE_MAX_BYTES:
             stripe = self._state.stripes.get(index)
-            if stripe is None or not self._scattered or merged_bytes > extents_max_bytes(stripe.valid_bytes):
+            if stripe is None or not self._scattered or merged_bytes > inline_limit_bytes(stripe.valid_bytes):
                 return False
             if page not in self._held:
                 self._held[page] = self._state.extent_bytes(page)
-            room_bytes = PAGE_EXTENTS_MAX_BYTES - COMMIT_SLACK_BYTES - self._held[page]
-            if self._taken[page] + new_bytes > room_bytes:
+            available_bytes = PAGE_INLINE_MAX_BYTES - COMMIT_SLACK_BYTES - self._held[page]
+            if self._taken[page] + new_bytes > available_bytes:
                 return False
         self._taken[page] += new_bytes
         return True

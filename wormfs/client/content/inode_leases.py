@@ -166,7 +166,7 @@ class InodeLeases:
         """Other mounts may have used the old content. The dirty data over it must be dropped."""
         self.write, self.base_change = WriteLease.VOID, 0
 
-    def all_saved(self) -> None:
+    def all_flushed(self) -> None:
         """No byte is dirty any more: all were committed or dropped."""
         if self.write is not WriteLease.HELD:
             self.write, self.base_change = WriteLease.NONE, 0

@@ -101,7 +101,6 @@ class InodeState:
 
     __slots__ = (
         "attributes",
-        "credit_bytes",
         "dirty",
         "extents",
         "failed_s",
@@ -116,6 +115,7 @@ class InodeState:
         "pack_kind",
         "pages",
         "patch_pages",
+        "reserved_bytes",
         "size_bytes",
         "storing",
         "stripes",
@@ -134,7 +134,7 @@ class InodeState:
         self.kernel_pages: KernelPages | None = None  # if programs may have mapped the file
         self.attributes = attributes  # as the master sent them last
         self.size_bytes = attributes.size_bytes  # including dirty data
-        self.credit_bytes = 0  # it may grow to this size: leases/credits.py
+        self.reserved_bytes = 0  # it may grow to this size: leases/reservations.py
         self.taking_bytes = 0  # the end of the write that is being taken
         self.mtime_ns = 0  # of the last local write; 0: nothing is dirty
         self.stripes: dict[int, types_pb2.Stripe] = {}
@@ -180,8 +180,8 @@ class InodeState:
     def _dirty_new_bytes(self) -> int:
         """About how many more bytes the file will have allocated when all its bytes are flushed."""
         added = 0
-        unsaved = self.dirty.keys() | self.storing.keys() if self.storing else self.dirty
-        for index in islice(unsaved, COUNTED_MAX):
+        dirty_data = self.dirty.keys() | self.storing.keys() if self.storing else self.dirty
+        for index in islice(dirty_data, COUNTED_MAX):
             end = self.base_end_bytes(index)
             layers = [self.storing[index].dirty] if index in self.storing else []
             layers += [self.dirty[index]] if index in self.dirty else []
@@ -385,7 +385,7 @@ class InodeState:
             for start, end in sorted(found):
                 yield base + start, base + end
 
-    def lay_extents(self, index: int, out: memoryview, out_start_bytes: int) -> None:
+    def lay_inline_data(self, index: int, out: memoryview, out_start_bytes: int) -> None:
         """Copy the range's extents over `out`, a window of the stripe."""
         pieces = self.extents.get(index)
         if pieces:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.patch_map import PatchPage
 from wormfs.client.content.pieces import DirtyStripe, Piece, total_bytes
-from wormfs.core.layout.file_map import extents_max_bytes
+from wormfs.core.layout.file_map import inline_limit_bytes
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, INLINE_MAX_BYTES, PAGE_OVERLAYS_MAX, RANGE_PATCHES_MAX
 from wormfs.core.model.patches import OVERLAY_PAGES, overlays_in, page_of
 
@@ -23,7 +23,7 @@ SWEEP_FACTOR = 4
 WASTE_FACTOR = 2
 """Overlays of a page may take so many times the bytes of its patches, plus WASTE_STRIPES stripes."""
 WASTE_STRIPES = 16
-FOLDS_PER_OVERLAY = 2
+COMPACTIONS_PER_OVERLAY = 2
 """While a page has too many overlays, each new one pays for so many compacts that empty the oldest one."""
 _STAGGER = 16
 
@@ -42,7 +42,7 @@ class OverlayPlan:
     """What to store. Stripes that it does not name become extents or stripes, as without overlays."""
 
     overlays: list[list[Scattered]] = field(default_factory=list)
-    folds: list[int] = field(default_factory=list)  # indexes of stripes; some may have no dirty bytes
+    compactions: list[int] = field(default_factory=list)  # indexes of stripes; some may have no dirty bytes
 
 
 def plan_overlays(state: InodeState, indexes: Iterable[int], min_bytes: int) -> OverlayPlan:
@@ -94,7 +94,7 @@ def _is_idle(state: InodeState, index: int) -> bool:
 
 def _fits_inline(state: InodeState, each: Scattered) -> bool:
     stripe = state.stripes.get(each.index)
-    return each.dirty.has_short_pieces and each.total_bytes <= extents_max_bytes(
+    return each.dirty.has_short_pieces and each.total_bytes <= inline_limit_bytes(
         stripe.valid_bytes if stripe else 0
     )
 
@@ -106,20 +106,22 @@ def _plan_page(plan: OverlayPlan, state: InodeState, page: int, chosen: list[Sca
     count = -(-sum([each.total_bytes for each in chosen]) // size)
     indexes = {each.index for each in chosen}
     oldest = _pinning_oldest(state.patch_pages.get(page) or PatchPage(), size)
-    folds = [each for each in oldest if each in indexes or _is_idle(state, each)][: count * FOLDS_PER_OVERLAY]
-    plan.folds += folds
-    room_bytes = 0
+    compactions = [each for each in oldest if each in indexes or _is_idle(state, each)][
+        : count * COMPACTIONS_PER_OVERLAY
+    ]
+    plan.compactions += compactions
+    available_bytes = 0
     for each in chosen:
-        if each.index in folds:
+        if each.index in compactions:
             continue
         if _is_full(state, each):
-            plan.folds.append(each.index)
+            plan.compactions.append(each.index)
             continue
-        if each.total_bytes > room_bytes:
+        if each.total_bytes > available_bytes:
             plan.overlays.append([])
-            room_bytes = size
+            available_bytes = size
         plan.overlays[-1].append(each)
-        room_bytes -= each.total_bytes
+        available_bytes -= each.total_bytes
 
 
 def _is_full(state: InodeState, each: Scattered) -> bool:

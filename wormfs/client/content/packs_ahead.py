@@ -5,13 +5,13 @@ it reads them in order, as `tar` does, or if all packs that it reads fit into th
 changes, so no lease is needed: a reader finds a pack here only if its own map of the file names it.
 """
 
-from collections import OrderedDict
 from dataclasses import dataclass
 from typing import NoReturn
 
 import trio
 
 from wormfs.client.content.inode_state import InodeState
+from wormfs.core.lru import SizedLru
 from wormfs.core.model.patches import PACK_NUMBER, unpack
 from wormfs.rpc.v1 import types_pb2
 
@@ -58,9 +58,9 @@ class PacksAhead:
     """The packs read last, up to `limit_bytes`. A pack counts with its size before it is fetched, too."""
 
     def __init__(self, limit_bytes: int) -> None:
-        self._limit_bytes = limit_bytes
-        self._packs: OrderedDict[int, _Pack] = OrderedDict()  # by stripe id, least recently used first
-        self._size_bytes = 0
+        self._packs = SizedLru[int, _Pack](
+            limit_bytes, lambda pack: pack.size_bytes, PACKS_MAX
+        )  # by stripe id
         self._fitting_reads = 0  # since the last eviction
         self._is_used = False
 
@@ -79,7 +79,7 @@ class PacksAhead:
 
     def missed(self, stripe: types_pb2.Stripe, start_bytes: int, end_bytes: int) -> bool:
         """Count a read of a pack that is not here. True, once: fetch the whole pack, and `put` it."""
-        if end_bytes - start_bytes >= LONG_READ_BYTES:
+        if end_bytes - start_bytes >= LONG_READ_BYTES or stripe.length_bytes > self._packs.limit_bytes:
             return False
         is_due = self.is_due(stripe.stripe_id, start_bytes)
         pack = self._packs.get(stripe.stripe_id) or self._add(stripe)
@@ -89,24 +89,23 @@ class PacksAhead:
         return is_due
 
     def _add(self, stripe: types_pb2.Stripe) -> _Pack:
-        self._size_bytes += stripe.length_bytes
-        while self._packs and (self._size_bytes > self._limit_bytes or len(self._packs) >= PACKS_MAX):
-            self._size_bytes -= self._packs.popitem(last=False)[1].size_bytes
+        pack = _Pack(stripe.length_bytes)
+        if self._packs.put(stripe.stripe_id, pack):
             self._fitting_reads = 0
-        return self._packs.setdefault(stripe.stripe_id, _Pack(stripe.length_bytes))
+        return pack
 
     def is_due(self, stripe_id: int, start_bytes: int) -> bool:
         """What `missed` would return."""
         pack = self._packs.get(stripe_id)
-        if pack is None or pack.is_fetched or pack.size_bytes > self._limit_bytes:
+        if pack is None or pack.is_fetched:
             return False
         needed = FITTING_SCORE if self._fitting_reads >= FITTING_READS else FETCH_SCORE
         return pack.score_after(start_bytes) >= needed
 
     def put(self, stripe_id: int, data: memoryview) -> None:
         """Keep the bytes of a pack, decrypted. Nobody may change them afterwards."""
-        if stripe_id in self._packs:
-            self._packs[stripe_id].data = data
+        if pack := self._packs.get(stripe_id):
+            pack.data = data
 
     def read(self, state: InodeState, start_bytes: int, end_bytes: int) -> bytes | None:
         """Bytes [start, end) of a file without stripes, if a pack that is here has all of them."""
@@ -124,4 +123,4 @@ class PacksAhead:
             await trio.sleep(IDLE_S)
             if not self._is_used:
                 self._packs.clear()
-                self._size_bytes = self._fitting_reads = 0
+                self._fitting_reads = 0

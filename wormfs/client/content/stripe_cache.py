@@ -7,6 +7,7 @@ import trio
 
 from wormfs.client.content.buffers import BytesPool
 from wormfs.core.errors import WormError
+from wormfs.core.lru import SizedLru
 
 
 @dataclass(slots=True)
@@ -30,9 +31,7 @@ class StripeCache:
         self._limit_bytes = limit_bytes
         self._used_bytes = 0
         self._stripes: OrderedDict[tuple[int, int], CachedStripe] = OrderedDict()
-        self._block_limit_bytes = block_limit_bytes
-        self._block_bytes = 0
-        self._blocks: OrderedDict[tuple[int, int, int], bytearray] = OrderedDict()
+        self._blocks = SizedLru[tuple[int, int, int], bytearray](block_limit_bytes, len)
 
     def get(self, inode: int, index: int, map_version: int) -> CachedStripe | None:
         """Return the entry of that version, fetched or being fetched."""
@@ -92,9 +91,4 @@ class StripeCache:
 
     def put_block(self, stripe_id: int, chunk: int, block: int, data: bytearray) -> None:
         """Keep a checksum block, or replace it."""
-        key = (stripe_id, chunk, block)
-        self._block_bytes += len(data) - len(self._blocks.get(key, b""))
-        self._blocks[key] = data
-        while self._block_bytes > self._block_limit_bytes:
-            _, old = self._blocks.popitem(last=False)
-            self._block_bytes -= len(old)
+        self._blocks.put((stripe_id, chunk, block), data)

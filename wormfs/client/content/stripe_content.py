@@ -80,7 +80,7 @@ class StripeContent:
             await self._read_payload(inode, stripe, out)
             return
         padded_bytes = _padded_payload_bytes(stripe)
-        buffer = self._pool.acquire_room(padded_bytes)
+        buffer = self._pool.acquire_at_least(padded_bytes)
         await self._read_payload(inode, stripe, memoryview(buffer)[:padded_bytes])
         try:
             await decompress_stripe(memoryview(buffer)[: stripe.compressed_bytes], out)
@@ -95,7 +95,9 @@ class StripeContent:
         seal = Seal.unpack(stripe.seal)
         key = await self._keys.key(seal.key)
         sealed_bytes = stripe.k * stripe.chunk_length_bytes
-        buffer = (self._pool.acquire_room if stripe.compressed_bytes else self._pool.acquire)(sealed_bytes)
+        buffer = (self._pool.acquire_at_least if stripe.compressed_bytes else self._pool.acquire)(
+            sealed_bytes
+        )
         with memoryview(buffer)[:sealed_bytes] as sealed:
             await self._read_full(inode, stripe, sealed)
             for run in runs(payload_bytes(stripe), seal.parts, 0, len(out)):

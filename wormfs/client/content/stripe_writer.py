@@ -240,7 +240,7 @@ class StripeWriter:
 
     def _buffer_for(self, stripe: types_pb2.Stripe, length_bytes: int) -> bytearray:
         """A buffer of at least this length."""
-        return (self._pool.acquire_room if stripe.compressed_bytes else self._pool.acquire)(length_bytes)
+        return (self._pool.acquire_at_least if stripe.compressed_bytes else self._pool.acquire)(length_bytes)
 
     def _seal(self, stripe: types_pb2.Stripe, buffer: bytearray, key: ShareKey) -> bytearray:
         """Encrypt a stripe into another buffer, and note in its record how."""

@@ -4,13 +4,13 @@ They are kept by stripe id, as the disks have them. A stripe never changes, so n
 finds a stripe here only if its own map of the file names it.
 """
 
-from collections import OrderedDict
 from dataclasses import dataclass, field
 
 import trio
 
 from wormfs.client.content.stripe_reader import StripeReader
 from wormfs.core.errors import WormError
+from wormfs.core.lru import SizedLru
 from wormfs.rpc.v1 import types_pb2
 
 
@@ -34,27 +34,24 @@ class StripesAhead:
         self._reader = reader
         self._nursery = nursery
         self.limit_bytes = limit_bytes
-        self._used_bytes = 0
-        self._fetches: OrderedDict[tuple[int, int], _Fetch] = OrderedDict()  # by inode and stripe id
+        # By inode and stripe id.
+        self._fetches = SizedLru[tuple[int, int], _Fetch](limit_bytes, lambda fetch: fetch.size_bytes)
 
     def fetch(self, inode: int, stripe: types_pb2.Stripe) -> None:
         """Begin to fetch a stripe in the background."""
-        if (inode, stripe.stripe_id) in self._fetches:
+        key = inode, stripe.stripe_id
+        if self._fetches.get(key):
             return
-        fetch = self._fetches[inode, stripe.stripe_id] = _Fetch(coded_bytes(stripe))
-        self._used_bytes += fetch.size_bytes
+        fetch = _Fetch(coded_bytes(stripe))
         self._nursery.start_soon(self._fetch, inode, stripe, fetch)
-        while self._used_bytes > self.limit_bytes:
-            _, oldest = self._fetches.popitem(last=False)
-            self._used_bytes -= oldest.size_bytes
+        for oldest in self._fetches.put(key, fetch):
             oldest.scope.cancel()
 
     async def take(self, inode: int, stripe: types_pb2.Stripe, out: memoryview) -> bool:
         """Move the stripe's data chunks into `out`. False if they were not fetched."""
-        fetch = self._fetches.pop((inode, stripe.stripe_id), None)
+        fetch = self._fetches.pop((inode, stripe.stripe_id))
         if fetch is None:
             return False
-        self._used_bytes -= fetch.size_bytes
         if not fetch.ended.is_set():
             await fetch.ended.wait()
         if fetch.data is None:

@@ -163,7 +163,7 @@ class DelegatedOperations:
         row, directory = self._held.rows.get(inode), self._held.directory_of(inode)
         if row is None or directory is None or directory.packs is None:
             return None
-        # The credit and the pack come from the directory, so no other quota or policy may apply to the file.
+        # Reservation and pack come from the directory, so no other quota or policy may apply to the file.
         if row.nlink != 1 or directory.quota or row.uid in self._held.limited_uids:
             return None
         if not row.is_file or row.flags or row.policy != directory.policy:

@@ -55,7 +55,7 @@ class LockableFile(Protocol):
 
 
 @dataclass(slots=True, eq=False)
-class _Wanted:
+class _LockRequest:
     """One request for a lock that the master decides."""
 
     inode: int
@@ -66,7 +66,7 @@ class _Wanted:
     error: WormError | None = None
     granted: bool = False  # if `over` without this or an error: the mount got the lock right
     interrupted: bool = False
-    given_up: bool = False
+    is_cancelled: bool = False
 
 
 class FileLocks:
@@ -111,7 +111,7 @@ class FileLocks:
         while not await self._decide(inode, lock, wait=wait):
             finds_circles = wait and is_posix is not None and await is_posix()
             self._tickets += 1
-            wanted = _Wanted(inode, lock, self._tickets, finds_circles)
+            wanted = _LockRequest(inode, lock, self._tickets, finds_circles)
             self._nursery.start_soon(self._ask, wanted, wait)
             try:
                 await wanted.over.wait()
@@ -240,7 +240,7 @@ class FileLocks:
 
     # --- what the master decides
 
-    async def _ask(self, wanted: _Wanted, wait: bool) -> None:
+    async def _ask(self, wanted: _LockRequest, wait: bool) -> None:
         """Let the master decide. Runs in its own task: if the caller is cancelled, the reply still counts."""
         self._asking[wanted.inode] += 1
         try:
@@ -252,7 +252,7 @@ class FileLocks:
             self._answered.set()
             self._answered = trio.Event()
 
-    async def _ask_until_decided(self, wanted: _Wanted, wait: bool) -> None:
+    async def _ask_until_decided(self, wanted: _LockRequest, wait: bool) -> None:
         inode, lock = wanted.inode, wanted.lock
 
         def is_over() -> bool:
@@ -292,23 +292,23 @@ class FileLocks:
                 continue
             wanted.over.set()
 
-    def _granted(self, wanted: _Wanted, *, alone: bool) -> None:
+    def _granted(self, wanted: _LockRequest, *, alone: bool) -> None:
         if wanted.granted:
             return
-        if not wanted.given_up and not wanted.over.is_set():
+        if not wanted.is_cancelled and not wanted.over.is_set():
             self._put(wanted.inode, wanted.lock)
             wanted.granted = True
         elif not alone:
             self._session.give_up_connection()  # else the master would keep a lock that nobody holds
 
-    async def _had_after_all(self, wanted: _Wanted) -> bool:
+    async def _had_after_all(self, wanted: _LockRequest) -> bool:
         """A signal interrupted the program: stop waiting. True if the master has granted the lock already."""
         wanted.interrupted = True
         with trio.move_on_after(INTERRUPT_S, shield=True):
             self._nursery.start_soon(self._ask, wanted, False)
             await wanted.over.wait()
         if not wanted.over.is_set():
-            wanted.given_up = True
+            wanted.is_cancelled = True
         return wanted.granted
 
     async def _ask_master(self, method: methods.Method[Any, Rep], make: Callable[[], Any]) -> Rep | None:

@@ -52,7 +52,7 @@ class LostChanges:
         return lost
 
     def take_for_directory(self, inode: int) -> bool:
-        """As `take`. Also true once for all other losses: people sync any directory to save everything."""
+        """As `take`. Also true once for all other losses: people sync any directory to flush everything."""
         lost, self._any_for_directories = self._any_for_directories, False
         return self.take(inode) or lost
 

@@ -88,7 +88,7 @@ class OpenInodes:
         """Count the end of one open. The file has no dirty data."""
         self.reports.closed(state)
         if not state.leases.open_count:
-            state.credit_bytes = 0
+            state.reserved_bytes = 0
         self.let_go_if_unused(state)
 
     def let_go_if_unused(self, state: InodeState) -> None:

@@ -37,7 +37,7 @@ class Reservations:
 
     def cover(self, state: InodeState, end_bytes: int) -> bool:
         """Whether bytes up to this offset may be taken now. The write lease is held."""
-        return not self.are_needed or end_bytes <= state.credit_bytes or end_bytes <= state.size_bytes
+        return not self.are_needed or end_bytes <= state.reserved_bytes or end_bytes <= state.size_bytes
 
     async def ask(self, state: InodeState, end_bytes: int) -> None:
         """Ask for a reservation. It may be recalled at once, so check `cover` again. Raises QuotaError."""
@@ -50,13 +50,13 @@ class Reservations:
     def adopt(self, state: InodeState, credit: metadata_pb2.Credit) -> None:
         """Take the reservation in a reply, if there is one."""
         if credit.round == self._round and state.leases.open_count:
-            state.credit_bytes = max(state.credit_bytes, credit.size_bytes)
+            state.reserved_bytes = max(state.reserved_bytes, credit.size_bytes)
             self.are_needed = credit.has_quotas
 
     def made_here(self, state: InodeState, *, has_quota: bool) -> None:
         """A delegated operation has made a file. Its reservation came with the exclusive lease."""
         if not self._reporting:
-            state.credit_bytes = NEW_FILE_RESERVATION_BYTES if has_quota else FILE_SIZE_MAX_BYTES
+            state.reserved_bytes = NEW_FILE_RESERVATION_BYTES if has_quota else FILE_SIZE_MAX_BYTES
 
     # --- reports ------------------------------------------------------------------------------
 
@@ -64,18 +64,18 @@ class Reservations:
         """End all reservations. Returns the report that must reach the master."""
         self._round += 1
         for state in self._inodes.states.values():
-            state.credit_bytes = 0
-        unsaved = self._unsaved()
-        unsaved.round = self._round
-        return unsaved
+            state.reserved_bytes = 0
+        dirty_data = self._dirty_data()
+        dirty_data.round = self._round
+        return dirty_data
 
-    def _unsaved(self) -> metadata_pb2.Unsaved:
-        unsaved = metadata_pb2.Unsaved()
+    def _dirty_data(self) -> metadata_pb2.Unsaved:
+        dirty_data = metadata_pb2.Unsaved()
         for inode, state in self._inodes.states.items():
             if state.has_dirty or state.taking_bytes:
                 size_bytes = max(state.size_bytes, state.taking_bytes)
-                unsaved.files.add(inode=inode, size_bytes=size_bytes, mtime_ns=state.mtime_ns)
-        return unsaved
+                dirty_data.files.add(inode=inode, size_bytes=size_bytes, mtime_ns=state.mtime_ns)
+        return dirty_data
 
     def connected(self, *, has_quotas: bool) -> None:
         """The session was opened or resumed."""
@@ -90,8 +90,8 @@ class Reservations:
     async def _answer(self, question: metadata_pb2.AskUnsaved) -> None:
         def answer() -> metadata_pb2.TellUnsavedRequest:
             self.are_needed |= question.recalls
-            unsaved = self.give_up() if question.recalls else self._unsaved()
-            return metadata_pb2.TellUnsavedRequest(question=question.question, unsaved=unsaved)
+            dirty_data = self.give_up() if question.recalls else self._dirty_data()
+            return metadata_pb2.TellUnsavedRequest(question=question.question, unsaved=dirty_data)
 
         if question.wants_closes:
             with trio.move_on_after(CLOSES_WAIT_S):

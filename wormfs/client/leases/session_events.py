@@ -58,8 +58,8 @@ class SessionEvents:
         self.query_ended = caches.holdings.query_ended
         self.command_begins = caches.holdings.command_begins
         self.command_ended = caches.holdings.command_ended
-        self.give_up_credits = credits.give_up
-        self.on_asked_unsaved = credits.asked
+        self.release_reservations = credits.give_up
+        self.on_asked_dirty = credits.asked
         self.on_quotas_known = credits.connected
         self.on_credit_ended = caches.holdings.clear
 
@@ -125,7 +125,7 @@ class SessionEvents:
                 state.attributes.change = max(state.attributes.change, sequence)
                 state.leases.own_commit(sequence)
 
-    def on_lapse(self) -> None:
+    def on_expiry(self) -> None:
         """As SessionOwner: no lease can be trusted; pages of open files must be read again."""
         self._distrust(frozenset())
 

@@ -39,8 +39,8 @@ class _Memory:
 
     files: int
     with_filling: bool  # counts stripes that are being filled, too
-    unsaved_bytes: int = 0
-    excess_bytes: int = 0  # > 0: this much must be saved now, even if it is new
+    dirty_bytes: int = 0
+    excess_bytes: int = 0  # > 0: this much must be flushed now, even if it is new
 
     def of(self, state: InodeState) -> int:
         """The memory that a file's dirty bytes take."""
@@ -66,7 +66,7 @@ class WriteBack:
         self._sync = sync
         self._wanted = trio.Event()  # too much is dirty
         self._turn_ended = trio.Event()
-        self._saved = False  # bytes were flushed since the last sync of the log
+        self._flushed = False  # bytes were flushed since the last sync of the log
 
     async def run(self) -> None:
         """Write back until cancelled."""
@@ -82,16 +82,16 @@ class WriteBack:
                 if indexes:
                     state.turn.busy = True
                     self._nursery.start_soon(self._take_turn, state, indexes)
-            if self._saved and trio.current_time() >= synced_s + period_s:
-                self._saved = False
+            if self._flushed and trio.current_time() >= synced_s + period_s:
+                self._flushed = False
                 synced_s = trio.current_time()
                 self._nursery.start_soon(self._sync_log)
 
-    def has_room(self) -> bool:
-        """Whether `make_room` would have nothing to do."""
+    def has_space(self) -> bool:
+        """Whether `make_space` would have nothing to do."""
         return self._weigh().excess_bytes <= 0
 
-    async def make_room(self, writing: InodeState) -> None:
+    async def make_space(self, writing: InodeState) -> None:
         """Wait while too many bytes are dirty and this file has more than its share of them.
 
         Raises the error that keeps the file's bytes from being written back.
@@ -101,7 +101,7 @@ class WriteBack:
             if memory.excess_bytes > 0:
                 self._wanted.set()
             limit_bytes = self._options.dirty_bytes
-            if memory.unsaved_bytes <= limit_bytes or memory.of(writing) <= limit_bytes // memory.files:
+            if memory.dirty_bytes <= limit_bytes or memory.of(writing) <= limit_bytes // memory.files:
                 return
             error = writing.turn.error
             if error is not None:
@@ -110,7 +110,7 @@ class WriteBack:
                 await self._turn_ended.wait()
 
     @property
-    def unsaved_bytes(self) -> int:
+    def dirty_bytes(self) -> int:
         """The memory that all dirty bytes take."""
         return sum(state.scattered_bytes + state.filling_bytes for state in self._writer.held())
 
@@ -119,8 +119,8 @@ class WriteBack:
         limit_bytes = self._options.dirty_bytes
         filling_bytes = sum(state.filling_bytes for state in files)
         memory = _Memory(max(1, len(files)), filling_bytes > FILLING_FACTOR * limit_bytes)
-        memory.unsaved_bytes = sum(map(memory.of, files))
-        memory.excess_bytes = memory.unsaved_bytes - limit_bytes * 3 // 4
+        memory.dirty_bytes = sum(map(memory.of, files))
+        memory.excess_bytes = memory.dirty_bytes - limit_bytes * 3 // 4
         return memory
 
     def _choose(self, state: InodeState, memory: "_Memory") -> list[int]:
@@ -129,7 +129,7 @@ class WriteBack:
         if not turn.is_due(now_s):
             return []
         turn_bytes = self._options.dirty_bytes // TURNS_PER_LIMIT
-        share_bytes = min(memory.unsaved_bytes, self._options.dirty_bytes) // memory.files
+        share_bytes = min(memory.dirty_bytes, self._options.dirty_bytes) // memory.files
         pressed = memory.excess_bytes > 0 and memory.of(state) >= share_bytes
         if pressed:
             turn_bytes = min(turn_bytes, memory.excess_bytes)
@@ -175,7 +175,7 @@ class WriteBack:
         else:
             if turn.error is not None:
                 log.info("inode %d: dirty bytes are written back again", state.inode)
-            self._saved = True
+            self._flushed = True
             ended_s = trio.current_time()
             turn.ended(ended_s + REST_FACTOR * (ended_s - started_s))
         finally:
@@ -187,5 +187,5 @@ class WriteBack:
         try:
             await self._sync()
         except WormError as error:
-            self._saved = True
+            self._flushed = True
             log.debug("bytes that were written back are not synced yet: %s", error.message)

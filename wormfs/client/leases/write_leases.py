@@ -147,7 +147,7 @@ class WriteLeases:
             was_wanted, state.wants_sync = state.wants_sync, False
         return was_wanted and 0 < state.synced_change == state.attributes.change
 
-    async def ready_to_save(self, state: InodeState) -> None:
+    async def ready_to_flush(self, state: InodeState) -> None:
         """Acquire the write lease, if needed, to write back in the background. The lock is held."""
         if any(isinstance(storing.error, StaleError) for storing in state.storing.values()):
             state.write_lease_ended()  # the write lease was lost before the commit

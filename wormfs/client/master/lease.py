@@ -130,7 +130,7 @@ class SessionLease:
 
     # --- waiting --------------------------------------------------------------------------------
 
-    def has_lapsed(self) -> bool:
+    def has_expired(self) -> bool:
         """Whether the leases ended since this was asked last."""
         if self._expired or trio.current_time() < self.valid_until_s:
             return False

@@ -35,10 +35,10 @@ class SessionOwner(Protocol):
     async def tell_used(self, question: metadata_pb2.AskUsed) -> None:
         """Report to the master which inodes the kernel still uses. Never fails."""
 
-    def give_up_credits(self) -> metadata_pb2.Unsaved:
+    def release_reservations(self) -> metadata_pb2.Unsaved:
         """End all reservations; returns the files that have dirty data."""
 
-    def on_asked_unsaved(self, question: metadata_pb2.AskUnsaved) -> None:
+    def on_asked_dirty(self, question: metadata_pb2.AskUnsaved) -> None:
         """The master wants to know which files have dirty data."""
 
     def on_quotas_known(self, *, has_quotas: bool) -> None:
@@ -96,7 +96,7 @@ class SessionOwner(Protocol):
     def on_credit_ended(self) -> None:
         """The master wants no further delegated commands."""
 
-    def on_lapse(self) -> None:
+    def on_expiry(self) -> None:
         """The leases ended: serve nothing from caches any more."""
 
     def on_replaced(self) -> None:

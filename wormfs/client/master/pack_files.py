@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from math import exp
 from typing import NamedTuple
 
-from wormfs.core.content.packs import FILES_MAX, has_room
+from wormfs.core.content.packs import FILES_MAX, has_space
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 LINGER_S = 0.15
@@ -68,7 +68,7 @@ def into_packs(files: Iterable[PackFile]) -> tuple[list[list[PackFile]], list[li
     content_bytes: Counter[PackKind] = Counter()
     for file in files:
         kind, size_bytes = file.kind, len(file.data)
-        fits = has_room(content_bytes[kind], size_bytes, kind.stripe_size_bytes, kind.k)
+        fits = has_space(content_bytes[kind], size_bytes, kind.stripe_size_bytes, kind.k)
         if kind in filling and (not fits or len(filling[kind]) == FILES_MAX):
             full.append(filling.pop(kind))
             content_bytes[kind] = 0

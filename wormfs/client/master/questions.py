@@ -17,7 +17,7 @@ from wormfs.rpc.v1 import metadata_pb2
 log = logging.getLogger(__name__)
 
 
-class _Session(Protocol):
+class _AskedSession(Protocol):
     """What this part needs of its Session."""
 
     owner: SessionOwner
@@ -46,7 +46,7 @@ def _only_invalidates(recall: metadata_pb2.Recall) -> bool:
 class Questions:
     """Handles the master's pushes that need a reply. Answers are sent by tasks of `nursery`."""
 
-    def __init__(self, session: _Session, nursery: trio.Nursery) -> None:
+    def __init__(self, session: _AskedSession, nursery: trio.Nursery) -> None:
         self._session = session
         self._nursery = nursery
 
@@ -66,7 +66,7 @@ class Questions:
         elif isinstance(message, metadata_pb2.AskUsed):
             self._nursery.start_soon(session.owner.tell_used, message)
         elif isinstance(message, metadata_pb2.AskUnsaved):
-            session.owner.on_asked_unsaved(message)
+            session.owner.on_asked_dirty(message)
         return True
 
     def _notify(self, recall: metadata_pb2.Recall, connection: StreamConnection) -> bool:

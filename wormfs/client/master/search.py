@@ -90,8 +90,6 @@ class MasterSearch:
         """Addresses where nodes of another cluster answered, with the name of that cluster."""
         return [f"{address} ({self._tried[address]})" for address in sorted(self._foreign)]
 
-    strangers = foreign_nodes  # its released name
-
     def _ask_soon(self, addresses: Sequence[str]) -> bool:
         """Ask a node, unless that is under way."""
         if not addresses or self._under_way.intersection(addresses):

@@ -74,7 +74,7 @@ RETRY_PAUSE_MAX_S = 0.2
 
 
 @dataclass(frozen=True, slots=True)
-class _Link:
+class _SessionLink:
     """The connection the session lives on now."""
 
     connection: StreamConnection
@@ -111,7 +111,7 @@ class Session:
         self.lease = SessionLease()
         self.lease_left_s = self.lease.left_s
         self._linked = trio.Event()
-        self._link: _Link | None = None
+        self._link: _SessionLink | None = None
         self._linking = trio.Lock()
         self._outage = Outage(options.no_master_s, options.deadline_s)
         self.pause_for_disks = self._outage.pause_for_disks
@@ -307,7 +307,7 @@ class Session:
         pause_s = 0.02
         asked_before = False
         while True:
-            link: _Link | None = None
+            link: _SessionLink | None = None
             try:
                 link = self._link
                 if link is None or link.connection.closed.is_set():
@@ -353,7 +353,9 @@ class Session:
             await self.owner.before_change()
         return None
 
-    def _sign(self, caller: types_pb2.Caller, link: _Link, incarnation: int, method: Method[Any, Any]) -> int:
+    def _sign(
+        self, caller: types_pb2.Caller, link: _SessionLink, incarnation: int, method: Method[Any, Any]
+    ) -> int:
         """Sign a request. `incarnation`: that of the last attempt, or 0. Returns that of this attempt."""
         if caller.operation and not BY_METHOD[method].of_one_session:
             self.owner.check_heard()  # else the kernel may have let others change the same file
@@ -367,7 +369,7 @@ class Session:
 
     async def _ask(
         self,
-        link: _Link,
+        link: _SessionLink,
         method: Method[Req, Rep],
         request: Req,
         deadline_s: float,
@@ -404,14 +406,14 @@ class Session:
             reply.pushes_seen += link.pushes_before
         return reply
 
-    def _check_kept(self, link: _Link) -> None:
+    def _check_kept(self, link: _SessionLink) -> None:
         """Refuse a reply if its connection was given up: log entries pushed before it were not kept."""
         if self._link is not link:
             raise UnavailableError(f"{link.connection.address}: the connection was closed meanwhile")
 
     # --- the connection ------------------------------------------------------------------
 
-    def _unlink(self, link: _Link | None) -> None:
+    def _unlink(self, link: _SessionLink | None) -> None:
         if link is not None and self._link is link:
             self._link = None
             self.recalls.connection_lost()
@@ -419,7 +421,7 @@ class Session:
             link.connection.on_push = None  # late entries are not kept: the next master got the list already
             link.connection.close()
 
-    async def _relink(self, deadline_s: float) -> _Link:
+    async def _relink(self, deadline_s: float) -> _SessionLink:
         failed_before = self._outage.search_count
         with trio.move_on_at(deadline_s):
             async with self._linking:
@@ -431,7 +433,7 @@ class Session:
                 return await self._dial()
         raise DeadlineError(self._outage.why)
 
-    async def _dial(self) -> _Link:
+    async def _dial(self) -> _SessionLink:
         self._link = None
         self.own.disconnected()
         self.root.check(trio.current_time())
@@ -450,7 +452,7 @@ class Session:
             raise
 
     def _introduction(self) -> metadata_pb2.OpenSessionRequest:
-        """All that the session holds. This ends its credits."""
+        """All that the session holds. This ends its reservations."""
         return metadata_pb2.OpenSessionRequest(
             session_id=self._session_id,
             attempt=self._attempt,
@@ -476,10 +478,10 @@ class Session:
             answers_in_share=True,
             exclusive_leases=self.own.inodes(),
             number_grants=self.own.grants(),
-            unsaved=self.owner.give_up_credits(),
+            unsaved=self.owner.release_reservations(),
         )
 
-    async def _introduce(self, connection: StreamConnection, pushes_before: int) -> _Link:
+    async def _introduce(self, connection: StreamConnection, pushes_before: int) -> _SessionLink:
         self._attempt += 1
         request = self.root.outward(METADATA_OPEN_SESSION, self._introduction())
         sent_s = trio.current_time()
@@ -521,7 +523,7 @@ class Session:
         self.lease.heard(trio.current_time())
         self.lease.extend(sent_s)
         self._outage.ended(reply.disks_expected_ms / 1000)
-        self._link = _Link(connection, self._incarnation, pushes_before)
+        self._link = _SessionLink(connection, self._incarnation, pushes_before)
         self._linked.set()
         return self._link
 
@@ -533,8 +535,8 @@ class Session:
         raise DeadlineError("the session's lease was not renewed within the deadline")
 
     def _note_expiry(self) -> None:
-        if self.lease.has_lapsed():
-            self.owner.on_lapse()
+        if self.lease.has_expired():
+            self.owner.on_expiry()
 
     # --- leases --------------------------------------------------------------------------
 

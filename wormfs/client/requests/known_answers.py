@@ -192,7 +192,7 @@ class KnownAnswers:
         if pieces and pieces[0].start_bytes == start and pieces[0].end_bytes == end:
             return bytes(pieces[0].data)
         out = bytearray(end - start)
-        state.lay_extents(index, memoryview(out), start)
+        state.lay_inline_data(index, memoryview(out), start)
         return bytes(out)
 
     def known_flush(self, handle: Handle) -> bool:

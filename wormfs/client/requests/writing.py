@@ -94,7 +94,7 @@ class WriteRequests:
         self._unchecked_bytes += len(data)
         if self._unchecked_bytes >= self._check_bytes and not handle.state.gate.append_rest.expected:
             self._unchecked_bytes = 0
-            await self._write_back.make_room(handle.state)
+            await self._write_back.make_space(handle.state)
         if flags is None:
             flags = handle.flags
         synced = bool(flags & (os.O_SYNC | os.O_DSYNC))
@@ -131,7 +131,7 @@ class WriteRequests:
             return False
         unchecked_bytes = self._unchecked_bytes + len(data)
         if unchecked_bytes >= self._check_bytes:
-            if not self._write_back.has_room():
+            if not self._write_back.has_space():
                 return False
             unchecked_bytes = 0
         if not self._writer.write_at_once(state, offset_bytes, data):

@@ -3,6 +3,7 @@
 import ipaddress
 
 from wormfs.core.errors import TooManyAttemptsError
+from wormfs.core.lru import LruDict
 
 PAUSE_S = 300.0
 """The limits are for this time. It begins with the first failed attempt."""
@@ -20,7 +21,7 @@ class Attempts:
     """Counts failed logins for each name, each address, and both together."""
 
     def __init__(self) -> None:
-        self._counts: dict[_Key, tuple[float, int]] = {}  # when it began, how many; the oldest first
+        self._counts = LruDict[_Key, tuple[float, int]](_COUNTED_MAX)  # when it began, how many
 
     def begin(self, name: str, host: str, now_s: float) -> None:
         """Count an attempt as failed. Raises TooManyAttemptsError if it is one too many.
@@ -37,9 +38,7 @@ class Attempts:
                 raise TooManyAttemptsError(f"too many failed logins: try again in {round(left_s)} s")
         for key in keys:
             began_s, count = self._counts.get(key, (now_s, 0))
-            self._counts[key] = began_s, count + 1
-        while len(self._counts) > _COUNTED_MAX:
-            del self._counts[next(iter(self._counts))]
+            self._counts.put(key, (began_s, count + 1))
 
     def succeeded(self, name: str, host: str) -> None:
         """The attempt had the right password. Earlier ones for this name and host do not count any more."""

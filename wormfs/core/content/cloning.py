@@ -11,7 +11,7 @@ from itertools import groupby
 from wormfs.core import events as ev
 from wormfs.core.content.copying import plan_copy
 from wormfs.core.errors import BusyError, CrossShareError, ExistsError, NotFoundError
-from wormfs.core.layout.overlays import has_room
+from wormfs.core.layout.overlays import has_space
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.inode_flags import check_changeable, check_not_immutable
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
@@ -140,7 +140,7 @@ def decide_clone_more(view: StateView, at: At, *, source: int, inode: int, first
         if isinstance(event, ev.RangeCopied):
             stripes = plan_copy(view, copy, event, at).stripes
             overlays = [each for each in stripes if each.index >= OVERLAY_FIRST_INDEX]
-            if copy.size_bytes > event.offset_bytes or not has_room(view, inode, overlays):
+            if copy.size_bytes > event.offset_bytes or not has_space(view, inode, overlays):
                 raise BusyError(f"inode {inode} was written while it was being copied")
     return Decision(events, copy, (Touch(inode, (), True, row.is_file),) if events else ())
 

@@ -8,8 +8,8 @@ Clients copy the bytes of all other ranges themselves.
 
 from wormfs.core.errors import InvalidError, NotSupportedError
 from wormfs.core.events import RangeCopied
-from wormfs.core.layout.overlays import copied_patches, has_room, replace_patches
-from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, PAGE_EXTENTS_MAX_BYTES
+from wormfs.core.layout.overlays import copied_patches, has_space, replace_patches
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, PAGE_INLINE_MAX_BYTES
 from wormfs.core.model.inode_flags import check_writable
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.model.records import Extent, Inode, Span
@@ -23,7 +23,7 @@ from wormfs.core.times import next_written_at
 COPY_MAX_STRIPES = 1024
 """The most stripes that one event copies: about 20 ms of work for the master and each replica."""
 COPY_MAX_EXTENTS = 1024
-COPY_MAX_EXTENT_BYTES = 4 << 20
+COPY_MAX_INLINE_BYTES = 4 << 20
 
 
 def decide_copy(
@@ -58,7 +58,7 @@ def decide_copy(
         ends = from_row.size_bytes - source_offset_bytes, row.size_bytes - offset_bytes
         length = shareable_bytes(size, source_offset_bytes, offset_bytes, length_bytes, *ends)
         copied = copied._replace(length_bytes=length)
-    while copied.length_bytes and not _has_few_extents(view, source, copied, row, offset_bytes):
+    while copied.length_bytes and not _has_little_inline_data(view, source, copied, row, offset_bytes):
         copied = copied._replace(length_bytes=copied.length_bytes // size // 2 * size)
     length = copied.length_bytes
     if not length:
@@ -68,7 +68,7 @@ def decide_copy(
     mtime_ns = next_written_at(row.mtime_ns, at.time_ns)
     event = RangeCopied(inode, offset_bytes, source, source_offset_bytes, length, end, mtime_ns)
     change = plan_copy(view, row, event, at)
-    if not has_room(view, inode, [each for each in change.stripes if each.index >= OVERLAY_FIRST_INDEX]):
+    if not has_space(view, inode, [each for each in change.stripes if each.index >= OVERLAY_FIRST_INDEX]):
         raise NotSupportedError(f"inode {inode} has no space for the overlays of inode {source}")
     return Decision((event,), change.inode, (Touch(inode, (), True, True),), change=change)
 
@@ -87,17 +87,19 @@ def shareable_bytes(
     return max(0, length if both_end else length // size * size)
 
 
-def _has_few_extents(view: StateView, source: int, copied: Span, target: Inode, offset_bytes: int) -> bool:
+def _has_little_inline_data(
+    view: StateView, source: int, copied: Span, target: Inode, offset_bytes: int
+) -> bool:
     """Whether the extents to copy are few enough for one event, and for each page of the target's map."""
     spans = view.content.extent_spans(source, copied.offset_bytes, copied.end_bytes)
     extent_bytes = sum([span.length_bytes for span in spans])
-    if len(spans) > COPY_MAX_EXTENTS or extent_bytes > COPY_MAX_EXTENT_BYTES:
+    if len(spans) > COPY_MAX_EXTENTS or extent_bytes > COPY_MAX_INLINE_BYTES:
         return False
     page_bytes = FILE_MAP_PAGE_DEFAULT * target.stripe_size_bytes
     first_page = offset_bytes // page_bytes * page_bytes
     return not extent_bytes or all(
         view.content.extent_bytes(target.inode, start, start + page_bytes) + extent_bytes
-        <= PAGE_EXTENTS_MAX_BYTES
+        <= PAGE_INLINE_MAX_BYTES
         for start in range(first_page, offset_bytes + copied.length_bytes, page_bytes)
     )
 

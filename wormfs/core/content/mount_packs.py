@@ -13,7 +13,7 @@ from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.content.writing import WrittenStripe
 from wormfs.core.errors import InvalidError
 from wormfs.core.events import Event, FilesPacked, FileWritten, LongFileInlined, NewFormatUsed
-from wormfs.core.layout.file_map import check_extents, complete_stripe, plan_write
+from wormfs.core.layout.file_map import check_inline_data, complete_stripe, plan_write
 from wormfs.core.limits import INLINE_MAX_BYTES, MOUNT_PACKED_MAX_BYTES
 from wormfs.core.model.patches import PACK_NUMBER, pack
 from wormfs.core.model.records import Extent, Inode, RangePatches, Stripe
@@ -56,7 +56,7 @@ def decide_whole_file(
         event = FileWritten(inode, (), (), size_bytes, mtime_ns)
         events = (event,)
     else:
-        end_bytes = check_extents(row, extents)
+        end_bytes = check_inline_data(row, extents)
         if end_bytes > size_bytes:
             raise InvalidError(f"inode {inode}: data past the end of a file of {size_bytes} bytes")
         check_sealed(view, row, (), extents)

@@ -47,7 +47,7 @@ class PackedFile(NamedTuple):
     offset_bytes: int  # in the pack
 
 
-def has_room(content_bytes: int, size_bytes: int, stripe_size_bytes: int, k: int) -> bool:
+def has_space(content_bytes: int, size_bytes: int, stripe_size_bytes: int, k: int) -> bool:
     """Whether a pack takes another file. Space stays for padding, unless the file fills most of a chunk."""
     is_long = 4 * k * size_bytes > 3 * stripe_size_bytes
     padding_bytes = 0 if is_long else -(-stripe_size_bytes // (PADDING_SHARE + 1))

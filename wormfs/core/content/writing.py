@@ -21,7 +21,7 @@ from wormfs.core.events import (
     StripesAbandoned,
     StripesAllocated,
 )
-from wormfs.core.layout.file_map import check_extents, complete_stripe, plan_compact, plan_write
+from wormfs.core.layout.file_map import check_inline_data, complete_stripe, plan_compact, plan_write
 from wormfs.core.layout.holes import plan_punch, whole_blocks
 from wormfs.core.layout.overlays import check_patches
 from wormfs.core.layout.owners import tell_owners
@@ -87,7 +87,7 @@ def decide_commit_write(
         raise TooLargeError(f"inode {inode}: no file may reach past {FILE_SIZE_MAX_BYTES} bytes")
     complete = _complete_stripes(view, row, session_id, stripes) if stripes else ()
     laid = tuple(extents)
-    end = check_extents(row, laid)
+    end = check_inline_data(row, laid)
     if view.share_keys.all:
         check_sealed(view, row, [stripe.seal for stripe in complete], laid)
     if not patches:
@@ -187,8 +187,8 @@ def decide_allocate(
         stripes.append(Stripe(0, stripe_id, codec, k, m, 0, 0, 0, tuple(disks), policy=policy))
         stripe_id += 1
     events: tuple[Event, ...] = (StripesAllocated(session_id, inode, tuple(stripes)),)
-    given_up = decide_abandon(view, session_id=session_id, stripe_ids=abandoned)
-    return Decision(given_up.events + events)
+    abandonment = decide_abandon(view, session_id=session_id, stripe_ids=abandoned)
+    return Decision(abandonment.events + events)
 
 
 def decide_replace_stripe(

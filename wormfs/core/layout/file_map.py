@@ -17,7 +17,7 @@ from wormfs.core.limits import (
     FILE_MAP_PAGE_DEFAULT,
     FILE_SIZE_MAX_BYTES,
     INLINE_MAX_BYTES,
-    PAGE_EXTENTS_MAX_BYTES,
+    PAGE_INLINE_MAX_BYTES,
     SCATTERED_MAX_BYTES,
 )
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
@@ -117,12 +117,12 @@ class _RangeEdit:
         return sum(self.old.values()) + sum(map(len, self.new.values()))
 
 
-def extents_max_bytes(stripe_bytes: int) -> int:
+def inline_limit_bytes(stripe_bytes: int) -> int:
     """How many bytes of extents may lie over a stripe of `stripe_bytes` valid bytes (0: no stripe)."""
     return max(INLINE_MAX_BYTES, min(SCATTERED_MAX_BYTES, stripe_bytes // SCATTERED_SHARE))
 
 
-def _check_extents_left(
+def _check_inline_data_left(
     view: StateView, before: Inode, event: FileWritten, edits: Mapping[int, _RangeEdit]
 ) -> None:
     """Raise InvalidError when a stripe's range or a page of the map would have too many extent bytes."""
@@ -132,12 +132,12 @@ def _check_extents_left(
             continue
         pages.add(index // FILE_MAP_PAGE_DEFAULT)
         stripe = view.content.stripe(before.inode, index)
-        if edit.total_bytes > extents_max_bytes(stripe.valid_bytes if stripe is not None else 0):
+        if edit.total_bytes > inline_limit_bytes(stripe.valid_bytes if stripe is not None else 0):
             raise InvalidError(f"inode {before.inode}: {edit.total_bytes} inline bytes over stripe {index}")
     page_bytes = before.stripe_size_bytes * FILE_MAP_PAGE_DEFAULT
     for page in pages:
         held_bytes = view.content.extent_bytes(before.inode, page * page_bytes, (page + 1) * page_bytes)
-        if held_bytes + sum(len(extent.data) for extent in event.extents) > PAGE_EXTENTS_MAX_BYTES:
+        if held_bytes + sum(len(extent.data) for extent in event.extents) > PAGE_INLINE_MAX_BYTES:
             raise InvalidError(f"inode {before.inode}: too many inline bytes on page {page} of its map")
 
 
@@ -150,9 +150,9 @@ def plan_write(
     freed: list[Stripe] = []
     removed: list[Span] = []
     wiped: set[int] = set()
-    folded: dict[int, bytes] = {}
+    compacted: dict[int, bytes] = {}
     for stripe in () if event.patches else event.stripes:  # an overlay replaces nothing
-        folded |= view.content.patches(before.inode, stripe.index, stripe.index + 1)
+        compacted |= view.content.patches(before.inode, stripe.index, stripe.index + 1)
         replaced = view.content.stripe(before.inode, stripe.index)
         if replaced is not None:
             freed.append(replaced)
@@ -179,14 +179,14 @@ def plan_write(
             put.append(Extent(offset, data))
             allocated += len(data)
     if scattered and limited:
-        _check_extents_left(view, before, event, edits)
+        _check_inline_data_left(view, before, event, edits)
     for span in removed:
         allocated -= span.length_bytes
     after = before.written(event.size_bytes, allocated, event.mtime_ns, at.sequence)
     change = ContentChange(after, tuple(freed), event.stripes, tuple(removed), tuple(put), scattered)
     if event.patches:
         return add_patches(view, change, event.patches)
-    return replace_patches(view, change, folded, {}) if folded else change
+    return replace_patches(view, change, compacted, {}) if compacted else change
 
 
 def plan_compact(view: StateView, before: Inode, event: PatchesFolded, at: At) -> ContentChange:
@@ -234,7 +234,7 @@ def plan_truncate(view: StateView, before: Inode, event: FileTruncated, at: At) 
     return cut_patches(view, change, size, before.size_bytes) if allocated else change
 
 
-def check_extents(before: Inode, extents: Sequence[Extent]) -> int:
+def check_inline_data(before: Inode, extents: Sequence[Extent]) -> int:
     """Check extents that a client sends. Returns the end of the last one (0: none).
 
     Raises InvalidError (empty, too long, or over a stripe border), TooLargeError (past the largest file).

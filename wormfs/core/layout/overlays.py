@@ -36,7 +36,7 @@ def check_patches(view: StateView, row: Inode, overlay: Stripe, patches: Sequenc
     page, number = page_of(overlay.index), overlay_number(overlay.index)
     if overlay.index < OVERLAY_FIRST_INDEX or len({each.index for each in patches}) < len(patches):
         raise InvalidError(f"inode {row.inode}: patches need an overlay, and name each stripe once")
-    if not has_room(view, row.inode, [overlay]):
+    if not has_space(view, row.inode, [overlay]):
         raise NotSupportedError(f"inode {row.inode}: page {page} of its map takes no more overlays")
     size, end = row.stripe_size_bytes, 0
     for index, packed in patches:
@@ -54,7 +54,7 @@ def check_patches(view: StateView, row: Inode, overlay: Stripe, patches: Sequenc
     return end
 
 
-def has_room(view: StateView, inode: int, overlays: Sequence[Stripe]) -> bool:
+def has_space(view: StateView, inode: int, overlays: Sequence[Stripe]) -> bool:
     """Whether a file can take these overlays: no page gets too many, and no other overlay has their place."""
     pages = [page_of(overlay.index) for overlay in overlays]
     for page in set(pages):

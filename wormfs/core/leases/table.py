@@ -108,7 +108,7 @@ class LeaseTable:
         self.recalls: dict[int, Recall] = {}
         self.recalls_of: dict[int, set[int]] = {}  # inode -> unanswered recall ids
         self._untold: dict[int, set[int]] = {}  # inode -> unanswered recalls of changes that touched it
-        self.lapsed: set[int] = set()  # sessions that must resume before they are served
+        self.expired_sessions: set[int] = set()  # sessions that must resume before they are served
         self._grace: dict[int, float] = {}  # session from before a restart -> when its caches end
         self._unheard: dict[int, float] = {}  # resumed session without a message since -> when its caches end
         self._next_recall = first_recall
@@ -167,12 +167,12 @@ class LeaseTable:
             return None
         session.expires_s = now_s + self.lease_s
         # Other sessions may have changed the inodes of an expired session: it cannot claim its write leases.
-        lapsed = number in self.lapsed
-        claimed = set() if lapsed else set(writes)
+        has_expired = number in self.expired_sessions
+        claimed = set() if has_expired else set(writes)
         self.end_exclusive(number)
-        self.exclusive.grant(number, () if lapsed else exclusive)
-        if lapsed:
-            self.lapsed.discard(number)
+        self.exclusive.grant(number, () if has_expired else exclusive)
+        if has_expired:
+            self.expired_sessions.discard(number)
             session.expired_s = math.inf
         for inode in session.writes - claimed:
             self._drop_write(session, inode)
@@ -182,7 +182,7 @@ class LeaseTable:
         session.reads.end_leaving(None)
         if not session.resumed:
             # An expired session has no caches left, and no request waited for them.
-            self._unheard[number] = now_s if lapsed else now_s + min(cached_s, self.lease_s)
+            self._unheard[number] = now_s if has_expired else now_s + min(cached_s, self.lease_s)
             for inode in claimed:
                 if self.writers.setdefault(inode, number) == number:
                     session.writes.add(inode)
@@ -212,7 +212,7 @@ class LeaseTable:
         Read leases expire by themselves: a later reply may have granted them again.
         """
         session = self.sessions.get(number)
-        if session is None or not session.resumed or number in self.lapsed:
+        if session is None or not session.resumed or number in self.expired_sessions:
             return False
         session.expires_s = now_s + self.lease_s
         for inode in forgotten:
@@ -224,14 +224,14 @@ class LeaseTable:
         """Remove a session and all that it holds. Returns its recalls, which are over now."""
         session = self.sessions.pop(number, None)
         self._end_grace(number)
-        self.lapsed.discard(number)
+        self.expired_sessions.discard(number)
         return self._end_leases(session) if session is not None else ()
 
     def expire(self, number: int, now_s: float) -> tuple[Recall, ...]:
         """End a session's leases, but keep its open files. Returns its recalls, which are over now."""
         session = self.sessions[number]
         self._end_grace(number)
-        self.lapsed.add(number)
+        self.expired_sessions.add(number)
         session.expired_s = now_s
         return self._end_leases(session)
 
@@ -255,16 +255,20 @@ class LeaseTable:
         return [
             session.number
             for session in self.sessions.values()
-            if session.number not in self.lapsed
+            if session.number not in self.expired_sessions
             and (
                 session.expires_s <= now_s
                 or any(recall.limit_s <= now_s for recall in session.recalls.values())
             )
         ]
 
-    def given_up(self, now_s: float) -> list[int]:
+    def abandoned(self, now_s: float) -> list[int]:
         """Sessions that expired and did not come back: they end now."""
-        return [number for number in self.lapsed if self.sessions[number].expired_s + self.keep_s <= now_s]
+        return [
+            number
+            for number in self.expired_sessions
+            if self.sessions[number].expired_s + self.keep_s <= now_s
+        ]
 
     def prolong(self, pause_s: float) -> None:
         """Extend all time limits after a pause of the master, in which no session could renew its lease."""

@@ -45,7 +45,7 @@ def space_of(disks: Iterable[Space]) -> tuple[int, int]:
     return sum(each.total_bytes for each in shared.values()), sum(each.free_bytes for each in shared.values())
 
 
-def room_bytes(disks: Sequence[DiskView], policy: Policy) -> int:
+def available_bytes(disks: Sequence[DiskView], policy: Policy) -> int:
     """Bytes of files that are sure to fit on the disks that are online."""
     places = {disk.number: disk.file_system or disk.number for disk in disks}
     free = {places[disk.number]: disk.free_bytes for disk in disks if disk.online}
@@ -53,13 +53,13 @@ def room_bytes(disks: Sequence[DiskView], policy: Policy) -> int:
     scale = max(1, spare // (policy.k + policy.m) // policy.chunk_size_bytes // _STEPS)
     trial = replace(policy, chunk_size_bytes=scale * policy.chunk_size_bytes)
     random = Random(0)
-    room = 0
+    space = 0
     while True:
         views = [replace(disk, free_bytes=free.get(places[disk.number], 0)) for disk in disks]
         try:
             (placement,) = place_stripes(views, trial, 1, random)
         except WormError:  # no space, or too few disks
-            return max(0, room - max(room // _MARGIN, policy.stripe_size_bytes))
+            return max(0, space - max(space // _MARGIN, policy.stripe_size_bytes))
         for disk in placement.disks:
             free[places[disk]] -= trial.chunk_size_bytes
-        room += placement.k * trial.chunk_size_bytes
+        space += placement.k * trial.chunk_size_bytes

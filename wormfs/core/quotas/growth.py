@@ -35,7 +35,7 @@ class Promises(Protocol):
     def promised_inodes(self) -> Iterable[int]:
         """At least the files for which the other two methods return something."""
 
-    def credit_bytes(self, inode: int) -> int:
+    def reserved_bytes(self, inode: int) -> int:
         """A file's largest reservation, or 0."""
 
     def last_home(self, inode: int) -> int | None:
@@ -43,7 +43,7 @@ class Promises(Protocol):
 
 
 @dataclass(slots=True)
-class _Node:
+class _ProjectedInode:
     """An inode, as the events so far have left it."""
 
     uid: int
@@ -58,7 +58,7 @@ class Growth:
     def __init__(self, view: StateView, promises: Promises) -> None:
         self._view = view
         self._promises = promises
-        self._nodes: dict[int, _Node] = {}
+        self._nodes: dict[int, _ProjectedInode] = {}
         self._parents: dict[int, int] = {}  # of directories that the events made or moved
         self.bytes: Counter[int] = Counter()
         self.files: Counter[int] = Counter()
@@ -86,7 +86,9 @@ class Growth:
     def weight_bytes(self, inode: int) -> int:
         """A file's size, or its largest reservation."""
         node = self._node(inode)
-        return 0 if node is None or node.is_dir else max(node.size_bytes, self._promises.credit_bytes(inode))
+        return (
+            0 if node is None or node.is_dir else max(node.size_bytes, self._promises.reserved_bytes(inode))
+        )
 
     def add_promises(self) -> "Growth":
         """Add all that weighs, but is not in the totals: reservations, and open files without a name."""
@@ -104,7 +106,7 @@ class Growth:
                 case ev.InodeMade():
                     self._made(event)
                 case ev.UnnamedMade():
-                    self._nodes[event.inode] = _Node(event.uid, 0, {})
+                    self._nodes[event.inode] = _ProjectedInode(event.uid, 0, {})
                 case ev.EntryLinked():
                     self._move(event.inode, 0, event.parent)
                 case ev.EntryRemoved():
@@ -129,7 +131,9 @@ class Growth:
 
     def _made(self, event: ev.InodeMade) -> None:
         is_dir = stat.S_ISDIR(event.mode)
-        node = self._nodes[event.inode] = _Node(event.uid, len(event.target), {event.parent: 1}, is_dir)
+        node = self._nodes[event.inode] = _ProjectedInode(
+            event.uid, len(event.target), {event.parent: 1}, is_dir
+        )
         if is_dir:
             self._parents[event.inode] = event.parent
         self._add(event.inode, node, 1)
@@ -159,18 +163,18 @@ class Growth:
                     self.files[each] += sign * files
             self._parents[directory] = target
 
-    def _changing(self, inode: int) -> Iterator[_Node]:
+    def _changing(self, inode: int) -> Iterator[_ProjectedInode]:
         """Yields the inode once, if it exists. Adds the difference that the caller makes."""
         node = self._node(inode)
         if node is not None:
             had_quota = self._add(inode, node, -1)
-            if self._promises.credit_bytes(inode):
+            if self._promises.reserved_bytes(inode):
                 self.changed.add(inode)
             yield node
             if self._add(inode, node, 1) and not had_quota and not node.is_dir:
                 self.entering.add(inode)
 
-    def _add(self, inode: int, node: _Node, sign: int) -> bool:
+    def _add(self, inode: int, node: _ProjectedInode, sign: int) -> bool:
         """Add an inode's weight, or take it away. True if it weighs on any quota."""
         size_bytes, files = sign * self.weight_bytes(inode), sign if node.homes else 0
         limits, has_quota = self._view.quotas.all, False
@@ -180,7 +184,7 @@ class Growth:
             has_quota = has_quota or subject in limits
         return has_quota
 
-    def _charged(self, inode: int, node: _Node) -> Iterator[tuple[int, int]]:
+    def _charged(self, inode: int, node: _ProjectedInode) -> Iterator[tuple[int, int]]:
         """The subjects that an inode weighs on, and how often. A subject may come several times."""
         homes = node.homes
         if not homes and (last := self._promises.last_home(inode)) is not None:
@@ -200,7 +204,7 @@ class Growth:
                 row = self._view.inodes.get(directory)
                 directory = row.parent if row is not None and directory != ROOT_INODE else 0
 
-    def _node(self, inode: int) -> _Node | None:
+    def _node(self, inode: int) -> _ProjectedInode | None:
         if inode not in self._nodes:
             row = self._view.inodes.get(inode)
             if row is None:
@@ -209,5 +213,5 @@ class Growth:
                 homes = {0 if inode == ROOT_INODE else row.parent: 1} if row.nlink else {}
             else:
                 homes = self._view.totals.homes(inode)
-            self._nodes[inode] = _Node(row.uid, row.size_bytes, homes, row.is_dir)
+            self._nodes[inode] = _ProjectedInode(row.uid, row.size_bytes, homes, row.is_dir)
         return self._nodes[inode]

@@ -59,16 +59,16 @@ class ReservationTable:
 
     def __init__(self, leases: LeaseTable) -> None:
         self._leases = leases
-        self.credits: dict[int, dict[int, int]] = {}
+        self.reservations: dict[int, dict[int, int]] = {}
         """Sizes in bytes, by inode and session. A reservation ends when its session closes the file."""
         self.nameless: dict[int, int] = {}
         """Open files without a name, each with the nearest directory with a quota that it was in, or 0."""
         self.answering: dict[int, set[int]] = {}
         """By session: the quotas below which it has exclusive leases. OWN_AMOUNT of each is promised."""
-        self._rooms: dict[
+        self._spaces: dict[
             int, QuotaSpace
         ] = {}  # no more than there is: what is freed shows at the next count
-        self._limits: Mapping[int, Amount] | None = None  # that `_rooms` is about
+        self._limits: Mapping[int, Amount] | None = None  # that `_spaces` is about
         self._prune_at = _PRUNED_FROM
 
     def growth(self, view: StateView) -> Growth:
@@ -80,11 +80,11 @@ class ReservationTable:
 
     def promised_inodes(self) -> set[int]:
         """As Promises."""
-        return self.credits.keys() | self.nameless.keys()
+        return self.reservations.keys() | self.nameless.keys()
 
-    def credit_bytes(self, inode: int) -> int:
+    def reserved_bytes(self, inode: int) -> int:
         """As Promises."""
-        given = self.credits.get(inode)
+        given = self.reservations.get(inode)
         if not given:
             return 0
         return max((size for session, size in given.items() if self._has_open(session, inode)), default=0)
@@ -98,41 +98,43 @@ class ReservationTable:
 
     # --- space ---------------------------------------------------------------------------------
 
-    def room(self, view: StateView, subject: int, wanted: Amount) -> QuotaSpace:
+    def free_space(self, view: StateView, subject: int, wanted: Amount) -> QuotaSpace:
         """What is neither used nor promised. Exact if it does not hold `wanted`, else perhaps too little."""
         if view.quotas.all is not self._limits:
-            self._limits, self._rooms = view.quotas.all, {}
-        room = self._rooms.get(subject)
-        return room if room is not None and room.holds(wanted) else self.counted_space(view, subject)
+            self._limits, self._spaces = view.quotas.all, {}
+        space = self._spaces.get(subject)
+        return space if space is not None and space.holds(wanted) else self.counted_space(view, subject)
 
     def counted_space(self, view: StateView, subject: int) -> QuotaSpace:
         """The exact space. The cost grows with the number of open files that have reservations."""
         self._prune()
-        room = unused(view, subject).minus(Amount(self.growth(view).add_promises().bytes[subject]))
+        space = unused(view, subject).minus(Amount(self.growth(view).add_promises().bytes[subject]))
         for subjects in self.answering.values():
             if subject in subjects:
-                room = room.minus(OWN_AMOUNT)
-        self._rooms[subject] = room
-        return room
+                space = space.minus(OWN_AMOUNT)
+        self._spaces[subject] = space
+        return space
 
     def short(self, view: StateView, amounts: Mapping[int, Amount]) -> list[int]:
         """The quotas that have no space for their amounts."""
         wanted = {subject: amount for subject, amount in amounts.items() if max(amount) > 0}
-        return [each for each, amount in wanted.items() if not self.room(view, each, amount).holds(amount)]
+        return [
+            each for each, amount in wanted.items() if not self.free_space(view, each, amount).holds(amount)
+        ]
 
     def take(self, amounts: Mapping[int, Amount]) -> None:
         """Amounts for which no quota is `short` are about to be used or promised."""
         for subject, amount in amounts.items():
-            if subject in self._rooms:
+            if subject in self._spaces:
                 grown = Amount(max(0, amount.bytes), max(0, amount.files))
-                self._rooms[subject] = self._rooms[subject].minus(grown)
+                self._spaces[subject] = self._spaces[subject].minus(grown)
 
     def holders(self, view: StateView, subjects: set[int]) -> set[int]:
         """The sessions that may give space of these quotas back, apart from `answering`."""
         growth, found = self.growth(view), set[int]()
         for inode in self.promised_inodes():
             if not subjects.isdisjoint(growth.weights(inode)):
-                found.update(self.openers(inode) if inode in self.nameless else self.credits[inode])
+                found.update(self.openers(inode) if inode in self.nameless else self.reservations[inode])
         return found
 
     def openers(self, inode: int) -> list[int]:
@@ -145,25 +147,25 @@ class ReservationTable:
         """How far a reservation may reach beyond `size_bytes`, which is taken already."""
         ahead_bytes = min(max(size_bytes, AHEAD_MIN_BYTES), AHEAD_MAX_BYTES)
         for subject, times in weights.items():
-            room = self.room(view, subject, Amount(ahead_bytes * times * AHEAD_SHARE))
-            ahead_bytes = int(min(ahead_bytes, max(0, room.bytes) / (times * AHEAD_SHARE)))
+            space = self.free_space(view, subject, Amount(ahead_bytes * times * AHEAD_SHARE))
+            ahead_bytes = int(min(ahead_bytes, max(0, space.bytes) / (times * AHEAD_SHARE)))
         return ahead_bytes
 
     def give(self, session: int, inode: int, size_bytes: int) -> None:
         """Note a reservation, unless the session has a larger one. The caller has taken the space."""
-        if len(self.credits) > self._prune_at:
+        if len(self.reservations) > self._prune_at:
             self._prune()
-        given = self.credits.setdefault(inode, {})
+        given = self.reservations.setdefault(inode, {})
         given[session] = max(size_bytes, given.get(session, 0))
 
     def replace(self, session: int, sizes: Mapping[int, int]) -> None:
         """A session has given up its reservations, but for these sizes, by inode."""
-        for given in self.credits.values():
+        for given in self.reservations.values():
             given.pop(session, None)
         self._prune()
         for inode, size_bytes in sizes.items():
-            self.credits.setdefault(inode, {})[session] = size_bytes
-        self._rooms.clear()
+            self.reservations.setdefault(inode, {})[session] = size_bytes
+        self._spaces.clear()
 
     def note_nameless(self, view: StateView, events: Iterable[ev.Event]) -> None:
         """Before events are applied: remember the quotas of open files that will have no name."""
@@ -185,22 +187,22 @@ class ReservationTable:
     def answers_below(self, session: int, subjects: Iterable[int]) -> None:
         """A session gets exclusive leases below these quotas, which have space for OWN_AMOUNT."""
         self.answering.setdefault(session, set()).update(subjects)
-        self._rooms.clear()
+        self._spaces.clear()
 
     def end_answers(self, session: int) -> None:
         """Forget a session's `answering` if no delegated command can come any more."""
-        if session not in self._leases.exclusive.sessions and session not in self._leases.lapsed:
+        if session not in self._leases.exclusive.sessions and session not in self._leases.expired_sessions:
             self.answering.pop(session, None)
 
     def _prune(self) -> None:
         """Drop what has ended. A session that expired keeps all: it may come back with its changes."""
-        for inode, given in list(self.credits.items()):
+        for inode, given in list(self.reservations.items()):
             for session in [each for each in given if not self._has_open(each, inode)]:
                 del given[session]
             if not given:
-                del self.credits[inode]
+                del self.reservations[inode]
         for inode in [each for each in self.nameless if not self._leases.is_open(each)]:
             del self.nameless[inode]
         for session in list(self.answering):
             self.end_answers(session)
-        self._prune_at = _PRUNED_FROM + 2 * max(len(self.credits), len(self.nameless))
+        self._prune_at = _PRUNED_FROM + 2 * max(len(self.reservations), len(self.nameless))

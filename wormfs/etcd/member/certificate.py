@@ -81,10 +81,10 @@ def certify(metadata: MetadataConfig, folder: Path, now: datetime.datetime, *, f
     addresses = _addresses(metadata)
     if file.exists() and _is_good(file, credentials, addresses, now):
         return False
-    authority = credentials.authority()
-    if authority is not None and file.exists() and not authority.is_valid_at(now):
+    ca = credentials.ca()
+    if ca is not None and file.exists() and not ca.is_valid_at(now):
         return False  # the clock is wrong
-    if authority is None:
+    if ca is None:
         if not _names(credentials.certificate, addresses):
             raise ConfigError(
                 f"metadata.managed needs the key of the cluster's CA, and {credentials.folder} has "
@@ -94,7 +94,7 @@ def certify(metadata: MetadataConfig, folder: Path, now: datetime.datetime, *, f
     else:
         key, host = new_key(), host_of(metadata.member)
         names = [] if _is_address(host) else [host]
-        certificate = authority.issue(
+        certificate = ca.issue(
             signing_request(key), credentials.identity, now, addresses=addresses, names=names
         )
         write_file(file, key_pem(key) + certificate, mode=0o600)
@@ -119,9 +119,9 @@ def _is_good(
 
 
 def _is_of_newest(found: x509.Certificate, credentials: Credentials) -> bool:
-    authority = credentials.authority()
-    if authority is not None:  # its key may come later than this node's own certificate
-        return is_issued_by(found, authority.certificate_pem)
+    ca = credentials.ca()
+    if ca is not None:  # its key may come later than this node's own certificate
+        return is_issued_by(found, ca.certificate_pem)
     return _issuer_key(found) == _issuer_key(credentials.certificate)
 
 

@@ -190,7 +190,7 @@ class ManagedMember:
         if free_bytes < _FREE_BYTES and not self._has_data():
             raise DiskError(
                 f"metadata.folder {self._folder} has {free_bytes >> 20} MiB free; etcd's member needs "
-                f"{_FREE_BYTES >> 20} MiB to begin with: make room"
+                f"{_FREE_BYTES >> 20} MiB to begin with: free some space"
             )
 
     async def _first_certificate(self) -> None:

@@ -11,7 +11,7 @@ _SHOWN_LINES = 3
 _SHOWN_CHARACTERS = 300
 _REMOVED = "permanently removed from the cluster"
 _ADVICE = {
-    "no space left on device": "make room on the file system of {folder}",
+    "no space left on device": "free some space on the file system of {folder}",
     "address already in use": "another process listens there: end it, or choose another address",
     "invalid downgrade": "this etcd is older than the cluster's: name a newer one in metadata.binary",
 }

@@ -23,7 +23,7 @@ class HostHistory:
     def __init__(self, machine: Machine, nodes: Nodes) -> None:
         self._machine = machine
         self._nodes = nodes
-        self._unsaved: defaultdict[int, Counter[str]] = defaultdict(Counter)
+        self._unlogged: defaultdict[int, Counter[str]] = defaultdict(Counter)
         self._reputations: Mapping[int, Reputation] = {}
         self.days: Mapping[int, list[HostedDay]] = {}
         """By disk, the oldest first."""
@@ -54,31 +54,31 @@ class HostHistory:
     def count(self, disk: int, **counts: int) -> None:
         """Add to fields of the disk's HostedDay. Nothing is kept of trusted disks."""
         if disk in self._nodes.hosted:
-            self._unsaved[disk].update(counts)
+            self._unlogged[disk].update(counts)
 
     @property
     def has_dirty_failures(self) -> bool:
         """Whether `save` would lower a reputation."""
-        return any(not counts.keys() <= _HARMLESS for counts in self._unsaved.values())
+        return any(not counts.keys() <= _HARMLESS for counts in self._unlogged.values())
 
     def save(self, *, ends_hour: bool) -> None:
         """Log what was counted."""
         today = self.progress.day
         days = []
-        for disk in sorted(self._unsaved.keys() & self._nodes.hosted.keys()):
+        for disk in sorted(self._unlogged.keys() & self._nodes.hosted.keys()):
             before = next(
                 (day for day in self.days.get(disk, ())[-1:] if day.day == today), HostedDay(disk, today)
             )
-            sums = {name: getattr(before, name) + count for name, count in self._unsaved[disk].items()}
+            sums = {name: getattr(before, name) + count for name, count in self._unlogged[disk].items()}
             days.append(before._replace(**sums))
         progress = ProofProgress(self.progress.hours + ends_hour, *self.progress[1:])
         self._machine.change(lambda _: Decision((ProofsCounted(tuple(days), *progress),)))
         self.progress = progress
-        self._unsaved.clear()
+        self._unlogged.clear()
         self._load()
 
     def pardon(self, disk: int) -> None:
         """Forget all about a disk."""
         self._machine.change(lambda _: Decision((HostPardoned(disk),)))
-        self._unsaved.pop(disk, None)
+        self._unlogged.pop(disk, None)
         self._load()

@@ -179,7 +179,7 @@ class LogCopies:
 
     # --- files --------------------------------------------------------------------------------
 
-    def room_bytes(self) -> int:
+    def available_bytes(self) -> int:
         """Space left in the open segments; negative after an entry that was longer than a segment."""
         segment = self.all[0].segment if self.all else None
         return self.segment_bytes - segment.used_bytes if segment is not None else 0

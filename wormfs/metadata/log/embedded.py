@@ -191,11 +191,11 @@ class EmbeddedLog:
         data = pack_record(sequence, self.durable_sequence, payload)
         if not self._held:
             self.copies.need_any()
-        if self._held_bytes + len(data) > self.copies.room_bytes():
+        if self._held_bytes + len(data) > self.copies.available_bytes():
             self._write_held()
             # An entry longer than a segment has one to itself.
             # Without an inode or a descriptor for a new segment, the open one grows past its length.
-            is_begun = self.copies.room_bytes() < self.segment_bytes - SEGMENT_HEADER_BYTES
+            is_begun = self.copies.available_bytes() < self.segment_bytes - SEGMENT_HEADER_BYTES
             if is_begun and self.copies.can_open_segments():
                 self.copies.rotate(sequence)
         self._held.append(data)

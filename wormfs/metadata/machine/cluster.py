@@ -85,7 +85,7 @@ class ClusterRegistry:
     def set_policy(self, policy: Policy | None, inode: int = ROOT_INODE) -> None:
         """Set the policy for what is made in a directory from now on. The caller has checked the policy.
 
-        None: the policy is handed down to the directory again. Raises NotFoundError, NotDirectoryError.
+        None: the directory inherits its policy again. Raises NotFoundError, NotDirectoryError.
         """
         self._change(lambda state: decide_set_policy(state, directory(state, inode), policy))
 

@@ -48,7 +48,7 @@ OPEN_FILE = Operation(
     writes=lambda request: request.write or request.truncate,
     decide=_open_file,
     make_reply=opened_file,
-    early=True,
+    speculative=True,
     reaches=lambda _, request: (request.inode,),
     describes=lambda request, _: (request.inode,),
     takes_write_lease=lambda request: request.inode if request.write else 0,
@@ -78,7 +78,7 @@ GET_FILE_MAP = Operation(
     Permission.READ,
     inodes=("inode",),
     answer=_get_file_map,
-    early=True,
+    speculative=True,
     reaches=lambda _, request: (request.inode,),
     describes=lambda request, _: (request.inode,),
     ends_reads=True,
@@ -96,14 +96,14 @@ ACQUIRE_WRITE_LEASE = Operation(
     Permission.WRITE,
     inodes=("inode",),
     answer=_acquire_write_lease,
-    early=True,
+    speculative=True,
     reaches=lambda _, request: (request.inode,),
     describes=lambda request, _: (request.inode,),
     takes_write_lease=lambda request: request.inode,
 )
 
 ALLOCATE_STRIPES = Operation(
-    m.METADATA_ALLOCATE_STRIPES, Permission.WRITE, inodes=("inode",), of_one_session=True, early=True
+    m.METADATA_ALLOCATE_STRIPES, Permission.WRITE, inodes=("inode",), of_one_session=True, speculative=True
 )
 """A client writes chunks under the new ids at once. No id is given out twice: see SKIPPED_STRIPES."""
 
@@ -139,7 +139,7 @@ COMMIT_WRITE = Operation(
     decide=_commit_write,
     make_reply=changed_attributes,
     grows=True,
-    early=True,
+    speculative=True,
     reaches=lambda _, request: (request.inode,),
     describes=lambda request, _: (request.inode,),
     needs_write_lease=True,
@@ -164,7 +164,7 @@ PUNCH_HOLE = Operation(
     inodes=("inode",),
     decide=_punch_hole,
     make_reply=changed_attributes,
-    early=True,
+    speculative=True,
     reaches=lambda _, request: (request.inode,),
     describes=lambda request, _: (request.inode,),
     needs_write_lease=True,
@@ -200,7 +200,7 @@ SHARE_RANGE = Operation(
     decide=_share_range,
     make_reply=_shared_range,
     grows=True,
-    early=True,
+    speculative=True,
     reaches=lambda _, request: (request.inode,),
     # The target shows the source's content, so the reply also waits for pending recalls of the source.
     describes=lambda request, _: (request.inode, request.source),

@@ -18,11 +18,15 @@ if TYPE_CHECKING:
     from wormfs.metadata.state.sqlite_state import SqliteState
 
 TAKE_EXCLUSIVE = Operation(
-    m.METADATA_TAKE_EXCLUSIVE, Permission.WRITE, inodes=("inode", "tree"), reported=("released",), early=True
+    m.METADATA_TAKE_EXCLUSIVE,
+    Permission.WRITE,
+    inodes=("inode", "tree"),
+    reported=("released",),
+    speculative=True,
 )
 TELL_OWN = Operation(m.METADATA_TELL_OWN, Permission.WRITE, inodes=(), has_delegated_commands=True)
 CONFIRM_OWN = Operation(
-    m.METADATA_CONFIRM_OWN, Permission.WRITE, inodes=(), has_delegated_commands=True, early=True
+    m.METADATA_CONFIRM_OWN, Permission.WRITE, inodes=(), has_delegated_commands=True, speculative=True
 )
 
 _CHANGES: dict[str, Operation[Any, Any]] = {

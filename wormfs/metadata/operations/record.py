@@ -50,7 +50,7 @@ class Operation(Generic[Request, Reply]):
     is made first, from the state before the command. The last argument is the entry's sequence number."""
     grows: bool = False
     """The metadata grows: the request is refused while the disk of the metadata is nearly full."""
-    early: bool = False
+    speculative: bool = False
     """The master may reply before etcd has the entries that the reply shows (docs/design/many-servers.md)."""
     shows_state: bool = True
     """False: the reply only acknowledges a report, so it never waits for etcd."""

@@ -19,9 +19,9 @@ TELL_USED = Operation(
     m.METADATA_TELL_USED, Permission.READ, inodes=(), reported=("inodes",), shows_state=False
 )
 TELL_DIRTY = Operation(
-    m.METADATA_TELL_UNSAVED, Permission.READ, inodes=(), reported=("unsaved.files.inode",), early=True
+    m.METADATA_TELL_UNSAVED, Permission.READ, inodes=(), reported=("unsaved.files.inode",), speculative=True
 )
-TAKE_CREDIT = Operation(m.METADATA_TAKE_CREDIT, Permission.WRITE, inodes=("inode",), early=True)
+TAKE_CREDIT = Operation(m.METADATA_TAKE_CREDIT, Permission.WRITE, inodes=("inode",), speculative=True)
 SYNC = Operation(m.METADATA_SYNC, Permission.READ, inodes=())
 
 ACQUIRE_LOCK = Operation(m.METADATA_ACQUIRE_LOCK, Permission.READ, inodes=("inode",))

@@ -186,7 +186,7 @@ def _patch_problems(state: SqliteState) -> Iterator[str]:
     query = "SELECT inode, stripe_index, valid_bytes FROM stripes WHERE stripe_index >= ?"
     lengths = {(inode, index): valid for inode, index, valid in execute(query, (OVERLAY_FIRST_INDEX,))}
     unnamed = set(lengths)
-    for inode, index, packed, room_bytes in execute(
+    for inode, index, packed, available_bytes in execute(
         "SELECT inode, stripe_index, packed, "
         "coalesce(min(stripe_size_bytes, size_bytes - stripe_index * stripe_size_bytes), 0) "
         "FROM patches LEFT JOIN inodes USING (inode)"
@@ -194,7 +194,7 @@ def _patch_problems(state: SqliteState) -> Iterator[str]:
         first = overlay_index(page_of(index))
         for start, length, number, at in unpack(packed):
             unnamed.discard((inode, first + number))
-            if start + length > room_bytes or at + length > lengths.get((inode, first + number), 0):
+            if start + length > available_bytes or at + length > lengths.get((inode, first + number), 0):
                 yield f"a patch over stripe {index} of inode {inode} is outside of the file or of its overlay"
     for inode, index in sorted(unnamed):
         yield f"inode {inode} has an overlay on page {page_of(index)} of its map that no patch names"

@@ -12,10 +12,10 @@ from wormfs.core.model.sealing import ExtentBytes, SealedBytes
 from wormfs.core.model.stripes import with_parity_bytes
 from wormfs.metadata.state.columns import pack_disks, pack_holes, unpack_disks, unpack_holes
 from wormfs.metadata.state.head import StateHead
-from wormfs.metadata.state.kept_tables import EXTENTS, PATCHES, STRIPES
 from wormfs.metadata.state.schema import NEW_FORMAT_VERSION
 from wormfs.metadata.state.stripe_index import Key, StripeIndex
 from wormfs.metadata.state.undo_records import SqliteUndoRecords
+from wormfs.metadata.state.undo_tables import EXTENTS, PATCHES, STRIPES
 
 _STRIPE_COLUMNS = (
     "stripe_index, stripe_id, codec, k, m, chunk_length_bytes, length_bytes, valid_bytes, disks, holes, "

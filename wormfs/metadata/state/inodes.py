@@ -9,9 +9,9 @@ from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.metadata.state.head import StateHead
-from wormfs.metadata.state.kept_tables import XATTRS
 from wormfs.metadata.state.shown_inodes import shown_row
 from wormfs.metadata.state.undo_records import SqliteUndoRecords
+from wormfs.metadata.state.undo_tables import XATTRS
 
 CACHED_ROWS = 16_384  # about 10 MiB
 CHANGED_ROWS = 1_000

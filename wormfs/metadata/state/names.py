@@ -9,9 +9,9 @@ from collections import defaultdict
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.metadata.state.inodes import SqliteInodes
-from wormfs.metadata.state.kept_tables import ENTRIES
 from wormfs.metadata.state.shown_inodes import shown_entry, shown_page
 from wormfs.metadata.state.undo_records import SqliteUndoRecords
+from wormfs.metadata.state.undo_tables import ENTRIES
 
 CACHED_NAMES = 32_768  # about 4 MiB
 LOADED_NAMES = 32

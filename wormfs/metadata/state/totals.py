@@ -27,7 +27,7 @@ _NOTHING = Totals()
 _SUMMED = attrgetter("size_bytes", "allocated_bytes", "ctime_ns")
 
 
-class _Place(NamedTuple):
+class _CountCursor(NamedTuple):
     """The last name, and the last inode, that are counted."""
 
     parent: int
@@ -35,8 +35,8 @@ class _Place(NamedTuple):
     inode: int
 
 
-_BEGIN = _Place(0, b"", 0)
-_END = _Place(NUMBER_MAX, b"", NUMBER_MAX)
+_BEGIN = _CountCursor(0, b"", 0)
+_END = _CountCursor(NUMBER_MAX, b"", NUMBER_MAX)
 
 
 def _column(number: int) -> int | str:
@@ -86,8 +86,8 @@ class TotalsTables:
         self._head = head
         self._inodes = inodes
         self._names = names
-        self._place: _Place | None = None  # None: the tables are of another state
-        self._stored: tuple[int, _Place | None] = (0, None)
+        self._place: _CountCursor | None = None  # None: the tables are of another state
+        self._stored: tuple[int, _CountCursor | None] = (0, None)
 
     def load(self) -> None:
         """Find out how far the tables can be trusted. Drops all notes; writes nothing."""
@@ -96,7 +96,7 @@ class TotalsTables:
         applied = self._head.applied
         found = self._execute("SELECT parent, name, inode FROM counted WHERE applied = ?", (applied,))
         row = found.fetchone()
-        self._place = _Place._make(row) if row else None if applied else _END
+        self._place = _CountCursor._make(row) if row else None if applied else _END
         self._stored = (applied, self._place)
 
     def flush(self) -> None:
@@ -268,7 +268,7 @@ class TotalsTables:
         self._write(deltas)
         self._place = place
 
-    def _count_names(self, deltas: _Deltas, place: _Place, page_size: int) -> _Place:
+    def _count_names(self, deltas: _Deltas, place: _CountCursor, page_size: int) -> _CountCursor:
         page = self._execute(
             "SELECT e.parent, e.name, i.* FROM entries e JOIN inodes i USING (inode) "
             "WHERE (e.parent, e.name) > (?, ?) ORDER BY e.parent, e.name LIMIT ?",
@@ -286,9 +286,9 @@ class TotalsTables:
                 homes.update(self._stored_homes(row.inode))
             homes[parent] = homes.get(parent, 0) + 1
             deltas.homes.append((row.inode, parent, homes[parent]))
-        return _Place(page[-1][0], page[-1][1], 0) if len(page) == page_size else _END._replace(inode=0)
+        return _CountCursor(page[-1][0], page[-1][1], 0) if len(page) == page_size else _END._replace(inode=0)
 
-    def _count_inodes(self, deltas: _Deltas, place: _Place, page_size: int) -> _Place:
+    def _count_inodes(self, deltas: _Deltas, place: _CountCursor, page_size: int) -> _CountCursor:
         query = "SELECT * FROM inodes WHERE inode > ? ORDER BY inode LIMIT ?"
         page = self._execute(query, (place.inode, page_size)).fetchall()
         for found in page:

@@ -1,4 +1,4 @@
-"""Keeps the rows that changes replace, for as long as a snapshot shows them. kept_tables.py has the rule.
+"""Keeps the rows that changes replace, for as long as a snapshot shows them. undo_tables.py has the rule.
 
 Only the first change of a row after a snapshot keeps anything. Inodes that are newer than all snapshots, or
 have no name in any, keep nothing.
@@ -11,14 +11,14 @@ from typing import Any
 from wormfs.core.errors import DataLossError
 from wormfs.core.model.records import FileStripe, Inode, Snapshot, Stripe
 from wormfs.core.model.snapshot_inodes import MADE_UP, parts_of
-from wormfs.metadata.state import kept_tables
+from wormfs.metadata.state import undo_tables
 from wormfs.metadata.state.head import StateHead
-from wormfs.metadata.state.kept_tables import INODES, STRIPES, UndoTable
 from wormfs.metadata.state.snapshots import SnapshotRows
 from wormfs.metadata.state.stripe_index import StripeIndex
+from wormfs.metadata.state.undo_tables import INODES, STRIPES, UndoTable
 
 CACHED_INODES = 16_384
-_KEEP = {table: table.keep for table in kept_tables.TABLES}
+_KEEP = {table: table.keep for table in undo_tables.TABLES}
 _ROW = f"SELECT inode, {', '.join(INODES.values)} FROM kept_inodes WHERE inode = ?"
 _KEEP_INODE = (
     f"INSERT INTO kept_inodes SELECT ?2, ?1, {', '.join('?' * len(INODES.values))} "
@@ -60,7 +60,7 @@ class SqliteUndoRecords:
         snapshot = self.snapshots.by_slot.get(shown.slot)
         if snapshot is None:
             return self._execute(query, parameters)
-        return self._execute(kept_tables.IN_SNAPSHOT + query, (snapshot.number, shown.inode, *parameters[1:]))
+        return self._execute(undo_tables.IN_SNAPSHOT + query, (snapshot.number, shown.inode, *parameters[1:]))
 
     def row_in(self, snapshot: Snapshot, inode: int) -> Inode | None:
         """A real inode's row as a snapshot has it; None if the inode has no name there."""
@@ -132,7 +132,7 @@ class SqliteUndoRecords:
         query = "SELECT coalesce(max(stripe_index) + 1, 0) FROM stripes WHERE inode = ?"
         (kept_index,) = self._execute(query, (inode + MADE_UP,)).fetchone()
         self._index.note(inode, int(index), is_copied=True)
-        copied = self._execute(kept_tables.COPY_STRIPE, (inode, index, kept_index)).rowcount
+        copied = self._execute(undo_tables.COPY_STRIPE, (inode, index, kept_index)).rowcount
         self._head.count("stripes", copied)
         values = (inode, index, number, kept_index if copied else None)
         self._execute("INSERT INTO kept_stripes VALUES (?, ?, ?, ?)", values)
@@ -146,7 +146,7 @@ class SqliteUndoRecords:
         """
         older = [each for each in self.snapshots.by_name.values() if each.number < number]
         released: list[FileStripe] = []
-        for table in kept_tables.TABLES:
+        for table in undo_tables.TABLES:
             keys = ", ".join(table.keys)
             query = f"SELECT {keys} FROM kept_{table.name} WHERE snapshot = ? ORDER BY {keys} LIMIT ?"
             page = self._execute(query, (number, row_count)).fetchall()

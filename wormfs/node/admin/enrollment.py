@@ -24,7 +24,7 @@ from wormfs.settings.hosting import HOSTING_IS_OFF
 
 
 class MetadataRecords:
-    """Implements wormfs.node.trust.enroller.Records."""
+    """Implements wormfs.node.trust.enroller.EnrollmentRecords."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine

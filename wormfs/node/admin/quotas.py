@@ -8,7 +8,7 @@ from wormfs.core.model.records import Amount
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.quotas.subjects import uid_of, user_subject
 from wormfs.core.shares.membership import share_named
-from wormfs.master.dirty_data import UnsavedFile
+from wormfs.master.dirty_data import DirtyFile
 from wormfs.master.figures import used_now
 from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -70,7 +70,7 @@ def _subject(cluster: Cluster, request: pb.SetQuotaRequest) -> int:
     return inode
 
 
-def _report(state: SqliteState, subject: int, files: Sequence[UnsavedFile]) -> pb.QuotaReport:
+def _report(state: SqliteState, subject: int, files: Sequence[DirtyFile]) -> pb.QuotaReport:
     limits, has = state.quotas.all.get(subject, Amount()), used_now(state, subject, files)
     report = pb.QuotaReport(
         bytes_max=limits.bytes, files_max=limits.files, used_bytes=has.bytes, used_files=has.files

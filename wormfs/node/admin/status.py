@@ -45,7 +45,7 @@ async def get_status(cluster: Cluster, principal: Principal, _: pb.GetStatusRequ
         danger = await cluster.health.counted(COUNT_PATIENCE_S)
     machine, nodes, leases = cluster.machine, cluster.nodes, cluster.master.leases
     counts = machine.counts()
-    reply.session_count = len(leases.sessions) - len(leases.lapsed)
+    reply.session_count = len(leases.sessions) - len(leases.expired_sessions)
     reply.map.CopyFrom(nodes.map_with_figures())
     reply.master = next((node.name for node in reply.map.nodes if node.master), "")
     reply.sequence = machine.sequence
@@ -65,9 +65,9 @@ async def get_status(cluster: Cluster, principal: Principal, _: pb.GetStatusRequ
     if cluster.replication is not None:
         cluster.replication.fill(reply)
     full = machine.keeper.short_of_space
-    reply.room_bytes = 0 if full else nodes.room_bytes()
+    reply.room_bytes = 0 if full else nodes.available_bytes()
     if nodes.hosted:
-        reply.encrypted_room_bytes = 0 if full else nodes.room_bytes(hosted=True)
+        reply.encrypted_room_bytes = 0 if full else nodes.available_bytes(hosted=True)
     reply.jobs.extend(job_reports(cluster.jobs.shown()))
     hide_job_paths(machine, principal, reply.jobs)
     _add_policies(cluster, reply)

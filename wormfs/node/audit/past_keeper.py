@@ -152,10 +152,10 @@ def _waiting(folders: list[Path]) -> int:
     for folder in folders:
         (folder / "metadata" / "past").mkdir(exist_ok=True)
         waiting = disks.past_segments(folder)
-        room = WAITING_MAX if free_bytes(folder) > FREE_BYTES else 0
-        for first in waiting[: max(0, len(waiting) - room)]:
+        space = WAITING_MAX if free_bytes(folder) > FREE_BYTES else 0
+        for first in waiting[: max(0, len(waiting) - space)]:
             disks.past_path(folder, first).unlink(missing_ok=True)
-        found = max(found, min(len(waiting), room))
+        found = max(found, min(len(waiting), space))
     return found
 
 

@@ -62,12 +62,12 @@ def wanted_of(request: pb.SearchAuditRequest) -> AuditQuery:
 
 def _page(folder: Path, request: pb.ReadTrailRequest) -> pb.ReadTrailReply:
     reply = pb.ReadTrailReply()
-    room = REPLY_BYTES
+    space = REPLY_BYTES
     for record in newest_first(folder, wanted_of(request.wanted), request.before):
-        if room < 0:
+        if space < 0:
             reply.more = True
             break
-        room -= len(record)
+        space -= len(record)
         reply.records.append(record)
     return reply
 

@@ -1,7 +1,7 @@
 """Computes lost chunks on the node that is to hold them, so that their bytes do not pass through the master.
 
 The node fetches k other chunks of each stripe with one request for each disk, checks them, decodes the lost
-chunk alone, and stores it as any put does. The master decides before and after (upkeep/rebuilder.py).
+chunk alone, and stores it as any put does. The master decides before and after (workers/rebuilder.py).
 """
 
 from collections import defaultdict

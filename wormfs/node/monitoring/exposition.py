@@ -16,8 +16,8 @@ from wormfs.store.disk import Disk
 
 def add_chunks(page: MetricsPage, counts: ChunkCounts, disks: Iterable[Disk]) -> None:
     """This node's chunks and disks."""
-    for upkeep, purpose in enumerate(("files", "upkeep")):
-        read_bytes, written_bytes = counts.read_bytes[upkeep], counts.written_bytes[upkeep]
+    for maintenance, purpose in enumerate(("files", "upkeep")):
+        read_bytes, written_bytes = counts.read_bytes[maintenance], counts.written_bytes[maintenance]
         page.counter("node_read_bytes_total", "Bytes of chunks read.", read_bytes, purpose=purpose)
         page.counter("node_written_bytes_total", "Bytes of chunks written.", written_bytes, purpose=purpose)
     page.counter("node_chunks_written_total", "Chunks stored.", counts.written)
@@ -41,7 +41,9 @@ def add_leases(page: MetricsPage, master: MasterService) -> None:
     leases = master.leases
     reads = sum(len(session.reads) for session in leases.sessions.values())
     page.gauge(
-        "sessions", "Mounts and gateways with valid leases.", len(leases.sessions) - len(leases.lapsed)
+        "sessions",
+        "Mounts and gateways with valid leases.",
+        len(leases.sessions) - len(leases.expired_sessions),
     )
     for kind, count in (("read", reads), ("write", len(leases.writers))):
         page.gauge("leases", "Leases that sessions hold; for reads an upper bound.", count, kind=kind)

@@ -29,7 +29,7 @@ The last ones leave with the reply to the next acknowledgement."""
 log = logging.getLogger(__name__)
 
 
-class _Stream:
+class _FollowerStream:
     """Pushes on one connection that are not known to be applied."""
 
     def __init__(self, connection: Connection) -> None:
@@ -56,7 +56,7 @@ class Followers:
         self._table = table
         self._committed = committed
         self.space = FollowerSpace(trio.current_time, lambda: len(table.views()))
-        self._streams: dict[str, _Stream] = {}
+        self._streams: dict[str, _FollowerStream] = {}
         self._gathered: list[LogRecord] = []
         self._gathered_bytes = 0
         self._pushed_s = -inf
@@ -71,7 +71,7 @@ class Followers:
     ) -> pb.FollowReply:
         if context.connection is None:
             raise InvalidError("Replication/Follow is served over streams only")
-        self._streams[request.name] = _Stream(context.connection)
+        self._streams[request.name] = _FollowerStream(context.connection)
         return pb.FollowReply(sequence=self._committed())
 
     async def _acknowledge(

@@ -36,7 +36,7 @@ _WITH_TOKEN = "this server needs a token of `wormfs token create --role node`"
 log = logging.getLogger(__name__)
 
 
-class Records(JoiningView, Protocol):
+class EnrollmentRecords(JoiningView, Protocol):
     """Where tokens and certificates are kept."""
 
     def tokens(self) -> list[Token]:
@@ -63,23 +63,23 @@ def trusted_ca() -> tuple[Credentials, CertificateAuthority]:
     credentials = own()
     if credentials is None:
         raise InvalidError("the cluster is open, and has no CA: `wormfs security enforce` closes it")
-    authority = credentials.authority()
-    if authority is None:
+    ca = credentials.ca()
+    if ca is None:
         raise UnavailableError(
             "this server does not have the key of the cluster's CA, so it cannot let machines in"
         )
-    return credentials, authority
+    return credentials, ca
 
 
 class Enroller:
     """Answers requests of the Enrollment service."""
 
-    def __init__(self, records: Records) -> None:
+    def __init__(self, records: EnrollmentRecords) -> None:
         self._records = records
 
     async def create_token(self, request: pb.CreateTokenRequest) -> pb.CreateTokenReply:
         """Make a join token. Raises InvalidError, NotFoundError, UnavailableError."""
-        _, authority = self._issuer()
+        _, ca = self._issuer()
         kind, now_ns = kind_of(request.kind), wall_time_ns()
         if not 0 < request.valid_s <= _VALID_MAX_S:
             raise InvalidError("a join token can be valid for up to a year")
@@ -103,7 +103,7 @@ class Enroller:
             read_only=request.read_only,
         )
         await self._records.keep([token])
-        text = JoinToken(authority.fingerprint, number, secret).text
+        text = JoinToken(ca.fingerprint, number, secret).text
         return pb.CreateTokenReply(text=text, token=_shown(token))
 
     def _check_owner(self, kind: Kind, owner: str) -> None:
@@ -130,7 +130,7 @@ class Enroller:
         """Certify a machine that shows a join token. Raises RefusedError, InvalidError."""
         if not request.number:
             raise RefusedError(f"this cluster exists already: {_WITH_TOKEN}")
-        credentials, authority = self._issuer()
+        credentials, ca = self._issuer()
         key_hash = public_key_hash(request.signing_request)
         joining = JoinView(request.number, request.secret, kind_of(request.kind), request.name, key_hash)
         before = self._records.token(request.number)
@@ -140,7 +140,7 @@ class Enroller:
             self._refuse_revoked(token.used_by, known.made_ns // _S_NS if known is not None else 0)
         name = token.used_by.partition("/")[2]
         identity = Identity(credentials.identity.cluster_id, token.kind, name, restricted=token.share != 0)
-        reply = await self._certify(credentials, authority, identity, request.signing_request, token)
+        reply = await self._certify(credentials, ca, identity, request.signing_request, token)
         log.info("%s has joined with token %s", identity.short, token.number)
         return reply
 
@@ -149,7 +149,7 @@ class Enroller:
 
         Raises RefusedError, InvalidError.
         """
-        credentials, authority = self._issuer()
+        credentials, ca = self._issuer()
         key_hash, short = public_key_hash(request.signing_request), f"{Kind.NODE}/{request.name}"
         before, known = self._records.token(host), self._records.certificate(short)
         if before is not None and before.key_hash != key_hash:
@@ -160,13 +160,13 @@ class Enroller:
         # Without the hash of a secret nobody else can use it.
         token = Token(host, "", Kind.NODE, now_ns, now_ns, used_by=short, key_hash=key_hash)
         identity = Identity(credentials.identity.cluster_id, Kind.NODE, request.name)
-        reply = await self._certify(credentials, authority, identity, request.signing_request, token)
+        reply = await self._certify(credentials, ca, identity, request.signing_request, token)
         log.info("%s has joined from %s, which metadata.endpoints names", identity.short, host)
         return reply
 
     async def renew(self, request: pb.RenewRequest) -> pb.IdentityReply:
         """Certify the new key of a machine that proves who it is. Raises RefusedError, InvalidError."""
-        credentials, authority = self._issuer()
+        credentials, ca = self._issuer()
         identity, certificate = verify_renewal(
             split_pem(self._trusted(credentials)),
             request.certificate,
@@ -174,7 +174,7 @@ class Enroller:
             request.signature,
         )
         self._refuse_revoked(identity.short, issued_s(certificate.not_valid_before_utc.timestamp()))
-        reply = await self._certify(credentials, authority, identity, request.signing_request)
+        reply = await self._certify(credentials, ca, identity, request.signing_request)
         log.info("%s has a new certificate", identity.short)
         return reply
 
@@ -183,13 +183,13 @@ class Enroller:
 
         An old CA issues nothing more: who looks whether it can be given up goes by the times.
         """
-        credentials, authority = trusted_ca()
-        if authority.fingerprint != fingerprint(split_pem(self._trusted(credentials))[0]):
+        credentials, ca = trusted_ca()
+        if ca.fingerprint != fingerprint(split_pem(self._trusted(credentials))[0]):
             raise UnavailableError(
                 "the master does not have the key of the cluster's new CA yet: try again; if the "
                 "server that made the key is lost, run `wormfs security rotate` again"
             )
-        return credentials, authority
+        return credentials, ca
 
     def _trusted(self, credentials: Credentials) -> bytes:
         return self._records.trusted().encode("ascii") or credentials.trusted_pem
@@ -202,7 +202,7 @@ class Enroller:
     async def _certify(
         self,
         credentials: Credentials,
-        authority: CertificateAuthority,
+        ca: CertificateAuthority,
         identity: Identity,
         signing_request: bytes,
         token: Token | None = None,
@@ -210,7 +210,7 @@ class Enroller:
         # An identity that was revoked just now gets a later certificate.
         made_s = max(wall_time_ns() // _S_NS, self._records.revoked_s(identity.short) + 1)
         made = datetime.datetime.fromtimestamp(made_s, datetime.UTC)
-        certificate = authority.issue(signing_request, identity, made)
+        certificate = ca.issue(signing_request, identity, made)
         until_ns = (made_s + VALID_DAYS * 86400) * _S_NS
         record = Certificate(identity.short, public_key_hash(signing_request), made_s * _S_NS, until_ns)
         tokens = [token] if token is not None else []

@@ -21,7 +21,7 @@ _FILE = "enrolled"
 
 
 class FileRecords:
-    """Implements wormfs.node.trust.enroller.Records."""
+    """Implements wormfs.node.trust.enroller.EnrollmentRecords."""
 
     def __init__(self, folder: Path) -> None:
         self._file = folder / _FILE

@@ -39,7 +39,7 @@ def serve_first(registry: Registry, endpoints: Sequence[str]) -> None:
     `endpoints`: of etcd's members; their servers need no token.
     """
     credentials = own()
-    if credentials is None or credentials.authority() is None or not enrolls_alone(credentials):
+    if credentials is None or credentials.ca() is None or not enrolls_alone(credentials):
         return
     records = FileRecords(credentials.folder)
     enroller = Enroller(records)

@@ -10,7 +10,7 @@ from typing import NoReturn
 
 import trio
 
-from wormfs.client.joining import fetch_authority
+from wormfs.client.joining import fetch_ca
 from wormfs.client.master.search import trusted_nodes, usable_addresses
 from wormfs.client.renewal import CHECK_S, TIMEOUT_S, is_due, renew
 from wormfs.core.auth.identities import Kind
@@ -90,7 +90,7 @@ class IdentityMaintenance:
     def _needs_help(self, credentials: Credentials) -> bool:
         """Whether the node cannot serve: its certificate has expired, or its etcd member cannot get one."""
         expired = datetime.datetime.now(datetime.UTC) > credentials.certificate.not_valid_after_utc
-        return expired or (self._config.metadata.managed and credentials.authority() is None)
+        return expired or (self._config.metadata.managed and credentials.ca() is None)
 
     async def _others(self) -> list[str]:
         """Addresses of other nodes: as configured, and as the cluster map has them."""
@@ -123,8 +123,8 @@ class IdentityMaintenance:
 
         A node needs the key without etcd, too: the metadata may go there one day.
         """
-        if credentials.identity.kind is not Kind.HOST and not _is_of(credentials.authority(), issuer):
-            await fetch_authority(credentials, await self._others(), fingerprint(issuer))
+        if credentials.identity.kind is not Kind.HOST and not _is_of(credentials.ca(), issuer):
+            await fetch_ca(credentials, await self._others(), fingerprint(issuer))
             log.info("this node has the key of the cluster's CA: as master it can let machines in")
 
     async def _renew(self, credentials: Credentials, issuer: bytes) -> None:
@@ -132,21 +132,21 @@ class IdentityMaintenance:
 
         The key of an older CA does, too, if that is still trusted, and the certificate is due.
         """
-        authority, now = credentials.authority(), datetime.datetime.now(datetime.UTC)
-        if authority is None or not _is_of(authority, issuer):
+        ca, now = credentials.ca(), datetime.datetime.now(datetime.UTC)
+        if ca is None or not _is_of(ca, issuer):
             try:
                 return await renew(credentials, await self._others())
             except WormError:
-                if authority is None or pinned(credentials.trusted(), authority.fingerprint) is None:
+                if ca is None or pinned(credentials.trusted(), ca.fingerprint) is None:
                     raise
                 if not is_due(credentials.certificate, now):
                     raise
-        if not authority.is_valid_at(now):
+        if not ca.is_valid_at(now):
             raise UnavailableError(
                 f"the cluster's CA is not valid on {now:%Y-%m-%d}: set the clock of this machine"
             )
         trusted_pem = credentials.trusted_pem
-        give_identity(credentials.folder, authority, credentials.identity, now, trusted_pem=trusted_pem)
+        give_identity(credentials.folder, ca, credentials.identity, now, trusted_pem=trusted_pem)
         credentials.reload()
         note_certificate(credentials)
         log.info("%s has a new certificate", credentials.identity.short)
@@ -156,5 +156,5 @@ def _is_valid(credentials: Credentials) -> bool:
     return is_valid_at(credentials.certificate, datetime.datetime.now(datetime.UTC))
 
 
-def _is_of(authority: CertificateAuthority | None, certificate: bytes) -> bool:
-    return authority is not None and authority.fingerprint == fingerprint(certificate)
+def _is_of(ca: CertificateAuthority | None, certificate: bytes) -> bool:
+    return ca is not None and ca.fingerprint == fingerprint(certificate)

@@ -39,7 +39,7 @@ async def _get_ca(
     if not identity or parse_identity(identity).kind is not Kind.NODE:
         raise RefusedError("only nodes get the key of the cluster's CA")
     credentials = own()
-    authority = credentials.authority() if credentials is not None else None
-    if authority is None:
+    ca = credentials.ca() if credentials is not None else None
+    if ca is None:
         raise UnavailableError("this node does not have the key of the cluster's CA")
-    return pb.AuthorityReply(authority=authority.pem)
+    return pb.AuthorityReply(authority=ca.pem)

@@ -36,7 +36,7 @@ def form_ca(config: NodeConfig, cluster_id: str) -> None:
     """
     credentials = own()
     if credentials is not None:
-        if credentials.authority() is None:
+        if credentials.ca() is None:
             raise UnavailableError("the master has no key of the cluster's CA yet: ask again")
         return
     folder = config.security_folder

@@ -16,7 +16,7 @@ from wormfs.core.limits import LISTING_PAGE_DEFAULT
 from wormfs.core.model.totals import XATTR_ALL, parse_figures
 from wormfs.fs.namespace import is_directory
 from wormfs.fs.uploads import PREFIX
-from wormfs.fs.versions import Version, deleted_in, versions_of
+from wormfs.fs.versions import SnapshotVersion, deleted_in, versions_of
 from wormfs.rpc.v1.types_pb2 import Attributes
 from wormfs.web.api.callers import Caller, Parts
 from wormfs.web.api.files import DirectoryQuery, PathQuery
@@ -137,7 +137,7 @@ async def search_names(
     return FoundEntries(entries=entries[:limit], complete=not searching.cancel_called)
 
 
-def _snapshot_entry(path: str, place: VisitorPath, version: Version) -> SnapshotEntry:
+def _snapshot_entry(path: str, place: VisitorPath, version: SnapshotVersion) -> SnapshotEntry:
     share = split_path(path)[: len(split_path(path)) - len(place.names)]
     return SnapshotEntry(
         **dict(entry_of(posixpath.basename(version.path), version.attributes)),
@@ -157,7 +157,7 @@ async def list_versions(
     """
     person = await caller.admit(Permission.READ, "list the versions of a file")
     async with services.places.at(person, path) as place:
-        distinct: dict[tuple[int, int], Version] = {}
+        distinct: dict[tuple[int, int], SnapshotVersion] = {}
         for version in await versions_of(place.files, place.path):
             found = version.attributes
             key = found.birth_ns, version.taken_ns if stat.S_ISDIR(found.mode) else found.ctime_ns

@@ -114,13 +114,13 @@ class _Body:
 
     async def fill(self, spool: Spool, size_bytes: int) -> None:
         """Read until the spool has this size, or the body ends. Raises ClientDisconnect."""
-        while room_bytes := size_bytes - spool.size_bytes:
+        while available_bytes := size_bytes - spool.size_bytes:
             piece = self._rest or await anext(self._pieces, b"")  # only the last piece is empty
             if not piece:
                 return
-            spool.write(piece[:room_bytes])
-            self._digest.update(piece[:room_bytes])
-            self._rest = piece[room_bytes:]
+            spool.write(piece[:available_bytes])
+            self._digest.update(piece[:available_bytes])
+            self._rest = piece[available_bytes:]
 
     def checked_digest(self, sha256: str) -> bytes:
         """The SHA-256 of the bytes read. Raises InvalidError if the client has given another one."""

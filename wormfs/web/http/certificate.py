@@ -27,7 +27,7 @@ class WebCertificate:
 
     context: ssl.SSLContext
     """For new connections."""
-    authority: CertificateAuthority
+    ca: CertificateAuthority
     """The cluster's. In an open cluster, which has none: one of this server alone."""
 
     def __init__(self, config: NodeConfig) -> None:
@@ -58,7 +58,7 @@ class WebCertificate:
         try:
             credentials = find_identity([self._folder])
             use(credentials)  # the node renews its identity, and this process shows the same one
-            self.authority = (credentials.authority() if credentials else None) or self._own_ca(now)
+            self.ca = (credentials.ca() if credentials else None) or self._own_ca(now)
             context.load_cert_chain(admin.cert_file or self._issued(now), admin.key_file, password="")
         except (OSError, ValueError) as error:
             files = (
@@ -80,10 +80,10 @@ class WebCertificate:
         heading = f"hosts {hashlib.sha256(' '.join(hosts).encode()).hexdigest()}\n".encode()
         if file.exists() and (kept := file.read_bytes()).startswith(heading):
             found = x509.load_pem_x509_certificate(kept)
-            if is_issued_by(found, self.authority.certificate_pem) and not is_due(found, now):
+            if is_issued_by(found, self.ca.certificate_pem) and not is_due(found, now):
                 return file
         key = new_key()
-        issued = self.authority.issue_for_browsers(key, hosts, now)
+        issued = self.ca.issue_for_browsers(key, hosts, now)
         write_file(file, heading + key_pem(key) + issued, mode=0o600)
         return file
 

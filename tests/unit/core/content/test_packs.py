@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from wormfs.core.content.dedup import is_as_safe
-from wormfs.core.content.packs import FILES_MAX, has_room, lay_out
+from wormfs.core.content.packs import FILES_MAX, has_space, lay_out
 from wormfs.core.model.records import Span, Stripe
 from wormfs.core.model.stripes import chunk_length_bytes
 
@@ -26,7 +26,7 @@ def test_no_file_of_a_full_pack_crosses_a_chunk_border(longest_bytes: int) -> No
     random = Random(1)
     for _ in range(30):
         lengths = [random.randint(512, longest_bytes) for _ in range(FILES_MAX)]
-        while not has_room(sum(lengths[:-1]), lengths[-1], 4 << 20, 4):
+        while not has_space(sum(lengths[:-1]), lengths[-1], 4 << 20, 4):
             lengths.pop()
         offsets, length_bytes = lay_out(lengths, 4, 4 << 20)
         chunk_bytes = chunk_length_bytes(length_bytes, 4)

@@ -277,7 +277,7 @@ def test_one_event_copies_a_bounded_part(world: SharingWorld, monkeypatch: pytes
     world.write_extent(source, 100, b"y")
     assert world.copy(source, 0, target, 0, 8 * STRIPE_BYTES) == 0
     monkeypatch.setattr(copying, "COPY_MAX_EXTENTS", 1000)
-    monkeypatch.setattr(copying, "PAGE_EXTENTS_MAX_BYTES", 2)
+    monkeypatch.setattr(copying, "PAGE_INLINE_MAX_BYTES", 2)
     assert world.copy(source, 0, target, 0, 8 * STRIPE_BYTES) == 0
     world.check()
 

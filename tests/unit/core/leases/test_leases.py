@@ -50,15 +50,15 @@ def test_a_lapsed_session_keeps_its_open_files_and_claims_nothing() -> None:
     assert not table.renew(1, 6.1)
     assert table.is_open(7)
     assert table.can_grant_write(2, 7)
-    assert table.given_up(65.9) == []
+    assert table.abandoned(65.9) == []
     assert table.resume(1, 60.0, opens=[7], writes=[7]) == ()
-    assert table.given_up(70.0) == []
+    assert table.abandoned(70.0) == []
     assert table.renew(1, 61.0)
     table.expire(1, 70.0)
-    assert table.given_up(130.0) == [1]
+    assert table.abandoned(130.0) == [1]
     table.end_session(1)
     assert not table.is_open(7)
-    assert table.lapsed == set()
+    assert table.expired_sessions == set()
 
 
 def test_a_write_lease_is_granted_only_after_readers_answered() -> None:
@@ -440,7 +440,7 @@ class Leases(RuleBasedStateMachine):
         for session in self.table.expired(self.now):
             self.table.expire(session, self.now)
             self.caches[session].clear()
-        for session in self.table.given_up(self.now):
+        for session in self.table.abandoned(self.now):
             self.table.end_session(session)
             del self.caches[session]
 

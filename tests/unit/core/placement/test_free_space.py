@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from wormfs.core.errors import WormError
-from wormfs.core.placement.free_space import room_bytes, space_of
+from wormfs.core.placement.free_space import available_bytes, space_of
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView, place_stripes
 from wormfs.core.types import Policy
 from wormfs.rpc.v1 import cluster_pb2
@@ -50,21 +50,21 @@ def accepted_bytes(disks: list[DiskView], policy: Policy, seed: int) -> int:
 def test_room_is_less_than_what_is_accepted_and_not_much_less(disks: list[DiskView]) -> None:
     policy = Policy(4, 2, MIB)
     accepted = min(accepted_bytes(disks, policy, seed) for seed in range(3))
-    assert 0.8 * accepted < room_bytes(disks, policy) <= accepted
+    assert 0.8 * accepted < available_bytes(disks, policy) <= accepted
 
 
 def test_free_space_that_is_reserved_is_no_room() -> None:
     """31 MiB free on each of six disks: 126 MiB by the policy's ratio, and nothing is accepted."""
     disks = [DiskView(number, number, 31 * MIB) for number in range(6)]
-    assert room_bytes(disks, Policy(4, 2, MIB)) == 0
+    assert available_bytes(disks, Policy(4, 2, MIB)) == 0
 
 
 def test_disks_on_one_file_system_share_its_room() -> None:
     policy = Policy(4, 2, MIB)
     alone = cluster(*[400] * 6)
     shared = [replace(disk, file_system="here") for disk in alone]
-    assert 0.8 * 400 * 4 / 6 < room_bytes(shared, policy) / MIB < 400 * 4 / 6
-    assert room_bytes(shared, policy) < room_bytes(alone, policy) / 5
+    assert 0.8 * 400 * 4 / 6 < available_bytes(shared, policy) / MIB < 400 * 4 / 6
+    assert available_bytes(shared, policy) < available_bytes(alone, policy) / 5
 
 
 def test_space_counts_each_file_system_once() -> None:
@@ -76,4 +76,4 @@ def test_space_counts_each_file_system_once() -> None:
 
 
 def test_disks_that_are_away_have_no_room() -> None:
-    assert room_bytes(cluster(*[400] * 6, online=False), Policy(4, 2, MIB)) == 0
+    assert available_bytes(cluster(*[400] * 6, online=False), Policy(4, 2, MIB)) == 0

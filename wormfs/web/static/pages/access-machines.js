@@ -68,7 +68,7 @@ function machineActions(machine) {
   return !+machine.revoked_s && html`
     ${!isServer && !machine.isHosted && html`<${RowButton} verb="Rights" of="of ${identity}" onClick=${() => changeRights(machine)} />`}
     <${Remove} verb="Revoke" of=${identity} path="/identities/${identity}"
-      text="Its connections end at once, and its unsaved bytes are lost.${rotate}" />`;
+      text="Its connections end at once, and the data that it has not flushed is lost.${rotate}" />`;
 }
 
 export const Machines = () => html`

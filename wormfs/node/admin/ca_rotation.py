@@ -30,14 +30,14 @@ async def get_identities(cluster: Cluster, _: Principal, __: pb.GetIdentitiesReq
 @operation(m.ENROLLMENT_ROTATE, Permission.ADMINISTER)
 async def rotate(cluster: Cluster, _: Principal, request: pb.RotateRequest) -> pb.IdentitiesReply:
     """Replace the CA, or give up the old one. Raises InvalidError, UnavailableError."""
-    credentials, authority = trusted_ca()
+    credentials, ca = trusted_ca()
     trusted = _trusted(cluster.machine)
     if request.drop_old:
         if len(trusted) == 1:
             raise InvalidError("there is no old CA to give up: `wormfs security rotate` makes a new one")
-        if authority.fingerprint != fingerprint(trusted[0]):
+        if ca.fingerprint != fingerprint(trusted[0]):
             raise UnavailableError("the master does not have the key of the new CA yet: try again")
-        if behind := _nodes_behind(cluster, authority.fingerprint):
+        if behind := _nodes_behind(cluster, ca.fingerprint):
             raise UnavailableError(
                 f"{', '.join(behind)}: the key of the new CA is not there yet: try again in a minute, "
                 "or stop the node first"
@@ -45,7 +45,7 @@ async def rotate(cluster: Cluster, _: Principal, request: pb.RotateRequest) -> p
         await _trust(cluster.machine, trusted[:1])
     else:
         new = CertificateAuthority.form(
-            credentials.identity.cluster_id, datetime.datetime.now(datetime.UTC), authority
+            credentials.identity.cluster_id, datetime.datetime.now(datetime.UTC), ca
         )
         # If this node fails before it has saved the key, the old CA still serves.
         await _trust(cluster.machine, [new.certificate_pem, *trusted])
@@ -57,14 +57,14 @@ async def rotate(cluster: Cluster, _: Principal, request: pb.RotateRequest) -> p
     return _identities(cluster.machine)
 
 
-def _nodes_behind(cluster: Cluster, authority: str) -> list[str]:
+def _nodes_behind(cluster: Cluster, ca: str) -> list[str]:
     """Nodes that are online, and do not have this CA's key. With it they make their certificates.
 
     They would be shut out. And if the only node with the key were lost, nobody could let machines in.
     """
     known = cluster.nodes.authorities
     online = [node for node in cluster.nodes.trusted() if node.online]
-    return [node.name for node in online if known.get(node.number) != authority]
+    return [node.name for node in online if known.get(node.number) != ca]
 
 
 async def mind_cas(machine: Machine) -> None:
