@@ -7,6 +7,7 @@ space that the last ones leave unused makes the answer too small, never too larg
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from functools import lru_cache
 from random import Random
 from typing import Protocol
 
@@ -17,6 +18,8 @@ from wormfs.core.types import Policy
 _STEPS = 128
 _MARGIN = 16
 """1/16 of the space, and at least one stripe, is held back: real placement is random and may fit less."""
+_ROUNDED_BITS = 8
+"""The trial runs on free space that is rounded down by 1/128 at most, so that its result can be cached."""
 
 
 class Space(Protocol):
@@ -47,6 +50,23 @@ def space_of(disks: Iterable[Space]) -> tuple[int, int]:
 
 def available_bytes(disks: Sequence[DiskView], policy: Policy) -> int:
     """Bytes of files that are sure to fit on the disks that are online."""
+    rounded = tuple([replace(disk, free_bytes=_rounded(disk.free_bytes)) for disk in disks])
+    # If every disk has that much more space, that much more fits.
+    factors = [
+        disk.free_bytes / less.free_bytes
+        for disk, less in zip(disks, rounded, strict=True)
+        if disk.online and less.free_bytes > FREE_RESERVE_BYTES
+    ]
+    return int(_trial_bytes(rounded, policy) * min(factors, default=1.0))
+
+
+def _rounded(free_bytes: int) -> int:
+    spare = max(0, free_bytes - FREE_RESERVE_BYTES)
+    return free_bytes - spare % (1 << max(0, spare.bit_length() - _ROUNDED_BITS))
+
+
+@lru_cache(maxsize=16)
+def _trial_bytes(disks: tuple[DiskView, ...], policy: Policy) -> int:
     places = {disk.number: disk.file_system or disk.number for disk in disks}
     free = {places[disk.number]: disk.free_bytes for disk in disks if disk.online}
     spare = sum(max(0, each - FREE_RESERVE_BYTES) for each in free.values())

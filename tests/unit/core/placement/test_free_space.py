@@ -6,6 +6,7 @@ from random import Random
 import pytest
 
 from wormfs.core.errors import WormError
+from wormfs.core.placement import free_space
 from wormfs.core.placement.free_space import available_bytes, space_of
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView, place_stripes
 from wormfs.core.types import Policy
@@ -77,3 +78,11 @@ def test_space_counts_each_file_system_once() -> None:
 
 def test_disks_that_are_away_have_no_room() -> None:
     assert available_bytes(cluster(*[400] * 6, online=False), Policy(4, 2, MIB)) == 0
+
+
+def test_a_small_change_of_free_space_shows_without_a_new_trial(monkeypatch):
+    policy, tebibyte = Policy(4, 2, MIB), 1 << 20
+    before = available_bytes(cluster(*[tebibyte + 1000] * 6), policy)
+    monkeypatch.setattr(free_space, "place_stripes", None)
+    after = available_bytes(cluster(*[tebibyte + 900] * 6), policy)
+    assert 350 < (before - after) / MIB <= 400
