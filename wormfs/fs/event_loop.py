@@ -7,6 +7,8 @@ import threading
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
+from queue import Empty, SimpleQueue
+from time import perf_counter
 from typing import Any, Generic, TypeVar, cast
 
 import trio
@@ -16,6 +18,10 @@ from wormfs.core.errors import UnavailableError
 T = TypeVar("T")
 R = TypeVar("R")
 DEFERRED_S = 0.02
+NEXT_CALL_S = 0.0002
+"""After a call the loop blocks so long for the next one. That saves several passes of trio's scheduler."""
+TURN_S = 0.001
+"""It does so for this long in a row, and then lets its other tasks run."""
 _CLOSED = "the connection to the cluster is closed"
 
 
@@ -47,6 +53,7 @@ class _BlockingCall:
     def end(self, has_result: bool) -> None:
         if not has_result and self.error is None:
             self.error = UnavailableError(_CLOSED)
+        self.arguments = ()  # the caller may resize a buffer that one of them is a view of
         self.has_ended = True
         self.done.release()
 
@@ -68,6 +75,8 @@ class EventLoopThread(Generic[T]):
         self._closing = trio.Event()
         self._deferred: deque[Callable[[], Awaitable[object]]] = deque()
         self._is_deferring = False
+        self._queued: SimpleQueue[_BlockingCall] = SimpleQueue()
+        self._is_waiting = False  # for the next call; the loop looks at the queue after it has reset this
         self._error: BaseException | None = None
         self._entered = threading.Event()
         self._thread = threading.Thread(target=self._run, args=(opener,), name="wormfs", daemon=True)
@@ -107,17 +116,38 @@ class EventLoopThread(Generic[T]):
     def _start(self, function: Callable[..., Awaitable[Any]], *arguments: Any) -> _BlockingCall:
         """Begin a call without waiting for it. Raises UnavailableError after `close`."""
         call = _BlockingCall(function, arguments)
+        self._queued.put(call)
         try:
-            self._token.run_sync_soon(self._begin, call)
+            if not self._is_waiting:
+                self._token.run_sync_soon(self._begin_queued)
         except trio.RunFinishedError:
             raise UnavailableError(_CLOSED) from None
         return call
+
+    def _begin_queued(self) -> None:
+        while not self._queued.empty():
+            self._begin(self._queued.get())
 
     def _begin(self, call: _BlockingCall) -> None:
         if self._nursery is None:
             call.end(False)
         else:
-            self._nursery.start_soon(call.run)
+            self._nursery.start_soon(self._run_calls, call)
+
+    async def _run_calls(self, call: _BlockingCall) -> None:
+        """Run a call, and those that follow it promptly."""
+        until_s = perf_counter() + TURN_S
+        await call.run()
+        while perf_counter() < until_s and not has_other_calls():
+            self._is_waiting = True
+            try:
+                call = self._queued.get(timeout=NEXT_CALL_S)
+            except Empty:
+                return
+            finally:
+                self._is_waiting = False
+                self._begin_queued()
+            await call.run()
 
     def call(self, function: Callable[..., Awaitable[R]], *arguments: Any) -> R:
         """Call an async function, and wait for its result. An exception from a signal cancels the call."""
