@@ -6,6 +6,7 @@ import trio
 
 from wormfs.client.content import packs_ahead
 from wormfs.client.content.packs_ahead import PacksAhead
+from wormfs.core.errors import UnavailableError
 from wormfs.rpc.v1 import types_pb2
 
 FILE_BYTES, FILES_OF_PACK = 100, 24
@@ -68,3 +69,24 @@ async def test_an_idle_cache_is_emptied(nursery, autojump_clock):
         assert cache.get(0) is not None
     await trio.sleep(packs_ahead.IDLE_S * 2.1)
     assert cache.get(0) is None
+
+
+async def test_prefetches_are_limited_and_a_failed_one_wakes_its_readers(nursery, autojump_clock):
+    async def fail():
+        await trio.sleep(1)
+        raise UnavailableError("no answer")
+
+    cache, most = PacksAhead(PACK_BYTES), packs_ahead.PREFETCHES_MAX
+    assert not cache.prefetch(0, fail)
+    nursery.start_soon(cache.run)
+    await trio.sleep(1)
+    assert [cache.prefetch(each, fail) for each in (0, *range(most + 1))] == [
+        True,
+        False,
+        *[True] * (most - 1),
+        False,
+    ]
+    waits = list(cache.prefetches.values())
+    await trio.sleep(2)
+    assert [each.is_set() for each in waits] == [True] * most
+    assert cache.prefetch(0, fail)

@@ -11,6 +11,7 @@ import trio
 from tests.unit.node.space_world import STRIPE_BYTES, World, space_world
 from tests.waiting import until
 from wormfs.client.content import chunk_calls, stripe_reader
+from wormfs.client.content.packs_ahead import FETCH_SCORE
 from wormfs.core.auth.access import Principal
 from wormfs.core.auth.rights import CapabilityKey
 from wormfs.core.content.packs import FILES_MIN, PACK_INDEX
@@ -87,6 +88,34 @@ async def test_a_file_costs_one_request_and_a_scan_few(
         for inode in inodes:
             assert await world.read(inode, world.one) == world.files[inode]
         assert len(requests) == 3 + world.stripe(inodes[0]).k
+
+
+async def test_a_random_reader_does_not_wait_for_the_pack_that_it_has_earned(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with space_world(tmp_path) as world:
+        inodes = await world.make_many(FETCH_SCORE + 2)
+        await world.pack()
+        content, arrives = world.other.stripe_content, trio.Event()
+        read_whole = content.read_whole
+
+        async def slowly(*args: Any) -> None:
+            await arrives.wait()
+            await read_whole(*args)
+
+        async def check(inode: int) -> None:
+            assert await world.read(inode) == world.files[inode]
+
+        monkeypatch.setattr(content, "read_whole", slowly)
+        for inode in reversed(inodes[2:]):
+            await check(inode)
+        (prefetch,) = content.packs.prefetches.values()
+        monkeypatch.setattr(content, "read_range", None)  # later reads use the pack
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(check, inodes[1])
+            await until(lambda: prefetch.statistics().tasks_waiting, "the read waits for the pack")
+            arrives.set()
+        await check(inodes[0])
 
 
 async def test_files_that_change_meanwhile_keep_their_new_bytes(

@@ -5,12 +5,15 @@ it reads them in order, as `tar` does, or if all packs that it reads fit into th
 changes, so no lease is needed: a reader finds a pack here only if its own map of the file names it.
 """
 
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import NoReturn
 
 import trio
 
 from wormfs.client.content.inode_state import InodeState
+from wormfs.core.errors import WormError
 from wormfs.core.lru import SizedLru
 from wormfs.core.model.patches import PACK_NUMBER, unpack
 from wormfs.rpc.v1 import types_pb2
@@ -27,6 +30,8 @@ FITTING_SCORE = 3
 Random reads of more packs evict all the time. They would lose each pack before it has paid."""
 LONG_READ_BYTES = 384 << 10
 """Such reads do not count: fetching their bytes again would cost more than the saved requests."""
+PREFETCHES_MAX = 4
+"""Packs that are fetched in the background at once. A program's own reads queue behind them."""
 IDLE_S = 30.0
 """The memory is freed after a period of this length without reads."""
 
@@ -63,6 +68,29 @@ class PacksAhead:
         )  # by stripe id
         self._fitting_reads = 0  # since the last eviction
         self._is_used = False
+        self._nursery: trio.Nursery | None = None
+        self.prefetches: dict[int, trio.Event] = {}
+        """By stripe id. Each is set when its fetch has ended."""
+
+    def is_in_order(self, stripe_id: int, start_bytes: int) -> bool:
+        """Whether a read begins where the last one of its pack ended."""
+        pack = self._packs.get(stripe_id)
+        return pack is not None and pack.end_bytes == start_bytes
+
+    def prefetch(self, stripe_id: int, fetch: Callable[[], Awaitable[object]]) -> bool:
+        """Call `fetch` in the background. False: too many are under way, or `run` is not running."""
+        if self._nursery is None or len(self.prefetches) >= PREFETCHES_MAX or stripe_id in self.prefetches:
+            return False
+        self.prefetches[stripe_id] = trio.Event()
+        self._nursery.start_soon(self._prefetch, stripe_id, fetch)
+        return True
+
+    async def _prefetch(self, stripe_id: int, fetch: Callable[[], Awaitable[object]]) -> None:
+        try:
+            with suppress(WormError):  # a program that needs these bytes gets the error from its own read
+                await fetch()
+        finally:
+            self.prefetches.pop(stripe_id).set()
 
     def get(self, stripe_id: int) -> memoryview | None:
         """The bytes of a pack, if they are here."""
@@ -116,8 +144,16 @@ class PacksAhead:
         data = self.get(pack.stripe_id)
         return None if data is None else bytes(data[at + start_bytes : at + end_bytes])
 
-    async def run(self) -> NoReturn:
-        """Empty the cache whenever it is idle, until cancelled."""
+    async def run(self) -> None:
+        """Run prefetches, and empty the cache whenever it is idle, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            self._nursery = nursery
+            try:
+                await self._empty_when_idle()
+            finally:
+                self._nursery = None
+
+    async def _empty_when_idle(self) -> NoReturn:
         while True:
             self._is_used = False
             await trio.sleep(IDLE_S)

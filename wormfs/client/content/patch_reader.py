@@ -1,6 +1,7 @@
 """Reads the bytes of patches from their overlays."""
 
 from contextlib import suppress
+from functools import partial
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -57,16 +58,25 @@ def covered_bytes(runs: list[PatchRun]) -> int:
 
 
 async def _whole_pack(stripes: StripeContent, inode: int, run: PatchRun) -> memoryview | None:
-    """All bytes of the run's pack, if they are here or worth fetching."""
-    packs, pack = stripes.packs, run.overlay
-    found = packs.get(pack.stripe_id)
-    if found is None and packs.missed(pack, run.patches[0].overlay_start_bytes, run.end_bytes):
-        data = mapped_memory(whole_bytes(pack))
-        with suppress(DataLossError):  # the blocks of this file may be sound
-            await stripes.read_whole(inode, pack, data)
-            packs.put(pack.stripe_id, data)
-            return data
-    return found
+    """All bytes of the run's pack, if they are here or worth waiting for."""
+    packs, pack, start = stripes.packs, run.overlay, run.patches[0].overlay_start_bytes
+    if pack.stripe_id in packs.prefetches:
+        await packs.prefetches[pack.stripe_id].wait()
+    found, is_in_order = packs.get(pack.stripe_id), packs.is_in_order(pack.stripe_id, start)
+    if found is not None or not packs.missed(pack, start, run.end_bytes):
+        return found
+    fetch = partial(_fetch_pack, stripes, inode, pack)
+    # A random reader's next file is in another pack, so it need not wait for this one.
+    return None if not is_in_order and packs.prefetch(pack.stripe_id, fetch) else await fetch()
+
+
+async def _fetch_pack(stripes: StripeContent, inode: int, pack: types_pb2.Stripe) -> memoryview | None:
+    data = mapped_memory(whole_bytes(pack))
+    with suppress(DataLossError):  # the blocks of the wanted file may be sound
+        await stripes.read_whole(inode, pack, data)
+        stripes.packs.put(pack.stripe_id, data)
+        return data
+    return None
 
 
 async def lay_patches(

@@ -105,6 +105,8 @@ class QuickReader:
             return whole[at : at + size_bytes]
         if pack.seal or pack.compressed_bytes or self._packs.is_due(pack.stripe_id, at):
             return None
+        if pack.stripe_id in self._packs.prefetches:  # a task waits for it
+            return None
         found = self._from_chunk(state.inode, pack, at, size_bytes, others_wait)
         if found is not None:
             self._packs.missed(pack, at, at + size_bytes)
