@@ -123,3 +123,27 @@ def test_the_library_loads_neither_fuse_nor_grpc_nor_the_command_line(program):
         print([name for name in ("pyfuse3", "fuse_client", "grpc", "wormfs.cli") if name in sys.modules])
     """)
     assert printed == "[]\n"
+
+
+@pytest.mark.parametrize("mode", ["wb", "ab"])
+def test_an_interrupted_flush_does_not_write_its_bytes_twice(program, other, top, mode):
+    program(f"""
+        import signal, threading
+        from wormfs.fs.async_file import AsyncFile
+
+        async def interrupted(file, data, write=AsyncFile.write):
+            AsyncFile.write = write
+            count = await write(file, data)
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGALRM)
+            return count
+
+        signal.signal(signal.SIGALRM, signal.default_int_handler)
+        AsyncFile.write = interrupted
+        with wormfs.connect() as fs, fs.open(f"{{top}}/log", "{mode}") as file:
+            file.write(b"once")
+            try:
+                file.flush()
+            except KeyboardInterrupt:
+                file.write(b", interrupted")
+    """)
+    assert other.read_bytes(f"{top}/log") == b"once, interrupted"

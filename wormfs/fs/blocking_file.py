@@ -8,6 +8,8 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
+import trio
+
 from wormfs.fs.async_file import AsyncFile, os_errors
 from wormfs.fs.async_filesystem import AsyncFileSystem
 from wormfs.fs.event_loop import EventLoopThread
@@ -31,6 +33,8 @@ class RawFile(io.RawIOBase):
         self._file, self._loop, self._pid = file, loop, os.getpid()
         self._current_loop = current_loop
         self._position_lock = threading.Lock()
+        self._last_call: object = None  # of those that use the position
+        self._unreported = b""  # appended by a call that then raised
         self.name, self.mode = file.name, mode
         self.outermost = id(self)
         """The object that the program has. Only its finalizer closes the file, or buffers would be lost."""
@@ -61,9 +65,19 @@ class RawFile(io.RawIOBase):
             return self._loop.call(method, file, *arguments)
 
     def _call_at_position(self, method: Callable[..., Awaitable[T]], *arguments: Any) -> T:
-        self._own_file()
-        with self._position_lock:
-            return self._call(method, *arguments)
+        """A call that raises leaves the position as it was, even if it was done when Ctrl-C came.
+
+        The buffers of `io` rely on that: they write the same bytes again.
+        """
+        file, this_call = self._own_file(), object()
+        try:
+            with self._position_lock:
+                position, self._last_call = file.position, this_call
+                return self._call(method, *arguments)
+        except BaseException:
+            if self._last_call is this_call:
+                file.position = position
+            raise
 
     def readable(self) -> bool:
         return self._file.readable()
@@ -84,7 +98,27 @@ class RawFile(io.RawIOBase):
         return self._call_at_position(AsyncFile.readinto, buffer)
 
     def write(self, data: "ReadableBuffer") -> int:
+        if self._file.flags & os.O_APPEND:
+            return self._append(memoryview(data).tobytes())
         return self._call_at_position(AsyncFile.write, data)
+
+    def _append(self, data: bytes) -> int:
+        """An interrupted append cannot be taken back. So it is finished, and skipped if it is repeated."""
+        is_done = False
+
+        async def append(file: AsyncFile) -> int:
+            nonlocal is_done
+            with trio.CancelScope(shield=True):
+                await file.write(data.removeprefix(self._unreported))
+            self._unreported, is_done = b"", True
+            return len(data)
+
+        try:
+            return self._call_at_position(append)
+        except BaseException:
+            if is_done:
+                self._unreported = data
+            raise
 
     def tell(self) -> int:
         return self._own_file().tell()
@@ -97,6 +131,7 @@ class RawFile(io.RawIOBase):
             return file.move(offset + (file.position if whence == os.SEEK_CUR else 0))
 
     def truncate(self, size: int | None = None) -> int:
+        self._unreported = b""
         return self._call_at_position(AsyncFile.truncate, size)
 
     def pread(self, size: int, offset: int) -> bytes:

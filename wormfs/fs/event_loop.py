@@ -28,19 +28,19 @@ _CLOSED = "the connection to the cluster is closed"
 class _BlockingCall:
     """One call on its way into the loop and back. `done` is held until it has ended."""
 
-    __slots__ = ("arguments", "done", "error", "function", "has_ended", "result", "scope")
+    __slots__ = ("arguments", "done", "error", "function", "has_begun", "has_ended", "result", "scope")
 
     def __init__(self, function: Callable[..., Awaitable[Any]], arguments: tuple[Any, ...]) -> None:
         self.function, self.arguments = function, arguments
         self.result: Any = None
         self.error: BaseException | None = None
-        self.has_ended = False
+        self.has_begun = self.has_ended = False
         self.scope = trio.CancelScope()
         self.done = threading.Lock()
         self.done.acquire()
 
     async def run(self) -> None:
-        has_result = False
+        self.has_begun, has_result = True, False
         try:
             with self.scope:
                 self.result = await self.function(*self.arguments)
@@ -113,26 +113,22 @@ class EventLoopThread(Generic[T]):
         """Whether the caller runs in the loop's thread, and so must not wait for a call."""
         return threading.current_thread() is self._thread
 
-    def _start(self, function: Callable[..., Awaitable[Any]], *arguments: Any) -> _BlockingCall:
-        """Begin a call without waiting for it. Raises UnavailableError after `close`."""
-        call = _BlockingCall(function, arguments)
-        self._queued.put(call)
-        try:
-            if not self._is_waiting:
-                self._token.run_sync_soon(self._begin_queued)
-        except trio.RunFinishedError:
-            raise UnavailableError(_CLOSED) from None
-        return call
-
     def _begin_queued(self) -> None:
         while not self._queued.empty():
             self._begin(self._queued.get())
 
     def _begin(self, call: _BlockingCall) -> None:
+        call.has_begun = True
         if self._nursery is None:
             call.end(False)
         else:
             self._nursery.start_soon(self._run_calls, call)
+
+    def _cancel(self, call: _BlockingCall) -> None:
+        call.scope.cancel()
+        self._begin_queued()
+        if not call.has_begun:  # the signal came before it was queued
+            call.end(False)
 
     async def _run_calls(self, call: _BlockingCall) -> None:
         """Run a call, and those that follow it promptly."""
@@ -151,14 +147,19 @@ class EventLoopThread(Generic[T]):
 
     def call(self, function: Callable[..., Awaitable[R]], *arguments: Any) -> R:
         """Call an async function, and wait for its result. An exception from a signal cancels the call."""
-        call = self._start(function, *arguments)
+        call = _BlockingCall(function, arguments)
         try:
+            self._queued.put(call)
+            if not self._is_waiting:
+                self._token.run_sync_soon(self._begin_queued)
             call.done.acquire()
+        except trio.RunFinishedError:
+            raise UnavailableError(_CLOSED) from None
         except BaseException:
             with suppress(trio.RunFinishedError):
-                self._token.run_sync_soon(call.scope.cancel)
-            if not call.has_ended:
-                call.done.acquire()  # until then it may use the caller's buffers
+                self._token.run_sync_soon(self._cancel, call)
+                if not call.has_ended:
+                    call.done.acquire()  # until then it may use the caller's buffers
             raise
         if call.error is not None:
             raise call.error
