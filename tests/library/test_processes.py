@@ -147,3 +147,20 @@ def test_an_interrupted_flush_does_not_write_its_bytes_twice(program, other, top
                 file.write(b", interrupted")
     """)
     assert other.read_bytes(f"{top}/log") == b"once, interrupted"
+
+
+def test_unpickled_copies_share_one_connection(program, other, top):
+    printed = program("""
+        import pickle, threading
+        with wormfs.connect() as fs:
+            sent = pickle.dumps(fs)
+        left_open = pickle.loads(sent).open(f"{top}/left", "wb")
+        for _ in range(5):  # as the tasks of a process pool
+            pickle.loads(sent).stat(top)
+        with pickle.loads(sent) as copy:
+            own = copy.open(f"{top}/own", "wb")
+        left_open.write(b"flushed at exit")
+        print(own.closed, sum(each.name == "wormfs" for each in threading.enumerate()))
+    """)
+    assert printed == "True 1\n"
+    assert other.read_bytes(f"{top}/left") == b"flushed at exit"

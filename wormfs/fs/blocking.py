@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial, wraps
-from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Literal, ParamSpec, Self, TypeVar, overload
 from weakref import WeakValueDictionary
 
 from wormfs.fs.async_file import os_errors
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 P = ParamSpec("P")
+_CLOSED = "I/O operation on a closed WormFS connection"
 
 
 @dataclass(slots=True)
@@ -67,8 +68,8 @@ class BlockingFileSystem:
         self._connections: dict[int, _Connection] = {}
         self.closed = False
 
-    def __reduce__(self) -> tuple[type[Self], tuple[ConnectOptions]]:
-        return type(self), (self._options,)
+    def __reduce__(self) -> tuple[type["BlockingFileSystem"], tuple[ConnectOptions]]:
+        return _UnpickledFileSystem, (self._options,)
 
     def __enter__(self) -> Self:
         return self
@@ -86,7 +87,7 @@ class BlockingFileSystem:
             return loop
         with connection.lock:
             if self.closed:
-                raise ValueError("I/O operation on a closed WormFS connection")
+                raise ValueError(_CLOSED)
             if connection.loop is None:
                 connection.loop = EventLoopThread(partial(open_library, self._options, has_other_calls))
                 atexit.register(self.close)
@@ -162,8 +163,11 @@ class BlockingFileSystem:
                 buffered(raw, buffering), encoding or "utf-8", errors, newline, line_buffering=buffering == 1
             )
         raw.outermost = id(wrapped)
-        self._connection().files[id(wrapped)] = wrapped
+        self._close_at_end(wrapped)
         return wrapped
+
+    def _close_at_end(self, file: object) -> None:
+        self._connection().files[id(file)] = file
 
     @contextmanager
     def replacing(
@@ -266,6 +270,30 @@ class BlockingFileSystem:
         loop, paths = self._loop(), (os.fsdecode(source), os.fsdecode(target))
         with os_errors(*paths, prefers_own=True):
             copy(Tree(loop.value.namespace, loop.call), *paths)
+
+
+class _UnpickledFileSystem(BlockingFileSystem):
+    """A process pool unpickles one for each task, and closes none. So they share a connection until exit."""
+
+    _owners: ClassVar[dict[ConnectOptions, BlockingFileSystem]] = {}
+
+    def __init__(self, options: ConnectOptions) -> None:
+        super().__init__(options)
+        self._owner = self._owners.setdefault(options, BlockingFileSystem(options))
+
+    def _loop(self) -> Loop:
+        if self.closed:
+            raise ValueError(_CLOSED)
+        return self._owner._loop()
+
+    def _close_at_end(self, file: object) -> None:
+        super()._close_at_end(file)
+        self._owner._close_at_end(file)
+
+    def _disconnect(self, connection: _Connection) -> None:
+        super()._disconnect(connection)
+        if self._owner._connection().loop is not None:
+            self._owner.sync()
 
 
 class Items(Iterator[T]):
