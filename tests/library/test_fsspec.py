@@ -95,3 +95,38 @@ def test_pandas_and_pyarrow_read_and_write(program, other, top):
     """)
     assert other.read_bytes(f"{top}/t.csv", 0, 11) == b"n,part\n0,0\n"
     assert other.listdir(f"{top}/set") == ["part=0", "part=1"]
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "options", "paths"),
+    [
+        ("a/", "a", {"recursive": True}, "a/1 a/2 a/s/3"),
+        ("a/", "b", {"recursive": True}, "b/1 b/2 b/s/3"),
+        ("a/[12]", "a/", {}, "a/1 a/2 a/s/3"),
+        ("a/*", "b/", {}, "b/1 b/2 a/s/3"),
+        ("a/*", "a/old/", {"recursive": True}, "a/old/1 a/old/2 a/old/s/3"),
+        ("a", "b", {"recursive": True, "maxdepth": 1}, "b/1 b/2 a/s/3"),
+        (["a/1", "a/s/3"], "a/", {}, "a/1 a/2 a/3"),
+        (["a/2", "a/1"], ["a/3", "a/2"], {}, "a/2 a/3 a/s/3"),
+        (["a"], ["b"], {"recursive": True}, "b/1 b/2 b/s/3"),
+    ],
+)
+def test_a_move_of_several_files_loses_none(spec, top, source, target, options, paths):
+    def whole(path):
+        return f"{top}/{path}" if isinstance(path, str) else list(map(whole, path))
+
+    spec.pipe({f"{top}/a/1": b"1", f"{top}/a/2": b"2", f"{top}/a/s/3": b"3"})
+    spec.mv(whole(source), whole(target), **options)
+    assert {spec.cat_file(each): each for each in spec.find(top)} == dict(
+        zip([b"1", b"2", b"3"], whole(paths.split()), strict=True)
+    )
+    assert spec.exists(f"{top}/a") == ("a/" in paths)
+
+
+def test_a_move_of_two_files_to_one_name_is_refused(spec, top):
+    files = {f"{top}/a/f": b"1", f"{top}/b/f": b"2"}
+    spec.pipe(files)
+    for target in ("a", "b", "c"):
+        with pytest.raises(FileExistsError):
+            spec.mv(list(files), f"{top}/{target}/")
+    assert spec.cat(spec.find(top)) == files

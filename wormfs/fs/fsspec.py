@@ -1,5 +1,6 @@
 """WormFS for fsspec, and so for pandas, pyarrow, dask and others: `wormfs:///path`, `wormfs://host:port/path`."""
 
+import errno
 import io
 import os
 import posixpath
@@ -7,6 +8,7 @@ import stat
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from datetime import UTC, datetime
+from pathlib import PurePosixPath
 from typing import Any
 
 from fsspec import AbstractFileSystem
@@ -132,9 +134,12 @@ class WormFileSystem(AbstractFileSystem):  # type: ignore[misc]
         if self.auto_mkdir:
             self.client.makedirs(posixpath.dirname(path), exist_ok=True)
 
-    def cp_file(self, path1: str, path2: str, **_: Any) -> None:
+    def cp_file(self, path1: str, path2: str, plan: dict[str, str] | None = None, **_: Any) -> None:
+        """`plan`: only note the target there. So `mv` learns where fsspec's rules put each path."""
         source, target = self._strip_protocol([path1, path2])
-        if stat.S_ISDIR(self.client.stat(source).st_mode):
+        if plan is not None:
+            plan[source] = target
+        elif stat.S_ISDIR(self.client.stat(source).st_mode):
             self.client.makedirs(target, exist_ok=True)
         else:
             self._make_parent(target)
@@ -143,16 +148,52 @@ class WormFileSystem(AbstractFileSystem):  # type: ignore[misc]
     def mv(
         self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **options: Any
     ) -> None:
-        """One path is renamed atomically. Lists and patterns are copied, and then removed."""
+        """Each file is renamed atomically, and so is a directory that is given by its plain path.
+
+        fsspec's own `mv` copies, and then removes all that matches: also the copies, and what it left out.
+        """
+        if isinstance(path1, list) and isinstance(path2, list):
+            self._rename_all(dict(zip(*self._strip_protocol([path1, path2]), strict=True)))
+            return
         is_one = not isinstance(path1, list) and not isinstance(path2, list) and maxdepth is None
         if not is_one or not self.exists(path1) or stringify_path(path1).endswith("/"):
-            super().mv(path1, path2, recursive=recursive, maxdepth=maxdepth, **options)
+            plan: dict[str, str] = {}
+            self.copy(path1, path2, recursive=recursive, maxdepth=maxdepth, plan=plan, **options)
+            self._move_planned(plan)
             return
         source, target = self._strip_protocol([path1, path2])
         if source != target and (stringify_path(path2).endswith("/") or self.client.isdir(target)):
             target = posixpath.join(target, posixpath.basename(source))
-        self._make_parent(target)
-        self.client.rename(source, target)
+        self._rename_all({source: target})
+
+    def _move_planned(self, plan: dict[str, str]) -> None:
+        """Move the files one by one, and remove the directories that this leaves empty."""
+        files: dict[str, str] = {}
+        directories = []
+        for source, target in plan.items():  # sorted: a directory comes before its entries
+            if any(str(above) in files for above in PurePosixPath(source).parents):
+                continue  # behind a symlink, which is moved itself
+            if stat.S_ISDIR(self.client.lstat(source).st_mode):
+                directories.append(source)
+            else:
+                files[source] = target
+        self._rename_all(files)
+        for each in reversed(directories):
+            self.client.makedirs(plan[each], exist_ok=True)
+            if plan[each] != each and not self.client.listdir(each):
+                self.client.rmdir(each)
+
+    def _rename_all(self, targets: dict[str, str]) -> None:
+        """Rename in order. Nothing is moved if one of the files would replace another."""
+        taken = set(targets)
+        for source, target in targets.items():
+            taken.remove(source)
+            if target in taken:
+                raise OSError(errno.EEXIST, "it would replace another moved file", source, None, target)
+            taken.add(target)
+        for source, target in targets.items():
+            self._make_parent(target)
+            self.client.rename(source, target)
 
     def cat_file(self, path: str, start: int | None = None, end: int | None = None, **_: Any) -> bytes:
         path, start = self._strip_protocol(path), start or 0
