@@ -130,3 +130,8 @@ def test_a_move_of_two_files_to_one_name_is_refused(spec, top):
         with pytest.raises(FileExistsError):
             spec.mv(list(files), f"{top}/{target}/")
     assert spec.cat(spec.find(top)) == files
+
+
+def test_a_symlink_that_cannot_be_followed_is_listed(spec, top):
+    spec.client.symlink("loop", f"{top}/loop")
+    assert [each["destination"] for each in spec.ls(top)] == ["loop"]

@@ -6,7 +6,7 @@ import os
 import posixpath
 import stat
 from collections.abc import Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from datetime import UTC, datetime
 from pathlib import PurePosixPath
 from typing import Any
@@ -18,6 +18,7 @@ from wormfs.fs.blocking import BlockingFileSystem
 from wormfs.fs.connecting import ConnectOptions
 
 _SCHEME = "wormfs://"
+_BROKEN_LINK = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EACCES, errno.ENAMETOOLONG)
 
 
 class WormFileSystem(AbstractFileSystem):  # type: ignore[misc]
@@ -62,8 +63,11 @@ class WormFileSystem(AbstractFileSystem):  # type: ignore[misc]
         is_link = stat.S_ISLNK(found.st_mode)
         more = {"destination": self.client.readlink(path)} if is_link else {}
         if is_link:
-            with suppress(FileNotFoundError, NotADirectoryError):
+            try:
                 found = self.client.stat(path)
+            except OSError as error:
+                if error.errno not in _BROKEN_LINK:
+                    raise
         kind = {stat.S_IFDIR: "directory", stat.S_IFREG: "file"}.get(stat.S_IFMT(found.st_mode), "other")
         fields = {
             name: getattr(found, f"st_{name}") for name in ("size", "mode", "uid", "gid", "mtime", "ino")
