@@ -135,3 +135,9 @@ def test_a_move_of_two_files_to_one_name_is_refused(spec, top):
 def test_a_symlink_that_cannot_be_followed_is_listed(spec, top):
     spec.client.symlink("loop", f"{top}/loop")
     assert [each["destination"] for each in spec.ls(top)] == ["loop"]
+
+
+def test_removing_a_name_with_brackets_removes_no_other_file(spec, top):
+    spec.pipe({f"{top}/a[1]": b"", f"{top}/a1": b""})
+    spec.rm(f"{top}/a[1]")
+    assert spec.find(top) == [f"{top}/a1"]

@@ -8,6 +8,7 @@ import stat
 from collections.abc import Sequence
 from contextlib import ExitStack
 from datetime import UTC, datetime
+from glob import has_magic
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -122,9 +123,13 @@ class WormFileSystem(AbstractFileSystem):  # type: ignore[misc]
         self.client.remove(self._strip_protocol(path))
 
     def rm(self, path: str | list[str], recursive: bool = False, maxdepth: int | None = None) -> None:
+        """Without `maxdepth`, a path that exists is no pattern: `a[1]` must not remove `a1`."""
         whole_trees = recursive and maxdepth is None
-        paths = self.expand_path(path, recursive=recursive and not whole_trees, maxdepth=maxdepth)
-        for each in reversed(paths):
+        given = set(self._strip_protocol([path] if isinstance(path, str | os.PathLike) else list(path)))
+        paths = {each for each in given if maxdepth is None and has_magic(each) and self.exists(each)}
+        if others := list(given - paths):
+            paths.update(self.expand_path(others, recursive and not whole_trees, maxdepth))
+        for each in sorted(paths, reverse=True):
             if not stat.S_ISDIR(self.client.lstat(each).st_mode):
                 self.client.remove(each)
             elif whole_trees:
