@@ -262,3 +262,10 @@ def test_a_process_has_one_identity_at_a_time(served, tmp_path):
             wormfs.connect(config=tmp_path / "client.yaml")
         assert fs.isdir("/")
     assert credentials.own() is before
+
+
+def test_write_bytes_refuses_text_before_it_truncates(other, top):
+    other.write_bytes(f"{top}/f", b"kept")
+    with pytest.raises(TypeError):
+        other.write_bytes(f"{top}/f", "text")
+    assert other.read_bytes(f"{top}/f") == b"kept"

@@ -127,6 +127,7 @@ class AsyncFileSystem:
 
     async def write_bytes(self, path: PathLike, data: bytes | bytearray | memoryview) -> int:
         """Make or overwrite a file, in place. `replacing` does that atomically."""
+        memoryview(data).release()  # raises TypeError before the file is truncated
         async with await self.open(path, "wb") as file:
             return await file.write(data)
 
