@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+import wormfs
 from tests.conftest import ClusterFactory
 from tests.harness import WORMFS, Cluster, run, run_well, wait_until
 
@@ -295,3 +296,14 @@ def test_the_example_of_the_api_page_runs(shared: Cluster, tmp_path: Path) -> No
     assert "hello, worms\n" in done.stdout
     assert "hello.txt" in done.stdout
     assert "NotFoundError" in done.stdout
+
+
+def test_a_move_replaces_no_file_that_was_not_named(shared: Cluster, place: str) -> None:
+    with wormfs.connect(config=shared.config) as fs:
+        fs.write_bytes(f"{place}/kept", b"kept")
+        fs.write_bytes(f"{place}/new", b"new")
+        fs.symlink("kept", f"{place}/link")
+        shared.wormfs("mv", f"{place}/new", f"{place}/link")
+        for target in ("kept/", "missing/"):
+            assert "no such directory" in _failing(shared, "mv", f"{place}/link", f"{place}/{target}")
+        assert [fs.read_bytes(each) for each in fs.scandir(place)] == [b"kept", b"new"]

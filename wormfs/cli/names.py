@@ -3,6 +3,7 @@
 import argparse
 import posixpath
 import stat
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -18,12 +19,13 @@ from wormfs.core.errors import (
     NotDirectoryError,
     NotEmptyError,
     NotFoundError,
+    SymlinkLoopError,
     WormError,
 )
 from wormfs.core.escaping import escaped
 from wormfs.fs.errors import reason_of
 from wormfs.fs.namespace import Location, is_directory
-from wormfs.fs.tree import Tree, absolute_path, open_tree
+from wormfs.fs.tree import Tree, absolute_path, check_target, open_tree
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import types_pb2
 
@@ -141,13 +143,18 @@ def _named(error: WormError, source: str, target: str) -> WormError:
 def _mv(arguments: argparse.Namespace) -> int:
     cluster, (*sources, target) = places_of(arguments, [*arguments.source, arguments.target])
     with open_tree(cluster) as tree:
-        into = tree.locate(target)
+        into = tree.locate(target, follow=False)  # as mv(1): replace a symlink, unless it is to a directory
+        with suppress(NotFoundError, NotDirectoryError, SymlinkLoopError):
+            if is_directory((followed := tree.locate(target)).attributes):
+                into = followed
         if len(sources) > 1 and (into.attributes is None or not is_directory(into.attributes)):
             raise NotDirectoryError(f"{target}: must be a directory to take several")
         for path in sources:
             source = tree.entry(path)
             if source.attributes is None:
                 raise NotFoundError(f"{path}: no such file or directory")
+            if not is_directory(source.attributes):
+                check_target(into, arguments.target, 1)
             to = into
             if is_directory(into.attributes):
                 to = Location(into.existing.inode, source.name, posixpath.join(into.path, source.name), None)
