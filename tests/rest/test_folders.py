@@ -123,3 +123,38 @@ def test_a_user_finds_and_restores_versions_and_deleted_trees(site, fs, anna):
 def test_an_administrator_restores_with_the_owner(site, fs, anna):
     ok(site.admin.post("/files/copy", json={"path": "/team/Docs", "to": "/copy", "recursive": True}))
     assert fs.stat("/copy/Report.txt").st_uid == 1000
+
+
+def test_a_restore_does_not_write_through_a_symlink_that_has_the_name_now(site, fs, anna):
+    fs.symlink("/outside/report", "/team/was-file")
+    fs.symlink("/outside", "/team/was-folder")
+    order = {"recursive": True, "overwrite": True}
+    ok(
+        site.admin.post(
+            "/files/copy", json={"path": "/team/Docs/Report.txt", "to": "/team/was-file", **order}
+        )
+    )
+    refused(
+        site.admin.post("/files/copy", json={"path": "/team/Docs", "to": "/team/was-folder", **order}), 409
+    )
+    assert [fs.read_bytes(each) for each in fs.scandir("/outside")] == [b"hidden"]
+    assert fs.read_bytes("/team/was-file") == b"v1"
+    fs.remove("/team/was-file")
+    fs.remove("/team/was-folder")
+
+
+def test_a_user_restores_a_whole_share(site, fs):
+    fs.makedirs("/whole/lost")
+    fs.chown("/whole", 1001, 1001)
+    ok(site.admin.post("/shares", json={"name": "whole", "path": "/whole"}))
+    bert = site.new_user("bert")
+    ok(
+        site.admin.post(
+            "/shares/whole/grants", json={"user": {"identity": "user/bert", "uid": 1001, "gid": 1001}}
+        )
+    )
+    ok(site.admin.post("/snapshots", json={"name": "all"}))
+    fs.rmdir("/whole/lost")
+    order = {"path": "/whole/.snapshots/all", "to": "/whole", "recursive": True, "overwrite": True}
+    assert ok(bert.post("/files/copy", json=order))["kind"] == "directory"
+    assert fs.listdir("/whole") == ["lost"]

@@ -85,8 +85,11 @@ def download(tree: Tree, path: str, local: str) -> None:
         TreeCopier(_Unobserved(), recursive=True).copy(*source, into, name or b".")
 
 
-def copy_in_cluster(tree: Tree, source: str, target: str, *, for_other: bool = False) -> None:
-    """Copy a file or tree to exactly this path, with its attributes. `for_other`: as for TreeCopier."""
-    copy_to(
-        TreeCopier(_Unobserved(), recursive=True, for_other=for_other), tree, source, _target(tree, target)
-    )
+def copy_in_cluster(tree: Tree, source: str, target: str) -> None:
+    """Copy a file or tree to exactly this path, with its attributes."""
+    copy_to(TreeCopier(_Unobserved(), recursive=True), tree, source, _target(tree, target))
+
+
+def copy_for_other(tree: Tree, source: str, to: Location) -> None:
+    """As `copy_in_cluster`, in a server that acts for a user. A symlink at `to` is not followed."""
+    copy_to(TreeCopier(_Unobserved(), recursive=True, for_other=True), tree, source, to)

@@ -16,7 +16,7 @@ from wormfs.core.escaping import name_bytes, name_text
 from wormfs.core.limits import LISTING_PAGE_DEFAULT
 from wormfs.core.namespace.conditions import Condition
 from wormfs.fs.tree import Tree
-from wormfs.fs.trees.transfers import copy_in_cluster
+from wormfs.fs.trees.transfers import copy_for_other
 from wormfs.fs.uploads import Upload
 from wormfs.web.api.callers import Caller, Parts
 from wormfs.web.files.entries import FileEntry, entry_of
@@ -152,7 +152,8 @@ async def _copy_tree(
     source: VisitorPath, target: VisitorPath, condition: Condition | None, *, overwrite: bool
 ) -> FileEntry:
     found = await source.entry()
-    is_link, at = stat.S_ISLNK(found.existing.mode), await target.entry()
+    is_link = stat.S_ISLNK(found.existing.mode)
+    at = await target.files.locate(target.path, follow=False, to_write=True)  # may be the root of a share
     if condition is not None:
         raise InvalidError("a recursive copy takes no If-Match or If-None-Match: leave it out")
     if at.attributes is not None and not overwrite:
@@ -164,7 +165,7 @@ async def _copy_tree(
         await source.files.make(at, stat.S_IFLNK | 0o777, await backend.readlink(found.existing.inode))
     else:
         tree = Tree(source.files, trio.from_thread.run)
-        copy = partial(copy_in_cluster, tree, os.fsdecode(found.path), os.fsdecode(at.path), for_other=True)
+        copy = partial(copy_for_other, tree, os.fsdecode(found.path), at)
         await trio.to_thread.run_sync(copy, limiter=_TREE_COPIES)
     await source.sync()
     return entry_of(at.name, await target.attributes(follow=False))
