@@ -158,3 +158,23 @@ def test_a_user_restores_a_whole_share(site, fs):
     order = {"path": "/whole/.snapshots/all", "to": "/whole", "recursive": True, "overwrite": True}
     assert ok(bert.post("/files/copy", json=order))["kind"] == "directory"
     assert fs.listdir("/whole") == ["lost"]
+
+
+def test_versions_are_found_through_symlinks_and_past_unreadable_snapshots(site, fs, anna):
+    fs.makedirs("/team/past/in", 0o700)
+    fs.write_bytes("/team/past/in/f", b"old")
+    fs.symlink("past/in", "/team/short")
+    ok(site.admin.post("/snapshots", json={"name": "closed"}))
+    fs.chmod("/team/past/in", 0o755)
+    ok(site.admin.post("/snapshots", json={"name": "opened"}))
+    fs.remove("/team/past/in/f")
+    for folder in ("/work/past/in", "/work/short", "/work/short/../in"):
+        for route, path in (("versions", f"{folder}/f"), ("deleted", folder)):
+            assert [ok(get(anna, each)) for each in listed(anna, route, path)[0]] == [b"old"]
+    assert "out of the share" in refused(
+        anna.get("/files/versions", params={"path": "/work/../outside"}), 400
+    )
+    site.cluster.wormfs("undelete", "/team/short/../in/f")
+    assert fs.read_bytes("/team/past/in/f") == b"old"
+    fs.rmtree("/team/past")
+    fs.remove("/team/short")

@@ -14,7 +14,7 @@ from wormfs.cli.progress import CopyObserver, Progress
 from wormfs.client.gateway import open_gateway
 from wormfs.core.errors import ExistsError, NotFoundError, RefusedError
 from wormfs.fs.namespace import is_directory
-from wormfs.fs.tree import clean_path, open_tree
+from wormfs.fs.tree import absolute_path, open_tree
 from wormfs.fs.trees.copying import TreeCopier
 from wormfs.fs.trees.transfers import copy_to
 from wormfs.fs.versions import SnapshotVersion, versions_of
@@ -42,7 +42,7 @@ def add_parsers(subparsers: Subparsers) -> None:
 
 def _undelete(arguments: argparse.Namespace) -> int:
     cluster, given = places_of(arguments, [arguments.path, arguments.to or arguments.path])
-    path, target = map(clean_path, given)
+    path, target = map(absolute_path, given)
     with open_tree(cluster) as tree:
         copies = tree.run(versions_of, tree.namespace, path)
         if not copies:

@@ -1,9 +1,12 @@
 """Earlier versions of a path, and deleted names, as snapshots have them."""
 
 import posixpath
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 
+from wormfs.core.errors import AccessDeniedError, NotDirectoryError, NotFoundError
 from wormfs.core.model.snapshot_inodes import LIST_NAME, is_snapshot_list
+from wormfs.core.namespace.paths import split_path
 from wormfs.fs.namespace import Namespace, is_directory
 from wormfs.rpc.v1.types_pb2 import Attributes
 
@@ -22,11 +25,23 @@ class SnapshotVersion:
 
 
 async def versions_of(files: Namespace, path: bytes) -> list[SnapshotVersion]:
-    """One for each snapshot that has this absolute path, the newest first. Symlinks are not followed.
+    """One for each snapshot in which the user can reach this path, the newest first.
 
-    It looks in the `.snapshots` of each directory above the path: any of them may be renamed or made anew.
+    A symlink at the end is not followed. If those before it lead to no version, they count as the directories
+    that they may have replaced.
     """
-    names, found = [name for name in path.split(b"/") if name], {}
+    real = path
+    with suppress(NotFoundError, NotDirectoryError):
+        real = (await files.locate(path, follow=False)).path
+    found = await _versions_at(files, real)
+    return found if found or real == path else await _versions_at(files, path)
+
+
+async def _versions_at(files: Namespace, path: bytes) -> list[SnapshotVersion]:
+    """Looks in the `.snapshots` of each directory above the path: any of them may be renamed or made anew."""
+    names, found = split_path(path), {}
+    if b".." in names:
+        return []
     above, directory = b"/", await files.resolve(b"/")
     for depth in range(max(1, len(names))):
         listing = await files.lookup(directory.inode, LIST_NAME)
@@ -48,30 +63,34 @@ async def _below(files: Namespace, top: Attributes, names: list[bytes]) -> Attri
     for name in names:
         if found is None or not is_directory(found):
             return None
-        found = await files.lookup(found.inode, name)
+        try:
+            found = await files.lookup(found.inode, name)
+        except AccessDeniedError:
+            return None
     return found
 
 
 async def deleted_in(files: Namespace, path: bytes, limit: int) -> tuple[dict[bytes, SnapshotVersion], bool]:
     """The newest version of each name that a directory has lost, and whether the search was complete."""
-    now = await files.resolve(path)
+    now = await files.locate(path)
     known: set[bytes] = set()
     deleted: dict[bytes, SnapshotVersion] = {}
     left, states = COMPARED_MAX, set()
-    for version in [SnapshotVersion(0, b"", path, now), *await versions_of(files, path)]:
+    for version in [SnapshotVersion(0, b"", now.path, now.existing), *await _versions_at(files, now.path)]:
         directory = version.attributes
         # Each change of a name gives the directory a new ctime.
         if not is_directory(directory) or directory.ctime_ns in states:
             continue
         states.add(directory.ctime_ns)
-        async for page in files.pages(directory.inode):
-            for name, found in page:
-                if version.snapshot and name not in known:
-                    if len(deleted) == limit:
-                        return deleted, False
-                    whole = posixpath.join(version.path, name)
-                    deleted[name] = SnapshotVersion(version.taken_ns, version.snapshot, whole, found)
-                known.add(name)
-            if (left := left - len(page)) < 0:
-                return deleted, False
+        with suppress(AccessDeniedError) if version.snapshot else nullcontext():
+            async for page in files.pages(directory.inode):
+                for name, found in page:
+                    if version.snapshot and name not in known:
+                        if len(deleted) == limit:
+                            return deleted, False
+                        whole = posixpath.join(version.path, name)
+                        deleted[name] = SnapshotVersion(version.taken_ns, version.snapshot, whole, found)
+                    known.add(name)
+                if (left := left - len(page)) < 0:
+                    return deleted, False
     return deleted, True
