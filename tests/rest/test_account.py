@@ -25,9 +25,9 @@ def test_own_keys_give_no_more_than_the_account_has(site):
     assert (made["api_key"]["name"], made["api_key"]["role"]) == ("cleo/backup", "none")
     program = site.client(made["text"])
     assert ok(program.get("/session"))["permissions"] == ["read", "write"]
-    refused(program.post("/account/api-keys", json={"name": "longer", "valid_s": 9999}), 403)
+    refused(program.post("/account/api-keys", json={"name": "longer", "role": "none", "valid_s": 9999}), 403)
     refused(program.put("/account/password", json={"old_password": PASSWORD, "password": NEW}), 403)
-    refused(cleo.post("/account/api-keys", json={"name": "admin/mine", "valid_s": 60}), 400)
+    refused(cleo.post("/account/api-keys", json={"name": "admin/mine", "role": "none", "valid_s": 60}), 400)
     refused(cleo.delete("/account/api-keys/admin/foreign"), 404)
     ok(site.client(foreign).get("/status"))
     assert [each["name"] for each in ok(cleo.get("/account/api-keys"))["api_keys"]] == ["cleo/backup"]
@@ -79,3 +79,7 @@ def test_links_are_listed_and_revoked_one_by_one(site):
     assert ok(site.unauthenticated.get(second["url"])) == b"x"
     ok(eve.delete("/account/links"))
     assert ok(eve.get("/account/links")) == {"links": []}
+
+
+def test_an_own_key_needs_a_role(site):
+    assert "role" in refused(site.admin.post("/account/api-keys", json={"name": "k", "valid_s": 60}), 400)
