@@ -178,3 +178,15 @@ def test_versions_are_found_through_symlinks_and_past_unreadable_snapshots(site,
     assert fs.read_bytes("/team/past/in/f") == b"old"
     fs.rmtree("/team/past")
     fs.remove("/team/short")
+
+
+def test_a_restore_does_not_follow_a_symlink_that_has_replaced_a_directory_above(site, fs, anna):
+    fs.mkdir("/team/above")
+    fs.write_bytes("/team/above/report", b"anna's")
+    ok(site.admin.post("/snapshots", json={"name": "above"}))
+    fs.rmtree("/team/above")
+    fs.symlink("/outside", "/team/above")
+    order = {"path": "/team/.snapshots/above/above/report", "to": "/team/above/report", "overwrite": True}
+    assert "symbolic link" in refused(site.admin.post("/files/copy", json=order | {"recursive": True}), 400)
+    assert fs.read_bytes("/outside/report") == b"hidden"
+    fs.remove("/team/above")

@@ -14,8 +14,9 @@ from wormfs.core.auth.access import Permission
 from wormfs.core.errors import CrossShareError, ExistsError, InvalidError, NotEmptyError
 from wormfs.core.escaping import name_bytes, name_text
 from wormfs.core.limits import LISTING_PAGE_DEFAULT
+from wormfs.core.model.snapshot_inodes import LIST_NAME
 from wormfs.core.namespace.conditions import Condition
-from wormfs.fs.tree import Tree
+from wormfs.fs.tree import Tree, clean_path
 from wormfs.fs.trees.transfers import copy_for_other
 from wormfs.fs.uploads import Upload
 from wormfs.web.api.callers import Caller, Parts
@@ -156,6 +157,9 @@ async def _copy_tree(
     at = await target.files.locate(target.path, follow=False, to_write=True)  # may be the root of a share
     if condition is not None:
         raise InvalidError("a recursive copy takes no If-Match or If-None-Match: leave it out")
+    if LIST_NAME in source.names and at.path != clean_path(target.path):
+        # The link's owner would choose where an administrator's Restore writes.
+        raise InvalidError("a restore follows no symbolic link in its target: give the real path")
     if at.attributes is not None and not overwrite:
         raise ExistsError
     backend = source.files.backend
