@@ -190,3 +190,24 @@ def test_a_restore_does_not_follow_a_symlink_that_has_replaced_a_directory_above
     assert "symbolic link" in refused(site.admin.post("/files/copy", json=order | {"recursive": True}), 400)
     assert fs.read_bytes("/outside/report") == b"hidden"
     fs.remove("/team/above")
+
+
+def test_an_archive_has_a_file_that_is_replaced_meanwhile_and_no_temporary_one(site, fs):
+    fs.mkdir("/busy")
+    for name in ("a-long", "b", "c.wormfs-upload-notes", "d-removed"):
+        fs.write_bytes(f"/busy/{name}", b"old")
+    fs.truncate("/busy/a-long", 64 << 20)  # more than the sockets hold
+    with (
+        fs.replacing("/busy/e"),
+        site.admin.stream("GET", "/files/archive", params={"path": "/busy"}) as answer,
+    ):
+        pieces, begun = answer.iter_bytes(), b""
+        while b"a-long" not in begun:
+            begun += next(pieces)
+        with fs.replacing("/busy/b") as file:
+            file.write(b"new")
+        fs.remove("/busy/d-removed")
+        whole = begun + b"".join(pieces)
+    with tarfile.open(fileobj=io.BytesIO(whole)) as archive:
+        assert archive.extractfile("busy/b").read() == b"new"
+        assert archive.getnames() == ["busy", "busy/a-long", "busy/b", "busy/c.wormfs-upload-notes"]

@@ -11,13 +11,14 @@ from wormfs.fs.backend import Backend, Handle
 from wormfs.fs.namespace import rename_flags
 from wormfs.rpc.v1.types_pb2 import Attributes
 
+TEMPORARY_PREFIX = b".wormfs-put-"
 COPY_BYTES = 1 << 30
 """One request copies at most this much, so that progress can be shown."""
 
 
 def temporary_name() -> bytes:
     """A hidden name for new content, in the directory of the file that it will replace."""
-    return b".wormfs-put-" + secrets.token_hex(8).encode()
+    return TEMPORARY_PREFIX + secrets.token_hex(8).encode()
 
 
 async def check_replaceable(

@@ -10,11 +10,12 @@ from contextlib import contextmanager
 from fastapi import APIRouter, Response
 
 from wormfs.core.auth.access import Permission
-from wormfs.core.errors import NotDirectoryError, UnavailableError, WormError
+from wormfs.core.errors import NotDirectoryError, StaleError, UnavailableError, WormError
 from wormfs.core.escaping import name_text
 from wormfs.core.times import unpack_time
 from wormfs.fs.errors import named
 from wormfs.fs.namespace import is_directory
+from wormfs.fs.replacing import TEMPORARY_PREFIX
 from wormfs.fs.uploads import PREFIX
 from wormfs.rpc.v1.types_pb2 import Attributes
 from wormfs.web.api.callers import Caller, Parts
@@ -65,8 +66,17 @@ class _Archive:
 
     async def add(self, below: bytes, found: Attributes) -> None:
         """Nothing is written for an entry that cannot be opened."""
+        if any(name.startswith((PREFIX, TEMPORARY_PREFIX)) for name in below.split(b"/")):
+            return
+        try:
+            await self._add(below, found)
+        except StaleError:  # since the listing; another file may have its name now
+            path = posixpath.join(self._place.path, below)
+            await self._add(below, await self._place.files.resolve(path, follow=False))
+
+    async def _add(self, below: bytes, found: Attributes) -> None:
         place, kind = self._place, stat.S_IFMT(found.mode)
-        if kind not in _TYPES or PREFIX in below:
+        if kind not in _TYPES:
             return
         self._count += 1
         if self._count % _CHECK_EVERY == 0:
@@ -78,6 +88,8 @@ class _Archive:
             return
         async with place.opened(found.inode, os.O_RDONLY) as handle:
             found = (await place.files.backend.getattr(found.inode)).attributes  # the listing may be old
+            if not found.nlink:
+                raise StaleError
             await self._writer.write(_header(path, found))
             with _cutting_off():
                 await send_range(self._writer, self._visitor, place, handle, found, range(found.size_bytes))
