@@ -223,6 +223,21 @@ def test_forgotten_files_are_closed_also_by_a_collection_in_the_loops_thread(ser
         fs.stat("/")
 
 
+async def test_a_cancelled_or_exiting_block_keeps_what_it_wrote(served, top):
+    data = b"x" * (5 << 20)
+    with trio.CancelScope() as scope:
+        async with wormfs.connect_async(config=served.config) as fs:
+            file = await fs.open(f"{top}/kept", "wb")
+            await file.write(data)
+            scope.cancel()
+            await trio.sleep_forever()
+    async with wormfs.connect_async(config=served.config) as fs:
+        assert len(await fs.read_bytes(f"{top}/kept")) == len(data)
+    with pytest.raises(SystemExit):
+        async with wormfs.connect_async(config=served.config):
+            raise SystemExit
+
+
 async def test_the_async_face(served, top):
     async with wormfs.connect_async(config=served.config) as fs:
         async with trio.open_nursery() as nursery:

@@ -19,7 +19,7 @@ from wormfs.core.auth.permissions import User
 from wormfs.core.errors import ConfigError, RefusedError
 from wormfs.fs.async_file import os_errors
 from wormfs.fs.async_filesystem import AsyncFileSystem
-from wormfs.fs.backend import Backend
+from wormfs.fs.backend import CLEANUP_S, Backend
 from wormfs.fs.directory_cache import DirectoryCache
 from wormfs.fs.namespace import Namespace
 from wormfs.fs.nearby import find_again
@@ -75,9 +75,34 @@ async def connect_async(
     share: str = "",
     direct: bool | None = None,
 ) -> AsyncIterator[AsyncFileSystem]:
-    """As `connect`, for `async with` in trio. The end of the block closes all files, and syncs."""
-    async with open_library(ConnectOptions.of(cluster, config, share, direct)) as filesystem:
-        yield filesystem
+    """As `connect`, for `async with` in trio. The end of the block closes all files, and syncs.
+
+    A cancelled block has 30 seconds for that.
+    """
+    options = ConnectOptions.of(cluster, config, share, direct)
+    scope, ending, failures = trio.CancelScope(), trio.Event(), list[BaseException]()
+
+    async def keep(task_status: trio.TaskStatus[AsyncFileSystem]) -> None:
+        with scope:
+            async with open_library(options) as filesystem:
+                scope.shield = True  # the connection must outlast a cancelled block, to flush its dirty data
+                task_status.started(filesystem)
+                await ending.wait()
+
+    try:
+        async with trio.open_nursery() as nursery:
+            try:
+                with os_errors(None):
+                    yield await nursery.start(keep)
+            except trio.Cancelled:
+                scope.relative_deadline = CLEANUP_S
+                raise
+            finally:
+                ending.set()
+    except BaseExceptionGroup as group:
+        failures += group.exceptions
+    if failures:  # the last one, such as that of the flush, and not within the nursery's group
+        raise next((each for each in reversed(failures) if not isinstance(each, trio.Cancelled)), failures[0])
 
 
 @asynccontextmanager
