@@ -77,6 +77,9 @@ def test_links_are_listed_and_revoked_one_by_one(site):
     for url in (first["url"], listed[1]["url"]):
         refused(site.unauthenticated.get(url), 404)
     assert ok(site.unauthenticated.get(second["url"])) == b"x"
+    ok(eve.delete("/account/api-keys/program"))
+    assert ok(eve.get("/account/links")) == {"links": []}
+    ok(eve.post("/links", json={"path": "/listed"}))
     ok(eve.delete("/account/links"))
     assert ok(eve.get("/account/links")) == {"links": []}
 

@@ -9,7 +9,7 @@ import wormfs
 from tests.admin_site import get, mkdir, names, next_event, ok, put, refused
 from tests.rest.test_door import BODIES, OPEN, VALUES
 from tests.security.test_accounts import read
-from wormfs.core.errors import AccessDeniedError
+from wormfs.core.errors import AccessDeniedError, InvalidError
 from wormfs.dev.layout import DevFolder
 from wormfs.rpc import methods as m
 from wormfs.rpc.grpc_client import GrpcClient
@@ -166,3 +166,8 @@ def test_neither_dots_nor_links_lead_out_of_a_share(site):
         assert "out of the share" in refused(get(program, path), 400)
     refused(program.delete("/files", params={"path": "/fenced/../neighbour", "recursive": True}), 400)
     assert names(program, "/fenced") == ["absolute", "in", "near", "neighbour", "up"]
+
+
+def test_a_request_without_a_role_is_invalid(site):
+    with pytest.raises(InvalidError, match="needs a role"):
+        as_root(site, m.ACCOUNTS_CREATE_KEY, name="admin/roleless", valid_s=60)

@@ -3,6 +3,7 @@
 from wormfs.core.auth.access import Link, Principal
 from wormfs.core.auth.permissions import User
 from wormfs.core.auth.rights import AccessTable, ApiKey, CapabilityKey, Rights, Role, ShareGrant
+from wormfs.core.errors import InvalidError
 from wormfs.rpc.v1 import access_pb2
 
 
@@ -116,3 +117,11 @@ def asker_record(message: access_pb2.Asker) -> Principal:
         issued_s=message.issued_s,
         through=asker_record(message.through) if message.HasField("through") else None,
     )
+
+
+def requested_role(number: int) -> Role:
+    """The role in a request. Raises InvalidError."""
+    try:
+        return Role(number)
+    except ValueError:
+        raise InvalidError("the request needs a role: none, viewer, operator or admin") from None

@@ -5,13 +5,13 @@ import trio
 from wormfs.core.account_changes import check_known, decide_set_rights
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.auth.identities import Kind, parse_short
-from wormfs.core.auth.rights import Rights, Role
+from wormfs.core.auth.rights import Rights
 from wormfs.core.errors import InvalidError, NotFoundError
 from wormfs.core.events import AccessEnforced
 from wormfs.core.state import Decision
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.rpc import methods as m
-from wormfs.rpc.access_messages import rights_message, user_record
+from wormfs.rpc.access_messages import requested_role, rights_message, user_record
 from wormfs.rpc.v1 import access_pb2 as pb
 
 
@@ -36,7 +36,7 @@ async def set_rights(cluster: Cluster, _: Principal, request: pb.SetRightsReques
     """Change the rights of an identity."""
     rights = _rights_of(cluster, request.identity)
     if request.HasField("role"):
-        rights = rights._replace(role=Role(request.role))
+        rights = rights._replace(role=requested_role(request.role))
     if request.HasField("all_files"):
         rights = rights._replace(all_files=request.all_files)
     if request.HasField("user") or request.all_users:

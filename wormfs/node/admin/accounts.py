@@ -17,7 +17,7 @@ from wormfs.core.account_changes import (
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.auth.accounts import Account, check_validity, highest_role, key_text
 from wormfs.core.auth.identities import Kind, check_name, owner_of, user_uri
-from wormfs.core.auth.rights import ApiKey, Rights, Role
+from wormfs.core.auth.rights import ApiKey, Rights
 from wormfs.core.auth.tokens import hash_secret
 from wormfs.core.errors import BusyError, InvalidError, UnavailableError
 from wormfs.core.shares.membership import share_named
@@ -26,7 +26,7 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.access import end_sessions
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.rpc import methods as m
-from wormfs.rpc.access_messages import api_key_message, rights_message, user_record
+from wormfs.rpc.access_messages import api_key_message, requested_role, rights_message, user_record
 from wormfs.rpc.account_messages import account_message, login_message
 from wormfs.rpc.v1 import accounts_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
@@ -49,7 +49,7 @@ async def add_account(cluster: Cluster, _: Principal, request: pb.AddAccountRequ
         check_hash(request.password_hash)
     account = Account(request.name, request.password_hash, cluster.machine.now_ns())
     user = user_record(request.user) if request.HasField("user") else None
-    rights = Rights(account.identity, Role(request.role), all_files=user is not None, user=user)
+    rights = Rights(account.identity, requested_role(request.role), all_files=user is not None, user=user)
     await _change(cluster, lambda state: decide_add_account(state, account, rights))
     return _shown(account)
 
@@ -108,7 +108,7 @@ async def create_key(cluster: Cluster, _: Principal, request: pb.CreateKeyReques
         hash_secret(secret),
         now_ns,
         now_ns + request.valid_s * 10**9,
-        Role(request.role),
+        requested_role(request.role),
         request.read_only,
     )
     if request.share:

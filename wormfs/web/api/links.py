@@ -90,13 +90,14 @@ async def create_link(body: NewLink, request: Request, caller: Caller, services:
 async def list_own_links(request: Request, caller: Caller, services: Parts) -> SharingLinks:
     """The links of the caller and of its API keys that have not expired and are not revoked."""
     person = await caller.admit()
-    if person.name != person.account:
-        raise errors.NotPermittedError("an API key cannot list sharing links: log in")
+    # The master refuses this call to an API key.
+    keys = (await caller.call(m.ACCOUNTS_LIST_OWN_KEYS, accounts_pb2.ListKeysRequest())).api_keys
+    makers = {person.name, *[key.name for key in keys if wall_time_ns() < key.until_ns]}
     links = []
     for record in await _records(services.node, person):
         with suppress(errors.NotFoundError):  # it has ended with an earlier CA
             link = services.link_notes.read(record.note, wall_time_ns())
-            if link.maker.partition("/")[0] == person.account:  # else it copied another user's note
+            if link.maker in makers:  # else its key has ended, or the note is a copy of another user's
                 links.append(_shown(link._replace(number=record.number), request, services))
     return SharingLinks(links=links)
 
