@@ -75,7 +75,7 @@ def add_backup_parsers(actions: Subparsers) -> None:
         actions,
         "restore",
         _restore,
-        "restore a backup on a stopped node that has no metadata; see docs/design/many-servers.md",
+        "restore a backup on a stopped node that has no metadata; see docs/operate/operations.md",
         examples=[
             "systemctl stop wormfs-node     # on every node",
             "wormfs metadata start-etcd   # where `managed: true`",

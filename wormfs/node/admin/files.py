@@ -10,6 +10,7 @@ from wormfs.core.errors import NotFoundError, ReadOnlyError, RefusedError
 from wormfs.core.leases.locks import LAST_BYTE
 from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.core.types import ChunkKey
+from wormfs.fs.errors import naming
 from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin.operations import Cluster, operation, stream_operation
 from wormfs.node.admin.paths import check_path, path_filter, row_at
@@ -36,7 +37,8 @@ async def locate(cluster: Cluster, principal: Principal, request: pb.LocateReque
     inode = resolve(machine, request.path, in_snapshots=True)
     count = min(request.limit or LOCATE_DEFAULT, LOCATE_MAX)
     query = metadata_pb2.GetFileMapRequest(inode=inode, first_index=request.after_index, count=count)
-    page = cast("metadata_pb2.FileMapReply", machine.execute(query).reply)
+    with naming(request.path):
+        page = cast("metadata_pb2.FileMapReply", machine.execute(query).reply)
     reply = pb.LocateReply(attributes=page.attributes, inline_bytes=machine.content.inline_bytes(inode))
     names = {node.number: node.name for node in nodes.map().nodes}
     disks = {disk.number: disk for disk in nodes.map().disks}
