@@ -4,6 +4,7 @@ import json
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
+from urllib.parse import urlsplit
 
 import pytest
 import yaml
@@ -98,7 +99,7 @@ def test_upgrade_and_downgrade_under_load(engine: str, short_folder: Callable[[]
             roll(cluster, OLD, NEW, load)
             with logged_in(cluster) as client:  # the way back stays open after the web page was used
                 assert client.post("/api/v1/links", json={"path": "/old-0"}).json()["number"]
-                assert client.get(old_link).status_code == 200
+                assert client.get(urlsplit(old_link).path).status_code == 200  # the page has a new port
             if engine == "etcd":
                 keep_new_etcd(cluster)
             roll(cluster, NEW, OLD, load)
