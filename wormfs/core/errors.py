@@ -94,6 +94,10 @@ class NotPermittedError(WormError):
     errno = errno.EPERM
 
 
+class RetainedError(NotPermittedError):
+    """Retention or a legal hold keeps the file or the snapshot as it is."""
+
+
 class RefusedError(NotPermittedError):
     """Who asks has no right to this. Servers note each such refusal in the audit trail."""
 

@@ -39,6 +39,12 @@ class ContentEvent(Event):
     __slots__ = ()
 
 
+class RetentionEvent(Event):
+    """Belongs to core/retention. Release 0.4.0 stops at the first one, and refuses the state after it."""
+
+    __slots__ = ()
+
+
 @dataclass(frozen=True, slots=True)
 class ClusterFormed(Event):
     """The cluster got its identity."""
@@ -450,6 +456,77 @@ class ScheduleSet(Event):
     """Snapshots have another schedule: see core/namespace/snapshot_schedule.py."""
 
     schedule: str
+
+
+@dataclass(frozen=True, slots=True)
+class RetentionRuleSet(RetentionEvent):
+    """A directory has another retention rule, or none."""
+
+    inode: int
+    mode: int
+    period_s: int
+    quiet_s: int
+
+
+@dataclass(frozen=True, slots=True)
+class FileSealed(RetentionEvent):
+    """A file has a lock, or another one."""
+
+    inode: int
+    mode: int
+    until_ns: int
+    legal_hold: bool
+    release_ns: int
+    directories: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class FileUnsealed(RetentionEvent):
+    """A file has no lock any more."""
+
+    inode: int
+
+
+@dataclass(frozen=True, slots=True)
+class GovernanceBypassed(RetentionEvent):
+    """For audits: the next event overrides a governance lock."""
+
+    inode: int
+    until_ns: int
+
+
+@dataclass(frozen=True, slots=True)
+class SnapshotLockSet(RetentionEvent):
+    """A snapshot has another lock, or none."""
+
+    number: int
+    mode: int
+    until_ns: int
+    legal_hold: bool
+    release_ns: int
+
+
+@dataclass(frozen=True, slots=True)
+class RetentionClockSet(RetentionEvent):
+    """The retention clock has advanced."""
+
+    clock_ns: int
+
+
+@dataclass(frozen=True, slots=True)
+class EntriesWatched(RetentionEvent):
+    """Quiet periods begin for a page of a directory."""
+
+    directory: int
+    inodes: tuple[int, ...]
+    after: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class FileUnwatched(RetentionEvent):
+    """No quiet period applies to a file any more."""
+
+    inode: int
 
 
 @dataclass(frozen=True, slots=True)

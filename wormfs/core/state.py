@@ -32,6 +32,7 @@ from wormfs.core.model.records import (
 from wormfs.core.model.sealing import ExtentBytes
 from wormfs.core.model.stripe_notes import StripeNotes, StripeNotesView
 from wormfs.core.model.totals import Totals
+from wormfs.core.retention.port import RetentionTable, RetentionView
 from wormfs.core.types import Policy
 
 
@@ -300,6 +301,10 @@ class Policies(PoliciesView, Protocol):
 
 class TotalsView(Protocol):
     """What lies below directories, and what users own. `apply` need not keep it: the state does."""
+
+    @property
+    def are_counted(self) -> bool:
+        """Whether the answers are complete."""
 
     def of(self, directory: int) -> Totals:
         """A directory's totals."""
@@ -645,6 +650,10 @@ class StateView(Protocol):
         """Sums over directories and users."""
 
     @property
+    def retention(self) -> RetentionView:
+        """Retention rules and locks."""
+
+    @property
     def quotas(self) -> QuotasView:
         """Limits for directories and users."""
 
@@ -723,6 +732,10 @@ class State(StateView, Protocol):
     @property
     def hosted_days(self) -> HostedDays:
         """The history of hosted disks."""
+
+    @property
+    def retention(self) -> RetentionTable:
+        """Retention rules and locks."""
 
     @property
     def quotas(self) -> QuotaTable:

@@ -7,6 +7,7 @@ compressed bytes as data.
 from collections.abc import Iterable
 
 from wormfs.core.errors import NotSupportedError
+from wormfs.core.events import Event, RetentionEvent
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
@@ -20,6 +21,18 @@ class FormatGate:
         self._machine = machine
         self._nodes = nodes
         self._notes = admission.notes
+        machine.gate_events(self._check_events)
+
+    def _check_events(self, events: Iterable[Event]) -> None:
+        """Refuse the first use of retention while a node may run release 0.4.0, which would stop at it."""
+        if (
+            any(isinstance(event, RetentionEvent) for event in events)
+            and not self._machine.keeper.state.retention.is_used
+            and not self._nodes.have_one_version
+        ):
+            raise NotSupportedError(
+                "a node may run an older program, which knows no retention: upgrade all first"
+            )
 
     @property
     def is_open(self) -> bool:

@@ -13,7 +13,7 @@ from wormfs.core.content.copying import plan_copy
 from wormfs.core.errors import BusyError, CrossShareError, ExistsError, NotFoundError
 from wormfs.core.layout.overlays import has_space
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
-from wormfs.core.model.inode_flags import check_changeable, check_not_immutable
+from wormfs.core.model.inode_flags import SEALED, check_changeable, check_not_immutable, check_not_sealed
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import check_not_reserved, real_inode
@@ -123,6 +123,7 @@ def decide_clone_link(
         return Decision((), row)
     removal = _free_name(view, at, holder, name, replace=replace)
     check_linkable(view, row, holder)
+    check_not_sealed(inode, row.flags)
     events = (*removal.events, ev.EntryLinked(inode, parent, name))
     return Decision(events, relinked(row, 1, at), (*removal.touched, Touch(inode)))
 
@@ -212,6 +213,6 @@ def _attributes(view: StateView, at: At, row: Inode, copy: Inode, after: bytes =
     if (row.mode, row.uid, row.gid, row.mtime_ns) != (copy.mode, copy.uid, copy.gid, copy.mtime_ns):
         times = row.atime_ns, row.mtime_ns, at.time_ns
         events.append(ev.AttributesSet(copy.inode, row.mode, row.uid, row.gid, *times))
-    if row.flags != copy.flags:
-        events.append(ev.FlagsSet(copy.inode, row.flags))
+    if (row.flags ^ copy.flags) & ~SEALED:  # a copy has no lock
+        events.append(ev.FlagsSet(copy.inode, row.flags & ~SEALED))
     return tuple(events)

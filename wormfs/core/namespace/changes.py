@@ -45,7 +45,7 @@ from wormfs.core.limits import (
     XATTR_NAME_MAX_BYTES,
     XATTR_VALUE_MAX_BYTES,
 )
-from wormfs.core.model.inode_flags import check_changeable, check_flags, check_not_immutable
+from wormfs.core.model.inode_flags import check_changeable, check_flags, check_not_immutable, check_not_sealed
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import check_not_reserved
 from wormfs.core.namespace.xattrs import check_xattr_space
@@ -365,6 +365,7 @@ def decide_set_attr(
         events.append(event)
         row = attributes_set(row, event, at)
     if flags is not None and flags != row.flags:
+        check_not_sealed(inode, row.flags)
         check_flags(flags)
         events.append(FlagsSet(inode, flags))
         row = flags_set(row, flags, at)

@@ -155,6 +155,10 @@ class Machine:
         """Log and apply a decision of the master's own; see Sequencer.change."""
         return self._sequencer.change(decide)
 
+    def gate_events(self, check: Callable[[Sequence[ev.Event]], None]) -> None:
+        """Have `check` called before an entry is logged that sessions cannot replay. It may raise."""
+        self._sequencer.check_events = check
+
     def together(self) -> AbstractContextManager[None]:
         """Write the entries of all commands in the body to the log at its end, in one write to each disk.
 

@@ -5,12 +5,13 @@ answered, and the state can always be rebuilt from it.
 """
 
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 
 from google.protobuf.message import Message
 
 from wormfs.core.errors import DataLossError, TooLargeError, UnavailableError, WormError
+from wormfs.core.events import Event
 from wormfs.core.leases.ordering import is_independent, is_maintenance
 from wormfs.core.state import At, Decision
 from wormfs.metadata.keeper import StateKeeper
@@ -32,6 +33,8 @@ class Sequencer:
         self._epoch = epoch
         self._clock = clock
         self._uncommitted = 0
+        self.check_events: Callable[[Sequence[Event]], None] = lambda _: None
+        """See Machine.gate_events."""
         self._first_served = (
             0  # the first entry of this mastership that is not independent (core.leases.ordering)
         )
@@ -78,6 +81,8 @@ class Sequencer:
             session = MAINTENANCE if is_maintenance(decision.events) else 0
         else:
             session = done.session_id if can_replay(decision.events) else 0
+        if not session:
+            self.check_events(decision.events)
         self._log.append(entry.sequence, pack_entry(entry), session)
         if not self._first_served and (caller is not None or not is_independent(decision.events)):
             self._first_served = entry.sequence

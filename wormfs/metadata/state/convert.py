@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 from wormfs.core import events as ev
 from wormfs.core.errors import NewerProgramError
 from wormfs.core.model.bookings import HourItem
+from wormfs.core.model.inode_flags import shown_flags
 from wormfs.core.model.jobs import Job
 from wormfs.core.model.records import Extent, HostedDay, Inode, RangePatches, Span, Stripe
 from wormfs.core.model.sealing import ExtentBytes, SealedBytes
@@ -46,7 +47,7 @@ def fill_attributes(message: types_pb2.Attributes, row: Inode) -> None:
     if row.size_bytes or row.allocated_bytes:
         message.size_bytes, message.allocated_bytes = row.size_bytes, row.allocated_bytes
     if row.rdev or row.flags or row.share:
-        message.rdev, message.flags, message.share = row.rdev, row.flags, row.share
+        message.rdev, message.flags, message.share = row.rdev, row.flags and shown_flags(row.flags), row.share
 
 
 def hole_messages(holes: Iterable[Span]) -> list[types_pb2.Hole]:
@@ -175,6 +176,7 @@ _FILL: dict[str, Callable[[Any, Any], object]] = {
     "job": lambda message, job: message.CopyFrom(job_message(job)),
     "hour_items": lambda messages, items: [messages.add(**item._asdict()) for item in items],
     "disks": lambda messages, disks: messages.extend(disks),
+    "directories": lambda messages, directories: messages.extend(directories),
     "indexes": lambda messages, indexes: messages.extend(indexes),
     "policy": lambda message, policy: message.CopyFrom(policy_message(policy)),
     "stripes": lambda messages, stripes: messages.extend([stripe_message(stripe) for stripe in stripes]),
@@ -200,6 +202,7 @@ _TO_RECORD: dict[str, Callable[[Any], Any]] = {
     "job": job_record,
     "hour_items": lambda messages: tuple([HourItem._make(_item_values(each)) for each in messages]),
     "disks": tuple,
+    "directories": tuple,
     "indexes": tuple,
     "policy": policy_record,
     "stripes": lambda messages: tuple(map(stripe_record, messages[:])),

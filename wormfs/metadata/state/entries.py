@@ -10,6 +10,7 @@ from wormfs.core import events as ev
 from wormfs.core.apply import apply
 from wormfs.core.errors import DataLossError
 from wormfs.core.leases.ordering import EntryOrigin, next_tail
+from wormfs.core.retention.effects import follow
 from wormfs.core.state import At, ContentChange
 from wormfs.metadata.state.convert import event_record, fill_event
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -97,6 +98,8 @@ def apply_entry(state: SqliteState, entry: LogEntry, change: ContentChange | Non
     state.begin()
     for event in events:
         apply(state, event, at, change if change and isinstance(event, ev.ContentEvent) else None)
+        if state.retention.is_used:
+            follow(state, event, at)
     if done is not None:
         state.sessions.put_reply(*done)
     head.set_applied(sequence, epoch, next_tail(head.tail, place, events))

@@ -22,6 +22,11 @@ _NEWER = frozenset(
         "last_share",
         "last_snapshot",
         "snapshot_schedule",
+        "retention_clock_ns",
+        "retention_wall_ns",
+        "sealed_files",
+        "locked_snapshots",
+        "legal_holds",
         "packs",
         "fingerprints",
         "new_format_used",
@@ -61,6 +66,11 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "compression_saved_bytes": 0,  # their difference, with parity
     "packs": 0,  # rows of the tables with these names
     "fingerprints": 0,
+    "retention_clock_ns": 0,  # this and the next four: see retention.py
+    "retention_wall_ns": 0,
+    "sealed_files": 0,
+    "locked_snapshots": 0,
+    "legal_holds": 0,
     "settled_hours": 0,  # this and the next three: see ledger.py
     "hour_began_ns": 0,
     "last_payment": 0,

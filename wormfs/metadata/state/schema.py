@@ -492,6 +492,37 @@ CREATE TABLE IF NOT EXISTS stripes_indexed (
 );
 """
 
+SCHEMA_RETENTION = """
+-- core/retention/model.py explains the columns of rules and locks.
+CREATE TABLE IF NOT EXISTS retention_rules (
+    inode INTEGER PRIMARY KEY, mode INTEGER NOT NULL, period_s INTEGER NOT NULL, quiet_s INTEGER NOT NULL
+);
+CREATE TABLE IF NOT EXISTS retention_locks (
+    subject    INTEGER PRIMARY KEY,        -- a file with the flag SEALED, or minus a snapshot's number
+    mode       INTEGER NOT NULL,
+    until_ns   INTEGER NOT NULL,
+    legal_hold INTEGER NOT NULL,
+    release_ns INTEGER NOT NULL
+);
+CREATE INDEX IF NOT EXISTS locks_by_release ON retention_locks (release_ns, until_ns) WHERE NOT legal_hold;
+CREATE TABLE IF NOT EXISTS retention_pins (
+    directory INTEGER NOT NULL,
+    inode     INTEGER NOT NULL,            -- a sealed file or pinned directory in it; itself for its rule
+    PRIMARY KEY (directory, inode)
+) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS pins_by_inode ON retention_pins (inode);
+CREATE TABLE IF NOT EXISTS retention_watched (  -- files below a rule with a quiet period
+    inode    INTEGER PRIMARY KEY,
+    quiet_ns INTEGER NOT NULL,
+    due_ns   INTEGER                       -- on the retention clock; NULL: not written since it was sealed
+);
+CREATE INDEX IF NOT EXISTS watched_by_due ON retention_watched (due_ns) WHERE due_ns IS NOT NULL;
+CREATE TABLE IF NOT EXISTS retention_scans (    -- directories that came below such a rule with their entries
+    directory INTEGER PRIMARY KEY,
+    after     BLOB NOT NULL                -- entries up to this name are watched
+);
+"""
+
 MIGRATIONS: tuple[str, ...] = (
     SCHEMA_V1,
     SCHEMA_V2,
@@ -522,6 +553,8 @@ NEW_FORMAT: tuple[str, ...] = (
 Only the event NewFormatUsed records the step. Until then release 0.3.0 can use the state and checkpoints.
 """
 NEW_FORMAT_VERSION = len(MIGRATIONS) + 1
+RETENTION_VERSION = NEW_FORMAT_VERSION + 1
+"""SCHEMA_RETENTION runs at each start. Release 0.4.0 can use the state until the first RetentionEvent."""
 DERIVED: tuple[str, ...] = (SCHEMA_STRIPE_INDEX,)
 """Tables that belong to no version, because they can be computed from the others. These run at each start."""
 
@@ -576,6 +609,11 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ),
     ("", "SELECT * FROM share_keys ORDER BY number"),
     ("", "SELECT * FROM quotas ORDER BY subject"),
+    ("", "SELECT * FROM retention_rules ORDER BY 1"),
+    ("", "SELECT * FROM retention_locks ORDER BY 1"),
+    ("", "SELECT * FROM retention_pins ORDER BY 1, 2"),
+    ("", "SELECT * FROM retention_watched ORDER BY 1"),
+    ("", "SELECT * FROM retention_scans ORDER BY 1"),
     ("", "SELECT * FROM ledger_balances ORDER BY account"),
     ("", "SELECT * FROM ledger_payers ORDER BY share"),
     ("", "SELECT * FROM ledger_last_hour ORDER BY kind, number, account, units"),
@@ -616,12 +654,12 @@ def migrate(connection: sqlite3.Connection) -> None:
     )
     row = connection.execute("SELECT coalesce(max(version), 0) FROM migrations").fetchone()
     version = int(row[0])
-    if version > NEW_FORMAT_VERSION:
+    if version > RETENTION_VERSION:
         raise NewerProgramError(
-            f"metadata schema {version} is newer than this program's {NEW_FORMAT_VERSION}: upgrade WormFS"
+            f"metadata schema {version} is newer than this program's {RETENTION_VERSION}: upgrade WormFS"
         )
     for step in range(version, len(MIGRATIONS)):
         connection.executescript(
             f"BEGIN; {MIGRATIONS[step]} INSERT INTO migrations VALUES ({step + 1}); COMMIT;"
         )
-    connection.executescript(f"BEGIN; {''.join(NEW_FORMAT + DERIVED)} COMMIT;")
+    connection.executescript(f"BEGIN; {''.join(NEW_FORMAT + DERIVED)} {SCHEMA_RETENTION} COMMIT;")

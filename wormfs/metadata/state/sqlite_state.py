@@ -28,6 +28,7 @@ from wormfs.metadata.state.ledger import LedgerRows
 from wormfs.metadata.state.names import SqliteNames
 from wormfs.metadata.state.policies import SqlitePolicies
 from wormfs.metadata.state.quotas import QuotaRows
+from wormfs.metadata.state.retention import RetentionRows
 from wormfs.metadata.state.schema import migrate
 from wormfs.metadata.state.sessions import SqliteSessions
 from wormfs.metadata.state.share_keys import SqliteShareKeys
@@ -148,6 +149,7 @@ class SqliteState:
         self.accounts = SqliteAccounts(connection)
         self.hosted_days = SqliteHostedDays(connection)
         self.quotas = QuotaRows(connection)
+        self.retention = RetentionRows(connection, self.head)
         self.ledger = LedgerRows(connection, self.head)
         self.totals = TotalsTables(connection, self.head, self.inodes, self.names)
         self._open = False
@@ -161,6 +163,7 @@ class SqliteState:
         self.names.load()
         self.totals.load()
         self.quotas.load()
+        self.retention.load()
         self.ledger.load()
         self.sessions.load()
         self.policies.load()

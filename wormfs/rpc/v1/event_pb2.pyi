@@ -49,7 +49,7 @@ class OperationDone(_message.Message):
     def __init__(self, session_id: _Optional[int] = ..., operation: _Optional[int] = ..., acknowledged: _Optional[int] = ..., reply: _Optional[bytes] = ...) -> None: ...
 
 class Event(_message.Message):
-    __slots__ = ("cluster_formed", "policy_set", "node_registered", "disk_registered", "session_opened", "session_closed", "inode_made", "entry_linked", "entry_removed", "entry_renamed", "attributes_set", "xattr_set", "xattr_removed", "stripes_allocated", "stripes_abandoned", "file_written", "file_truncated", "orphan_freed", "chunks_collected", "master_elected", "stripe_replaced", "disk_forgotten", "numbers_skipped", "hole_punched", "unnamed_made", "flags_set", "access_times_set", "newer_program_needed", "policy_made", "policy_given", "settings_given", "job_set", "job_removed", "copies_begun", "chunks_moved", "range_copied", "access_enforced", "rights_set", "snapshot_taken", "snapshot_deleted", "snapshot_purged", "schedule_set", "share_made", "inodes_marked", "share_removed", "token_set", "token_removed", "certificate_issued", "authorities_set", "capability_key_made", "share_key_set", "account_set", "account_removed", "api_key_set", "api_key_removed", "login_begun", "logins_ended", "files_packed", "long_file_inlined", "stripe_hashed", "stripes_merged", "proofs_counted", "host_pardoned", "quota_set", "new_format_used", "patches_folded", "payer_set", "hour_begun", "hour_settled", "payment_booked")
+    __slots__ = ("cluster_formed", "policy_set", "node_registered", "disk_registered", "session_opened", "session_closed", "inode_made", "entry_linked", "entry_removed", "entry_renamed", "attributes_set", "xattr_set", "xattr_removed", "stripes_allocated", "stripes_abandoned", "file_written", "file_truncated", "orphan_freed", "chunks_collected", "master_elected", "stripe_replaced", "disk_forgotten", "numbers_skipped", "hole_punched", "unnamed_made", "flags_set", "access_times_set", "newer_program_needed", "policy_made", "policy_given", "settings_given", "job_set", "job_removed", "copies_begun", "chunks_moved", "range_copied", "access_enforced", "rights_set", "snapshot_taken", "snapshot_deleted", "snapshot_purged", "schedule_set", "retention_rule_set", "file_sealed", "file_unsealed", "governance_bypassed", "snapshot_lock_set", "retention_clock_set", "entries_watched", "file_unwatched", "share_made", "inodes_marked", "share_removed", "token_set", "token_removed", "certificate_issued", "authorities_set", "capability_key_made", "share_key_set", "account_set", "account_removed", "api_key_set", "api_key_removed", "login_begun", "logins_ended", "files_packed", "long_file_inlined", "stripe_hashed", "stripes_merged", "proofs_counted", "host_pardoned", "quota_set", "new_format_used", "patches_folded", "payer_set", "hour_begun", "hour_settled", "payment_booked")
     CLUSTER_FORMED_FIELD_NUMBER: _ClassVar[int]
     POLICY_SET_FIELD_NUMBER: _ClassVar[int]
     NODE_REGISTERED_FIELD_NUMBER: _ClassVar[int]
@@ -92,6 +92,14 @@ class Event(_message.Message):
     SNAPSHOT_DELETED_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_PURGED_FIELD_NUMBER: _ClassVar[int]
     SCHEDULE_SET_FIELD_NUMBER: _ClassVar[int]
+    RETENTION_RULE_SET_FIELD_NUMBER: _ClassVar[int]
+    FILE_SEALED_FIELD_NUMBER: _ClassVar[int]
+    FILE_UNSEALED_FIELD_NUMBER: _ClassVar[int]
+    GOVERNANCE_BYPASSED_FIELD_NUMBER: _ClassVar[int]
+    SNAPSHOT_LOCK_SET_FIELD_NUMBER: _ClassVar[int]
+    RETENTION_CLOCK_SET_FIELD_NUMBER: _ClassVar[int]
+    ENTRIES_WATCHED_FIELD_NUMBER: _ClassVar[int]
+    FILE_UNWATCHED_FIELD_NUMBER: _ClassVar[int]
     SHARE_MADE_FIELD_NUMBER: _ClassVar[int]
     INODES_MARKED_FIELD_NUMBER: _ClassVar[int]
     SHARE_REMOVED_FIELD_NUMBER: _ClassVar[int]
@@ -162,6 +170,14 @@ class Event(_message.Message):
     snapshot_deleted: SnapshotDeleted
     snapshot_purged: SnapshotPurged
     schedule_set: ScheduleSet
+    retention_rule_set: RetentionRuleSet
+    file_sealed: FileSealed
+    file_unsealed: FileUnsealed
+    governance_bypassed: GovernanceBypassed
+    snapshot_lock_set: SnapshotLockSet
+    retention_clock_set: RetentionClockSet
+    entries_watched: EntriesWatched
+    file_unwatched: FileUnwatched
     share_made: ShareMade
     inodes_marked: InodesMarked
     share_removed: ShareRemoved
@@ -190,7 +206,7 @@ class Event(_message.Message):
     hour_begun: HourBegun
     hour_settled: HourSettled
     payment_booked: PaymentBooked
-    def __init__(self, cluster_formed: _Optional[_Union[ClusterFormed, _Mapping]] = ..., policy_set: _Optional[_Union[PolicySet, _Mapping]] = ..., node_registered: _Optional[_Union[NodeRegistered, _Mapping]] = ..., disk_registered: _Optional[_Union[DiskRegistered, _Mapping]] = ..., session_opened: _Optional[_Union[SessionOpened, _Mapping]] = ..., session_closed: _Optional[_Union[SessionClosed, _Mapping]] = ..., inode_made: _Optional[_Union[InodeMade, _Mapping]] = ..., entry_linked: _Optional[_Union[EntryLinked, _Mapping]] = ..., entry_removed: _Optional[_Union[EntryRemoved, _Mapping]] = ..., entry_renamed: _Optional[_Union[EntryRenamed, _Mapping]] = ..., attributes_set: _Optional[_Union[AttributesSet, _Mapping]] = ..., xattr_set: _Optional[_Union[XattrSet, _Mapping]] = ..., xattr_removed: _Optional[_Union[XattrRemoved, _Mapping]] = ..., stripes_allocated: _Optional[_Union[StripesAllocated, _Mapping]] = ..., stripes_abandoned: _Optional[_Union[StripesAbandoned, _Mapping]] = ..., file_written: _Optional[_Union[FileWritten, _Mapping]] = ..., file_truncated: _Optional[_Union[FileTruncated, _Mapping]] = ..., orphan_freed: _Optional[_Union[OrphanFreed, _Mapping]] = ..., chunks_collected: _Optional[_Union[ChunksCollected, _Mapping]] = ..., master_elected: _Optional[_Union[MasterElected, _Mapping]] = ..., stripe_replaced: _Optional[_Union[StripeReplaced, _Mapping]] = ..., disk_forgotten: _Optional[_Union[DiskForgotten, _Mapping]] = ..., numbers_skipped: _Optional[_Union[NumbersSkipped, _Mapping]] = ..., hole_punched: _Optional[_Union[HolePunched, _Mapping]] = ..., unnamed_made: _Optional[_Union[UnnamedMade, _Mapping]] = ..., flags_set: _Optional[_Union[FlagsSet, _Mapping]] = ..., access_times_set: _Optional[_Union[AccessTimesSet, _Mapping]] = ..., newer_program_needed: _Optional[_Union[NewerProgramNeeded, _Mapping]] = ..., policy_made: _Optional[_Union[PolicyMade, _Mapping]] = ..., policy_given: _Optional[_Union[PolicyGiven, _Mapping]] = ..., settings_given: _Optional[_Union[SettingsGiven, _Mapping]] = ..., job_set: _Optional[_Union[JobSet, _Mapping]] = ..., job_removed: _Optional[_Union[JobRemoved, _Mapping]] = ..., copies_begun: _Optional[_Union[CopiesBegun, _Mapping]] = ..., chunks_moved: _Optional[_Union[ChunksMoved, _Mapping]] = ..., range_copied: _Optional[_Union[RangeCopied, _Mapping]] = ..., access_enforced: _Optional[_Union[AccessEnforced, _Mapping]] = ..., rights_set: _Optional[_Union[RightsSet, _Mapping]] = ..., snapshot_taken: _Optional[_Union[SnapshotTaken, _Mapping]] = ..., snapshot_deleted: _Optional[_Union[SnapshotDeleted, _Mapping]] = ..., snapshot_purged: _Optional[_Union[SnapshotPurged, _Mapping]] = ..., schedule_set: _Optional[_Union[ScheduleSet, _Mapping]] = ..., share_made: _Optional[_Union[ShareMade, _Mapping]] = ..., inodes_marked: _Optional[_Union[InodesMarked, _Mapping]] = ..., share_removed: _Optional[_Union[ShareRemoved, _Mapping]] = ..., token_set: _Optional[_Union[TokenSet, _Mapping]] = ..., token_removed: _Optional[_Union[TokenRemoved, _Mapping]] = ..., certificate_issued: _Optional[_Union[CertificateIssued, _Mapping]] = ..., authorities_set: _Optional[_Union[AuthoritiesSet, _Mapping]] = ..., capability_key_made: _Optional[_Union[CapabilityKeyMade, _Mapping]] = ..., share_key_set: _Optional[_Union[ShareKeySet, _Mapping]] = ..., account_set: _Optional[_Union[AccountSet, _Mapping]] = ..., account_removed: _Optional[_Union[AccountRemoved, _Mapping]] = ..., api_key_set: _Optional[_Union[ApiKeySet, _Mapping]] = ..., api_key_removed: _Optional[_Union[ApiKeyRemoved, _Mapping]] = ..., login_begun: _Optional[_Union[LoginBegun, _Mapping]] = ..., logins_ended: _Optional[_Union[LoginsEnded, _Mapping]] = ..., files_packed: _Optional[_Union[FilesPacked, _Mapping]] = ..., long_file_inlined: _Optional[_Union[LongFileInlined, _Mapping]] = ..., stripe_hashed: _Optional[_Union[StripeHashed, _Mapping]] = ..., stripes_merged: _Optional[_Union[StripesMerged, _Mapping]] = ..., proofs_counted: _Optional[_Union[ProofsCounted, _Mapping]] = ..., host_pardoned: _Optional[_Union[HostPardoned, _Mapping]] = ..., quota_set: _Optional[_Union[QuotaSet, _Mapping]] = ..., new_format_used: _Optional[_Union[NewFormatUsed, _Mapping]] = ..., patches_folded: _Optional[_Union[PatchesFolded, _Mapping]] = ..., payer_set: _Optional[_Union[PayerSet, _Mapping]] = ..., hour_begun: _Optional[_Union[HourBegun, _Mapping]] = ..., hour_settled: _Optional[_Union[HourSettled, _Mapping]] = ..., payment_booked: _Optional[_Union[PaymentBooked, _Mapping]] = ...) -> None: ...
+    def __init__(self, cluster_formed: _Optional[_Union[ClusterFormed, _Mapping]] = ..., policy_set: _Optional[_Union[PolicySet, _Mapping]] = ..., node_registered: _Optional[_Union[NodeRegistered, _Mapping]] = ..., disk_registered: _Optional[_Union[DiskRegistered, _Mapping]] = ..., session_opened: _Optional[_Union[SessionOpened, _Mapping]] = ..., session_closed: _Optional[_Union[SessionClosed, _Mapping]] = ..., inode_made: _Optional[_Union[InodeMade, _Mapping]] = ..., entry_linked: _Optional[_Union[EntryLinked, _Mapping]] = ..., entry_removed: _Optional[_Union[EntryRemoved, _Mapping]] = ..., entry_renamed: _Optional[_Union[EntryRenamed, _Mapping]] = ..., attributes_set: _Optional[_Union[AttributesSet, _Mapping]] = ..., xattr_set: _Optional[_Union[XattrSet, _Mapping]] = ..., xattr_removed: _Optional[_Union[XattrRemoved, _Mapping]] = ..., stripes_allocated: _Optional[_Union[StripesAllocated, _Mapping]] = ..., stripes_abandoned: _Optional[_Union[StripesAbandoned, _Mapping]] = ..., file_written: _Optional[_Union[FileWritten, _Mapping]] = ..., file_truncated: _Optional[_Union[FileTruncated, _Mapping]] = ..., orphan_freed: _Optional[_Union[OrphanFreed, _Mapping]] = ..., chunks_collected: _Optional[_Union[ChunksCollected, _Mapping]] = ..., master_elected: _Optional[_Union[MasterElected, _Mapping]] = ..., stripe_replaced: _Optional[_Union[StripeReplaced, _Mapping]] = ..., disk_forgotten: _Optional[_Union[DiskForgotten, _Mapping]] = ..., numbers_skipped: _Optional[_Union[NumbersSkipped, _Mapping]] = ..., hole_punched: _Optional[_Union[HolePunched, _Mapping]] = ..., unnamed_made: _Optional[_Union[UnnamedMade, _Mapping]] = ..., flags_set: _Optional[_Union[FlagsSet, _Mapping]] = ..., access_times_set: _Optional[_Union[AccessTimesSet, _Mapping]] = ..., newer_program_needed: _Optional[_Union[NewerProgramNeeded, _Mapping]] = ..., policy_made: _Optional[_Union[PolicyMade, _Mapping]] = ..., policy_given: _Optional[_Union[PolicyGiven, _Mapping]] = ..., settings_given: _Optional[_Union[SettingsGiven, _Mapping]] = ..., job_set: _Optional[_Union[JobSet, _Mapping]] = ..., job_removed: _Optional[_Union[JobRemoved, _Mapping]] = ..., copies_begun: _Optional[_Union[CopiesBegun, _Mapping]] = ..., chunks_moved: _Optional[_Union[ChunksMoved, _Mapping]] = ..., range_copied: _Optional[_Union[RangeCopied, _Mapping]] = ..., access_enforced: _Optional[_Union[AccessEnforced, _Mapping]] = ..., rights_set: _Optional[_Union[RightsSet, _Mapping]] = ..., snapshot_taken: _Optional[_Union[SnapshotTaken, _Mapping]] = ..., snapshot_deleted: _Optional[_Union[SnapshotDeleted, _Mapping]] = ..., snapshot_purged: _Optional[_Union[SnapshotPurged, _Mapping]] = ..., schedule_set: _Optional[_Union[ScheduleSet, _Mapping]] = ..., retention_rule_set: _Optional[_Union[RetentionRuleSet, _Mapping]] = ..., file_sealed: _Optional[_Union[FileSealed, _Mapping]] = ..., file_unsealed: _Optional[_Union[FileUnsealed, _Mapping]] = ..., governance_bypassed: _Optional[_Union[GovernanceBypassed, _Mapping]] = ..., snapshot_lock_set: _Optional[_Union[SnapshotLockSet, _Mapping]] = ..., retention_clock_set: _Optional[_Union[RetentionClockSet, _Mapping]] = ..., entries_watched: _Optional[_Union[EntriesWatched, _Mapping]] = ..., file_unwatched: _Optional[_Union[FileUnwatched, _Mapping]] = ..., share_made: _Optional[_Union[ShareMade, _Mapping]] = ..., inodes_marked: _Optional[_Union[InodesMarked, _Mapping]] = ..., share_removed: _Optional[_Union[ShareRemoved, _Mapping]] = ..., token_set: _Optional[_Union[TokenSet, _Mapping]] = ..., token_removed: _Optional[_Union[TokenRemoved, _Mapping]] = ..., certificate_issued: _Optional[_Union[CertificateIssued, _Mapping]] = ..., authorities_set: _Optional[_Union[AuthoritiesSet, _Mapping]] = ..., capability_key_made: _Optional[_Union[CapabilityKeyMade, _Mapping]] = ..., share_key_set: _Optional[_Union[ShareKeySet, _Mapping]] = ..., account_set: _Optional[_Union[AccountSet, _Mapping]] = ..., account_removed: _Optional[_Union[AccountRemoved, _Mapping]] = ..., api_key_set: _Optional[_Union[ApiKeySet, _Mapping]] = ..., api_key_removed: _Optional[_Union[ApiKeyRemoved, _Mapping]] = ..., login_begun: _Optional[_Union[LoginBegun, _Mapping]] = ..., logins_ended: _Optional[_Union[LoginsEnded, _Mapping]] = ..., files_packed: _Optional[_Union[FilesPacked, _Mapping]] = ..., long_file_inlined: _Optional[_Union[LongFileInlined, _Mapping]] = ..., stripe_hashed: _Optional[_Union[StripeHashed, _Mapping]] = ..., stripes_merged: _Optional[_Union[StripesMerged, _Mapping]] = ..., proofs_counted: _Optional[_Union[ProofsCounted, _Mapping]] = ..., host_pardoned: _Optional[_Union[HostPardoned, _Mapping]] = ..., quota_set: _Optional[_Union[QuotaSet, _Mapping]] = ..., new_format_used: _Optional[_Union[NewFormatUsed, _Mapping]] = ..., patches_folded: _Optional[_Union[PatchesFolded, _Mapping]] = ..., payer_set: _Optional[_Union[PayerSet, _Mapping]] = ..., hour_begun: _Optional[_Union[HourBegun, _Mapping]] = ..., hour_settled: _Optional[_Union[HourSettled, _Mapping]] = ..., payment_booked: _Optional[_Union[PaymentBooked, _Mapping]] = ...) -> None: ...
 
 class ProofsCounted(_message.Message):
     __slots__ = ("hosted_days", "hours", "inode", "stripe_index")
@@ -235,6 +251,84 @@ class SettingsGiven(_message.Message):
     compression: str
     dedup: str
     def __init__(self, inode: _Optional[int] = ..., compression: _Optional[str] = ..., dedup: _Optional[str] = ...) -> None: ...
+
+class RetentionRuleSet(_message.Message):
+    __slots__ = ("inode", "mode", "period_s", "quiet_s")
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    MODE_FIELD_NUMBER: _ClassVar[int]
+    PERIOD_S_FIELD_NUMBER: _ClassVar[int]
+    QUIET_S_FIELD_NUMBER: _ClassVar[int]
+    inode: int
+    mode: int
+    period_s: int
+    quiet_s: int
+    def __init__(self, inode: _Optional[int] = ..., mode: _Optional[int] = ..., period_s: _Optional[int] = ..., quiet_s: _Optional[int] = ...) -> None: ...
+
+class FileSealed(_message.Message):
+    __slots__ = ("inode", "mode", "until_ns", "legal_hold", "release_ns", "directories")
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    MODE_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_NS_FIELD_NUMBER: _ClassVar[int]
+    LEGAL_HOLD_FIELD_NUMBER: _ClassVar[int]
+    RELEASE_NS_FIELD_NUMBER: _ClassVar[int]
+    DIRECTORIES_FIELD_NUMBER: _ClassVar[int]
+    inode: int
+    mode: int
+    until_ns: int
+    legal_hold: bool
+    release_ns: int
+    directories: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, inode: _Optional[int] = ..., mode: _Optional[int] = ..., until_ns: _Optional[int] = ..., legal_hold: _Optional[bool] = ..., release_ns: _Optional[int] = ..., directories: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class FileUnsealed(_message.Message):
+    __slots__ = ("inode",)
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    inode: int
+    def __init__(self, inode: _Optional[int] = ...) -> None: ...
+
+class GovernanceBypassed(_message.Message):
+    __slots__ = ("inode", "until_ns")
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_NS_FIELD_NUMBER: _ClassVar[int]
+    inode: int
+    until_ns: int
+    def __init__(self, inode: _Optional[int] = ..., until_ns: _Optional[int] = ...) -> None: ...
+
+class SnapshotLockSet(_message.Message):
+    __slots__ = ("number", "mode", "until_ns", "legal_hold", "release_ns")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    MODE_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_NS_FIELD_NUMBER: _ClassVar[int]
+    LEGAL_HOLD_FIELD_NUMBER: _ClassVar[int]
+    RELEASE_NS_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    mode: int
+    until_ns: int
+    legal_hold: bool
+    release_ns: int
+    def __init__(self, number: _Optional[int] = ..., mode: _Optional[int] = ..., until_ns: _Optional[int] = ..., legal_hold: _Optional[bool] = ..., release_ns: _Optional[int] = ...) -> None: ...
+
+class RetentionClockSet(_message.Message):
+    __slots__ = ("clock_ns",)
+    CLOCK_NS_FIELD_NUMBER: _ClassVar[int]
+    clock_ns: int
+    def __init__(self, clock_ns: _Optional[int] = ...) -> None: ...
+
+class EntriesWatched(_message.Message):
+    __slots__ = ("directory", "inodes", "after")
+    DIRECTORY_FIELD_NUMBER: _ClassVar[int]
+    INODES_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    directory: int
+    inodes: _containers.RepeatedScalarFieldContainer[int]
+    after: bytes
+    def __init__(self, directory: _Optional[int] = ..., inodes: _Optional[_Iterable[int]] = ..., after: _Optional[bytes] = ...) -> None: ...
+
+class FileUnwatched(_message.Message):
+    __slots__ = ("inode",)
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    inode: int
+    def __init__(self, inode: _Optional[int] = ...) -> None: ...
 
 class QuotaSet(_message.Message):
     __slots__ = ("subject", "bytes_max", "files_max")
