@@ -194,7 +194,7 @@ class FileSystem:
         flushing = FlushRequests(session, inodes, leases, locks, self._losses, self.own, options)
         sparse = SparseFiles(session, inodes, self.caches, leases, writer, writing, locks, options)
         search = DataSearch(session, maps)
-        sharing = StripeSharer(session, leases, sparse, locks)
+        sharing = StripeSharer(session, inodes, leases, sparse, locks)
         copying = CopyRequests(maps, search, reading, writing, sparse, sharing)
         self.read = reading.read
         local = LocalBlocks() if options.local_reads else None
@@ -209,6 +209,7 @@ class FileSystem:
         self.allocate = sparse.allocate
         self.seek = search.seek
         self.copy_range = copying.copy_range
+        self.share_slices = sharing.share_slices
         self.known_read = known.known_read
         self.known_flush = known.known_flush
 

@@ -10,6 +10,7 @@ from typing import Any, Concatenate, TypeVar
 from wormfs.core import events as ev
 from wormfs.core.auth.identities import Kind
 from wormfs.core.content.copying import plan_copy
+from wormfs.core.content.joining import plan_append
 from wormfs.core.content.packs import new_pack, plan_packed
 from wormfs.core.errors import DataLossError
 from wormfs.core.layout import owners
@@ -362,6 +363,15 @@ def _range_copied(state: State, event: ev.RangeCopied, at: At, change: ContentCh
     state.content.share_stripes(real_inode(event.source), *indexes)  # a snapshot shows the file's rows, too
     state.content.share_stripes(real_inode(event.source), *overlay_indexes(*indexes))
     _content_changed(state, change)
+
+
+@_applies(ev.SlicesAppended)
+def _slices_appended(
+    state: State, event: ev.SlicesAppended, at: At, change: ContentChange | None = None
+) -> None:
+    for source, index in zip(event.inodes, event.indexes, strict=True):
+        state.content.share_stripes(real_inode(source), index, index + 1)
+    _content_changed(state, change or plan_append(state, _inode(state, event.inode), event, at))
 
 
 @_applies(ev.OrphanFreed)

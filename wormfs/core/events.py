@@ -11,7 +11,7 @@ from wormfs.core.auth.rights import ApiKey, Rights
 from wormfs.core.auth.tokens import Certificate, Token
 from wormfs.core.model.bookings import HourItem
 from wormfs.core.model.jobs import Job
-from wormfs.core.model.records import Extent, HostedDay, RangePatches, Stripe
+from wormfs.core.model.records import Extent, HostedDay, RangePatches, Span, Stripe
 from wormfs.core.types import Policy
 
 
@@ -338,6 +338,24 @@ class RangeCopied(ContentEvent):
     source: int
     source_offset_bytes: int
     length_bytes: int
+    size_bytes: int
+    mtime_ns: int
+
+
+@dataclass(frozen=True, slots=True)
+class SlicesAppended(ContentEvent):
+    """A file grew by segments of stripes that other files have (core/content/joining.py).
+
+    `inodes`, `indexes`, `lengths_bytes`: the source of each segment, its stripe there, and its length.
+    """
+
+    inode: int
+    stripes: tuple[Stripe, ...]
+    patches: tuple[RangePatches, ...]
+    gaps: tuple[Span, ...]
+    inodes: tuple[int, ...]
+    indexes: tuple[int, ...]
+    lengths_bytes: tuple[int, ...]
     size_bytes: int
     mtime_ns: int
 

@@ -11,7 +11,7 @@ from wormfs.core.events import Event, RetentionEvent
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
-from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
+from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, slices_pb2, types_pb2
 
 
 class FormatGate:
@@ -56,6 +56,13 @@ class FormatGate:
         """As `require`, for a commit with an overlay."""
         if not self._machine.remembered(request):
             self.require("overlays")
+
+    def check_append(self, request: slices_pb2.AppendSlicesRequest) -> None:
+        """As `require`, for joined files. Mounts of release 0.4.0 read them, but its nodes lack the event."""
+        if not self._machine.remembered(request):
+            self.require("joined files")
+            if not self._nodes.have_one_version:
+                raise NotSupportedError("a node may run an older program, which knows no joined files")
 
     def check_reply(self, session: int, reply: object) -> None:
         """Keep content in the new format from an older mount, which connected later.

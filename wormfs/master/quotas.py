@@ -90,6 +90,8 @@ class Quotas:
                 raise UnsettledError([inode], openers)
         self._check_space(state, amounts, settled)
         ledger.take(amounts)
+        if growth.loans:
+            ledger.lend(state, growth.loans)
 
     def _check_request(self, state: SqliteState, request: Message, decision: Decision) -> None:
         """Never refuse what a mount has answered under its reservations.

@@ -46,7 +46,7 @@ from wormfs.metadata.machine.machine import Machine, Outcome
 from wormfs.metadata.operations import names
 from wormfs.metadata.operations.record import Operation
 from wormfs.rpc.registry import Connection, DataBuffer, RequestContext
-from wormfs.rpc.v1 import metadata_pb2
+from wormfs.rpc.v1 import metadata_pb2, slices_pb2
 
 
 class Requests:
@@ -172,6 +172,8 @@ class Requests:
         """
         if isinstance(request, metadata_pb2.CommitWriteRequest) and request.patches:
             self._formats.check_commit(request)
+        elif isinstance(request, slices_pb2.AppendSlicesRequest):
+            self._formats.check_append(request)
         shares = isinstance(request, metadata_pb2.ShareRangeRequest)
         punches = isinstance(request, metadata_pb2.PunchHoleRequest) and request.length_bytes
         mounts = self._admission.notes.values()

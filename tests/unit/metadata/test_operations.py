@@ -95,6 +95,8 @@ OTHER_NUMBERS = frozenset(
         "offset_bytes",
         "source_offset_bytes",
         "length_bytes",
+        "offsets_bytes",
+        "lengths_bytes",
         "start",
         "end",
         "owner",

@@ -14,7 +14,7 @@ from wormfs.client.content.patch_map import PatchPage
 from wormfs.client.content.pieces import DirtyStripe, Piece, total_bytes
 from wormfs.core.layout.file_map import inline_limit_bytes
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, INLINE_MAX_BYTES, PAGE_OVERLAYS_MAX, RANGE_PATCHES_MAX
-from wormfs.core.model.patches import OVERLAY_PAGES, overlays_in, page_of
+from wormfs.core.model.patches import OVERLAY_PAGES, overlays_in, page_of, unpack
 
 SCATTERED_SHARE = 4
 """Bytes go into an overlay only if their stripe is at least so many times as long."""
@@ -132,9 +132,19 @@ def _is_full(state: InodeState, each: Scattered) -> bool:
     patches = state.patches(each.index)
     count = patches.count + len(each.extents) + len(each.dirty.pieces) + len(each.dirty.ranges)
     share = (_STAGGER + 1 + each.index % _STAGGER) / (2 * _STAGGER)
-    return (
-        count > share * RANGE_PATCHES_MAX / 2
-        or patches.total_bytes + each.total_bytes > share * state.stripe_size_bytes
+    excess_bytes = patches.total_bytes + each.total_bytes - share * state.stripe_size_bytes
+    return count > share * RANGE_PATCHES_MAX / 2 or (
+        excess_bytes > 0 and excess_bytes > _joined_bytes(state, each.index)
+    )
+
+
+def _joined_bytes(state: InodeState, index: int) -> int:
+    """Bytes that a range has from other files in the place of a stripe. They are no waste."""
+    stripe, page = state.stripes.get(index), state.patch_pages.get(page_of(index)) or PatchPage()
+    return sum(
+        length
+        for start, length, number, _ in unpack(state.patches(index).packed)
+        if page.overlays[number].file and (stripe is None or start >= stripe.valid_bytes)
     )
 
 

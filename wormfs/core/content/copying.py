@@ -49,12 +49,7 @@ def decide_copy(
         raise InvalidError(f"inode {inode}: it cannot be copied over itself")
     size = row.stripe_size_bytes
     copied = Span(source_offset_bytes, 0)
-    if (
-        size == from_row.stripe_size_bytes
-        and file_policy(view, row) == file_policy(view, from_row)
-        and share_of(view, row) == share_of(view, from_row)
-        and newest_key(view, row.share) == newest_key(view, from_row.share)
-    ):
+    if are_stored_alike(view, row, from_row) and share_of(view, row) == share_of(view, from_row):
         ends = from_row.size_bytes - source_offset_bytes, row.size_bytes - offset_bytes
         length = shareable_bytes(size, source_offset_bytes, offset_bytes, length_bytes, *ends)
         copied = copied._replace(length_bytes=length)
@@ -71,6 +66,15 @@ def decide_copy(
     if not has_space(view, inode, [each for each in change.stripes if each.index >= OVERLAY_FIRST_INDEX]):
         raise NotSupportedError(f"inode {inode} has no space for the overlays of inode {source}")
     return Decision((event,), change.inode, (Touch(inode, (), True, True),), change=change)
+
+
+def are_stored_alike(view: StateView, one: Inode, other: Inode) -> bool:
+    """Whether two files have the same stripe size, policy and key."""
+    return (
+        one.stripe_size_bytes == other.stripe_size_bytes
+        and file_policy(view, one) == file_policy(view, other)
+        and newest_key(view, one.share) == newest_key(view, other.share)
+    )
 
 
 def shareable_bytes(

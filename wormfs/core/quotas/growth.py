@@ -2,6 +2,7 @@
 
 A file weighs its size, or its largest reservation if that is more. It weighs on a directory once for each
 name there, and on its owner once. An open file without a name weighs as before, but is no file.
+What it shares with the files that it was joined from weighs once (loans.py).
 """
 
 import stat
@@ -14,10 +15,11 @@ from wormfs.core import events as ev
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import Amount
 from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.quotas.loans import Loan, Loans
 from wormfs.core.quotas.subjects import used, user_subject
 from wormfs.core.state import StateView
 
-_Resizing = ev.FileWritten | ev.FileTruncated | ev.HolePunched | ev.RangeCopied
+_Resizing = ev.FileWritten | ev.FileTruncated | ev.HolePunched | ev.RangeCopied | ev.SlicesAppended
 _GROWING = ev.InodeMade | ev.EntryLinked | ev.EntryRenamed | _Resizing
 
 
@@ -31,6 +33,8 @@ def may_grow(events: Iterable[ev.Event]) -> bool:
 
 class Promises(Protocol):
     """What weighs on quotas, but is not in the metadata."""
+
+    loans: Loans
 
     def promised_inodes(self) -> Iterable[int]:
         """At least the files for which the other two methods return something."""
@@ -66,6 +70,8 @@ class Growth:
         """Files with a reservation that the events move, or change otherwise."""
         self.entering: set[int] = set()
         """Existing files that had no quota, and have one now."""
+        self.loans: dict[int, Loan] = {}
+        """Those that the events make or raise, by lender."""
         self.moves_tree = False
         """An existing directory is below other quotas now."""
 
@@ -86,9 +92,11 @@ class Growth:
     def weight_bytes(self, inode: int) -> int:
         """A file's size, or its largest reservation."""
         node = self._node(inode)
-        return (
-            0 if node is None or node.is_dir else max(node.size_bytes, self._promises.reserved_bytes(inode))
-        )
+        if node is None or node.is_dir:
+            return 0
+        # A borrower that is truncated must not weigh less than its loans take off.
+        borrowed_bytes = 0 if node.homes else self._promises.loans.borrowed_bytes.get(inode, 0)
+        return max(node.size_bytes, self._promises.reserved_bytes(inode), borrowed_bytes)
 
     def add_promises(self) -> "Growth":
         """Add all that weighs, but is not in the totals: reservations, and open files without a name."""
@@ -97,6 +105,7 @@ class Growth:
                 beyond_bytes = self.weight_bytes(inode) - (node.size_bytes if node.homes else 0)
                 for subject, times in self._charged(inode, node):
                     self.bytes[subject] += times * beyond_bytes
+        self._deduct_loans(self._promises.loans.by_lender, 1)
         return self
 
     def add_events(self, events: Iterable[ev.Event]) -> "Growth":
@@ -119,9 +128,44 @@ class Growth:
                     for node in self._changing(event.inode):
                         node.uid = event.uid
                 case _ if isinstance(event, _Resizing):
-                    for node in self._changing(event.inode):
+                    for node in self._changing(event.inode, only_size=True):
                         node.size_bytes = self._size_after(event)
+                    if isinstance(event, ev.SlicesAppended):
+                        self._borrow(event)
         return self
+
+    def _loan(self, lender: int) -> Loan | None:
+        loan = self.loans.get(lender) or self._promises.loans.by_lender.get(lender)
+        return loan if loan is not None and self.may_borrow(loan.borrower) else None
+
+    def may_borrow(self, inode: int) -> bool:
+        """Whether a file is open, and has no name."""
+        node = self._node(inode)
+        return node is not None and not node.homes and self._promises.last_home(inode) is not None
+
+    def _borrow(self, event: ev.SlicesAppended) -> None:
+        if not self.may_borrow(event.inode) or not self.weights(event.inode):
+            return
+        self._deduct_loans(set(event.inodes), -1)
+        for lender, length_bytes in zip(event.inodes, event.lengths_bytes, strict=True):
+            loan = self._loan(lender) or Loan(event.inode, 0)
+            # Only files with names lend: a chain of borrowers would multiply one file.
+            if loan.borrower == event.inode and (node := self._node(lender)) is not None and node.homes:
+                self.loans[lender] = Loan(event.inode, loan.length_bytes + length_bytes)
+        self._deduct_loans(set(event.inodes), 1)
+
+    def _deduct_loans(self, lenders: Iterable[int], sign: int) -> None:
+        """Take loans off the subjects that lender and borrower both weigh on; -1 puts them back."""
+        common: dict[tuple[int | None, ...], set[int]] = {}  # the parts of an upload all have the same
+        for lender in lenders:
+            if (loan := self._loan(lender)) is None or (node := self._node(lender)) is None:
+                continue
+            key = loan.borrower, node.uid, self._promises.last_home(lender), *node.homes
+            if key not in common:
+                borrower = self._charged(loan.borrower, self._nodes[loan.borrower])
+                common[key] = dict(borrower).keys() & dict(self._charged(lender, node))
+            for subject in common[key]:
+                self.bytes[subject] -= sign * min(loan.length_bytes, node.size_bytes)
 
     def _size_after(self, event: _Resizing) -> int:
         """The first step of a clone needs space for all steps, because it may replace a file."""
@@ -163,14 +207,17 @@ class Growth:
                     self.files[each] += sign * files
             self._parents[directory] = target
 
-    def _changing(self, inode: int) -> Iterator[_ProjectedInode]:
+    def _changing(self, inode: int, *, only_size: bool = False) -> Iterator[_ProjectedInode]:
         """Yields the inode once, if it exists. Adds the difference that the caller makes."""
         node = self._node(inode)
         if node is not None:
+            lenders = [inode] if only_size else [inode, *self._promises.loans.lenders(inode)]
+            self._deduct_loans(lenders, -1)
             had_quota = self._add(inode, node, -1)
             if self._promises.reserved_bytes(inode):
                 self.changed.add(inode)
             yield node
+            self._deduct_loans(lenders, 1)
             if self._add(inode, node, 1) and not had_quota and not node.is_dir:
                 self.entering.add(inode)
 

@@ -17,6 +17,7 @@ from wormfs.core.leases.table import LeaseTable
 from wormfs.core.limits import GRANTED_NUMBERS_MAX, NEW_FILE_RESERVATION_BYTES
 from wormfs.core.model.records import Amount
 from wormfs.core.quotas.growth import Growth
+from wormfs.core.quotas.loans import Loan, Loans
 from wormfs.core.quotas.subjects import quotas_over, used
 from wormfs.core.state import StateView
 
@@ -63,6 +64,7 @@ class ReservationTable:
         """Sizes in bytes, by inode and session. A reservation ends when its session closes the file."""
         self.nameless: dict[int, int] = {}
         """Open files without a name, each with the nearest directory with a quota that it was in, or 0."""
+        self.loans = Loans()
         self.answering: dict[int, set[int]] = {}
         """By session: the quotas below which it has exclusive leases. OWN_AMOUNT of each is promised."""
         self._spaces: dict[
@@ -128,6 +130,12 @@ class ReservationTable:
             if subject in self._spaces:
                 grown = Amount(max(0, amount.bytes), max(0, amount.files))
                 self._spaces[subject] = self._spaces[subject].minus(grown)
+
+    def lend(self, view: StateView, loans: Mapping[int, Loan]) -> None:
+        """Note the loans of a decision that is about to be logged, and forget those that have ended."""
+        growth = self.growth(view)
+        self.loans.end(lambda borrower: not growth.may_borrow(borrower))
+        self.loans.update(loans)
 
     def holders(self, view: StateView, subjects: set[int]) -> set[int]:
         """The sessions that may give space of these quotas back, apart from `answering`."""
@@ -203,6 +211,7 @@ class ReservationTable:
                 del self.reservations[inode]
         for inode in [each for each in self.nameless if not self._leases.is_open(each)]:
             del self.nameless[inode]
+        self.loans.end(lambda borrower: borrower not in self.nameless)
         for session in list(self.answering):
             self.end_answers(session)
         self._prune_at = _PRUNED_FROM + 2 * max(len(self.reservations), len(self.nameless))

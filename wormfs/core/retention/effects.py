@@ -44,7 +44,9 @@ def follow(state: State, event: ev.Event, at: At) -> None:
     """Keep pins and quiet periods right after any other event. Needed only once retention is used."""
     table = state.retention
     match event:
-        case ev.FileWritten() | ev.FileTruncated() | ev.HolePunched() | ev.RangeCopied():
+        case (
+            ev.FileWritten() | ev.FileTruncated() | ev.HolePunched() | ev.RangeCopied() | ev.SlicesAppended()
+        ):
             table.restart_quiet(event.inode, estimate_ns(table.tick, at.time_ns))
         case ev.InodeMade() | ev.EntryLinked():
             _watch(state, event.parent, (event.inode,), at)

@@ -20,6 +20,7 @@ _OF_INODE = {
     "file_written": "wrote",
     "file_truncated": "truncated",
     "hole_punched": "made a hole in",
+    "slices_appended": "copied data into",
     "range_copied": "copied data into",
 }
 

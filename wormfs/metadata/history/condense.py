@@ -25,6 +25,7 @@ LEFT_OUT: dict[str, tuple[str, ...]] = {
     "file_truncated": (),
     "hole_punched": (),
     "range_copied": (),
+    "slices_appended": ("stripes", "patches", "gaps", "inodes", "indexes", "lengths_bytes"),
     "master_elected": (),
 }
 """The events that are kept, and which of their fields are not."""

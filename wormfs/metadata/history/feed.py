@@ -9,7 +9,7 @@ from wormfs.metadata.history.places import OF_INODE, PastPaths
 from wormfs.rpc.v1 import audit_pb2, event_pb2
 
 BATCH_CHANGES = 20_000
-_OF_CONTENT = frozenset(("file_written", "file_truncated", "hole_punched", "range_copied"))
+_OF_CONTENT = frozenset(("file_written", "file_truncated", "hole_punched", "range_copied", "slices_appended"))
 
 Way = Sequence[tuple[int, str]]
 """A path from the root: each directory with the name in it. Names are Latin-1, so JSON keeps their bytes."""

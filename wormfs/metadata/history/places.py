@@ -25,6 +25,7 @@ OF_INODE = frozenset(
         "file_truncated",
         "hole_punched",
         "range_copied",
+        "slices_appended",
     }
 )
 """Events that name an inode by its number only."""

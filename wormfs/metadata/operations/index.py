@@ -5,13 +5,22 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from wormfs.metadata.operations import attributes, cloning, content, delegated, names, saving_space, sessions
+from wormfs.metadata.operations import (
+    attributes,
+    cloning,
+    content,
+    delegated,
+    joining,
+    names,
+    saving_space,
+    sessions,
+)
 from wormfs.metadata.operations.record import Operation
 from wormfs.rpc.methods import Method
 
 OPERATIONS: tuple[Operation[Any, Any], ...] = tuple(
     value
-    for module in (attributes, cloning, content, names, delegated, saving_space, sessions)
+    for module in (attributes, cloning, content, joining, names, delegated, saving_space, sessions)
     for value in vars(module).values()
     if isinstance(value, Operation)
 )

@@ -5,6 +5,7 @@ import warnings
 
 from wormfs.rpc.v1 import filesystem_pb2 as wormfs_dot_v1_dot_filesystem__pb2
 from wormfs.rpc.v1 import metadata_pb2 as wormfs_dot_v1_dot_metadata__pb2
+from wormfs.rpc.v1 import slices_pb2 as wormfs_dot_v1_dot_slices__pb2
 from wormfs.rpc.v1 import types_pb2 as wormfs_dot_v1_dot_types__pb2
 
 GRPC_GENERATED_VERSION = '1.85.1'
@@ -202,6 +203,11 @@ class MetadataStub:
                 '/wormfs.v1.Metadata/ShareRange',
                 request_serializer=wormfs_dot_v1_dot_metadata__pb2.ShareRangeRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_metadata__pb2.ShareRangeReply.FromString,
+                _registered_method=True)
+        self.AppendSlices = channel.unary_unary(
+                '/wormfs.v1.Metadata/AppendSlices',
+                request_serializer=wormfs_dot_v1_dot_slices__pb2.AppendSlicesRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_slices__pb2.AppendSlicesReply.FromString,
                 _registered_method=True)
         self.AcquireLock = channel.unary_unary(
                 '/wormfs.v1.Metadata/AcquireLock',
@@ -497,10 +503,17 @@ class MetadataServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def AcquireLock(self, request, context):
+    def AppendSlices(self, request, context):
         """ESTALE without the target's write lease, EOPNOTSUPP
         where the client must copy the bytes itself
-        flock(2) or fcntl(2)
+        as ShareRange, at any alignment
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AcquireLock(self, request, context):
+        """flock(2) or fcntl(2)
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -743,6 +756,11 @@ def add_MetadataServicer_to_server(servicer, server):
                     servicer.ShareRange,
                     request_deserializer=wormfs_dot_v1_dot_metadata__pb2.ShareRangeRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_metadata__pb2.ShareRangeReply.SerializeToString,
+            ),
+            'AppendSlices': grpc.unary_unary_rpc_method_handler(
+                    servicer.AppendSlices,
+                    request_deserializer=wormfs_dot_v1_dot_slices__pb2.AppendSlicesRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_slices__pb2.AppendSlicesReply.SerializeToString,
             ),
             'AcquireLock': grpc.unary_unary_rpc_method_handler(
                     servicer.AcquireLock,
@@ -1693,6 +1711,33 @@ class Metadata:
             '/wormfs.v1.Metadata/ShareRange',
             wormfs_dot_v1_dot_metadata__pb2.ShareRangeRequest.SerializeToString,
             wormfs_dot_v1_dot_metadata__pb2.ShareRangeReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AppendSlices(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Metadata/AppendSlices',
+            wormfs_dot_v1_dot_slices__pb2.AppendSlicesRequest.SerializeToString,
+            wormfs_dot_v1_dot_slices__pb2.AppendSlicesReply.FromString,
             options,
             channel_credentials,
             insecure,

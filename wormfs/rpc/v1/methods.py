@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, shares_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -146,6 +146,7 @@ METADATA_ALLOCATE_STRIPES = Method("wormfs.v1.Metadata/AllocateStripes", metadat
 METADATA_COMMIT_WRITE = Method("wormfs.v1.Metadata/CommitWrite", metadata_pb2.CommitWriteRequest, filesystem_pb2.AttrReply)
 METADATA_PUNCH_HOLE = Method("wormfs.v1.Metadata/PunchHole", metadata_pb2.PunchHoleRequest, filesystem_pb2.AttrReply)
 METADATA_SHARE_RANGE = Method("wormfs.v1.Metadata/ShareRange", metadata_pb2.ShareRangeRequest, metadata_pb2.ShareRangeReply)
+METADATA_APPEND_SLICES = Method("wormfs.v1.Metadata/AppendSlices", slices_pb2.AppendSlicesRequest, slices_pb2.AppendSlicesReply)
 METADATA_ACQUIRE_LOCK = Method("wormfs.v1.Metadata/AcquireLock", metadata_pb2.AcquireLockRequest, metadata_pb2.AcquireLockReply)
 METADATA_FIND_LOCK = Method("wormfs.v1.Metadata/FindLock", metadata_pb2.FindLockRequest, metadata_pb2.FindLockReply)
 METADATA_CHANGE_LOCKS = Method("wormfs.v1.Metadata/ChangeLocks", metadata_pb2.ChangeLocksRequest, types_pb2.Empty)
