@@ -95,6 +95,7 @@ MODULES = {
     "wormfs.node.admin.hosts": "wormfs.hosting.admin.hosts",
     "wormfs.node.admin.sign_up": "wormfs.hosting.admin.sign_up",
     "wormfs.node.admin.storage_credits": "wormfs.hosting.admin.storage_credits",
+    "wormfs.node.admin_process": "wormfs.node.children.supervision",
     "wormfs.node.chunks.proving": "wormfs.hosting.proof_service",
     "wormfs.node.hosted_role": "wormfs.hosting.hosted_role",
     "wormfs.node.hosts": "wormfs.hosting.workers",
@@ -113,6 +114,8 @@ MODULES = {
     "wormfs.sim.owner": "wormfs.sim.delegate",
     "wormfs.web.files.transfer": "wormfs.fs.spools",
     "wormfs.web.files.uploads": "wormfs.fs.uploads",
+    "wormfs.web.http.certificate": "wormfs.node.children.certificate",
+    "wormfs.web.visitors": "wormfs.node.visitors",
     "wormfs.workers.folding": "wormfs.workers.compaction",
     "wormfs.workers.given_up": "wormfs.workers.marked_out",
 }

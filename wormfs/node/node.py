@@ -16,7 +16,7 @@ from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import DataLossError, WrongClusterError
 from wormfs.discovery.search import note_found
 from wormfs.metadata.machine.machine import Machine
-from wormfs.node.admin_process import keep_admin_running
+from wormfs.node.children.supervision import keep_admin_running
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.hosting_port import NO_HOSTING, NodeHosting
 from wormfs.node.master_role import MasterRole

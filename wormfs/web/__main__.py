@@ -9,6 +9,7 @@ from pathlib import Path
 import trio
 
 from wormfs.core.errors import ConfigError, WormError
+from wormfs.node.children.certificate import WebCertificate
 from wormfs.node.logging import set_up_logging
 from wormfs.node.user import become_node_user
 from wormfs.rpc.local_identity import as_node
@@ -16,7 +17,6 @@ from wormfs.rpc.memory import raise_mmap_threshold
 from wormfs.rpc.sockets import listen
 from wormfs.settings.node import NodeConfig, load_node_config
 from wormfs.web.app import make_app
-from wormfs.web.http.certificate import WebCertificate
 from wormfs.web.http.server import serve_https
 from wormfs.web.services import Services
 
@@ -31,7 +31,7 @@ def main() -> int:
     parser.add_argument("--from-node", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     try:
-        # See node/admin_process.py: only the parent process can write to this pipe.
+        # See node/children/supervision.py: only the parent process can write to this pipe.
         config = pickle.load(sys.stdin.buffer) if arguments.from_node else load_node_config(arguments.config)
         become_node_user(config, take_folders=False)
         set_up_logging(config.log.level, as_json=config.log.json, node=config.name)

@@ -2,14 +2,14 @@
 
 import trio
 
+from wormfs.node.children.certificate import WebCertificate
+from wormfs.node.visitors import OwnNode
 from wormfs.settings.node import NodeConfig
 from wormfs.web.files.links import Links
 from wormfs.web.files.places import VisitorPaths
-from wormfs.web.http.certificate import WebCertificate
 from wormfs.web.live.cluster_watch import ClusterWatch
 from wormfs.web.live.folder_watch import FolderWatches
 from wormfs.web.live.journal import Journal
-from wormfs.web.visitors import OwnNode
 
 
 class Services:

@@ -6,11 +6,11 @@ from pydantic import Field, create_model
 
 from wormfs.client.status import ask_status, raw_space, survival_text
 from wormfs.core.errors import WormError
+from wormfs.node.visitors import OwnNode
 from wormfs.rpc import methods as m
 from wormfs.rpc.hidden_paths import hide_in_jobs
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.web.models import Int64, reply_model, to_json
-from wormfs.web.visitors import OwnNode
 
 _ASK_S = 7.0
 _SEARCH_S = 3.0

@@ -17,13 +17,13 @@ from wormfs.fs.errors import named
 from wormfs.fs.namespace import is_directory
 from wormfs.fs.replacing import TEMPORARY_PREFIX
 from wormfs.fs.uploads import PREFIX
+from wormfs.node.visitors import Visitor
 from wormfs.rpc.v1.types_pb2 import Attributes
 from wormfs.web.api.callers import Caller, Parts
 from wormfs.web.api.downloads import send_range
 from wormfs.web.api.files import DirectoryQuery
 from wormfs.web.files.places import VisitorPath, split_path
 from wormfs.web.http.streaming import BYTES, Writer, WrittenResponse, disposition
-from wormfs.web.visitors import Visitor
 
 router = APIRouter(tags=["files"])
 LEFT_OUT = b"WORMFS-LEFT-OUT.txt"

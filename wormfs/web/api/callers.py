@@ -6,10 +6,10 @@ from fastapi import Depends
 from starlette.requests import HTTPConnection
 
 from wormfs.core.errors import NotPermittedError, UnknownCallerError
+from wormfs.node.visitors import Visitor
 from wormfs.rpc.sockets import TcpAddress
 from wormfs.rpc.v1 import people_pb2
 from wormfs.web.services import Services
-from wormfs.web.visitors import Visitor
 
 COOKIE = "__Host-wormfs"
 """With this prefix browsers take the cookie over HTTPS only, and from no other host of the domain."""

@@ -10,6 +10,7 @@ from pydantic import BaseModel, Field
 from wormfs.client.checkpoint_download import MAKE_S, PIECE_S
 from wormfs.core.auth.access import Permission
 from wormfs.core.errors import DataLossError, ProtocolError, UnavailableError, WormError
+from wormfs.node.visitors import CALL_S, LONG_CALL_S
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import audit_pb2, cluster_pb2, monitoring_pb2, replication_pb2
 from wormfs.web.api.callers import Caller
@@ -17,7 +18,6 @@ from wormfs.web.api.operation_routes import LINES, replies_as_lines
 from wormfs.web.http.streaming import BYTES, Writer, WrittenResponse, disposition
 from wormfs.web.models import Input, Text, TimeNs, reply_model, to_json
 from wormfs.web.status import Status, cluster_status
-from wormfs.web.visitors import CALL_S, LONG_CALL_S
 
 router = APIRouter()
 _BACKUP_PIECE_BYTES = 1 << 20

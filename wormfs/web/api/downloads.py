@@ -11,6 +11,7 @@ from wormfs.client.filesystem import Handle
 from wormfs.core.auth.access import Permission
 from wormfs.core.escaping import name_text
 from wormfs.fs.spools import fetch, new_spool, step_bytes
+from wormfs.node.visitors import Visitor
 from wormfs.rpc.v1.types_pb2 import Attributes
 from wormfs.web.api.callers import Caller, Parts
 from wormfs.web.api.files import PathQuery
@@ -18,7 +19,6 @@ from wormfs.web.files.places import VisitorPath
 from wormfs.web.http.entity_tags import entity_tag
 from wormfs.web.http.ranges import wanted_range
 from wormfs.web.http.streaming import BYTES, Writer, WrittenResponse, disposition
-from wormfs.web.visitors import Visitor
 
 router = APIRouter(tags=["files"])
 _PICTURES = {f".{kind}": f"image/{kind}" for kind in ("avif", "bmp", "gif", "jpeg", "png", "webp")} | {

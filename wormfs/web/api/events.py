@@ -11,13 +11,13 @@ from pydantic import ValidationError
 
 from wormfs.core.auth.access import Permission
 from wormfs.core.errors import NotPermittedError, UnavailableError
+from wormfs.node.visitors import Person, Visitor
 from wormfs.web.api.callers import Caller, Parts
 from wormfs.web.live.cluster_watch import audiences_of
 from wormfs.web.live.folder_watch import Watched
 from wormfs.web.live.journal import event_text
 from wormfs.web.models import Count, Input, Text
 from wormfs.web.services import Services
-from wormfs.web.visitors import Person, Visitor
 
 router = APIRouter()
 BAD_MESSAGE, NO_ACCESS = 4400, 4401

@@ -10,6 +10,7 @@ from pydantic import BaseModel, Field
 
 from wormfs.core import errors
 from wormfs.core.auth.access import Permission
+from wormfs.node.visitors import OwnNode, Person, Visitor
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import accounts_pb2, people_pb2
 from wormfs.system.clocks import wall_time_ns
@@ -20,7 +21,6 @@ from wormfs.web.files.links import ENDED, LinkToken
 from wormfs.web.http.streaming import BYTES, Writer, WrittenResponse
 from wormfs.web.models import Input, Int64
 from wormfs.web.typed_values import AS_SECONDS, NUMBER_OR_TEXT
-from wormfs.web.visitors import OwnNode, Person, Visitor
 
 router = APIRouter(tags=["files"])
 _LINK_MAX_S = 366 * 86400

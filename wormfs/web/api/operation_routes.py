@@ -10,11 +10,11 @@ from typing import Annotated, Any
 from fastapi import APIRouter, Body, Path, Query, Response
 from fastapi.responses import JSONResponse
 
+from wormfs.node.visitors import Visitor
 from wormfs.rpc.methods import Method
 from wormfs.web.api.callers import Caller
 from wormfs.web.http.streaming import Writer, WrittenResponse
 from wormfs.web.models import comment_of, reply_model, request_model, request_type, to_json, to_message
-from wormfs.web.visitors import Visitor
 
 _SLOW_S = 3600.0
 LINES = "application/x-ndjson"

@@ -8,13 +8,13 @@ from pydantic import BaseModel, Field
 
 from wormfs.core.auth.access import Permission
 from wormfs.core.errors import RefusedError, TooManyAttemptsError, UnknownCallerError
+from wormfs.node.visitors import Person, Visitor
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import accounts_pb2 as pb
 from wormfs.rpc.v1 import people_pb2
 from wormfs.security.passwords import LENGTH_MAX, hash_password
 from wormfs.web.api.callers import COOKIE, OPEN, Caller, Parts, address_of, check_origin, visitor_of
 from wormfs.web.models import Input, Text, reply_model, to_json, to_message
-from wormfs.web.visitors import Person, Visitor
 
 router = APIRouter()
 _SHOWN = Permission.READ | Permission.WRITE | Permission.VIEW | Permission.OPERATE | Permission.ADMINISTER

@@ -14,6 +14,7 @@ from wormfs.core.errors import InvalidError, NotFoundError
 from wormfs.core.escaping import name_bytes, name_text
 from wormfs.fs.spools import Spool, new_spool
 from wormfs.fs.uploads import PART_MAX_BYTES, PARTS_PAGE, Upload
+from wormfs.node.visitors import Person, Visitor
 from wormfs.web.api.callers import Caller, Parts
 from wormfs.web.api.files import DirectoryQuery, PathField, PathQuery
 from wormfs.web.files.entries import FileEntry, entry_of
@@ -23,7 +24,6 @@ from wormfs.web.http.guard import allow_long_body
 from wormfs.web.models import Count, Input, Int64, Text
 from wormfs.web.services import Services
 from wormfs.web.typed_values import AS_CHUNK_SIZE, NUMBER_OR_TEXT
-from wormfs.web.visitors import Person, Visitor
 
 router = APIRouter(tags=["uploads"])
 _RAW_BODY = {

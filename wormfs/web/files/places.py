@@ -25,10 +25,10 @@ from wormfs.fs.errors import is_about_inode, reason_of
 from wormfs.fs.namespace import Location, Namespace
 from wormfs.fs.sessions import SessionKey, SessionPool
 from wormfs.fs.uploads import UploadDirectory
+from wormfs.node.visitors import OwnNode, Person
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1.shares_pb2 import ListSharesRequest
 from wormfs.rpc.v1.types_pb2 import Attributes
-from wormfs.web.visitors import OwnNode, Person
 
 _NAMES_S = 10.0
 """Names of shares are kept for this long. Only a restore of the metadata gives a number another name."""

@@ -21,11 +21,11 @@ from anycorn.utils import wrap_app
 from anycorn.worker_context import WorkerContext
 from anyio.streams.tls import TLSStream
 
+from wormfs.node.children.certificate import WebCertificate
 from wormfs.rpc.sockets import Listener
 from wormfs.rpc.tls import FIRST_BYTE, let_leave, receive_some
 from wormfs.system import linux
 from wormfs.system.retry import retry
-from wormfs.web.http.certificate import WebCertificate
 
 CONNECTIONS_MAX = 500
 _GREETING_S = 10.0

@@ -8,6 +8,7 @@ import trio
 
 from wormfs.core.auth.access import Permission
 from wormfs.core.errors import WormError
+from wormfs.node.visitors import OwnNode, Person
 from wormfs.rpc import methods as m
 from wormfs.rpc.hidden_paths import hide_in_jobs
 from wormfs.rpc.v1.monitoring_pb2 import ListAlertsRequest
@@ -15,7 +16,6 @@ from wormfs.web.http.problems import details_of
 from wormfs.web.live.journal import Journal
 from wormfs.web.models import to_json
 from wormfs.web.status import status_json, status_reply
-from wormfs.web.visitors import OwnNode, Person
 
 VIEWERS = "viewers"
 """The audience of most events."""

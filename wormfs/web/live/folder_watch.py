@@ -10,10 +10,10 @@ import trio
 
 from wormfs.core.errors import WormError
 from wormfs.core.escaping import name_text
+from wormfs.node.visitors import Person
 from wormfs.web.files.entries import entry_of
 from wormfs.web.files.places import VisitorPaths
 from wormfs.web.live.journal import Journal
-from wormfs.web.visitors import Person
 
 ENTRIES_MAX = 1000
 """For a larger folder, events only say that its names have changed."""
