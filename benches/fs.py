@@ -42,7 +42,7 @@ def wormfs_mounted(folder: Path, *options: str) -> Iterator[Mounted]:
     cluster, mount = folder / "wormfs", folder / "wormfs-mnt"
     mount.mkdir(parents=True)
     try:
-        wormfs("dev", "up", "--dir", cluster, *options)
+        wormfs("dev", "up", "--dir", cluster, "--no-s3", *options)
         wormfs("mount", mount, "--config", cluster / "client.yaml", "--log-file", cluster / "mount.log")
         yield Mounted(mount, cluster)
     finally:

@@ -159,6 +159,24 @@ admin:
   # false: the node does not start the process; you run `python -m wormfs.web --config node.yaml` yourself.
   start: true
 
+# The S3 gateway (docs/deploy/s3.md): a bucket is a share, and an object is a file. Any number of servers may serve it.
+s3:
+  # host:port. Without it there is no gateway.
+  # listen: 0.0.0.0:7480
+  # How many processes serve. 0: one for each core that the node may use, 16 at most.
+  processes: 0
+  # true: HTTPS. false: plain HTTP, for example behind a proxy. Default: HTTPS, except on a loopback address.
+  # tls: true
+  # More host names and IP addresses that clients use for this server. The cluster's CA certifies them.
+  # names: [server-1.example.org]
+  # With these, BUCKET.s3.example.org names a bucket, too. The certificate covers each domain and *.domain.
+  # domains: [s3.example.org]
+  # Or a certificate of your own, with its chain, and its key; PEM. New files count within ten seconds.
+  # cert_file: /etc/letsencrypt/live/s3.example.org/fullchain.pem
+  # key_file: /etc/letsencrypt/live/s3.example.org/privkey.pem
+  # The region that the gateway reports to clients.
+  region: us-east-1
+
 # Who logged in, who was refused, who changed the cluster: `wormfs audit` shows it.
 audit:
   # Where this node keeps its part. Default: `audit-NAME` in the folder `home`. Without `home` nothing is kept.

@@ -132,7 +132,7 @@ class Cluster:
         size: tuple[str | Path, ...] = (
             () if self.config.exists() else ("--nodes", str(nodes), "--disks", str(disks))
         )
-        size += () if self.config.exists() else ("--policy", policy, "--engine", engine)
+        size += () if self.config.exists() else ("--policy", policy, "--engine", engine, "--no-s3")
         size += () if self.config.exists() or admin else ("--no-admin",)
         out = run_well("dev", "up", "--dir", self.folder, *size)
         self.addresses = next(

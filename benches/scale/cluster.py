@@ -42,7 +42,7 @@ class Cluster:
 
     def _start(self, name: str) -> None:
         began_s = time.perf_counter()
-        up = ("dev", "up", "--dir", self._dev.path, "--no-admin", f"--wait={_PATIENCE_S}")
+        up = ("dev", "up", "--dir", self._dev.path, "--no-admin", "--no-s3", f"--wait={_PATIENCE_S}")
         run(fs.WORMFS, *up, *self._options, timeout_s=2 * _PATIENCE_S)
         self.figures[f"{name}, s"] = time.perf_counter() - began_s
         master = self.master_pid()

@@ -48,6 +48,8 @@ FOR_OTHERS = {
     "Monitoring": "BeginBackup Deliver GetActivity GetMetrics GetReport ListAlerts NoteBackup ShareLedger "
     "SilenceAlert TestAlert",
     "People": "Admit CallFor LogOut",
+    "S3Gateways": "AddS3Counts NoteS3Refusal",
+    "S3Keys": "CreateOwnS3Key CreateS3Key FindS3Key ListOwnS3Keys ListS3Keys RevokeOwnS3Key RevokeS3Key",
     "Snapshots": "Clone CreateSnapshot DeleteSnapshot Diff DiffFile ListSnapshots Restore SetSchedule",
     "Quotas": "ListQuotas SetQuota",
     "Rebuilds": "ReadChunks RebuildChunks",

@@ -84,7 +84,10 @@ def _list(arguments: argparse.Namespace) -> int:
     if arguments.json:
         print_json([to_plain(each) for each in reply.api_keys])
         return 0
-    rows = [[each.name, _limits(each), time_text(each.made_ns), _end(each)] for each in reply.api_keys]
+    rows = [
+        [each.name, _limits(each), time_text(each.made_ns), expiry_text(each.until_ns)]
+        for each in reply.api_keys
+    ]
     print(table(["KEY", "LIMITS", "MADE", "GOOD UNTIL"], rows) if rows else "there are no API keys")
     return 0
 
@@ -97,9 +100,10 @@ def _limits(key: access_pb2.ApiKey) -> str:
     return ", ".join(limits) or "those of the user"
 
 
-def _end(key: access_pb2.ApiKey) -> str:
-    until = time_text(key.until_ns)
-    return f"{until} (expired)" if time.time_ns() >= key.until_ns else until
+def expiry_text(until_ns: int) -> str:
+    """When a key expires, or has expired."""
+    until = time_text(until_ns)
+    return f"{until} (expired)" if time.time_ns() >= until_ns else until
 
 
 def _revoke(arguments: argparse.Namespace) -> int:

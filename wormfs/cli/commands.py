@@ -77,6 +77,7 @@ GROUPS = (
             "security": ("security", "decide who may do what in the cluster"),
             "user": ("user", "let people log in with a password"),
             "api-key": ("api_key", "make API keys, with which programs act for a user"),
+            "s3-key": ("s3_key", "make the keys with which S3 clients act for a user"),
             "audit": ("audit", "show who did what: changes of files, logins, refusals, admin operations"),
             "metadata": ("metadata", "compare, back up and restore the metadata; move it to etcd"),
             "rescue": ("rescue", "copy all files out of the disks of a cluster that has lost its metadata"),

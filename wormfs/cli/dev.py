@@ -4,11 +4,12 @@ import argparse
 import sys
 from pathlib import Path
 
+from wormfs.cli.output import print_json
 from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions, positive_int, seconds
 from wormfs.core.errors import InvalidError
 from wormfs.core.limits import CHUNK_SIZE_DEFAULT_BYTES
 from wormfs.core.types import Policy
-from wormfs.dev.admin import open_admin
+from wormfs.dev.admin import USER, open_admin
 from wormfs.dev.layout import DevFolder, DevSize
 from wormfs.dev.processes import (
     START_TIMEOUT_S,
@@ -17,6 +18,7 @@ from wormfs.dev.processes import (
     spawn_node,
     start_nodes,
 )
+from wormfs.dev.s3 import DevS3, open_s3
 from wormfs.settings.kinds import POLICY
 from wormfs.settings.node import policy_problem
 
@@ -48,6 +50,10 @@ def add_parsers(subparsers: Subparsers) -> None:
         help="without identities and TLS: everybody who reaches the nodes may do everything",
     )
     up.add_argument("--no-admin", action="store_true", help="without the web page and the REST API")
+    s3 = up.add_mutually_exclusive_group()
+    s3.add_argument("--no-s3", action="store_true", help="without the S3 gateway")
+    s3.add_argument("--s3-everywhere", action="store_true", help="every node serves S3, not only node 1")
+    up.add_argument("--json", action="store_true", help="for programs")
     up.add_argument(
         "--wait",
         type=seconds,
@@ -118,20 +124,39 @@ def _up(arguments: argparse.Namespace) -> int:
             end_nodes(down, kill=False)  # as it was before: nothing half-started stays behind
             raise
         lines = [f"cluster: {','.join(folder.addresses())}", *open_admin(folder)]
+        s3 = open_s3(folder)
+    if arguments.json:
+        print_json(_plain(folder, s3))
+        return 0
+    if s3 is not None:
+        lines.append(f"s3: {' '.join(s3.endpoints)}")
+        lines.append(f"s3 key: AWS_ACCESS_KEY_ID={s3.access_key} AWS_SECRET_ACCESS_KEY={s3.secret_key}")
     print("\n".join(lines), flush=True)
     return 0
 
 
+def _plain(folder: DevFolder, s3: DevS3 | None) -> dict[str, object]:
+    address = folder.node(1).addresses().admin
+    admin = {"url": f"https://{address}", "user": USER, "password_file": str(folder.password_file)}
+    return {
+        "cluster": list(folder.addresses()),
+        "admin": admin if address else None,
+        "s3": s3._asdict() if s3 is not None else None,
+    }
+
+
 def _wanted_size(arguments: argparse.Namespace) -> DevSize:
     k, m = arguments.policy or (_DEFAULT.k, _DEFAULT.m)
+    nodes = arguments.nodes or _DEFAULT.nodes
     size = DevSize(
-        nodes=arguments.nodes or _DEFAULT.nodes,
+        nodes=nodes,
         disks=arguments.disks or _DEFAULT.disks,
         k=k,
         m=m,
         engine=arguments.engine or _DEFAULT.engine,
         is_open=arguments.open,
         admin=not arguments.no_admin,
+        s3_nodes=nodes if arguments.s3_everywhere else int(not arguments.no_s3),
     )
     have = size.nodes * size.disks
     if have <= m:

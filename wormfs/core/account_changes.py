@@ -3,6 +3,7 @@
 from wormfs.core.auth.accounts import Account, Login, ended_logins, link_key
 from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.rights import ApiKey, Rights
+from wormfs.core.auth.s3_keys import is_s3_key
 from wormfs.core.errors import ExistsError, NotFoundError
 from wormfs.core.events import (
     AccountRemoved,
@@ -107,7 +108,10 @@ def decide_make_key(view: StateView, key: ApiKey) -> Decision:
     keys = view.access.table.api_keys
     before = keys.get(key.name)
     if before is not None and key.made_ns < before.until_ns:
-        raise ExistsError(f"there is an API key {key.name} already: revoke it first, or choose another name")
+        kind = "S3" if is_s3_key(before) else "API"
+        raise ExistsError(
+            f"there is an {kind} key {key.name} already: revoke it first, or choose another name"
+        )
     old = [each for each in keys.values() if each.until_ns + KEY_SHOWN_NS < key.made_ns]
     return Decision((*[ApiKeyRemoved(each.name) for each in old], ApiKeySet(key)))
 

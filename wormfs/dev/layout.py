@@ -28,12 +28,14 @@ from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.errors import ConfigError, DeadlineError, NotDirectoryError, NotFoundError
 from wormfs.security.ca import CertificateAuthority
 from wormfs.security.offline import give_identity
+from wormfs.system.cores import usable_cores
 from wormfs.system.processes import Process, command_line, find_process
 
 _SOCKET_PATH_MAX_BYTES = 107  # sun_path of unix(7), without its NUL
 # Below the range of ports that outgoing connections get (ip_local_port_range), so that no
 # connection sits on a stopped node's port when it is started again.
 _PORTS = range(10_000, 32_000)
+_S3_PROCESSES_MAX = 4  # of all nodes together, which share this machine
 
 
 ETCD_MEMBERS = 3
@@ -140,6 +142,8 @@ class DevSize:
     """Without identities, and so without TLS."""
     admin: bool = False
     """With the web page and the REST API."""
+    s3_nodes: int = 0
+    """So many nodes serve S3: the first ones."""
 
 
 class DevFolder:
@@ -235,7 +239,7 @@ class DevFolder:
 
     def make(self, size: DevSize) -> None:
         """Write the folders and configurations of a new cluster; client.yaml last."""
-        ports = _free_ports(2 * size.nodes + 1)
+        ports = _free_ports(2 * size.nodes + size.s3_nodes + 1)
         addresses = [f"127.0.0.1:{port}" for port in ports[: size.nodes]]
         members = _etcd_endpoints(min(size.nodes, ETCD_MEMBERS), ports) if size.engine == "etcd" else []
         if not size.is_open:
@@ -260,6 +264,11 @@ class DevFolder:
             }
             if size.admin and number == 1:
                 config["admin"] = {"listen": f"127.0.0.1:{ports[-1]}", "public_metrics": True}
+            if number <= size.s3_nodes:
+                config["s3"] = {
+                    "listen": f"127.0.0.1:{ports[2 * size.nodes + number - 1]}",
+                    "processes": max(1, min(usable_cores(), _S3_PROCESSES_MAX) // size.s3_nodes),
+                }
             unix_socket = folder / "sock"
             if len(os.fsencode(unix_socket)) <= _SOCKET_PATH_MAX_BYTES:
                 config["unix_socket"] = str(unix_socket)

@@ -1,4 +1,7 @@
-"""The master's part in encrypted shares: makes keys, and gives them to clients that may use the share."""
+"""The master's part in encrypted shares: makes keys, and gives them to clients that may use the share.
+
+The same cluster keys protect the secrets of S3 keys.
+"""
 
 import logging
 import secrets
@@ -6,8 +9,10 @@ from collections.abc import Callable, Iterable
 
 import trio
 
+from wormfs.core.auth.rights import ApiKey
+from wormfs.core.auth.s3_keys import S3Credential, credential_of, s3_keys
 from wormfs.core.errors import ConfigError, NoKeyError, NotSupportedError, UnavailableError
-from wormfs.core.events import ShareKeySet
+from wormfs.core.events import ApiKeySet, ShareKeySet
 from wormfs.core.model.records import WrappedKey
 from wormfs.core.repeats import RepeatFilter
 from wormfs.core.shares.share_keys import decide_encrypt, decide_new_key, decide_set_key
@@ -81,13 +86,40 @@ class ShareKeyService:
         """
         if not all(notes.reads_sealed for notes in self._admission.notes.values()):
             raise NotSupportedError("a mount of an older program cannot read encrypted files: mount it anew")
+        await self.ensure_cluster_key()
+        await self._exclusive.recall_all()  # a holder would go on with plain bytes
+        return self._machine.change(lambda view: decide_encrypt(view, decide(view), self._new_key))
+
+    async def ensure_cluster_key(self) -> None:
+        """Make the first cluster key if need be, and wait until the nodes that may be master have it.
+
+        Raises ConfigError, NoKeyError, UnavailableError.
+        """
         if not self._cluster_keys.numbers:
-            if self._all():
+            if self._needed_numbers():
                 raise NoKeyError("this node does not have the cluster key: import it first")
             self._make_cluster_key()
         await self._spread()
-        await self._exclusive.recall_all()  # a holder would go on with plain bytes
-        return self._machine.change(lambda view: decide_encrypt(view, decide(view), self._new_key))
+
+    def wrap_s3_secret(self, access_key: str, secret: str) -> S3Credential:
+        """Encrypt the secret of an S3 key. Raises NoKeyError."""
+        return S3Credential(access_key, self._cluster_keys.encrypt(f"S3 key {access_key}", secret.encode()))
+
+    def s3_secret(self, credential: S3Credential) -> str:
+        """Decrypt the secret of an S3 key. Raises NoKeyError, ConfigError."""
+        return self._cluster_keys.decrypt(f"S3 key {credential.access_key}", credential.wrapped).decode()
+
+    def _rewrap(self, key: ApiKey) -> None:
+        old = credential_of(key)
+        new = self.wrap_s3_secret(old.access_key, self.s3_secret(old))
+        self._machine.change(lambda _: Decision((ApiKeySet(key._replace(secret_hash=new.stored)),)))
+
+    def _needed_numbers(self) -> set[int]:
+        """The cluster keys that encrypt something."""
+        credentials = map(credential_of, s3_keys(self._machine.cluster.access))
+        return {wrapped_by(key.wrapped) for key in self._all()} | {
+            wrapped_by(each.wrapped) for each in credentials
+        }
 
     def _new_key(self, number: int) -> bytes:
         """A random share key with this number, wrapped."""
@@ -107,7 +139,7 @@ class ShareKeyService:
         return event.number
 
     async def rotate_cluster_key(self) -> int:
-        """Make a new cluster key, and have it protect all share keys; returns its number.
+        """Make a new cluster key, and have it protect all share keys and S3 keys; returns its number.
 
         Older backups of the metadata need the old keys, so these stay. Raises ConfigError, NoKeyError,
         UnavailableError.
@@ -117,6 +149,8 @@ class ShareKeyService:
         for key in self._all():
             secret = self._cluster_keys.unwrap(key.number, key.wrapped)
             self._set(key._replace(wrapped=self._cluster_keys.wrap(key.number, secret)))
+        for s3_key in s3_keys(self._machine.cluster.access):
+            self._rewrap(s3_key)
         return newest
 
     # Cluster keys on the other nodes that may be master
@@ -140,9 +174,9 @@ class ShareKeyService:
             return frozenset()
 
     def missing(self) -> bool:
-        """Whether a cluster key is missing here, so that some encrypted files cannot be opened."""
-        keys = self._all()
-        return bool(keys) and not {wrapped_by(key.wrapped) for key in keys} <= self._own_numbers()
+        """Whether a cluster key is missing here, so that some encrypted files or S3 keys cannot be used."""
+        needed = self._needed_numbers()
+        return bool(needed) and not needed <= self._own_numbers()
 
     def lacking(self) -> list[int]:
         """The nodes that are online and may be master, but do not have all cluster keys."""

@@ -16,6 +16,7 @@ from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import DataLossError, WrongClusterError
 from wormfs.discovery.search import note_found
 from wormfs.metadata.machine.machine import Machine
+from wormfs.node.children.s3_processes import keep_s3_running
 from wormfs.node.children.supervision import keep_admin_running
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.hosting_port import NO_HOSTING, NodeHosting
@@ -149,6 +150,7 @@ class _Node:
             nursery.start_soon(maintenance.run, lambda: self.parts.access.table.trusted)
             nursery.start_soon(self.watched.watch, lambda: self.parts.store)
             nursery.start_soon(keep_admin_running, self.config)
+            nursery.start_soon(keep_s3_running, self.config, self.parts.s3)
             nursery.start_soon(follow_closing, self.config, self.parts.access, self.seeds)
             try:
                 await trio.sleep_forever()
@@ -191,7 +193,13 @@ class _Node:
         # The end of the role also ended its servers and the store's tasks; the disks are still open.
         seeds = self.config.stream_addresses()
         self.parts = NodeParts(
-            self.config, self.watched, seeds, self.credentials, self.trail, self.parts.hosting
+            self.config,
+            self.watched,
+            seeds,
+            self.credentials,
+            self.trail,
+            self.parts.hosting,
+            s3=self.parts.s3,
         )
         standing = self.registration = StandingRole(self.parts, why)
         await standing.run(task_status)

@@ -15,6 +15,7 @@ from wormfs.metadata.keeper import StateKeeper
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.audit.past_keeper import PastKeeper
 from wormfs.node.audit.service import AuditService
+from wormfs.node.children.s3_figures import S3Figures
 from wormfs.node.chunks.catalog_service import CatalogService
 from wormfs.node.chunks.disk_records import DiskRecords
 from wormfs.node.chunks.disks import NodeDisks
@@ -54,6 +55,8 @@ class NodeParts:
         credentials: Credentials | None,
         trail: Trail = NO_TRAIL,
         hosting: NodeHosting = NO_HOSTING,
+        *,
+        s3: S3Figures | None = None,
     ) -> None:
         """`seeds`: addresses where the gateway finds the cluster. `credentials`: None in an open cluster."""
         self.trail = trail
@@ -82,6 +85,10 @@ class NodeParts:
         self.disk_records = DiskRecords(self.disks, config.disk_health, config.home)
         self.disk_records.register(self.registry)
         self.monitoring = MonitoringService(config, self.registry, self.access, chunks.counts, self.disks)
+        self.s3 = s3 or S3Figures()
+        self.s3.register(self.registry)
+        if config.s3.listen:
+            self.monitoring.more_metrics.append(self.s3.add_metrics)
         hosting.add_services(config, self.registry, self.admission, lambda: self.store, self.monitoring)
         self.gateway_label = f"gateway of {config.name}"
         self.gateway = Gateways(lambda: list(seeds), self.gateway_label)

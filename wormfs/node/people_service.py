@@ -9,11 +9,10 @@ from contextlib import aclosing, contextmanager
 
 from wormfs.audit.records import RecordKind
 from wormfs.core.auth.access import Link, Permission, Principal, authorize
-from wormfs.core.auth.rights import Rights, Role
 from wormfs.core.errors import NotPermittedError, RefusedError, UnavailableError, UnknownCallerError
 from wormfs.node.people import People
 from wormfs.rpc import methods as m
-from wormfs.rpc.access_messages import rights_message
+from wormfs.rpc.access_messages import person_message
 from wormfs.rpc.registry import Answer, DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import people_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
@@ -38,11 +37,7 @@ class PeopleService:
             authorize(person, Permission(request.permissions))
         if request.audited:
             self._registry.trail.add(RecordKind.ADMIN, person, request.what)
-        shares = tuple((person.grants or {}).values())
-        rights = Rights(person.short, Role.NONE, person.grants is None, shares, person.user)
-        return pb.Person(
-            rights=rights_message(rights), permissions=person.permissions.value, issued_s=person.issued_s
-        )
+        return person_message(person)
 
     async def _call_for(
         self, context: RequestContext, request: pb.CallForRequest, _: DataBuffer | None

@@ -1,4 +1,4 @@
-"""Calls to the cluster: those of the admin process itself, and those with a visitor's rights."""
+"""Calls to the cluster: those of the admin or S3 process itself, and those with a visitor's rights."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
@@ -66,6 +66,11 @@ class Person:
         return sees_all_paths(self.permissions, self.rights.user, all_files=self.rights.all_files)
 
 
+def person_record(message: people_pb2.Person) -> Person:
+    """A person from the message."""
+    return Person(rights_record(message.rights), Permission(message.permissions), message.issued_s)
+
+
 @dataclass(frozen=True, slots=True, repr=False)
 class Visitor:
     """The sender of a request. The node checks `proof` at each call, so a revocation counts at once.
@@ -83,8 +88,7 @@ class Visitor:
         request = people_pb2.AdmitRequest(
             visitor=self.proof, permissions=permissions.value, what=what, audited=audited
         )
-        found = await self.node.call(m.PEOPLE_ADMIT, request)
-        return Person(rights_record(found.rights), Permission(found.permissions), found.issued_s)
+        return person_record(await self.node.call(m.PEOPLE_ADMIT, request))
 
     async def check_still(self, person: Person) -> None:
         """For long work: check that the proof is still good, and that the rights are as before."""

@@ -4,7 +4,7 @@ from wormfs.core.auth.access import Link, Principal
 from wormfs.core.auth.permissions import User
 from wormfs.core.auth.rights import AccessTable, ApiKey, CapabilityKey, Rights, Role, ShareGrant
 from wormfs.core.errors import InvalidError
-from wormfs.rpc.v1 import access_pb2
+from wormfs.rpc.v1 import access_pb2, people_pb2
 
 
 def _user_message(user: User) -> access_pb2.MappedUser:
@@ -48,6 +48,15 @@ def rights_record(message: access_pb2.Rights) -> Rights:
         shares,
         user_record(message.user) if message.HasField("user") else None,
         message.revoked_s,
+    )
+
+
+def person_message(person: Principal) -> people_pb2.Person:
+    """A resolved principal, for the processes that serve HTTP."""
+    shares = tuple((person.grants or {}).values())
+    rights = Rights(person.short, Role.NONE, person.grants is None, shares, person.user)
+    return people_pb2.Person(
+        rights=rights_message(rights), permissions=person.permissions.value, issued_s=person.issued_s
     )
 
 

@@ -252,6 +252,10 @@ class Listener:
             status = address.path.stat()
             self._identity = (status.st_dev, status.st_ino)
 
+    def fileno(self) -> int:
+        """The descriptor, to give it to a child process."""
+        return self._sock.fileno()
+
     async def accept(self) -> socket.socket:
         """The next connection. Raises OSError (EMFILE and its like)."""
         await trio.lowlevel.checkpoint()  # many new connections must not starve the existing ones
@@ -277,11 +281,16 @@ class Listener:
                     self.address.path.unlink()
 
 
-async def listen(text: str) -> Listener:
-    """Listen on an address. Raises ConfigError when it is taken or cannot be used."""
+async def listen(text: str, *, shared: bool = False) -> Listener:
+    """Listen on an address. Raises ConfigError when it is taken or cannot be used.
+
+    `shared`: other such sockets of this user may have the same TCP port, and each gets a part of the clients.
+    """
     address = parse_address(text)
     try:
-        return _listen_unix(address) if isinstance(address, UnixAddress) else await _listen_tcp(address)
+        return (
+            _listen_unix(address) if isinstance(address, UnixAddress) else await _listen_tcp(address, shared)
+        )
     except OSError as error:
         raise ConfigError(f"cannot listen on {text}: {error.strerror or error}") from error
 
@@ -317,7 +326,7 @@ def _remove_stale(path: Path, short: str) -> None:
     path.unlink()
 
 
-async def _listen_tcp(address: TcpAddress) -> Listener:
+async def _listen_tcp(address: TcpAddress, shared: bool) -> Listener:
     found = await trio.socket.getaddrinfo(
         address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
     )
@@ -326,6 +335,7 @@ async def _listen_tcp(address: TcpAddress) -> Listener:
     try:
         sock.setblocking(False)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, shared)
         sock.bind(where)
         sock.listen(_BACKLOG)
         return Listener(sock, TcpAddress(address.host, sock.getsockname()[1]))

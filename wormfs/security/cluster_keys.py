@@ -1,4 +1,4 @@
-"""The cluster keys, which protect the keys of encrypted shares: `sealing.json` in the security folder.
+"""The cluster keys, which protect share keys and S3 secrets: `sealing.json` in the security folder.
 
 The metadata and its backups have share keys only encrypted by a cluster key. So whoever gets a disk, a backup
 or etcd's data cannot read encrypted shares. If all copies of the cluster keys are lost, nobody can.
@@ -92,6 +92,10 @@ class ClusterKeys:
 
     def wrap(self, share_key: int, secret: bytes) -> bytes:
         """Encrypt the share key with a number by the newest cluster key. Raises NoKeyError."""
+        return self.encrypt(f"share key {share_key}", secret)
+
+    def encrypt(self, what: str, secret: bytes) -> bytes:
+        """As `wrap`, for any secret. `what` names it, and is authenticated: it must never change."""
         if not self._keys:
             self._read()
         if not self._keys:
@@ -99,10 +103,14 @@ class ClusterKeys:
         number = max(self._keys)
         nonce = secrets.token_bytes(_NONCE_BYTES)
         head = number.to_bytes(_NUMBER_BYTES, "big")
-        return head + nonce + AESGCM(self._keys[number]).encrypt(nonce, secret, _place(share_key))
+        return head + nonce + AESGCM(self._keys[number]).encrypt(nonce, secret, _place(what))
 
     def unwrap(self, share_key: int, wrapped: bytes) -> bytes:
         """Decrypt the share key with a number. Raises NoKeyError when the cluster key is not here."""
+        return self.decrypt(f"share key {share_key}", wrapped)
+
+    def decrypt(self, what: str, wrapped: bytes) -> bytes:
+        """The reverse of `encrypt`. Raises NoKeyError."""
         number = wrapped_by(wrapped)
         if number not in self._keys:
             self._read()
@@ -113,9 +121,9 @@ class ClusterKeys:
         nonce = wrapped[_NUMBER_BYTES : _NUMBER_BYTES + _NONCE_BYTES]
         sealed = wrapped[_NUMBER_BYTES + _NONCE_BYTES :]
         try:
-            return AESGCM(self._keys[number]).decrypt(nonce, sealed, _place(share_key))
+            return AESGCM(self._keys[number]).decrypt(nonce, sealed, _place(what))
         except InvalidTag:
-            raise NoKeyError(f"cluster key {number} does not decrypt share key {share_key}") from None
+            raise NoKeyError(f"cluster key {number} does not decrypt {what}") from None
 
 
 def wrapped_by(wrapped: bytes) -> int:
@@ -123,8 +131,8 @@ def wrapped_by(wrapped: bytes) -> int:
     return int.from_bytes(wrapped[:_NUMBER_BYTES], "big")
 
 
-def _place(share_key: int) -> bytes:
-    return b"wormfs share key %d" % share_key
+def _place(what: str) -> bytes:
+    return f"wormfs {what}".encode()
 
 
 def _check(number: int, key: bytes) -> str:

@@ -40,6 +40,7 @@ from wormfs.settings.kinds import (
     choice,
     duration,
     integer,
+    is_loopback,
     list_of,
     optional,
     rate,
@@ -47,6 +48,7 @@ from wormfs.settings.kinds import (
 )
 from wormfs.settings.loader import Override, Short, load, read_secret, section, setting
 from wormfs.settings.metrics import MetricsConfig
+from wormfs.settings.s3 import S3Config
 
 ENVIRONMENT_PREFIX = "WORMFS_NODE_"
 DEFAULT_LISTEN = f"127.0.0.1:{NODE_PORT}"
@@ -287,6 +289,7 @@ class NodeConfig:
     metrics: MetricsConfig = section(MetricsConfig)  # noqa: RUF009
     alerts: AlertsConfig = section(AlertsConfig)  # noqa: RUF009
     admin: AdminConfig = section(AdminConfig)  # noqa: RUF009
+    s3: S3Config = section(S3Config)  # noqa: RUF009
     log: LogConfig = section(LogConfig)  # noqa: RUF009
     audit: AuditConfig = section(AuditConfig)  # noqa: RUF009
     disk_health: DiskHealthConfig = section(DiskHealthConfig)  # noqa: RUF009
@@ -334,6 +337,11 @@ class NodeConfig:
         self._complete_advertised()
         if self.advertise or self.is_master or self.metadata.engine != "embedded":
             self.check_advertised()  # else it may be a hosted node, which needs no `advertise`
+        self._check_certificate_folder()
+
+    def _check_certificate_folder(self) -> None:
+        if self.s3.listen and self.s3.uses_tls and self.security_folder is None:
+            raise ConfigError("s3.listen needs `home` or security.folder: its certificate is kept there")
         if self.admin.listen and self.security_folder is None:
             raise ConfigError("admin.listen needs `home` or security.folder: its certificate is kept there")
 
@@ -373,6 +381,19 @@ class NodeConfig:
         if self.audit.folder is not None or self.home is None:
             return self.audit.folder
         return self.home / f"audit-{quote(self.name, safe='')}"  # several nodes may share a home
+
+    @property
+    def s3_endpoint(self) -> str:
+        """The URL at which clients reach this node's S3 gateway; empty: it has none."""
+        if not self.s3.listen:
+            return ""
+        host, _, port = self.s3.listen.rpartition(":")
+        if names := [name for name in self.s3.names if "*" not in name]:
+            host = f"[{names[0]}]" if ":" in names[0] else names[0]
+        elif host in ("0.0.0.0", "[::]"):
+            own = self.advertise or self.listen
+            host = socket.gethostname() if is_loopback(own) else own.rpartition(":")[0]
+        return f"{'https' if self.s3.uses_tls else 'http'}://{host}:{port}"
 
     def stream_addresses(self) -> list[str]:
         """Where the stream server listens."""

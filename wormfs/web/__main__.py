@@ -1,8 +1,6 @@
 """Runs the admin process of a node. The node starts it itself, unless `admin.start` is false."""
 
 import argparse
-import pickle
-import signal
 import sys
 from pathlib import Path
 
@@ -10,6 +8,7 @@ import trio
 
 from wormfs.core.errors import ConfigError, WormError
 from wormfs.node.children.certificate import WebCertificate
+from wormfs.node.children.lifetime import config_from_node, until_stopped
 from wormfs.node.logging import set_up_logging
 from wormfs.node.user import become_node_user
 from wormfs.rpc.local_identity import as_node
@@ -31,8 +30,7 @@ def main() -> int:
     parser.add_argument("--from-node", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     try:
-        # See node/children/supervision.py: only the parent process can write to this pipe.
-        config = pickle.load(sys.stdin.buffer) if arguments.from_node else load_node_config(arguments.config)
+        config = config_from_node() if arguments.from_node else load_node_config(arguments.config)
         become_node_user(config, take_folders=False)
         set_up_logging(config.log.level, as_json=config.log.json, node=config.name)
         raise_mmap_threshold(_REUSED_MAX_BYTES)
@@ -49,20 +47,10 @@ async def _run(config: NodeConfig, from_node: bool) -> None:
         raise ConfigError("admin.listen is not set: give an address, such as 0.0.0.0:7443")
     certificate = WebCertificate(config)
     listener = await listen(config.admin.listen)
-    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
-        async with trio.open_nursery() as nursery:
-            app = make_app(Services(config, certificate, nursery))
-            nursery.start_soon(certificate.keep_fresh)
-            nursery.start_soon(serve_https, app, listener, certificate)
-            if from_node:
-                nursery.start_soon(_end_with_node, nursery.cancel_scope)
-            await anext(signals)
-            nursery.cancel_scope.cancel()
-
-
-async def _end_with_node(scope: trio.CancelScope) -> None:
-    await trio.lowlevel.wait_readable(sys.stdin.fileno())
-    scope.cancel()
+    async with until_stopped(with_node=from_node) as nursery:
+        app = make_app(Services(config, certificate, nursery))
+        nursery.start_soon(certificate.keep_fresh)
+        nursery.start_soon(serve_https, app, listener, certificate)
 
 
 if __name__ == "__main__":

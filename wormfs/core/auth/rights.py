@@ -59,7 +59,7 @@ class ApiKey(NamedTuple):
     name: str
     """`anna/backup`: the account, and the key's own name."""
     secret_hash: str
-    """SHA-256 of the key's text, hexadecimal."""
+    """SHA-256 of the key's text, hexadecimal. For an S3 key see s3_keys.py."""
     made_ns: int
     until_ns: int
     """The key is good until then."""

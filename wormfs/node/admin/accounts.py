@@ -18,6 +18,7 @@ from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.auth.accounts import Account, check_validity, highest_role, key_text
 from wormfs.core.auth.identities import Kind, check_name, owner_of, user_uri
 from wormfs.core.auth.rights import ApiKey, Rights
+from wormfs.core.auth.s3_keys import is_s3_key
 from wormfs.core.auth.tokens import hash_secret
 from wormfs.core.errors import BusyError, InvalidError, UnavailableError
 from wormfs.core.shares.membership import share_named
@@ -98,14 +99,22 @@ def _check_no_hosted_nodes(state: SqliteState, name: str) -> None:
 @operation(m.ACCOUNTS_CREATE_KEY, Permission.ADMINISTER)
 async def create_key(cluster: Cluster, _: Principal, request: pb.CreateKeyRequest) -> pb.CreateKeyReply:
     """Make an API key. Raises NotFoundError, ExistsError, InvalidError."""
+    secret = secrets.token_urlsafe(_SECRET_BYTES)
+    key = requested_key(cluster, request, hash_secret(secret))
+    await _change(cluster, lambda state: decide_make_key(state, key))
+    return pb.CreateKeyReply(text=key_text(key.name, secret), api_key=api_key_message(_without_hash(key)))
+
+
+def requested_key(cluster: Cluster, request: pb.CreateKeyRequest, secret_hash: str) -> ApiKey:
+    """The record of a new key. Raises InvalidError, NotFoundError."""
     if "/" not in request.name:
         raise InvalidError(f"{request.name!r} cannot name an API key: write USER/NAME, such as anna/backup")
     user_uri(request.name)  # raises InvalidError
     check_validity(request.valid_s, _KEY_MAX_S)
-    secret, now_ns = secrets.token_urlsafe(_SECRET_BYTES), cluster.machine.now_ns()
+    now_ns = cluster.machine.now_ns()
     key = ApiKey(
         request.name,
-        hash_secret(secret),
+        secret_hash,
         now_ns,
         now_ns + request.valid_s * 10**9,
         requested_role(request.role),
@@ -114,15 +123,13 @@ async def create_key(cluster: Cluster, _: Principal, request: pb.CreateKeyReques
     if request.share:
         number = cluster.machine.read(lambda state: share_named(state, request.share)).number
         key = key._replace(share=number)
-    key = key._replace(role=highest_role(key))  # nodes of an older release go by the stored role
-    await _change(cluster, lambda state: decide_make_key(state, key))
-    return pb.CreateKeyReply(text=key_text(key.name, secret), api_key=api_key_message(_without_hash(key)))
+    return key._replace(role=highest_role(key))  # nodes of an older release go by the stored role
 
 
 @operation(m.ACCOUNTS_LIST_KEYS, Permission.VIEW)
 async def list_keys(cluster: Cluster, _: Principal, __: pb.ListKeysRequest) -> pb.ListKeysReply:
-    """All API keys, without hashes of their secrets."""
-    keys = cluster.machine.cluster.access.api_keys.values()
+    """All API keys except S3 keys, without hashes of their secrets."""
+    keys = [key for key in cluster.machine.cluster.access.api_keys.values() if not is_s3_key(key)]
     return pb.ListKeysReply(api_keys=[api_key_message(_without_hash(key)) for key in keys])
 
 

@@ -111,6 +111,7 @@ class _Operation:
     method: Method[Any, Any]
     permission: Permission
     function: Callable[..., Any]
+    audited: bool = True
 
     @contextmanager
     def noted(self, cluster: Cluster, principal: Principal, request: Message) -> Iterator[None]:
@@ -118,7 +119,7 @@ class _Operation:
 
         They leave out operations that only show something, and those that every user may call.
         """
-        if self.permission in (Permission.VIEW, Permission.CONNECT):
+        if not self.audited or self.permission in (Permission.VIEW, Permission.CONNECT):
             yield
             return
         log.info("%s, asked by %s", self.method.name, principal)
@@ -141,12 +142,12 @@ _operations: dict[int, _Operation] = {}
 
 
 def operation(
-    method: Method[Request, Reply], permission: Permission
+    method: Method[Request, Reply], permission: Permission, *, audited: bool = True
 ) -> Callable[[Function[Request, Reply]], Function[Request, Reply]]:
-    """Let the master serve `method` by the decorated function."""
+    """Let the master serve `method` by the decorated function. `audited=False`: for routine lookups."""
 
     def add(function: Function[Request, Reply]) -> Function[Request, Reply]:
-        _operations[method.number] = _Operation(method, permission, function)
+        _operations[method.number] = _Operation(method, permission, function, audited)
         return function
 
     return add

@@ -28,7 +28,8 @@ def _own_name(principal: Principal, *, keys_too: bool = False) -> str:
     return principal.account.partition("/")[2]
 
 
-def _key_name(principal: Principal, name: str) -> str:
+def own_key_name(principal: Principal, name: str) -> str:
+    """`anna/backup` for `backup`. Raises RefusedError unless the caller has logged in."""
     own = _own_name(principal)
     return f"{own}/{name.removeprefix(f'{own}/')}"
 
@@ -49,7 +50,7 @@ async def list_own_keys(
     cluster: Cluster, principal: Principal, request: pb.ListKeysRequest
 ) -> pb.ListKeysReply:
     """The caller's API keys."""
-    prefix = _key_name(principal, "")
+    prefix = own_key_name(principal, "")
     keys = (await accounts.list_keys(cluster, principal, request)).api_keys
     return pb.ListKeysReply(api_keys=[key for key in keys if key.name.startswith(prefix)])
 
@@ -59,16 +60,8 @@ async def create_own_key(
     cluster: Cluster, principal: Principal, request: pb.CreateKeyRequest
 ) -> pb.CreateKeyReply:
     """Make a key with the caller's present role at most. Raises BusyError, and as `create_key`."""
-    request.name = _key_name(principal, request.name)
-    table = cluster.machine.cluster.access
-    if sum(key.account == _own_name(principal) for key in table.api_keys.values()) >= KEYS_MAX:
-        raise BusyError(f"you have {KEYS_MAX} API keys already: revoke one first")
-    rights = table.rights.get(principal.account)
-    request.role = min(request.role, rights.role if rights else Role.NONE)  # type: ignore[assignment]
-    if request.share and principal.grants is not None:
-        shares = cluster.machine.read(lambda state: list(state.shares.all.values()))
-        if not any(each.name == request.share and each.number in principal.grants for each in shares):
-            raise NotFoundError(f"you have no share {request.share}: name one of yours, or none")
+    request.name = own_key_name(principal, request.name)
+    limit_own_key(cluster, principal, request)
     made = await accounts.create_key(cluster, principal, request)
     cluster.trail.add(
         RecordKind.ADMIN, principal, f"{m.ACCOUNTS_CREATE_OWN_KEY.short_name} name={request.name}"
@@ -76,10 +69,23 @@ async def create_own_key(
     return made
 
 
+def limit_own_key(cluster: Cluster, principal: Principal, request: pb.CreateKeyRequest) -> None:
+    """Lower the requested role to the caller's. Raises BusyError, NotFoundError."""
+    table = cluster.machine.cluster.access
+    if sum(key.account == _own_name(principal) for key in table.api_keys.values()) >= KEYS_MAX:
+        raise BusyError(f"you have {KEYS_MAX} API keys and S3 keys already: revoke one first")
+    rights = table.rights.get(principal.account)
+    request.role = min(request.role, rights.role if rights else Role.NONE)  # type: ignore[assignment]
+    if request.share and principal.grants is not None:
+        shares = cluster.machine.read(lambda state: list(state.shares.all.values()))
+        if not any(each.name == request.share and each.number in principal.grants for each in shares):
+            raise NotFoundError(f"you have no share {request.share}: name one of yours, or none")
+
+
 @operation(m.ACCOUNTS_REVOKE_OWN_KEY, Permission.CONNECT)
 async def revoke_own_key(cluster: Cluster, principal: Principal, request: pb.RevokeKeyRequest) -> Empty:
     """Revoke one of the caller's keys. Raises NotFoundError."""
-    request.name = _key_name(principal, request.name)
+    request.name = own_key_name(principal, request.name)
     await accounts.revoke_key(cluster, principal, request)
     cluster.trail.add(
         RecordKind.ADMIN, principal, f"{m.ACCOUNTS_REVOKE_OWN_KEY.short_name} name={request.name}"

@@ -1,10 +1,14 @@
-"""The certificate that browsers see: the administrator's own, or one of the cluster's CA."""
+"""The certificates that browsers and S3 clients see: the administrator's own, or one of the cluster's CA."""
 
 import datetime
+import fcntl
 import hashlib
 import logging
+import os
 import socket
 import ssl
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import trio
@@ -14,12 +18,33 @@ from wormfs.client.renewal import is_due
 from wormfs.core.errors import ConfigError, WormError
 from wormfs.core.repeats import RepeatFilter
 from wormfs.security.ca import CertificateAuthority, is_issued_by, key_pem, new_key
-from wormfs.security.credentials import find_identity, use
-from wormfs.settings.node import NodeConfig, host_of
+from wormfs.security.credentials import Credentials, find_identity, use
+from wormfs.settings.node import AdminConfig, NodeConfig, host_of
+from wormfs.settings.s3 import S3Config
 from wormfs.system.durable import write_file
 
 _LOOK_S = 10.0
 log = logging.getLogger(__name__)
+
+
+def use_node_identity(config: NodeConfig) -> Credentials | None:
+    """Show the node's identity from now on. The node renews it: call this regularly. Raises ConfigError."""
+    credentials = find_identity([config.security_folder]) if config.security_folder else None
+    use(credentials)
+    return credentials
+
+
+async def keep_refreshing(refresh: Callable[[], object]) -> None:
+    """Call a function that reads certificates every few seconds, and log its errors; until cancelled."""
+    failing = RepeatFilter()
+    while True:
+        await trio.sleep(_LOOK_S)
+        try:
+            refresh()
+            failing.ends()
+        except (WormError, OSError) as error:
+            if failing.is_news(str(error)):
+                log.warning("%s", error)
 
 
 class WebCertificate:
@@ -29,6 +54,8 @@ class WebCertificate:
     """For new connections."""
     ca: CertificateAuthority
     """The cluster's. In an open cluster, which has none: one of this server alone."""
+    _STEM = "web"
+    _OLDEST_VERSION = ssl.TLSVersion.TLSv1_3
 
     def __init__(self, config: NodeConfig) -> None:
         assert config.security_folder is not None  # the configuration checks that
@@ -38,45 +65,51 @@ class WebCertificate:
 
     async def keep_fresh(self) -> None:
         """Take renewed files, until cancelled. With bad files the old certificate stays in use."""
-        failing = RepeatFilter()
-        while True:
-            await trio.sleep(_LOOK_S)
-            try:
-                self.refresh(datetime.datetime.now(datetime.UTC))
-                failing.ends()
-            except WormError as error:
-                if failing.is_news(error.message):
-                    log.warning("%s", error.message)
+        await keep_refreshing(lambda: self.refresh(datetime.datetime.now(datetime.UTC)))
 
     def refresh(self, now: datetime.datetime) -> None:
         """Read the node's identity and the certificate; issue one if that is due. Raises ConfigError."""
-        admin = self._config.admin
+        settings = self._settings()
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.minimum_version = ssl.TLSVersion.TLSv1_3
+        context.minimum_version = self._OLDEST_VERSION
         context.num_tickets = 0  # the next context could not resume a session
         context.set_alpn_protocols(["http/1.1"])
         try:
-            credentials = find_identity([self._folder])
-            use(credentials)  # the node renews its identity, and this process shows the same one
-            self.ca = (credentials.ca() if credentials else None) or self._own_ca(now)
-            context.load_cert_chain(admin.cert_file or self._issued(now), admin.key_file, password="")
+            credentials = use_node_identity(self._config)
+            with self._locked():
+                self.ca = (credentials.ca() if credentials else None) or self._own_ca(now)
+                context.load_cert_chain(
+                    settings.cert_file or self._issued(now), settings.key_file, password=""
+                )
         except (OSError, ValueError) as error:
-            files = (
-                f"{admin.cert_file} and {admin.key_file}" if admin.cert_file else f"{self._folder}/web*.pem"
-            )
+            own = f"{settings.cert_file} and {settings.key_file}"
+            files = own if settings.cert_file else f"{self._folder}/{self._STEM}*.pem"
             raise ConfigError(f"the certificate for HTTPS cannot be used ({error}): check {files}") from None
         self.context = context
+
+    def _settings(self) -> AdminConfig | S3Config:
+        return self._config.admin
+
+    @contextmanager
+    def _locked(self) -> Iterator[None]:
+        """The children of a node start together, and must agree on one CA and one certificate."""
+        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        descriptor = os.open(self._folder / "https.lock", os.O_RDONLY | os.O_CREAT, 0o600)
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+            yield
+        finally:
+            os.close(descriptor)
 
     def _own_ca(self, now: datetime.datetime) -> CertificateAuthority:
         file = self._folder / "web-authority.pem"
         if not file.exists():
-            self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             write_file(file, CertificateAuthority.form("web page", now).pem, mode=0o600)
         return CertificateAuthority(file.read_bytes(), file.read_bytes())
 
     def _issued(self, now: datetime.datetime) -> Path:
         """The file with key and certificate. It outlives restarts, because browsers remember exceptions."""
-        file, hosts = self._folder / "web.pem", self._hosts()
+        file, hosts = self._folder / f"{self._STEM}.pem", self._hosts()
         heading = f"hosts {hashlib.sha256(' '.join(hosts).encode()).hexdigest()}\n".encode()
         if file.exists() and (kept := file.read_bytes()).startswith(heading):
             found = x509.load_pem_x509_certificate(kept)
@@ -88,7 +121,21 @@ class WebCertificate:
         return file
 
     def _hosts(self) -> list[str]:
-        config = self._config
-        addresses = (config.admin.listen, config.advertise or config.listen)
+        config, settings = self._config, self._settings()
+        addresses = (settings.listen, config.advertise or config.listen)
         hosts = {"localhost", "127.0.0.1", "::1", socket.gethostname(), *map(host_of, addresses)}
-        return sorted(hosts.union(config.admin.names) - {"0.0.0.0", "::"})
+        return sorted(hosts.union(settings.names) - {"0.0.0.0", "::"})
+
+
+class S3Certificate(WebCertificate):
+    """The same for the S3 gateway."""
+
+    _STEM = "s3"
+    _OLDEST_VERSION = ssl.TLSVersion.TLSv1_2  # many backup programs know nothing newer
+
+    def _settings(self) -> S3Config:
+        return self._config.s3
+
+    def _hosts(self) -> list[str]:
+        domains = self._config.s3.domains
+        return sorted({*super()._hosts(), *domains, *(f"*.{domain}" for domain in domains)})

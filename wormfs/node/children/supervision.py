@@ -1,6 +1,6 @@
-"""Keeps the admin process (wormfs/web) running beside the node.
+"""Keeps child processes running beside the node.
 
-The child reads its settings from its standard input, and ends when that pipe closes. So the child never
+A child reads its settings from its standard input, and ends when that pipe closes. So the child never
 outlives the node, however the node ends.
 """
 
@@ -8,11 +8,14 @@ import logging
 import pickle
 import subprocess
 import sys
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 
 import trio
 
+from wormfs.core.errors import ConfigError
+from wormfs.rpc.sockets import Listener
 from wormfs.settings.node import NodeConfig
 
 _PAUSE_MIN_S = 0.5
@@ -22,28 +25,48 @@ log = logging.getLogger(__name__)
 
 
 async def keep_admin_running(config: NodeConfig) -> None:
-    """Start the process if the configuration wants one, and again when it ends; until cancelled."""
+    """Run the admin process (wormfs/web) if the configuration wants one; until cancelled."""
+
+    async def run_once() -> int:
+        async with child_process(config, "wormfs.web", "--from-node") as process:
+            return await process.wait()
+
+    if config.admin.listen and config.admin.start:
+        await keep_running("the admin process", run_once)
+
+
+async def keep_running(name: str, run_once: Callable[[], Awaitable[int]]) -> None:
+    """Run a process again whenever it ends, until cancelled. `run_once` returns its exit code."""
     pause_s = _PAUSE_MIN_S
-    while config.admin.listen and config.admin.start:
+    while True:
         began_s = trio.current_time()
         try:
-            why = f"exit code {await _run_once(config)}"
-        except OSError as error:
+            why = f"exit code {await run_once()}"
+        except (OSError, ConfigError) as error:
             why = str(error)
         lasted = trio.current_time() - began_s > _PAUSE_MAX_S
         pause_s = _PAUSE_MIN_S if lasted else min(2 * pause_s, _PAUSE_MAX_S)
-        log.warning("the admin process ended (%s); it starts again in %g s", why, pause_s)
+        log.warning("%s ended (%s); it starts again in %g s", name, why, pause_s)
         await trio.sleep(pause_s)
 
 
-async def _run_once(config: NodeConfig) -> int:
-    command = [sys.executable, "-P", "-m", "wormfs.web", "--from-node"]
-    process = await trio.lowlevel.open_process(command, stdin=subprocess.PIPE)
+@asynccontextmanager
+async def child_process(
+    config: NodeConfig, module: str, *arguments: str, listener: Listener | None = None
+) -> AsyncIterator[trio.Process]:
+    """Run a module until the block ends. The child takes over `listener`, as `--socket`. Raises OSError."""
+    passed = [listener.fileno()] if listener is not None else []
+    command = [sys.executable, "-P", "-m", module, *arguments, *[f"--socket={each}" for each in passed]]
+    try:
+        process = await trio.lowlevel.open_process(command, stdin=subprocess.PIPE, pass_fds=passed)
+    finally:
+        if listener is not None:
+            listener.close()  # else clients would queue up for a child that has ended
     assert process.stdin is not None
     try:
         with suppress(trio.BrokenResourceError):
             await process.stdin.send_all(pickle.dumps(replace(config, join_token="")))
-        return await process.wait()
+        yield process
     finally:
         with trio.CancelScope(shield=True):
             await process.stdin.aclose()

@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, s3_gateways_pb2, s3_keys_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -183,6 +183,15 @@ REPLICATION_ACKNOWLEDGE = Method("wormfs.v1.Replication/Acknowledge", replicatio
 REPLICATION_GET_SNAPSHOT = Method("wormfs.v1.Replication/GetSnapshot", replication_pb2.GetSnapshotRequest, replication_pb2.GetSnapshotReply)
 REPLICATION_DIGEST = Method("wormfs.v1.Replication/Digest", replication_pb2.DigestRequest, replication_pb2.DigestReply)
 REPLICATION_GET_DURABLE = Method("wormfs.v1.Replication/GetDurable", replication_pb2.GetDurableRequest, replication_pb2.GetDurableReply)
+S3GATEWAYS_ADD_S3_COUNTS = Method("wormfs.v1.S3Gateways/AddS3Counts", s3_gateways_pb2.S3Counts, types_pb2.Empty)
+S3GATEWAYS_NOTE_S3_REFUSAL = Method("wormfs.v1.S3Gateways/NoteS3Refusal", s3_gateways_pb2.S3Refusal, types_pb2.Empty)
+S3KEYS_CREATE_S3_KEY = Method("wormfs.v1.S3Keys/CreateS3Key", s3_keys_pb2.CreateS3KeyRequest, s3_keys_pb2.CreateS3KeyReply)
+S3KEYS_LIST_S3_KEYS = Method("wormfs.v1.S3Keys/ListS3Keys", types_pb2.Empty, s3_keys_pb2.ListS3KeysReply)
+S3KEYS_REVOKE_S3_KEY = Method("wormfs.v1.S3Keys/RevokeS3Key", s3_keys_pb2.RevokeS3KeyRequest, types_pb2.Empty)
+S3KEYS_CREATE_OWN_S3_KEY = Method("wormfs.v1.S3Keys/CreateOwnS3Key", s3_keys_pb2.CreateS3KeyRequest, s3_keys_pb2.CreateS3KeyReply)
+S3KEYS_LIST_OWN_S3_KEYS = Method("wormfs.v1.S3Keys/ListOwnS3Keys", types_pb2.Empty, s3_keys_pb2.ListS3KeysReply)
+S3KEYS_REVOKE_OWN_S3_KEY = Method("wormfs.v1.S3Keys/RevokeOwnS3Key", s3_keys_pb2.RevokeS3KeyRequest, types_pb2.Empty)
+S3KEYS_FIND_S3_KEY = Method("wormfs.v1.S3Keys/FindS3Key", s3_keys_pb2.FindS3KeyRequest, s3_keys_pb2.FindS3KeyReply)
 SNAPSHOTS_CREATE_SNAPSHOT = Method("wormfs.v1.Snapshots/CreateSnapshot", snapshots_pb2.CreateSnapshotRequest, snapshots_pb2.Snapshot)
 SNAPSHOTS_LIST_SNAPSHOTS = Method("wormfs.v1.Snapshots/ListSnapshots", snapshots_pb2.ListSnapshotsRequest, snapshots_pb2.ListSnapshotsReply)
 SNAPSHOTS_DELETE_SNAPSHOT = Method("wormfs.v1.Snapshots/DeleteSnapshot", snapshots_pb2.DeleteSnapshotRequest, types_pb2.Empty)

@@ -102,7 +102,17 @@ ROUTES = {
         Route("POST /api-keys", m.ACCOUNTS_CREATE_KEY, "Create an API key", _KEY),
         Route("DELETE /api-keys/{name:path}", m.ACCOUNTS_REVOKE_KEY, "Revoke an API key"),
     ),
+    "s3": (
+        Route("GET /s3-keys", m.S3KEYS_LIST_S3_KEYS, "List S3 keys"),
+        Route("POST /s3-keys", m.S3KEYS_CREATE_S3_KEY, "Create an S3 key", {"name": "anna/restic"}),
+        Route("DELETE /s3-keys/{name:path}", m.S3KEYS_REVOKE_S3_KEY, "Revoke an S3 key"),
+    ),
     "account": (
+        Route("GET /account/s3-keys", m.S3KEYS_LIST_OWN_S3_KEYS, "List the own S3 keys"),
+        Route(
+            "POST /account/s3-keys", m.S3KEYS_CREATE_OWN_S3_KEY, "Create an own S3 key", {"name": "restic"}
+        ),
+        Route("DELETE /account/s3-keys/{name:path}", m.S3KEYS_REVOKE_OWN_S3_KEY, "Revoke an own S3 key"),
         Route("GET /account/api-keys", m.ACCOUNTS_LIST_OWN_KEYS, "List the own API keys"),
         Route("POST /account/api-keys", m.ACCOUNTS_CREATE_OWN_KEY, "Create an own API key", _OWN_KEY),
         Route("DELETE /account/api-keys/{name:path}", m.ACCOUNTS_REVOKE_OWN_KEY, "Revoke an own API key"),

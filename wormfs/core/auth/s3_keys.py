@@ -1,0 +1,61 @@
+"""S3 keys: API keys whose secret the cluster can decrypt, because a signature cannot be checked with a hash.
+
+`ApiKey.secret_hash` holds the access key and the encrypted secret. No text has such a hash, so no release
+accepts an S3 key as a bearer key. A column of their own would keep release 0.4.0 from reading the state.
+"""
+
+import re
+from base64 import b32encode
+from typing import NamedTuple
+
+from wormfs.core.auth.rights import AccessTable, ApiKey
+
+_PREFIX = "~s3/"
+_ACCESS_KEY = re.compile(r"WORM[A-Z2-7]{16}")
+ACCESS_KEY_RANDOM_BYTES = 10
+UNKNOWN_KEY = "the cluster does not know this S3 key: `wormfs s3-key list` shows all"
+
+
+class S3Credential(NamedTuple):
+    """What an S3 key has in place of a hash."""
+
+    access_key: str
+    wrapped: bytes
+    """The secret, encrypted with a cluster key."""
+
+    @property
+    def stored(self) -> str:
+        """For `ApiKey.secret_hash`."""
+        return f"{_PREFIX}{self.access_key}/{self.wrapped.hex()}"
+
+
+def access_key_from(random: bytes) -> str:
+    """An access key of 20 capitals and digits, as those of AWS."""
+    return f"WORM{b32encode(random).decode()}"
+
+
+def is_access_key(text: str) -> bool:
+    """Whether a cluster can have made this access key."""
+    return _ACCESS_KEY.fullmatch(text) is not None
+
+
+def is_s3_key(key: ApiKey) -> bool:
+    """False for a bearer key."""
+    return key.secret_hash.startswith(_PREFIX)
+
+
+def credential_of(key: ApiKey) -> S3Credential:
+    """The credential of an S3 key."""
+    access_key, _, wrapped = key.secret_hash.removeprefix(_PREFIX).partition("/")
+    return S3Credential(access_key, bytes.fromhex(wrapped))
+
+
+def s3_keys(table: AccessTable) -> list[ApiKey]:
+    """All S3 keys, by name."""
+    return [key for key in table.api_keys.values() if is_s3_key(key)]
+
+
+def find_s3_key(table: AccessTable, access_key: str) -> ApiKey | None:
+    """The key with this access key, even if it has expired."""
+    prefix = f"{_PREFIX}{access_key}/"
+    return next((key for key in table.api_keys.values() if key.secret_hash.startswith(prefix)), None)

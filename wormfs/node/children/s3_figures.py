@@ -1,0 +1,86 @@
+"""What a node knows of its S3 processes: their requests, their refusals, and how often they end."""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from contextlib import contextmanager
+from http import HTTPStatus
+
+from wormfs.core.auth.access import Link, Principal
+from wormfs.core.auth.identities import user_uri
+from wormfs.core.timings import Timing
+from wormfs.metrics.page import MetricsPage
+from wormfs.rpc import methods as m
+from wormfs.rpc.registry import Registry, RequestContext
+from wormfs.rpc.v1 import s3_gateways_pb2 as pb
+from wormfs.rpc.v1.types_pb2 import Empty
+
+
+def _is_failure(status: int) -> bool:
+    """Clients probe for features, so NotImplemented is an ordinary answer."""
+    return status >= HTTPStatus.INTERNAL_SERVER_ERROR and status != HTTPStatus.NOT_IMPLEMENTED
+
+
+class S3Figures:
+    """Sums since the start of the node, so they do not fall when a process ends."""
+
+    def __init__(self) -> None:
+        self.port_problem = ""
+        self._process_count = 0
+        self._exit_count = 0
+        self._requests = Counter[tuple[str, int]]()
+        self._timings = defaultdict[str, Timing](Timing)
+        self._received_bytes = 0
+        self._sent_bytes = 0
+
+    def register(self, registry: Registry) -> None:
+        """Add the handlers of the S3Gateways service."""
+
+        async def add_counts(_: RequestContext, request: pb.S3Counts, __: object) -> Empty:
+            self.add(request)
+            return Empty()
+
+        async def note_refusal(_: RequestContext, request: pb.S3Refusal, __: object) -> Empty:
+            client = Principal(request.address, request.name and user_uri(request.name), link=Link.TLS)
+            registry.trail.refused(client, request.what, request.reason)
+            return Empty()
+
+        registry.add(m.S3GATEWAYS_ADD_S3_COUNTS, add_counts)
+        registry.add(m.S3GATEWAYS_NOTE_S3_REFUSAL, note_refusal)
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """A process runs during the block."""
+        self._process_count += 1
+        try:
+            yield
+        finally:
+            self._process_count -= 1
+            self._exit_count += 1
+
+    def add(self, report: pb.S3Counts) -> None:
+        """Add the report of a process."""
+        for count in report.counts:
+            timing = self._timings[count.operation]
+            for index, more in enumerate(count.buckets[: len(timing.buckets)]):
+                timing.buckets[index] += more
+            timing.total_s += count.total_s
+            self._requests[count.operation, count.status] += sum(count.buckets)
+            self._received_bytes += count.received_bytes
+            self._sent_bytes += count.sent_bytes
+
+    def add_metrics(self, page: MetricsPage) -> None:
+        """For the node's /metrics."""
+        page.gauge("s3_processes", "S3 processes that run.", self._process_count)
+        page.counter("s3_process_exits_total", "S3 processes that have ended.", self._exit_count)
+        page.counter("s3_received_bytes_total", "Bytes in bodies of S3 requests.", self._received_bytes)
+        page.counter("s3_sent_bytes_total", "Bytes in bodies of S3 responses.", self._sent_bytes)
+        failures = sum(count for (_, status), count in self._requests.items() if _is_failure(status))
+        page.counter("s3_failures_total", "S3 requests answered with a 5xx status other than 501.", failures)
+        for (name, status), count in sorted(self._requests.items()):
+            page.counter(
+                "s3_requests_total", "S3 requests answered.", count, operation=name, status=str(status)
+            )
+        for name, timing in sorted(self._timings.items()):
+            page.histogram(
+                "s3_request_duration_seconds", "Time from request to reply.", timing, operation=name
+            )

@@ -1,0 +1,42 @@
+from wormfs.rpc.v1 import types_pb2 as _types_pb2
+from google.protobuf.internal import containers as _containers
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class S3Counts(_message.Message):
+    __slots__ = ("counts",)
+    COUNTS_FIELD_NUMBER: _ClassVar[int]
+    counts: _containers.RepeatedCompositeFieldContainer[S3Count]
+    def __init__(self, counts: _Optional[_Iterable[_Union[S3Count, _Mapping]]] = ...) -> None: ...
+
+class S3Count(_message.Message):
+    __slots__ = ("operation", "status", "buckets", "total_s", "received_bytes", "sent_bytes")
+    OPERATION_FIELD_NUMBER: _ClassVar[int]
+    STATUS_FIELD_NUMBER: _ClassVar[int]
+    BUCKETS_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_S_FIELD_NUMBER: _ClassVar[int]
+    RECEIVED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    SENT_BYTES_FIELD_NUMBER: _ClassVar[int]
+    operation: str
+    status: int
+    buckets: _containers.RepeatedScalarFieldContainer[int]
+    total_s: float
+    received_bytes: int
+    sent_bytes: int
+    def __init__(self, operation: _Optional[str] = ..., status: _Optional[int] = ..., buckets: _Optional[_Iterable[int]] = ..., total_s: _Optional[float] = ..., received_bytes: _Optional[int] = ..., sent_bytes: _Optional[int] = ...) -> None: ...
+
+class S3Refusal(_message.Message):
+    __slots__ = ("name", "address", "what", "reason")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    WHAT_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    address: str
+    what: str
+    reason: str
+    def __init__(self, name: _Optional[str] = ..., address: _Optional[str] = ..., what: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...

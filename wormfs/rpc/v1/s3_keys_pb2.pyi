@@ -1,0 +1,78 @@
+from wormfs.rpc.v1 import types_pb2 as _types_pb2
+from wormfs.rpc.v1 import access_pb2 as _access_pb2
+from wormfs.rpc.v1 import people_pb2 as _people_pb2
+from google.protobuf.internal import containers as _containers
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class S3Key(_message.Message):
+    __slots__ = ("name", "access_key", "made_ns", "until_ns", "role", "read_only", "share", "has_files")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    ACCESS_KEY_FIELD_NUMBER: _ClassVar[int]
+    MADE_NS_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_NS_FIELD_NUMBER: _ClassVar[int]
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    READ_ONLY_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    HAS_FILES_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    access_key: str
+    made_ns: int
+    until_ns: int
+    role: _access_pb2.Role
+    read_only: bool
+    share: str
+    has_files: bool
+    def __init__(self, name: _Optional[str] = ..., access_key: _Optional[str] = ..., made_ns: _Optional[int] = ..., until_ns: _Optional[int] = ..., role: _Optional[_Union[_access_pb2.Role, str]] = ..., read_only: _Optional[bool] = ..., share: _Optional[str] = ..., has_files: _Optional[bool] = ...) -> None: ...
+
+class CreateS3KeyRequest(_message.Message):
+    __slots__ = ("name", "valid_s", "role", "read_only", "share")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    VALID_S_FIELD_NUMBER: _ClassVar[int]
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    READ_ONLY_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    valid_s: int
+    role: _access_pb2.Role
+    read_only: bool
+    share: str
+    def __init__(self, name: _Optional[str] = ..., valid_s: _Optional[int] = ..., role: _Optional[_Union[_access_pb2.Role, str]] = ..., read_only: _Optional[bool] = ..., share: _Optional[str] = ...) -> None: ...
+
+class CreateS3KeyReply(_message.Message):
+    __slots__ = ("key", "secret_key")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    SECRET_KEY_FIELD_NUMBER: _ClassVar[int]
+    key: S3Key
+    secret_key: str
+    def __init__(self, key: _Optional[_Union[S3Key, _Mapping]] = ..., secret_key: _Optional[str] = ...) -> None: ...
+
+class ListS3KeysReply(_message.Message):
+    __slots__ = ("keys",)
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    keys: _containers.RepeatedCompositeFieldContainer[S3Key]
+    def __init__(self, keys: _Optional[_Iterable[_Union[S3Key, _Mapping]]] = ...) -> None: ...
+
+class RevokeS3KeyRequest(_message.Message):
+    __slots__ = ("name",)
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    def __init__(self, name: _Optional[str] = ...) -> None: ...
+
+class FindS3KeyRequest(_message.Message):
+    __slots__ = ("access_key",)
+    ACCESS_KEY_FIELD_NUMBER: _ClassVar[int]
+    access_key: str
+    def __init__(self, access_key: _Optional[str] = ...) -> None: ...
+
+class FindS3KeyReply(_message.Message):
+    __slots__ = ("secret_key", "person")
+    SECRET_KEY_FIELD_NUMBER: _ClassVar[int]
+    PERSON_FIELD_NUMBER: _ClassVar[int]
+    secret_key: str
+    person: _people_pb2.Person
+    def __init__(self, secret_key: _Optional[str] = ..., person: _Optional[_Union[_people_pb2.Person, _Mapping]] = ...) -> None: ...

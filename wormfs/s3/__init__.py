@@ -1,0 +1,1 @@
+"""The S3 gateway: serves shares as buckets, and files as objects."""

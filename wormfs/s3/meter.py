@@ -1,0 +1,64 @@
+"""Counts the requests of one process. The node adds up the counts of all (node/children/s3_figures.py)."""
+
+import logging
+from collections import defaultdict
+
+import trio
+
+from wormfs.core.errors import WormError
+from wormfs.core.timings import Timing
+from wormfs.node.visitors import OwnNode
+from wormfs.rpc import methods as m
+from wormfs.rpc.v1.s3_gateways_pb2 import S3Counts
+
+_REPORT_EVERY_S = 1.0
+log = logging.getLogger(__name__)
+
+
+class _Count(Timing):
+    __slots__ = ("received_bytes", "sent_bytes")
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.received_bytes = self.sent_bytes = 0
+
+
+class Meter:
+    """The requests since the last report."""
+
+    def __init__(self) -> None:
+        self._counts = defaultdict[tuple[str, int], _Count](_Count)
+
+    def record(
+        self, operation: str, status: int, seconds: float, received_bytes: int, sent_bytes: int
+    ) -> None:
+        """Count an answered request. `operation` becomes a label, so it must come from a fixed set."""
+        count = self._counts[operation, status]
+        count.add(seconds)
+        count.received_bytes += received_bytes
+        count.sent_bytes += sent_bytes
+
+    def take(self) -> S3Counts:
+        """Return the counts, and begin again at zero."""
+        report = S3Counts()
+        for (operation, status), count in self._counts.items():
+            report.counts.add(
+                operation=operation,
+                status=status,
+                buckets=count.buckets,
+                total_s=count.total_s,
+                received_bytes=count.received_bytes,
+                sent_bytes=count.sent_bytes,
+            )
+        self._counts.clear()
+        return report
+
+    async def keep_reporting(self, node: OwnNode) -> None:
+        """Report until cancelled. A failed report is not repeated, because it might then count twice."""
+        while True:
+            await trio.sleep(_REPORT_EVERY_S)
+            if self._counts:
+                try:
+                    await node.call(m.S3GATEWAYS_ADD_S3_COUNTS, self.take())
+                except WormError as error:
+                    log.debug("some requests are missing from the metrics: %s", error.message)

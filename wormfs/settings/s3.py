@@ -1,0 +1,61 @@
+"""The settings `s3:` of a node."""
+
+import re
+from dataclasses import dataclass
+from pathlib import Path
+
+from wormfs.core.errors import ConfigError
+from wormfs.core.values.addresses import S3_PORT
+from wormfs.settings.kinds import BOOLEAN, FULL_TEXT, PATH, address, integer, is_loopback, list_of, optional
+from wormfs.settings.loader import setting
+from wormfs.system.cores import usable_cores
+
+_DEFAULT_PROCESSES_MAX = 16
+_DOMAIN = re.compile(
+    r"(?=.{1,189}$)([a-z0-9-]{1,63}\.)*[a-z][a-z0-9-]{0,62}"
+)  # a bucket's name needs 64 more
+_REGION = re.compile(r"[A-Za-z0-9_-]{1,63}")
+
+
+@dataclass(frozen=True, slots=True)
+class S3Config:
+    """`s3:`, the S3 gateway. Without `listen` there is none."""
+
+    listen: str = setting(optional(address(S3_PORT)), default="")
+    processes: int = setting(integer(0, 256), default=0)
+    tls: bool | None = setting(BOOLEAN, default=None)
+    names: tuple[str, ...] = setting(list_of(FULL_TEXT), default=())
+    domains: tuple[str, ...] = setting(list_of(FULL_TEXT), default=())
+    region: str = setting(FULL_TEXT, default="us-east-1")
+    cert_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
+    key_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
+
+    def __post_init__(self) -> None:
+        for name in ("cert_file", "key_file"):
+            object.__setattr__(self, name, getattr(self, name) or None)
+        object.__setattr__(self, "domains", tuple(each.lower().removesuffix(".") for each in self.domains))
+        if (self.cert_file is None) != (self.key_file is None):
+            raise ConfigError("cert_file and key_file belong together: give both or none")
+        if self.cert_file is not None and self.tls is False:
+            raise ConfigError("cert_file is for HTTPS, but tls is false: leave out one of them")
+        if self.listen.startswith("unix:") or self.listen.endswith(":0"):
+            raise ConfigError(f"listen is host:port, such as 0.0.0.0:{S3_PORT}")
+        if not all(name.isascii() for name in self.names):
+            raise ConfigError("names: write names with letters such as ü in their form xn--...")
+        for domain in self.domains:
+            if not _DOMAIN.fullmatch(domain):
+                raise ConfigError(f"domains: {domain!r} is no host name: write one such as s3.example.org")
+        if not _REGION.fullmatch(self.region):
+            raise ConfigError("region: use up to 63 letters, digits and hyphens, such as us-east-1")
+
+    @property
+    def uses_tls(self) -> bool:
+        """Unless `tls` decides, only a loopback address without a certificate speaks plain HTTP."""
+        if self.tls is not None:
+            return self.tls
+        return self.cert_file is not None or not is_loopback(self.listen)
+
+    @property
+    def process_count(self) -> int:
+        """How many processes serve."""
+        return self.processes or min(usable_cores(), _DEFAULT_PROCESSES_MAX)
