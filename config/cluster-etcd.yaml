@@ -22,3 +22,4 @@ metadata:
   member: 10.0.0.1:2379
   folder: /var/lib/wormfs/etcd
 # admin: {listen: "0.0.0.0:7443"}   # the web page and the REST API
+# s3: {listen: "0.0.0.0:7480"}      # the S3 gateway

@@ -14,3 +14,4 @@ policy:
   k: 4
   m: 2
 # admin: {listen: "0.0.0.0:7443"}   # the web page and the REST API
+# s3: {listen: "0.0.0.0:7480"}      # the S3 gateway

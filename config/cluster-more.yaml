@@ -11,3 +11,4 @@ grpc_listen: 10.0.0.2:7401
 join:
   - 10.0.0.1:7400
 # admin: {listen: "0.0.0.0:7443"}   # the web page and the REST API
+# s3: {listen: "0.0.0.0:7480"}      # the S3 gateway

@@ -181,6 +181,14 @@ groups:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within two weeks"
           description: "The log of the process says why a renewal fails. `wormfs security rotate` replaces the CA."
 
+      - alert: WormFSS3Failing
+        expr: max by (job) (wormfs_cluster_problems{problem="S3Failing"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "An S3 gateway of {{ $labels.job }} does not stay up, or answers with server errors"
+          description: "`wormfs status` names the server, and its log has the cause."
+
       - alert: WormFSReceiverFailing
         expr: max by (job) (wormfs_alert_receivers_failing) > 0
         for: 1m

@@ -32,6 +32,6 @@ RUN --mount=type=bind,from=build,source=/source/dist,target=/dist \
 COPY packaging/container/wormfs-container /usr/local/bin/
 ENV LANG=C.UTF-8
 # Streams, gRPC, the web page; etcd's clients and peers.
-EXPOSE 7400 7401 7443 2379 2380
+EXPOSE 7400 7401 7443 7480 2379 2380
 ENTRYPOINT ["tini", "--", "wormfs-container"]
 CMD ["node"]

@@ -18,7 +18,7 @@ import pytest
 import yaml
 
 from tests.harness import Cluster, run, run_well, wait_until
-from tests.monitoring.watched import DOCS, ask, fetch, free_address, metrics_address, prepared
+from tests.monitoring.watched import DOCS, ask, fetch, free_address, metrics_address, prepared, settings_of
 from tests.server_programs import server_program
 from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.placement.disk_health import Day
@@ -163,7 +163,7 @@ LOSSES = (
 )
 NEGLECT = (
     "BackupOld SpaceRunsOut CertificateExpires ReceiverFailing DiskFull SpaceLow ProcessStalls "
-    "DiskSuspect DiskFailing BackupStale",
+    "DiskSuspect DiskFailing BackupStale S3Failing",
     "MetadataProblem CannotWrite JobStuck",
 )
 DEBTS = ("CreditsLow", "CreditsOut")
@@ -257,6 +257,7 @@ def test_a_neglected_server(programs: Path, short_folder: Callable[[], Path]) ->
             os.kill(cluster.pid(1), signal.SIGCONT)
 
         with prometheus.expecting(NEGLECT[0], cluster, 1, stall):
+            settings_of(cluster, 1, s3={"listen": free_address(), "cert_file": "/gone", "key_file": "/gone"})
             _age(cluster)
             for disk, free_mib in ((1, 120), (2, 120), (3, 60)):
                 _fill(cluster.disk(1, disk), free_mib * MIB)

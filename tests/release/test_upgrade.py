@@ -150,7 +150,9 @@ def test_overlays_wait_for_the_last_older_program(short_folder: Callable[[], Pat
 
 def test_totals_are_right_after_the_last_release_had_the_state(short_folder: Callable[[], Path]) -> None:
     with cluster_in(short_folder()) as cluster:
-        NEW.run("wormfs", "dev", "up", "--dir", cluster.folder, "--nodes", "1", "--disks", "6", "--no-admin")
+        size = ("--nodes", "1", "--disks", "6", "--no-admin", "--no-s3")
+        NEW.run("wormfs", "dev", "up", "--dir", cluster.folder, *size)
+        key = json.loads(NEW.ask(cluster, "s3-key", "create", "--json"))  # it leaves the way back open
         for number, release in enumerate((OLD, NEW, OLD, NEW)):
             cluster.stop(1)
             release.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", "1")
@@ -160,4 +162,5 @@ def test_totals_are_right_after_the_last_release_had_the_state(short_folder: Cal
                 (totals,) = json.loads(NEW.ask(cluster, "du", "--json"))
                 size_bytes = (number + 1) * Path(__file__).stat().st_size
                 assert (totals["bytes"], totals["files"]) == (size_bytes, number + 1)
+                assert key["access_key"] in NEW.ask(cluster, "s3-key", "list")
                 NEW.ask(cluster, "fsck")

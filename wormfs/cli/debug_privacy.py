@@ -25,6 +25,7 @@ _LABELS_OF_THE_PROGRAM = _OF_THE_PROGRAM | {
     "problem",
     "purpose",
     "role",
+    "status",
     "unit",
 }
 _LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')

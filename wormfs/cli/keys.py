@@ -58,7 +58,7 @@ def _keys(arguments: argparse.Namespace) -> ClusterKeys:
 def _print(arguments: argparse.Namespace) -> int:
     lines = _keys(arguments).printed()
     if not lines:
-        raise NotFoundError("this server has no cluster keys: the first encrypted share makes one")
+        raise NotFoundError("this server has no cluster keys: the first encrypted share or S3 key makes one")
     print("\n".join(lines))
     return 0
 

@@ -1,6 +1,7 @@
 """`wormfs s3-key`: the keys with which S3 clients sign their requests."""
 
 import argparse
+import shlex
 import sys
 from contextlib import suppress
 
@@ -11,7 +12,8 @@ from wormfs.cli.output import print_json, table, time_text
 from wormfs.cli.parsing import Subparsers, command, command_with_actions, validity
 from wormfs.client.calls import call_master
 from wormfs.core.auth.rights import Role
-from wormfs.core.errors import ExistsError
+from wormfs.core.auth.s3_keys import is_access_key
+from wormfs.core.errors import ExistsError, InvalidError
 from wormfs.rpc import methods
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import s3_keys_pb2 as pb
@@ -84,15 +86,21 @@ def _create(arguments: argparse.Namespace) -> int:
         share=arguments.share,
     )
     reply = call_master(target_of(arguments), methods.S3KEYS_CREATE_S3_KEY, request)
-    key = reply.key
+    key, urls = reply.key, [each.url for each in reply.endpoints]
     if arguments.json:
-        print_json(to_plain(key) | {"secret_key": reply.secret_key})
+        print_json(to_plain(key) | {"secret_key": reply.secret_key, "endpoints": urls})
     elif arguments.env:
         print(f"export AWS_ACCESS_KEY_ID={key.access_key}\nexport AWS_SECRET_ACCESS_KEY={reply.secret_key}")
+        if urls:
+            print(f"export AWS_ENDPOINT_URL={shlex.quote(urls[0])}")
+            print(f"export AWS_DEFAULT_REGION={shlex.quote(reply.endpoints[0].region)}")
     else:
         print(f"name:        {key.name}\naccess key:  {key.access_key}\nsecret key:  {reply.secret_key}")
+        print(f"endpoint:    {', '.join(urls) or 'none'}")
         print(f"may:         {_rights(key)}\nvalid until: {time_text(key.until_ns)}", flush=True)
         print("\nKeep the secret key now: it is not shown again.", file=sys.stderr)
+    if not urls:
+        print("wormfs: warning: no server serves S3 now: set s3.listen in node.yaml", file=sys.stderr)
     if not key.has_files:
         grant = f"wormfs share grant {key.share or 'SHARE'} user/{key.name.partition('/')[0]}"
         print(f"wormfs: warning: the key can use no files until its user can: `{grant}`", file=sys.stderr)
@@ -136,6 +144,8 @@ def _rights(key: pb.S3Key) -> str:
 
 
 def _revoke(arguments: argparse.Namespace) -> int:
+    if "/" not in arguments.name and not is_access_key(arguments.name):  # a secret must not be audited
+        raise InvalidError("give the key's name (USER/NAME) or its access key: `wormfs s3-key list` has both")
     call_master(
         target_of(arguments), methods.S3KEYS_REVOKE_S3_KEY, pb.RevokeS3KeyRequest(name=arguments.name)
     )

@@ -25,6 +25,7 @@ AlertName = Literal[
     "NodeOffline",
     "RepairStuck",
     "ReplicaBehind",
+    "S3Failing",
     "ScrubFoundDamage",
     "SpaceLow",
     "SpaceRunsOut",

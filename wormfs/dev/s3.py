@@ -5,19 +5,23 @@ from typing import NamedTuple
 
 import trio
 
-from wormfs.core.errors import ExistsError, UnknownCallerError
+from wormfs.core.errors import ConfigError, ExistsError, UnavailableError, UnknownCallerError
 from wormfs.dev.layout import DevFolder
+from wormfs.node.children.s3_figures import PORT_REMEDY
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import s3_keys_pb2 as pb
 from wormfs.rpc.v1.access_pb2 import ROLE_ADMIN, MappedUser
 from wormfs.rpc.v1.accounts_pb2 import AddAccountRequest
+from wormfs.rpc.v1.cluster_pb2 import GetStatusRequest
 from wormfs.rpc.v1.types_pb2 import Empty
 from wormfs.settings.node import load_node_config
+from wormfs.system.retry import retry
 
 _USER = "s3"
 _KEY = f"{_USER}/dev"
 _WAIT_S = 60.0
+_POLL_S = 0.2
 
 
 class DevS3(NamedTuple):
@@ -36,8 +40,24 @@ def open_s3(folder: DevFolder) -> DevS3 | None:
     endpoints = [config.s3_endpoint for config in configs if config.s3.listen]
     if not endpoints:
         return None
-    access_key, secret_key = trio.run(_key, folder.node(1).addresses().streams)
+    access_key, secret_key = trio.run(_open, folder.node(1).addresses().streams, len(endpoints))
     return DevS3(endpoints[0], access_key, secret_key, endpoints)
+
+
+async def _open(address: str, gateway_count: int) -> tuple[str, str]:
+    await retry(lambda: _check_listening(address, gateway_count), pause_s=_POLL_S, limit_s=_WAIT_S)
+    return await retry(lambda: _key(address), pause_s=_POLL_S, limit_s=_WAIT_S)
+
+
+async def _check_listening(address: str, gateway_count: int) -> None:
+    """Ask the nodes, because another program may answer on the port. Raises ConfigError, UnavailableError."""
+    async with open_connection([address], timeout_s=_WAIT_S) as connection:
+        status = (await connection.call(m.CLUSTER_GET_STATUS, GetStatusRequest(), timeout_s=_WAIT_S)).message
+    for each in status.s3_gateways:
+        if each.remedy == PORT_REMEDY:
+            raise ConfigError(f"the cluster runs, but on {each.node}, {each.problem}; {each.remedy}")
+    if sum(bool(each.process_count) for each in status.s3_gateways) < gateway_count:
+        raise UnavailableError("the cluster runs, but its S3 gateway does not: see the logs of the nodes")
 
 
 async def _key(address: str) -> tuple[str, str]:

@@ -24,7 +24,7 @@ from wormfs.master.registration_rules import check_registration
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import policy_message
 from wormfs.rpc.relay_choice import name_relays
-from wormfs.rpc.v1 import cluster_pb2
+from wormfs.rpc.v1 import cluster_pb2, s3_gateways_pb2
 from wormfs.system.clocks import wall_time_ns
 
 log = logging.getLogger(__name__)
@@ -112,6 +112,7 @@ class Nodes:
         """By node, the version of the access table that it had at its last heartbeat."""
         self.shortages: dict[int, tuple[cluster_pb2.Shortage, ...]] = {}
         """By node, what was running out at its last heartbeat."""
+        self.s3_gateways: dict[int, s3_gateways_pb2.S3Gateway] = {}
         self._spaces: dict[tuple[Policy, bool], tuple[float, int]] = {}  # computed when, and bytes
 
     def adopt(self, seen: cluster_pb2.ClusterMap) -> None:
@@ -237,6 +238,7 @@ class Nodes:
         self.plain[request.node] = tuple(request.plain)
         self.access_versions[request.node] = request.access_version
         self.shortages[request.node] = tuple(request.shortages)
+        self.s3_gateways[request.node] = request.s3
         missing = {disk.path: disk.problem for disk in request.missing}
         if self._missing.get(request.node, {}) != missing:
             self._missing[request.node] = missing

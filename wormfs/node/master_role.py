@@ -269,7 +269,12 @@ class MasterRole:
         told: dict[Path, bool] = {}  # path -> whether the disk was online at the last report
         while True:
             request = heartbeat_message(
-                self._machine.cluster.id, parts.info, parts.disks, parts.missing(), parts.access
+                self._machine.cluster.id,
+                parts.info,
+                parts.disks,
+                parts.missing(),
+                parts.access,
+                s3=parts.s3.report(),
             )
             known = self.nodes.heartbeat(request)
             if not known or any(disk.online and not disk.number for disk in parts.disks):

@@ -215,6 +215,7 @@ class _Node:
             missing=parts.missing,
             finds_master=True,
             access=parts.access,
+            s3=parts.s3.report,
         )
         registration.register(parts.registry)
         parts.found_damaged = registration.note_damaged

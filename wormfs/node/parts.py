@@ -85,7 +85,7 @@ class NodeParts:
         self.disk_records = DiskRecords(self.disks, config.disk_health, config.home)
         self.disk_records.register(self.registry)
         self.monitoring = MonitoringService(config, self.registry, self.access, chunks.counts, self.disks)
-        self.s3 = s3 or S3Figures()
+        self.s3 = s3 or S3Figures(config)
         self.s3.register(self.registry)
         if config.s3.listen:
             self.monitoring.more_metrics.append(self.s3.add_metrics)

@@ -39,6 +39,7 @@ from wormfs.rpc.registry import DataBuffer, Registry, RequestContext, UnaryHandl
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1.access_pb2 import FetchTableRequest
 from wormfs.rpc.v1.enrollment_pb2 import AddEnrolledRequest
+from wormfs.rpc.v1.s3_gateways_pb2 import S3Gateway
 from wormfs.security.cluster_keys import ClusterKeys
 from wormfs.store.disk import Disk
 from wormfs.system.machine import kernel_id
@@ -88,9 +89,13 @@ def heartbeat_message(
     disks: Sequence[Disk],
     missing: Mapping[Path, str] | None = None,
     access: AccessCopy | None = None,
+    *,
+    s3: S3Gateway | None = None,
 ) -> pb.HeartbeatRequest:
     """A node's report on itself and its disks. `missing`: path -> why no disk is in use there."""
-    request = pb.HeartbeatRequest(cluster_id=cluster_id, node=own.number, load=_load(), version=own.version)
+    request = pb.HeartbeatRequest(
+        cluster_id=cluster_id, node=own.number, load=_load(), version=own.version, s3=s3
+    )
     if access is not None:
         request.knows_identities = True
         request.identity = access.identity
@@ -130,6 +135,7 @@ class NodeRegistration:
         finds_master: bool = False,
         cluster_keys: ClusterKeys | None = None,
         access: AccessCopy | None = None,
+        s3: Callable[[], S3Gateway | None] = lambda: None,
     ) -> None:
         """`addresses`: of the master; with `finds_master` of any nodes, because the master may change.
 
@@ -141,6 +147,7 @@ class NodeRegistration:
         self._addresses = addresses
         self._finds_master = finds_master
         self._own = own
+        self._s3 = s3
         self._disks = disks
         self._missing = missing
         self.cluster_id = next((disk.cluster_id for disk in disks if disk.cluster_id), "")
@@ -283,7 +290,9 @@ class NodeRegistration:
 
     async def _heartbeat(self) -> bool:
         assert self._peer is not None
-        request = heartbeat_message(self.cluster_id, self._own, self._disks, self._missing(), self._access)
+        request = heartbeat_message(
+            self.cluster_id, self._own, self._disks, self._missing(), self._access, s3=self._s3()
+        )
         damaged = list(islice(self._damaged, DAMAGED_AT_ONCE))
         request.damaged.extend(damaged_message(disk, key) for disk, key in damaged)
         if self._cluster_keys is not None:

@@ -180,6 +180,7 @@ class ReplicaRole:
                 missing=parts.missing,
                 cluster_keys=ClusterKeys(parts.config.security_folder),
                 access=parts.access,
+                s3=parts.s3.report,
             )
             if self._seen is not None:  # the map names the new master even before this node has joined it
                 registration.map = naming(self._seen, leader.name)

@@ -20,6 +20,7 @@ from wormfs.core.auth.s3_keys import (
 from wormfs.core.errors import NotFoundError, UnknownCallerError
 from wormfs.node.admin import accounts, own_account
 from wormfs.node.admin.operations import Cluster, operation
+from wormfs.node.admin.s3_gateways import online_gateways
 from wormfs.rpc import methods as m
 from wormfs.rpc.access_messages import person_message
 from wormfs.rpc.v1 import s3_keys_pb2 as pb
@@ -79,7 +80,7 @@ async def _create(cluster: Cluster, request: CreateKeyRequest) -> pb.CreateS3Key
     credential = cluster.master.share_keys.wrap_s3_secret(access_key, secret)
     key = accounts.requested_key(cluster, request, credential.stored)
     cluster.machine.change(lambda state: decide_make_key(state, key))
-    reply = pb.CreateS3KeyReply(key=_message(cluster, key), secret_key=secret)
+    reply = pb.CreateS3KeyReply(key=_message(cluster, key), secret_key=secret, endpoints=_endpoints(cluster))
     await accounts.wait_known(cluster)
     return reply
 
@@ -98,7 +99,14 @@ async def list_own_s3_keys(cluster: Cluster, principal: Principal, _: Empty) -> 
 
 def _listed(cluster: Cluster, prefix: str) -> pb.ListS3KeysReply:
     keys = s3_keys(cluster.machine.cluster.access)
-    return pb.ListS3KeysReply(keys=[_message(cluster, key) for key in keys if key.name.startswith(prefix)])
+    shown = [_message(cluster, key) for key in keys if key.name.startswith(prefix)]
+    return pb.ListS3KeysReply(keys=shown, endpoints=_endpoints(cluster))
+
+
+def _endpoints(cluster: Cluster) -> list[pb.S3Endpoint]:
+    running = [each for each in online_gateways(cluster.nodes) if each.process_count]
+    regions = {each.endpoint: each.region for each in running}  # servers may share a name
+    return [pb.S3Endpoint(url=url, region=region) for url, region in regions.items()]
 
 
 @operation(m.S3KEYS_REVOKE_S3_KEY, Permission.ADMINISTER)

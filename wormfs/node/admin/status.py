@@ -21,6 +21,7 @@ from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.paths import hide_job_paths
 from wormfs.node.admin.problems import Grade, Problem, find_problems, judge
 from wormfs.node.admin.running_out import running_out
+from wormfs.node.admin.s3_gateways import gateway_problems, online_gateways
 from wormfs.node.admin.weak_points import weak_points
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
@@ -74,6 +75,7 @@ async def get_status(cluster: Cluster, principal: Principal, _: pb.GetStatusRequ
     _add_survival(cluster, reply, danger, used)
     crowded = [policy.m for policy in used for part in _new_stripes(cluster, policy)[:1] if not part.servers]
     reply.weak_points.extend(weak_points(reply, danger, min(crowded, default=ANY)))
+    reply.s3_gateways.extend(online_gateways(nodes))
     _add_problems(cluster, reply, full)
     cluster.complete_status(reply)
     return reply
@@ -87,6 +89,7 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str) -> None:
     problems += cluster.hosting.problems()
     problems += _crowded(cluster, reply)
     problems += _without_keys(cluster, reply)
+    problems += gateway_problems(reply.s3_gateways)
     problems += running_out(cluster, reply)
     problems = sorted([*problems, *add_disk_care(cluster, reply)], key=lambda problem: problem.grade)
     for problem in problems:
@@ -138,7 +141,9 @@ def _without_keys(cluster: Cluster, reply: pb.StatusReply) -> Iterator[Problem]:
     """Servers without a cluster key, which encrypted shares need."""
     keys = cluster.master.share_keys
     if keys.missing():
-        text = f"{reply.master} lacks a cluster key: encrypted files cannot be opened"
+        text = (
+            f"{reply.master} lacks a cluster key: encrypted files cannot be opened, and S3 keys do not work"
+        )
         remedy = "`wormfs keys import` on its server, with the key from the safe"
         yield Problem(Grade.FAILED, text, remedy, "KeyMissing")
     names = {node.number: node.name for node in reply.map.nodes}

@@ -1,9 +1,11 @@
 """What a node knows of its S3 processes: their requests, their refusals, and how often they end."""
 
-from collections import Counter, defaultdict
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterator
 from contextlib import contextmanager
 from http import HTTPStatus
+
+import trio
 
 from wormfs.core.auth.access import Link, Principal
 from wormfs.core.auth.identities import user_uri
@@ -13,6 +15,13 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.registry import Registry, RequestContext
 from wormfs.rpc.v1 import s3_gateways_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
+from wormfs.settings.node import NodeConfig
+
+PORT_REMEDY = "free the port, or change s3.listen"
+_RECENT_S = 300
+_EXITS_MIN = 3
+_FAILURES_MIN = 10
+_FAILED_SHARE_MIN = 0.05
 
 
 def _is_failure(status: int) -> bool:
@@ -20,10 +29,29 @@ def _is_failure(status: int) -> bool:
     return status >= HTTPStatus.INTERNAL_SERVER_ERROR and status != HTTPStatus.NOT_IMPLEMENTED
 
 
+class _Recent:
+    """A count over the last _RECENT_S."""
+
+    def __init__(self) -> None:
+        self._seconds = deque[tuple[int, int]](maxlen=_RECENT_S)
+
+    def add(self, count: int) -> None:
+        second = int(trio.current_time())
+        if self._seconds and self._seconds[-1][0] == second:
+            count += self._seconds.pop()[1]
+        self._seconds.append((second, count))
+
+    def total(self) -> int:
+        oldest_s = trio.current_time() - _RECENT_S
+        return sum(count for second, count in self._seconds if second > oldest_s)
+
+
 class S3Figures:
     """Sums since the start of the node, so they do not fall when a process ends."""
 
-    def __init__(self) -> None:
+    def __init__(self, config: NodeConfig) -> None:
+        self._config = config
+        self._recent_exits, self._recent_requests, self._recent_failures = _Recent(), _Recent(), _Recent()
         self.port_problem = ""
         self._process_count = 0
         self._exit_count = 0
@@ -56,6 +84,7 @@ class S3Figures:
         finally:
             self._process_count -= 1
             self._exit_count += 1
+            self._recent_exits.add(1)
 
     def add(self, report: pb.S3Counts) -> None:
         """Add the report of a process."""
@@ -67,6 +96,35 @@ class S3Figures:
             self._requests[count.operation, count.status] += sum(count.buckets)
             self._received_bytes += count.received_bytes
             self._sent_bytes += count.sent_bytes
+            self._recent_requests.add(sum(count.buckets))
+            if _is_failure(count.status):
+                self._recent_failures.add(sum(count.buckets))
+
+    def report(self) -> pb.S3Gateway | None:
+        """For the node's heartbeat; None if it serves no S3."""
+        config = self._config
+        if not config.s3.listen:
+            return None
+        report = pb.S3Gateway(
+            node=config.name,
+            endpoint=config.s3_endpoint,
+            region=config.s3.region,
+            process_count=self._process_count,
+        )
+        if self.port_problem:
+            report.problem, report.remedy = self.port_problem, PORT_REMEDY
+        elif trouble := self._trouble():
+            report.problem = f"{trouble} in the last {_RECENT_S // 60} minutes"
+            report.remedy = "the node's log has the cause"
+        return report
+
+    def _trouble(self) -> str:
+        if (exits := self._recent_exits.total()) >= _EXITS_MIN:
+            return f"S3 processes have ended {exits} times"
+        failures, requests = self._recent_failures.total(), self._recent_requests.total()
+        if failures >= max(_FAILURES_MIN, _FAILED_SHARE_MIN * requests):
+            return f"{failures} of {requests} S3 requests have failed"
+        return ""
 
     def add_metrics(self, page: MetricsPage) -> None:
         """For the node's /metrics."""

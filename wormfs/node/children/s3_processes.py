@@ -10,7 +10,7 @@ import trio
 
 from wormfs.core.errors import ConfigError
 from wormfs.core.repeats import RepeatFilter
-from wormfs.node.children.s3_figures import S3Figures
+from wormfs.node.children.s3_figures import PORT_REMEDY, S3Figures
 from wormfs.node.children.supervision import child_process, keep_running
 from wormfs.rpc.sockets import listen
 from wormfs.settings.node import NodeConfig
@@ -36,9 +36,9 @@ async def _wait_for_port(address: str, figures: S3Figures) -> None:
     failing = RepeatFilter()
 
     def failed(error: ConfigError) -> None:
-        figures.port_problem = f"{error.message}; free the port, or change s3.listen"
+        figures.port_problem = f"S3 is not served: {error.message}"
         if failing.is_news(error.message):
-            log.error("S3 is not served: %s", figures.port_problem)
+            log.error("%s; %s", figures.port_problem, PORT_REMEDY)
 
     probe = await retry(lambda: listen(address), on=ConfigError, pause_s=_PORT_PAUSE_S, failed=failed)
     probe.close()

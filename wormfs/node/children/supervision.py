@@ -6,6 +6,7 @@ outlives the node, however the node ends.
 
 import logging
 import pickle
+import signal
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -39,13 +40,15 @@ async def keep_running(name: str, run_once: Callable[[], Awaitable[int]]) -> Non
     """Run a process again whenever it ends, until cancelled. `run_once` returns its exit code."""
     pause_s = _PAUSE_MIN_S
     while True:
-        began_s = trio.current_time()
+        began_s, code = trio.current_time(), 0
         try:
-            why = f"exit code {await run_once()}"
+            code = await run_once()
+            why = f"exit code {code}"
         except (OSError, ConfigError) as error:
             why = str(error)
         lasted = trio.current_time() - began_s > _PAUSE_MAX_S
-        pause_s = _PAUSE_MIN_S if lasted else min(2 * pause_s, _PAUSE_MAX_S)
+        was_killed = code in (-signal.SIGKILL, -signal.SIGTERM)  # so the next start will probably work
+        pause_s = _PAUSE_MIN_S if lasted or was_killed else min(2 * pause_s, _PAUSE_MAX_S)
         log.warning("%s ended (%s); it starts again in %g s", name, why, pause_s)
         await trio.sleep(pause_s)
 

@@ -44,18 +44,30 @@ class CreateS3KeyRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., valid_s: _Optional[int] = ..., role: _Optional[_Union[_access_pb2.Role, str]] = ..., read_only: _Optional[bool] = ..., share: _Optional[str] = ...) -> None: ...
 
 class CreateS3KeyReply(_message.Message):
-    __slots__ = ("key", "secret_key")
+    __slots__ = ("key", "secret_key", "endpoints")
     KEY_FIELD_NUMBER: _ClassVar[int]
     SECRET_KEY_FIELD_NUMBER: _ClassVar[int]
+    ENDPOINTS_FIELD_NUMBER: _ClassVar[int]
     key: S3Key
     secret_key: str
-    def __init__(self, key: _Optional[_Union[S3Key, _Mapping]] = ..., secret_key: _Optional[str] = ...) -> None: ...
+    endpoints: _containers.RepeatedCompositeFieldContainer[S3Endpoint]
+    def __init__(self, key: _Optional[_Union[S3Key, _Mapping]] = ..., secret_key: _Optional[str] = ..., endpoints: _Optional[_Iterable[_Union[S3Endpoint, _Mapping]]] = ...) -> None: ...
 
 class ListS3KeysReply(_message.Message):
-    __slots__ = ("keys",)
+    __slots__ = ("keys", "endpoints")
     KEYS_FIELD_NUMBER: _ClassVar[int]
+    ENDPOINTS_FIELD_NUMBER: _ClassVar[int]
     keys: _containers.RepeatedCompositeFieldContainer[S3Key]
-    def __init__(self, keys: _Optional[_Iterable[_Union[S3Key, _Mapping]]] = ...) -> None: ...
+    endpoints: _containers.RepeatedCompositeFieldContainer[S3Endpoint]
+    def __init__(self, keys: _Optional[_Iterable[_Union[S3Key, _Mapping]]] = ..., endpoints: _Optional[_Iterable[_Union[S3Endpoint, _Mapping]]] = ...) -> None: ...
+
+class S3Endpoint(_message.Message):
+    __slots__ = ("url", "region")
+    URL_FIELD_NUMBER: _ClassVar[int]
+    REGION_FIELD_NUMBER: _ClassVar[int]
+    url: str
+    region: str
+    def __init__(self, url: _Optional[str] = ..., region: _Optional[str] = ...) -> None: ...
 
 class RevokeS3KeyRequest(_message.Message):
     __slots__ = ("name",)

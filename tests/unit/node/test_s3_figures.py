@@ -1,0 +1,53 @@
+"""The sums of a node's S3 processes, and when they are a problem."""
+
+import pytest
+import trio
+
+from wormfs.metrics.page import MetricsPage
+from wormfs.node.children.s3_figures import S3Figures
+from wormfs.s3.meter import Meter
+from wormfs.settings.node import NodeConfig
+from wormfs.settings.s3 import S3Config
+
+CONFIG = NodeConfig(disks=(), s3=S3Config("127.0.0.1:7480"))
+
+
+def _figures(counts):
+    figures, meter = S3Figures(CONFIG), Meter()
+    for status, count in counts.items():
+        for _ in range(count):
+            meter.record("PutObject", status, 0.25, 100, 7)
+        figures.add(meter.take())
+    return figures
+
+
+async def test_reports_add_up():
+    page = MetricsPage()
+    _figures({200: 3, 503: 1}).add_metrics(page)
+    assert set(page.text().decode().splitlines()) >= {
+        'wormfs_s3_requests_total{operation="PutObject",status="200"} 3.0',
+        'wormfs_s3_request_duration_seconds_bucket{le="0.3",operation="PutObject"} 4.0',
+        'wormfs_s3_request_duration_seconds_sum{operation="PutObject"} 1.0',
+        "wormfs_s3_received_bytes_total 400.0",
+        "wormfs_s3_sent_bytes_total 28.0",
+        "wormfs_s3_failures_total 1.0",
+    }
+
+
+@pytest.mark.parametrize(
+    ("counts", "exits", "problem"),
+    [
+        ({500: 9, 501: 50, 404: 50}, 2, ""),
+        ({500: 10, 200: 1000}, 0, ""),
+        ({500: 5, 503: 5, 200: 90}, 0, "10 of 100 S3 requests have failed in the last 5 minutes"),
+        ({}, 3, "S3 processes have ended 3 times in the last 5 minutes"),
+    ],
+)
+async def test_only_repeated_and_recent_trouble_is_a_problem(autojump_clock, counts, exits, problem):
+    figures = _figures(counts)
+    for _ in range(exits):
+        with figures.running():
+            await trio.sleep(60)
+    assert figures.report().problem == problem
+    await trio.sleep(300)
+    assert figures.report().problem == ""
