@@ -53,7 +53,7 @@ def test_a_stranger_registers_is_warned_buys_and_transfers(tab: Tab, site: Hoste
     tab.page.get_by_label("Invitation").fill(INVITATION)
     tab.button("Register").click()
     expect(tab.page.get_by_role("navigation", name="Pages").get_by_role("link")).to_have_text(
-        ["Files", "Credits"]
+        ["Files", "S3", "Credits"]
     )
 
     anna = site.logged_in("anna")

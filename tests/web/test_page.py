@@ -199,7 +199,7 @@ def test_a_folder_gets_a_policy_a_share_and_a_user(tab: Tab, browser: Browser) -
             ben.log_in("ben", "the first one")
             ben.shows("the password is wrong")
         ben.log_in("ben", PASSWORD)
-        expect(ben.page.get_by_label("Pages").get_by_role("link")).to_have_text(["Files"])
+        expect(ben.page.get_by_label("Pages").get_by_role("link")).to_have_text(["Files", "S3"])
         ben.page.get_by_role("link", name="team").click()
         expect(ben.button("plan")).to_be_visible()
         expect(ben.button("Upload")).to_be_hidden()

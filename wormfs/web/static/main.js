@@ -12,6 +12,7 @@ import { Login } from "./pages/login.js";
 import { Nodes } from "./pages/nodes.js";
 import { Overview, verdictOf } from "./pages/overview.js";
 import { Performance } from "./pages/performance.js";
+import { S3 } from "./pages/s3.js";
 import { Snapshots } from "./pages/snapshots.js";
 import { UploadList } from "./pages/upload-list.js";
 import { act, closeDialogs, Overlays } from "./ui/dialogs.js";
@@ -22,6 +23,7 @@ const PAGES = [
   { key: "overview", title: "Overview", needs: "view", view: Overview },
   { key: "nodes", title: "Nodes and disks", needs: "view", view: Nodes },
   { key: "files", title: "Files", needs: "read", view: Files },
+  { key: "s3", title: "S3", needs: "read", orElse: "view", view: S3 },
   { key: "credits", title: "Credits", view: Credits },
   { key: "snapshots", title: "Snapshots", needs: "view", view: Snapshots },
   { key: "integrity", title: "Integrity", needs: "view", view: Integrity },
@@ -94,7 +96,7 @@ function Frame() {
   const state = live.use();
   const [key, ...rest] = address.use();
   const { enabled } = hosting.use();
-  const pages = PAGES.filter((page) => (page.view === Credits ? enabled : may(page.needs)));
+  const pages = PAGES.filter((page) => (page.view === Credits ? enabled : may(page.needs) || may(page.orElse)));
   const page = [...pages, ACCOUNT].find((each) => each.key === key) ?? pages[0];
   useEffect(() => void (document.title = `${page?.title ?? "No access"} · WormFS`), [page]);
   return html`

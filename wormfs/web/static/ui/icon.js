@@ -6,6 +6,7 @@ const PATHS = {
   overview: "M4 4h7v9H4zM15 4h5v5h-5zM15 13h5v7h-5zM4 17h7v3H4z",
   nodes: "M3 4h18v6H3zM3 14h18v6H3zM7 7h.1M7 17h.1",
   files: "M3 5h6l2 3h10v11H3z",
+  s3: "M4 6c0-3 16-3 16 0S4 9 4 6l2 13c1 2 11 2 12 0l2-13",
   credits: "M4 7h16v12H4zM4 7l12-3v3M20 11h-5v4h5",
   snapshots: `${CIRCLE}M12 7v5l3 2`,
   integrity: "M12 3l8 3v6c0 4-3 8-8 9-5-1-8-5-8-9V6zM9 12l2 2 4-4",
