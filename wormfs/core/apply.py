@@ -369,6 +369,7 @@ def _range_copied(state: State, event: ev.RangeCopied, at: At, change: ContentCh
 def _slices_appended(
     state: State, event: ev.SlicesAppended, at: At, change: ContentChange | None = None
 ) -> None:
+    state.content.use_joins()
     for source, index in zip(event.inodes, event.indexes, strict=True):
         state.content.share_stripes(real_inode(source), index, index + 1)
     _content_changed(state, change or plan_append(state, _inode(state, event.inode), event, at))

@@ -40,6 +40,8 @@ So a page always fits into one reply.
 
 RANGE_PATCHES_MAX = 2048
 """Patches over one stripe. Clients compact them into the stripe at half of this."""
+JOINED_PATCHES_MAX = 64
+"""With more patches, a range is read and compacted as scattered writes are, even if it was joined."""
 PAGE_OVERLAYS_MAX = 2048
 """Overlays on a page of a file's map. Clients begin to empty the oldest ones at half of this."""
 

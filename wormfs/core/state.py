@@ -187,6 +187,9 @@ class ContentTable(ContentView, Protocol):
     def forget_compressed(self, stripe: Stripe) -> None:
         """A compressed stripe has lost its last owner."""
 
+    def use_joins(self) -> None:
+        """A file was joined, so all nodes have known the event for it."""
+
     def use_new_format(self) -> None:
         """From now on the state may hold what release 0.3.0 does not know, which must refuse it."""
 

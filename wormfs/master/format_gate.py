@@ -61,7 +61,9 @@ class FormatGate:
         """As `require`, for joined files. Mounts of release 0.4.0 read them, but its nodes lack the event."""
         if not self._machine.remembered(request):
             self.require("joined files")
-            if not self._nodes.have_one_version:
+            # After a failover the version of the dead node is unknown. That must not make uploads copy.
+            were_known = self._machine.read(lambda state: state.content.joins_used)
+            if self._nodes.is_upgrading or not (were_known or self._nodes.have_one_version):
                 raise NotSupportedError("a node may run an older program, which knows no joined files")
 
     def check_reply(self, session: int, reply: object) -> None:

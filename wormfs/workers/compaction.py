@@ -7,7 +7,7 @@ only if the file has not changed meanwhile.
 
 import logging
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -17,8 +17,8 @@ from wormfs.client.content.pieces import DirtyStripe
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NotFoundError, StaleError, WormError
-from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
-from wormfs.core.model.patches import overlay_index, page_of
+from wormfs.core.layout.overlays import worth_compacting
+from wormfs.core.model.patches import OVERLAY_PAGES, overlay_index, page_of
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -31,6 +31,8 @@ WORTH_SHARE = 64
 """Patches stay if the stripes to write are over so many times as long as the overlays that this frees."""
 REST = 4.0
 """After each stripe, compaction rests so many times as long as the stripe took: users come first."""
+SETTLED_MAX = 250_000
+"""So many files with nothing to compact are remembered, so that their maps are not read again."""
 _OPTIONS = ClientOptions(
     cache_bytes=16 << 20, block_cache_bytes=0, pack_cache_bytes=16 << 20, early_answers=False
 )
@@ -43,21 +45,22 @@ class _Page(NamedTuple):
     number: int
     change: int  # of the file
     to_compact: tuple[int, ...]  # indexes of stripes
+    is_settled: bool = False  # nothing can be gained until the file changes
 
 
-def _page_after(state: SqliteState, last: _Page) -> _Page | None:
+def _page_after(state: SqliteState, last: _Page, settled: Mapping[int, int]) -> _Page | None:
     place = state.content.next_overlay(last.inode, overlay_index(last.number + 1))
     row = state.inodes.get(place[0]) if place else None
     if place is None or row is None:
         return None
     number = page_of(place[1])
-    first = number * FILE_MAP_PAGE_DEFAULT
-    indexes = tuple(state.content.patches(row.inode, first, first + FILE_MAP_PAGE_DEFAULT))
-    overlays = state.content.stripes_from(row.inode, overlay_index(number), -1, overlay_index(number + 1))
-    # Compaction a shared overlay frees nothing, and the copies would stop sharing their stripes.
+    if settled.get(row.inode) == row.change:
+        return _Page(row.inode, OVERLAY_PAGES, row.change, (), True)
+    indexes, overlays = worth_compacting(state, row.inode, number)
+    # Compacting a shared overlay frees nothing, and the copies would stop sharing their stripes.
     own = [each for each in overlays if not each.file or len(state.content.owners(each.stripe_id, 2)) == 1]
     is_worth = WORTH_SHARE * sum([each.length_bytes for each in own]) >= len(indexes) * row.stripe_size_bytes
-    return _Page(row.inode, number, row.change, indexes if is_worth and row.nlink else ())
+    return _Page(row.inode, number, row.change, indexes if is_worth and row.nlink else (), not overlays)
 
 
 class Compactor:
@@ -69,6 +72,7 @@ class Compactor:
         self._master = master
         self._addresses = addresses
         self._seen: set[_Page] = set()
+        self._settled: dict[int, int] = {}  # `change`, by inode
 
     async def run(self, after_s: float) -> None:
         """Compact files that have not changed for `after_s`, until cancelled or no longer master."""
@@ -80,11 +84,17 @@ class Compactor:
         """Compact the files that have not changed since the last look. Raises UnavailableError."""
         before, self._seen = self._seen, set()
         last = _Page(0, 0, 0, ())
-        while page := self._machine.read(partial(_page_after, last=last)):
+        settled: dict[int, int] = {}
+        while page := self._machine.read(partial(_page_after, last=last, settled=self._settled)):
+            if not page.is_settled:
+                settled.pop(page.inode, None)
+            elif page.inode != last.inode and len(settled) < SETTLED_MAX:
+                settled[page.inode] = page.change
             last = page
             if page.to_compact:
                 self._seen.add(page)
             await trio.lowlevel.checkpoint()
+        self._settled = settled
         cold = sorted(before & self._seen)
         if not cold:
             return

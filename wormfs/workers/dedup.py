@@ -14,7 +14,7 @@ import xxhash
 
 from wormfs.client.content.stripe_content import whole_bytes
 from wormfs.client.filesystem import FileSystem
-from wormfs.core.content.dedup import decide_note_hash, find_stripe, is_as_safe, twins_of
+from wormfs.core.content.dedup import decide_note_hash, find_stripe, is_as_safe, is_candidate, twins_of
 from wormfs.core.errors import DataLossError, NoKeyError
 from wormfs.core.layout.owners import is_in_snapshot
 from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
@@ -60,10 +60,10 @@ def _needing_work(state: SqliteState, inode: int, first: int, cold_ns: int) -> t
     row, notes = state.inodes.get(inode), state.stripe_notes
     if row is None or not row.nlink or row.ctime_ns > cold_ns or is_in_snapshot(inode):
         return [], 0
-    stripes = list(state.content.stripes_from(inode, first, STRIPES_AT_ONCE))
+    stripes = list(state.content.stripes_from(inode, first, STRIPES_AT_ONCE, NUMBER_MAX))
     found = [
         FileStripe(inode, stripe)
-        for stripe in stripes
+        for stripe in filter(is_candidate, stripes)
         if (noted := notes.fingerprint(stripe.stripe_id)) is None
         or len(notes.with_digest(noted.digest, 2)) > 1
     ]

@@ -8,12 +8,15 @@ import pytest
 
 from tests.unit.client.chunk_stand_in import STRIPE_BYTES
 from tests.unit.client.test_overlays import BASE_BYTES, File, World, world_in
+from tests.waiting import until
 from wormfs.client.filesystem import FileSystem, Handle
 from wormfs.core.content import joining
 from wormfs.core.errors import BusyError, InvalidError, QuotaError, StaleError
+from wormfs.core.events import EntryLinked, EntryRemoved
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.shares.membership import decide_make_share
+from wormfs.core.state import Decision
 from wormfs.fs.joining import Slice, append_copy, append_slices
 
 pytestmark = pytest.mark.timeout(120)
@@ -43,6 +46,17 @@ async def joined(world: World, slices: list[Slice], folder: int = 0) -> Handle:
 
 async def content(fs: FileSystem, handle: Handle) -> bytes:
     return bytes(await fs.read(handle, 0, 1 << 30))
+
+
+async def in_steps(fs: FileSystem, handle: Handle, start_bytes: int = 0) -> bytearray:
+    """Read to the end as a mount does: without a task where that is possible."""
+    found = bytearray()
+    while True:
+        place = handle, start_bytes + len(found), 20_000
+        data = fs.read_now(*place, bool) or await fs.read(*place)
+        if not data:
+            return found
+        found += data
 
 
 async def remove(world: World, name: bytes) -> None:
@@ -86,7 +100,7 @@ async def test_joins_between_other_changes_match_a_model(
     async with world_in(tmp_path, int(encrypted), encrypted=encrypted) as world:
         random = world.random
         files = {name: await world.file(name) for name in (b"a", b"b", b"c")}
-        for step in range(25 * rounds(1, 20)):
+        for step in range(15 * rounds(1, 30)):
             for limit in ("SEGMENTS_MAX", "PAGE_OVERLAYS_MAX", "RANGE_PATCHES_MAX"):
                 monkeypatch.setattr(joining, limit, random.choice([3, 256, 256, 256]))
             target: File = await world.file(b"%d" % step, random.choice([0, 0, 100, 70_000]))
@@ -104,6 +118,7 @@ async def test_joins_between_other_changes_match_a_model(
             await remove(world, name)
             files[b"%d" % step] = target
             await world.check(target, world.other)
+            assert await in_steps(world.one, target.handle, BASE_BYTES) == target.content
             assert list(world.made.machine.check_namespace()) == []
             await world.change(*random.choices(list(files.values()), k=2))
             for file in files.values():
@@ -128,15 +143,17 @@ async def test_bad_sources_are_refused(tmp_path: Path, size_bytes: int) -> None:
             await joined(world, [source])
 
 
-async def test_bytes_are_copied_while_a_node_may_be_older(tmp_path: Path) -> None:
+async def test_bytes_are_copied_until_all_nodes_were_seen_upgraded(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with world_in(tmp_path) as world:
         slices, data = await parts(world, 3)
-        await joined(world, slices)
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(type(world.made.nodes), "have_one_version", False)
+        await world.scatter(await world.file())  # overlays, as release 0.4.0 writes them
+        for are_known, shares in ((False, False), (True, True), (False, True)):
+            monkeypatch.setattr(type(world.made.nodes), "have_one_version", are_known)
             handle = await joined(world, slices)
-        assert not world.overlays(File(handle))
-        assert await content(world.one, handle) == data
+            assert bool(world.overlays(File(handle))) == shares
+            assert await content(world.one, handle) == data
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
@@ -174,6 +191,11 @@ async def test_parts_and_their_unnamed_sum_weigh_once_on_a_quota(tmp_path: Path)
                 await joined(world, again)
         with pytest.raises(QuotaError):
             await world.one.link(handle.inode, world.folder, b"sum")
+        removals = [
+            EntryRemoved(parent=world.folder, name=b"%d" % n, inode=slices[n].inode) for n in range(6)
+        ]
+        completion = Decision((EntryLinked(handle.inode, world.folder, b"sum"), *removals))
+        world.made.machine.read(lambda state: world.made.service.quotas.check(state, completion))
         await world.one.setattr(handle.inode, size_bytes=0)
         await check_free(4)
         await world.one.release(handle)
@@ -184,3 +206,27 @@ async def test_parts_and_their_unnamed_sum_weigh_once_on_a_quota(tmp_path: Path)
         await check_free(4)
         await world.one.link(handle.inode, world.folder, b"sum")
         await check_free(3)
+
+
+async def test_a_scan_reads_ahead_and_each_stripe_once(tmp_path: Path) -> None:
+    async with world_in(tmp_path) as world:
+        slices, data = await parts(world, 30)
+        handle = await joined(world, slices)
+        start = len(data) - 100_000
+        assert bytes(await world.one.read(handle, start, 100)) == data[start : start + 100]
+        assert world.stripes.read_bytes == 16384
+        world.stripes.reads = 0
+        handle = await world.one.open(handle.inode, os.O_RDONLY)
+        await world.one.read(handle, 0, STRIPE_BYTES)
+        await until(lambda: world.stripes.reads > 3, "the next stripes are fetched")
+        assert await in_steps(world.one, handle) == data
+        assert world.stripes.reads == len(world.stripes.kept)
+
+
+async def test_a_copy_by_parts_has_the_stripes_of_its_source(tmp_path: Path) -> None:
+    async with world_in(tmp_path) as world:
+        source, data = await part(world, b"p", 4 * PART_BYTES)
+        copies = [await joined(world, [Slice(source.inode, n * PART_BYTES, PART_BYTES)]) for n in range(4)]
+        handle = await joined(world, [Slice(each.inode, 0, PART_BYTES) for each in copies])
+        assert (world.overlays(File(handle)), world.stripes.reads) == ([], 0)
+        assert await content(world.one, handle) == data

@@ -7,6 +7,7 @@ import trio
 
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.inode_state import InodeState, clear_holes, is_hole
+from wormfs.client.content.joined_ranges import Tile, only_tile, tiles_of
 from wormfs.client.content.patch_reader import covered_bytes, lay_patches, patch_runs
 from wormfs.client.content.stripe_cache import CachedStripe, StripeCache
 from wormfs.client.content.stripe_content import StripeContent, whole_bytes
@@ -35,11 +36,12 @@ EnsureMap = Callable[[InodeState, int], Awaitable[None]]
 class ReadPattern:
     """How one handle reads: sequential readers get readahead."""
 
-    __slots__ = ("_near_reads", "next_offset_bytes", "run_bytes")
+    __slots__ = ("_near_reads", "looked_ahead", "next_offset_bytes", "run_bytes")
 
     def __init__(self) -> None:
         self.next_offset_bytes = 0
         self.run_bytes = 0
+        self.looked_ahead = 0, 0, 0  # stripe index, window and map version of the last readahead
         self._near_reads = SEQUENTIAL_READS  # a program that begins at the start probably goes on
 
     def is_near(self, offset_bytes: int) -> bool:
@@ -134,9 +136,15 @@ class FileReader:
         self, state: InodeState, part: StripeRange, pattern: ReadPattern, sequential: bool
     ) -> bytes | bytearray | memoryview:
         """Committed content of the part."""
+        if sequential and (tiles := tiles_of(state, part.index)):
+            self.read_ahead(state, part.index, pattern)
+            return await self._read_tiles(state, part, tiles)
         stripe = state.stripes.get(part.index)
         if stripe is None or is_hole(stripe, part.start_bytes, part.end_bytes):
             if state.patches(part.index).count:
+                if sequential and _is_dense(state, part.index):
+                    self.read_ahead(state, part.index, pattern)
+                    return _part_of(await self._whole(state, part.index), part)
                 if (
                     stripe is None
                     and sequential
@@ -158,6 +166,39 @@ class FileReader:
             self.read_ahead(state, part.index, pattern)
         return _part_of(view, part)
 
+    async def _read_tiles(
+        self, state: InodeState, part: StripeRange, tiles: list[Tile]
+    ) -> bytes | bytearray | memoryview:
+        """Serve a sequential read of a joined range."""
+        start, end = part.start_bytes, part.end_bytes
+        if only := only_tile(state, part.index, tiles, start, end):
+            return (await self._whole(state, only.cache_index, only.stripe))[only.source(start, end)]
+        tiles = [tile for tile in tiles if tile.start_bytes < end and start < tile.end_bytes]
+        if part.index not in state.extents and all(tile.is_bulk for tile in tiles):
+            for tile in tiles:
+                await self._whole(state, tile.cache_index, tile.stripe)
+            views = [self._cached(state, tile)[tile.source(start, end)] for tile in tiles]
+            if sum(map(len, views)) == part.length_bytes:  # no hole, and none was evicted meanwhile
+                return b"".join(views)
+        out = bytearray(part.length_bytes)
+        view = memoryview(out)
+        for tile in tiles:
+            source, into = (
+                tile.source(start, end),
+                view[max(0, tile.start_bytes - start) : tile.end_bytes - start],
+            )
+            if tile.is_bulk:
+                into[:] = (await self._whole(state, tile.cache_index, tile.stripe))[source]
+            else:
+                await self._stripes.read_range(state.inode, tile.stripe, source.start, source.stop, into)
+        state.lay_inline_data(part.index, view, start)
+        return out
+
+    def _cached(self, state: InodeState, tile: Tile) -> memoryview:
+        """The stripe of a tile; empty if the cache lacks it."""
+        entry = self._cache.get(state.inode, tile.cache_index, state.map_version)
+        return memoryview(b"" if entry is None else entry.buffer or b"")
+
     async def _read_blocks(
         self, state: InodeState, stripe: types_pb2.Stripe | None, part: StripeRange
     ) -> bytearray:
@@ -174,13 +215,16 @@ class FileReader:
         state.lay_inline_data(part.index, view, part.start_bytes)
         return out
 
-    async def _whole(self, state: InodeState, index: int) -> memoryview:
-        """Return the stripe's content (a view that is valid until the next await)."""
+    async def _whole(self, state: InodeState, index: int, bare: types_pb2.Stripe | None = None) -> memoryview:
+        """Return the content of a stripe's range (a view that is valid until the next await).
+
+        With `bare`: the bytes of this stripe alone, whose tiles have the cache index `index`.
+        """
         while True:
             entry = self._cache.get(state.inode, index, state.map_version)
             if entry is None:
                 entry = self._cache.begin(state.inode, index, state.map_version)
-                await self._fetch(state, index, entry)
+                await self._fetch(state, index, entry, bare)
             elif not entry.ready.is_set():
                 await entry.ready.wait()
             if entry.buffer is not None:
@@ -188,11 +232,17 @@ class FileReader:
             if entry.error is not None:
                 raise type(entry.error)(entry.error.message) from entry.error
 
-    async def _fetch(self, state: InodeState, index: int, entry: CachedStripe) -> None:
+    async def _fetch(
+        self, state: InodeState, index: int, entry: CachedStripe, bare: types_pb2.Stripe | None
+    ) -> None:
         key = (state.inode, index)
         try:
-            buffer = self._pool.acquire(_buffer_bytes(state, index))
-            await self.fill_base(state, index, buffer)
+            if bare is None:
+                buffer = self._pool.acquire(_buffer_bytes(state, _range_bytes(state, index)))
+                await self.fill_base(state, index, buffer)
+            else:
+                buffer = self._pool.acquire(_buffer_bytes(state, whole_bytes(bare)))
+                await self._stripes.read_whole(state.inode, bare, memoryview(buffer)[: whole_bytes(bare)])
         except WormError as error:
             self._cache.fail(key, entry, error)
         except BaseException:
@@ -232,31 +282,53 @@ class FileReader:
             return
         share = self._options.cache_bytes // (2 * size * self._count_readers(pattern))
         window = min(self._window.size, 2 + pattern.run_bytes // size, max(1, share))
-        absent = [
-            ahead
-            for ahead in range(index + 1, index + window + 1)
-            if ahead in state.stripes
-            and state.has_map(ahead)
-            and self._cache.get(state.inode, ahead, state.map_version) is None
-        ]
-        if absent and absent[0] <= index + window // 2 + 1:
-            for ahead in absent:
-                entry = self._cache.begin(state.inode, ahead, state.map_version)
-                self._nursery.start_soon(self._fetch_ahead, state, ahead, entry)
+        if state.patch_pages:  # finding the tiles of the whole window is too slow for every read
+            place = index, window, state.map_version
+            if pattern.looked_ahead == place:
+                return
+            pattern.looked_ahead = place
+        absent: dict[int, types_pb2.Stripe | None] = {}
+        for ahead in range(index + 1, index + window + 1):
+            if not absent and ahead > index + window // 2 + 1:
+                return
+            for cache_index, bare in _to_cache(state, ahead):
+                if self._cache.get(state.inode, cache_index, state.map_version) is None:
+                    absent[cache_index] = bare
+        for cache_index, bare in absent.items():
+            entry = self._cache.begin(state.inode, cache_index, state.map_version)
+            self._nursery.start_soon(self._fetch_ahead, state, cache_index, entry, bare)
 
     def _count_readers(self, pattern: ReadPattern) -> int:
         """Note a sequential read. Returns how many handles made the last ones."""
         self._readers.append(pattern)
         return len(set(self._readers))
 
-    async def _fetch_ahead(self, state: InodeState, index: int, entry: CachedStripe) -> None:
+    async def _fetch_ahead(
+        self, state: InodeState, index: int, entry: CachedStripe, bare: types_pb2.Stripe | None
+    ) -> None:
         entered = state.gate.enter_read(state.map_version)
         began_s = trio.current_time()
         try:
-            await self._fetch(state, index, entry)
+            await self._fetch(state, index, entry, bare)
             self._window.note(trio.current_time() - began_s, state.stripe_size_bytes)
         finally:
             state.gate.leave_read(entered)
+
+
+def _to_cache(state: InodeState, index: int) -> list[tuple[int, types_pb2.Stripe | None]]:
+    """What a sequential reader of a range needs, as arguments of FileReader._whole."""
+    if state.patch_pages and (tiles := tiles_of(state, index)):
+        return [(tile.cache_index, tile.stripe) for tile in tiles if tile.is_bulk]
+    return (
+        [(index, None)]
+        if state.has_map(index) and (index in state.stripes or _is_dense(state, index))
+        else []
+    )
+
+
+def _is_dense(state: InodeState, index: int) -> bool:
+    """Whether patches have most bytes of a range."""
+    return 2 * state.patches(index).total_bytes > state.stripe_size_bytes
 
 
 def _is_read_whole(stripe: types_pb2.Stripe, length_bytes: int) -> bool:
@@ -272,13 +344,17 @@ def _part_of(stripe: memoryview, part: StripeRange) -> bytes | memoryview:
     return found if len(found) == part.length_bytes else bytes(found).ljust(part.length_bytes, b"\0")
 
 
-def _buffer_bytes(state: InodeState, index: int) -> int:
+def _range_bytes(state: InodeState, index: int) -> int:
+    """The space that FileReader.fill_base needs."""
+    stripe = state.stripes.get(index)
+    return max(whole_bytes(stripe) if stripe is not None else 0, state.base_end_bytes(index))
+
+
+def _buffer_bytes(state: InodeState, needed_bytes: int) -> int:
     """The length of a buffer for the stripe. Files shorter than a stripe need little memory.
 
     There are only few different lengths, so that the pool can reuse the buffers.
     """
     whole = state.stripe_size_bytes + STRIPE_SLACK_BYTES
-    stripe = state.stripes.get(index)
-    needed = whole_bytes(stripe) if stripe is not None else 0
-    needed = max(needed, state.base_end_bytes(index), BUFFER_MIN_BYTES)
+    needed = max(needed_bytes, BUFFER_MIN_BYTES)
     return min(1 << (needed - 1).bit_length(), whole)

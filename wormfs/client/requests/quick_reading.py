@@ -13,6 +13,7 @@ from wormfs.client.content.entries import Handle
 from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.file_reader import WHOLE_STRIPE_READ_BYTES, FileReader
 from wormfs.client.content.inode_state import InodeState
+from wormfs.client.content.joined_ranges import only_tile, tiles_of
 from wormfs.client.content.local_blocks import LocalBlocks
 from wormfs.client.content.packs_ahead import PacksAhead, place_in_pack
 from wormfs.client.content.stripe_cache import StripeCache
@@ -69,16 +70,19 @@ class QuickReader:
         end = start + min(length_bytes, state.size_bytes - offset_bytes)
         if not start < end or not self._is_readable(handle, index):
             return None
+        tile = only_tile(state, index, tiles_of(state, index), start, end) if state.patch_pages else None
+        if tile is not None:
+            stripe, start, end = tile.stripe, start + tile.shift_bytes, end + tile.shift_bytes
         if stripe is None:
             return self._from_pack(state, others_wait) if end - start == state.size_bytes else None
         if end > stripe.valid_bytes:
             return None
-        entry = self._cache.get(state.inode, index, state.map_version)
+        entry = self._cache.get(state.inode, tile.cache_index if tile else index, state.map_version)
         found = None
         if entry is not None:
             found = None if entry.buffer is None else memoryview(entry.buffer)[start:end]
-        elif not (
-            index in state.extents or state.patches(index).count or handle.pattern.is_near(offset_bytes)
+        elif not handle.pattern.is_near(offset_bytes) and (
+            tile or not (index in state.extents or state.patches(index).count)
         ):
             found = self._from_block(state.inode, stripe, start, end, others_wait)
         if found is not None and handle.pattern.note(offset_bytes, end - start):

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection
 
 from wormfs.core.events import NewFormatUsed, StripeHashed, StripesMerged
 from wormfs.core.layout.owners import is_in_snapshot, owners_of, tell_owners
-from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, is_pack
 from wormfs.core.model.records import FileStripe, Stripe
 from wormfs.core.model.sealing import Seal
 from wormfs.core.placement.survival import servers_outlived
@@ -32,13 +32,18 @@ def _key(stripe: Stripe) -> int:
     return Seal.unpack(stripe.seal).key if stripe.seal else 0
 
 
+def is_candidate(stripe: Stripe) -> bool:
+    """Whether dedup looks at a stripe. Of overlays only those that were shared, as in a joined file."""
+    return stripe.index < OVERLAY_FIRST_INDEX or (bool(stripe.file) and not is_pack(stripe.index))
+
+
 def may_merge(view: StateView, one: FileStripe, other: FileStripe) -> bool:
     """Whether two stripes may become one if their bytes are equal.
 
     They must have one length, policy and key, and all their files must be in one share, or all in none.
     """
     a, b = one.stripe, other.stripe
-    if a.stripe_id == b.stripe_id or max(a.index, b.index) >= OVERLAY_FIRST_INDEX:
+    if a.stripe_id == b.stripe_id or not (is_candidate(a) and is_candidate(b)):
         return False
     if (a.length_bytes, a.policy, _key(a)) != (b.length_bytes, b.policy, _key(b)):
         return False

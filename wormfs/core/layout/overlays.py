@@ -10,7 +10,7 @@ for it. Invariants:
 from collections.abc import Mapping, Sequence
 
 from wormfs.core.errors import InvalidError, NotSupportedError
-from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, PAGE_OVERLAYS_MAX, RANGE_PATCHES_MAX
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, JOINED_PATCHES_MAX, PAGE_OVERLAYS_MAX, RANGE_PATCHES_MAX
 from wormfs.core.model.patches import (
     OVERLAY_FIRST_INDEX,
     OVERLAY_PAGES,
@@ -26,6 +26,9 @@ from wormfs.core.model.patches import (
 )
 from wormfs.core.model.records import Inode, RangePatches, Stripe
 from wormfs.core.state import ContentChange, StateView
+
+_JOINED_CUTS_MAX = 4
+"""The borders of ranges and of slices cut a joined stripe into few patches. Scattered writes make many."""
 
 
 def check_patches(view: StateView, row: Inode, overlay: Stripe, patches: Sequence[RangePatches]) -> int:
@@ -135,6 +138,41 @@ def copied_patches(
                 raise NotSupportedError(f"inode {source}: two overlays of a range have one number")
     found = [(index, view.content.stripe(source, places[index])) for index in sorted(places)]
     return patches, [each._replace(index=index, file=each.file or source) for index, each in found if each]
+
+
+def worth_compacting(view: StateView, inode: int, page: int) -> tuple[tuple[int, ...], list[Stripe]]:
+    """The ranges on a page that compaction would improve, and the overlays that the page would lose by it.
+
+    An overlay that is used in full and hides no stripe, as in a joined file, is as good as a stripe. Its
+    ranges stay: writing one anew would leave the overlay half used, and so on through the whole file.
+    """
+    content = view.content
+    first, end = page * FILE_MAP_PAGE_DEFAULT, (page + 1) * FILE_MAP_PAGE_DEFAULT
+    patches = content.patches(inode, first - 1, end + 1)  # an overlay may reach over the page's border
+    valid = {each.index: each.valid_bytes for each in content.stripes_from(inode, first - 1, -1, end + 1)}
+    short = {
+        index: packed for index, packed in patches.items() if len(packed) <= JOINED_PATCHES_MAX * PATCH_BYTES
+    }
+    used: dict[int, set[tuple[int, int]]] = {}  # by overlay
+    for index, packed in short.items():
+        for start, length, number, at in unpack(packed):
+            if start >= valid.get(index, 0):
+                used.setdefault(number, set()).add((at, length))
+    rows = content.stripes_from(inode, overlay_index(page), -1, overlay_index(page + 1))
+    overlays = {overlay_number(each.index): each for each in rows}
+    whole = {
+        number
+        for number in used.keys() & overlays
+        if len(used[number]) <= _JOINED_CUTS_MAX
+        and sum([length for _, length in used[number]]) >= overlays[number].length_bytes
+    }
+    kept = {
+        index: packed
+        for index, packed in short.items()
+        if first <= index < end and whole & overlays_in(packed)
+    }
+    indexes = tuple([index for index in patches if first <= index < end and index not in kept])
+    return indexes, [overlays[number] for number in unused(set(overlays), kept.values())]
 
 
 def _id_at(view: StateView, inode: int, index: int) -> int:

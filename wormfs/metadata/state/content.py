@@ -202,6 +202,15 @@ class SqliteContent:
             self._head.set_number("new_format_used", 1)
             self._execute("INSERT OR IGNORE INTO migrations VALUES (?)", (NEW_FORMAT_VERSION,))
 
+    @property
+    def joins_used(self) -> bool:
+        """Whether a file was ever joined from slices."""
+        return bool(self._head.numbers["joins_used"])
+
+    def use_joins(self) -> None:
+        """A file was joined, so all nodes have known the event for it."""
+        self._head.set_number("joins_used", 1)
+
     def patches(self, inode: int, first_index: int, end_index: int, limit: int = -1) -> dict[int, bytes]:
         """The packed patches of the stripes [first, end) that have some, by index, in order."""
         if not self.new_format_used:

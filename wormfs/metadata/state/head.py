@@ -29,6 +29,7 @@ _NEWER = frozenset(
         "legal_holds",
         "packs",
         "fingerprints",
+        "joins_used",
         "new_format_used",
         "access_version",
         "access_enforced",
@@ -64,6 +65,7 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "compressed_from_bytes": 0,  # sums over the table compressed_stripes
     "compressed_to_bytes": 0,
     "compression_saved_bytes": 0,  # their difference, with parity
+    "joins_used": 0,  # 1 from the first SlicesAppended on
     "packs": 0,  # rows of the tables with these names
     "fingerprints": 0,
     "retention_clock_ns": 0,  # this and the next four: see retention.py
