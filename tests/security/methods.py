@@ -52,6 +52,7 @@ FOR_OTHERS = {
     "S3Keys": "CreateOwnS3Key CreateS3Key FindS3Key ListOwnS3Keys ListS3Keys RevokeOwnS3Key RevokeS3Key",
     "Snapshots": "Clone CreateSnapshot DeleteSnapshot Diff DiffFile ListSnapshots Restore SetSchedule",
     "Quotas": "ListQuotas SetQuota",
+    "Retention": "Adopt ChangeLock GetRetention ListRules ListSealed SetRule",
     "Rebuilds": "ReadChunks RebuildChunks",
     "Relays": "Attach DialBack",
     "Replication": "Acknowledge Digest Follow GetDurable GetSnapshot",

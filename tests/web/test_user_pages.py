@@ -61,6 +61,23 @@ def test_files_come_back_from_snapshots(tab, site):
     assert [ok(get(site.admin, f"/docs/{name}.txt")) for name in ("before", "plan")] == [b"first"] * 2
 
 
+def test_retention_is_set_shown_and_lifted(tab, site):
+    mkdir(site.admin, "/records")
+    ok(put(site.admin, "/records/tax.pdf", b"kept"))
+    tab.go("retention")
+    tab.do("Set a rule", {"Path": "/records", "Keep for": "7y", "Quiet period": "2h"})
+    tab.shows("7 years")
+    tab.do("Lock a file", {"Path": "/records/tax.pdf", "Keep for": "30d"})
+    tab.do("Hold /records/tax.pdf")
+    tab.shows("1 sealed file, 0 locked snapshots and 1 legal hold.")
+    picture(tab, "retention")
+    assert put(site.admin, "/records/tax.pdf", b"forged", overwrite=True).status_code == 403
+    for button in ("Lift /records/tax.pdf", "Release /records/tax.pdf", "Remove the rule of /records"):
+        tab.do(button)
+    tab.shows("There are no rules.")
+    ok(put(site.admin, "/records/tax.pdf", b"new", overwrite=True))
+
+
 def test_folders_are_sized_limited_copied_searched_and_downloaded(tab, site):
     mkdir(site.admin, "/team/photos")
     ok(put(site.admin, "/team/photos/Beach.raw", bytes(810 << 10)))

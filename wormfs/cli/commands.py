@@ -61,6 +61,7 @@ GROUPS = (
             "policy": ("policy", "choose for each directory how many disks its files may lose"),
             "usage": ("usage", "show what directories take on the disks, and what is saved"),
             "settings": ("space_settings", "turn compression and dedup on or off for a directory"),
+            "retention": ("retention", "keep files and snapshots unchangeable until a date"),
             "quota": ("quota", "limit the bytes and files of a directory, a share or a user"),
             "credits": ("storage_credits", "show what accounts pay and earn; transfer and buy credits"),
             "fsck": ("fsck", "check the metadata against the chunks, both ways"),

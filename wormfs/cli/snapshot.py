@@ -10,6 +10,7 @@ from wormfs.cli.output import print_json, printable, table, time_text
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import Progress
+from wormfs.cli.retention_text import lock_text
 from wormfs.client.calls import call_master
 from wormfs.client.gateway import open_gateway
 from wormfs.core.wording import counted
@@ -116,7 +117,11 @@ def _list(arguments: argparse.Namespace) -> int:
         return 0
     rows = [[each.name, time_text(each.taken_ns), each.period or "-"] for each in reply.snapshots]
     empty = "there are no snapshots: `wormfs snapshot create` takes one"
-    print(table(["SNAPSHOT", "TAKEN", "PERIOD"], rows) if rows else empty)
+    header = ["SNAPSHOT", "TAKEN", "PERIOD"]
+    if any(each.HasField("lock") for each in reply.snapshots):
+        header.append("LOCK")
+        rows = [[*row, lock_text(each.lock)] for row, each in zip(rows, reply.snapshots, strict=True)]
+    print(table(header, rows) if rows else empty)
     if reply.schedule:
         print(f"schedule: {reply.schedule}")
     if reply.purging:

@@ -2,6 +2,7 @@
 
 import argparse
 import sys
+from functools import partial
 
 import trio
 
@@ -23,6 +24,7 @@ from wormfs.fs.replication.receiver import (
     snapshot_names,
     write_all,
 )
+from wormfs.fs.replication.retention import adopt, check_adoptable, lock_to_take
 from wormfs.fs.replication.stream import StreamReader
 from wormfs.fs.tree import clean_path, open_tree
 
@@ -46,6 +48,7 @@ def add_parser(actions: Subparsers) -> None:
         "--name", default="", help="of the snapshot here (the name that it has at the sender)"
     )
     parser.add_argument("--token", action="store_true", help="only print where an interrupted receive stands")
+    parser.add_argument("--yes", action="store_true", help="confirm the stream's locks in compliance mode")
     add_cluster_options(parser)
 
 
@@ -62,6 +65,7 @@ def _receive(arguments: argparse.Namespace) -> int:
             raise InvalidError("pipe the output of `wormfs snapshot send` into this command")
         reader = StreamReader(sys.stdin.buffer)
         head = reader.read().head
+        check_adoptable(gateway, head, confirmed=arguments.yes)
         path = clean_path(paths[0] if paths else head.path)
         with Progress("comparing", unit="paths") as progress:
             receipt = prepare(
@@ -69,11 +73,13 @@ def _receive(arguments: argparse.Namespace) -> int:
             )
         try:
             with Progress("receiving") as progress:
-                trio.run(write_all, target, tree.locate(path).path, reader, receipt, progress.update)
+                top = tree.locate(path).path
+                take_locks = partial(adopt, gateway, top, confirmed=arguments.yes)
+                trio.run(write_all, target, top, reader, receipt, progress.update, take_locks)
         except WormError as error:
             raise type(error)(
                 f"{error.message}; go on with `snapshot send --resume {receipt.token}`"
             ) from error
-        finish(gateway, tree, path, receipt)
+        finish(gateway, tree, path, receipt, lock_to_take(head), confirmed=arguments.yes)
     print(f"received {head.snapshot.name} into {printable(path)}; the snapshot {receipt.name} keeps it")
     return 0

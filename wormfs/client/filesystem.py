@@ -139,7 +139,7 @@ class FileSystem:
         session, inodes, caches, leases = self.session, self.inodes, self.caches, self.leases
         writer, locks, losses, nursery = self.writer, self.locks, self._losses, self._nursery
         listings = KnownListings(session, inodes.states, caches, known, nursery)
-        attributes = AttributeChanges(session, inodes, caches, known, leases, writer, self.own)
+        attributes = AttributeChanges(session, inodes, caches, known, leases, writer, self.own, self.pages)
         names = NameRequests(session, inodes, caches, known, listings, attributes, losses, self.own)
         opening = OpenRequests(
             session,

@@ -484,6 +484,7 @@ class RetentionRuleSet(RetentionEvent):
     mode: int
     period_s: int
     quiet_s: int
+    received: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -532,11 +533,18 @@ class RetentionClockSet(RetentionEvent):
 
 
 @dataclass(frozen=True, slots=True)
-class EntriesWatched(RetentionEvent):
-    """Quiet periods begin for a page of a directory."""
+class FilesWatched(RetentionEvent):
+    """Quiet periods begin for entries of a directory. Subdirectories among them are scanned later."""
 
     directory: int
     inodes: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class DirectoryScanned(RetentionEvent):
+    """The scan for quiet periods has reached a name; an empty one is the end."""
+
+    directory: int
     after: bytes
 
 

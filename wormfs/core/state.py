@@ -29,10 +29,10 @@ from wormfs.core.model.records import (
     Unmarked,
     WrappedKey,
 )
+from wormfs.core.model.retention_tables import RetentionTable, RetentionView
 from wormfs.core.model.sealing import ExtentBytes
 from wormfs.core.model.stripe_notes import StripeNotes, StripeNotesView
 from wormfs.core.model.totals import Totals
-from wormfs.core.retention.port import RetentionTable, RetentionView
 from wormfs.core.types import Policy
 
 

@@ -7,11 +7,12 @@ from contextlib import suppress
 
 from wormfs.core import errors
 from wormfs.core.namespace.conditions import Condition, check_condition
+from wormfs.core.namespace.own_names import PUT_PREFIX
 from wormfs.fs.backend import Backend, Handle
 from wormfs.fs.namespace import rename_flags
 from wormfs.rpc.v1.types_pb2 import Attributes
 
-TEMPORARY_PREFIX = b".wormfs-put-"
+TEMPORARY_PREFIX = PUT_PREFIX
 COPY_BYTES = 1 << 30
 """One request copies at most this much, so that progress can be shown."""
 

@@ -33,13 +33,14 @@ from wormfs.core.escaping import name_bytes
 from wormfs.core.leases.locks import LAST_BYTE, Lock, LockOwner
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES
 from wormfs.core.namespace.conditions import Condition
+from wormfs.core.namespace.own_names import UPLOAD_PREFIX
 from wormfs.core.wording import human_bytes
 from wormfs.fs.backend import Backend, released
 from wormfs.fs.replacing import check_replaceable, copy_content, publish
 from wormfs.fs.spools import Spool, step_bytes, store
 from wormfs.rpc.v1.types_pb2 import Attributes
 
-PREFIX = b".wormfs-upload-"
+PREFIX = UPLOAD_PREFIX
 PART_DEFAULT_BYTES = 8 << 20
 PART_MAX_BYTES = 64 << 20
 PARTS_PAGE = 4096

@@ -6,7 +6,7 @@ from typing import Any
 
 import trio
 
-from wormfs.core.events import NumbersSkipped
+from wormfs.core.events import Event, FileSealed, NumbersSkipped, RetentionRuleSet
 from wormfs.core.leases.table import LeaseTable
 from wormfs.core.limits import GRANTED_NUMBERS_MAX, NAMES_END, SMALL_DIRECTORY_MAX
 from wormfs.core.model.records import Inode
@@ -14,6 +14,8 @@ from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.core.namespace.space_settings import OFF, settings_for
 from wormfs.core.placement.policies import policy_below
 from wormfs.core.quotas.subjects import uid_of
+from wormfs.core.retention.delegation import may_delegate, newly_pinned
+from wormfs.core.retention.rules import rule_below
 from wormfs.core.shares.membership import share_of, share_with
 from wormfs.core.state import Decision
 from wormfs.master.admission import Notes, SessionAdmission
@@ -71,6 +73,7 @@ class Exclusive:
         quotas.recall_exclusive = self.recall_sessions
         self._is_upgrading = is_upgrading
         self._recalling_all = 0
+        machine.gate_events(self._recall_retained)
 
     @property
     def has_credit(self) -> bool:
@@ -134,7 +137,9 @@ class Exclusive:
         """Ask readers to give way. Returns the pages to grant."""
         if not self.has_credit or (not request.takes_over and self._in_use(request, {request.inode})):
             return []
-        wanted = self._machine.read(lambda state: wanted_by(state, request))
+        wanted = self._machine.read(
+            lambda state: wanted_by(state, request) if _may_hold(state, request.inode) else []
+        )
         cached = await self._takeover.clear_way(request, wanted) if wanted else set()
         return [] if request.inode in cached else [each for each in wanted if each.inode not in cached]
 
@@ -167,7 +172,11 @@ class Exclusive:
         if row is None or not row.is_dir or not row.nlink or state.shares.unmarked:
             return
         share = share_of(state, row)
-        if share in self._unpaid.reasons or self._in_use(request, {row.inode}):
+        if (
+            share in self._unpaid.reasons
+            or self._in_use(request, {row.inode})
+            or not _may_hold(state, row.inode)
+        ):
             return
         listing = state.names.listing(row.inode, wanted.after, len(wanted.page) + 1)
         while listing and listing[-1][0] > wanted.last:
@@ -178,6 +187,8 @@ class Exclusive:
             return
         granted = [row.inode]
         in_use = self._in_use(request, {child.inode for _, child in listing})
+        if state.retention.is_used:
+            in_use.update([child.inode for _, child in listing if not may_delegate(state, child)])
         for name, child in listing:
             entry = reply.entries.add(name=name, inode=child.inode)
             if child.inode not in in_use and share_of(state, child) == share:
@@ -225,6 +236,12 @@ class Exclusive:
         is_move = isinstance(request, filesystem_pb2.RenameRequest) and request.parent != request.new_parent
         if is_move and exclusive.holders and self._changes_policy(request):
             return [self._recall(holder, ()) for holder in exclusive.sessions]
+        if (
+            exclusive.holders
+            and self._machine.keeper.identity.retention.rules
+            and (owed := self._recall_entering(request))
+        ):
+            return owed
         if not exclusive.has_foreign(session):
             return []
         return self.recall_inodes(session, self.reached_by(request))
@@ -257,6 +274,34 @@ class Exclusive:
             return len({policy_below(state, row) for row in parents if row is not None}) > 1
 
         return self._machine.read(changes)
+
+    def _recall_entering(self, request: Any) -> list[int]:
+        """Recall what a rename or a link brings below a retention rule, also from the session that asks."""
+        is_link = isinstance(request, filesystem_pb2.LinkRequest)
+        if not (is_link or hasattr(request, "new_parent")):
+            return []
+
+        def entering(state: SqliteState) -> list[Inode]:
+            parents = (request.parent, 0 if is_link else request.new_parent)
+            if sum(rule_below(state, each) is not None for each in parents) != 1:
+                return []
+            inodes = [request.inode] if is_link else self._machine.targets(request)
+            return [row for row in map(state.inodes.get, inodes) if row and row.inode not in parents]
+
+        rows = self._machine.read(entering)
+        if any(row.is_dir for row in rows):
+            return [self._recall(holder, ()) for holder in self._leases.exclusive.sessions]
+        return self.recall_inodes(0, [row.inode for row in rows])
+
+    def _recall_retained(self, events: Iterable[Event]) -> None:
+        """Recall, without waiting, the leases that would not be granted after these events."""
+        for event in events if self._leases.exclusive.holders else ():
+            if isinstance(event, FileSealed):
+                pinned = newly_pinned(self._machine.keeper.state, event.directories)
+                self.recall_inodes(0, [event.inode, *pinned])
+            elif isinstance(event, RetentionRuleSet):
+                for holder in self._leases.exclusive.sessions:
+                    self._recall(holder, ())
 
     def recall_inodes(self, session: int, inodes: Iterable[int]) -> list[int]:
         """As `recall_for`, for the leases that other sessions have of these inodes."""
@@ -324,3 +369,8 @@ class Exclusive:
                 await self._recalls.wait_answered(owed)
         finally:
             self._recalling_all -= 1
+
+
+def _may_hold(state: SqliteState, directory: int) -> bool:
+    row = state.inodes.get(directory) if state.retention.is_used else None
+    return row is None or may_delegate(state, row)

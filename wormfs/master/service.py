@@ -95,7 +95,11 @@ class MasterService:
         gates = Gates(self.leases)
         self.recalls = recalls = Recalls(self.leases, self._admission, gates)
         self._speculative = SpeculativeReplies(
-            machine, connections, lambda: nodes.is_upgrading, capability_keys
+            machine,
+            connections,
+            lambda: nodes.is_upgrading,
+            capability_keys,
+            lambda: machine.keeper.identity.retention.is_used,
         )
         self.quotas = quotas = Quotas(machine, self.leases, self._admission)
         self.figures = Figures(machine, self._admission, quotas.dirty_data)

@@ -156,11 +156,8 @@ class SessionService:
             time_ns=self._machine.now_ns(),
         )
         share = self._mount(principal, request, reply)
-        kept = request.kept_entries[:]
-        if principal.grants is not None:
-            kept = self._speculative.genuine(request.session_id, kept)
-        are_logged = not kept or self._admission.adopt(request.session_id, kept)
-        reply.entries_lost = not are_logged or len(kept) < kept_count
+        reply.entries_lost = len(request.kept_entries) < kept_count
+        reply.entries_lost |= not self._replay(principal, request.session_id, request.kept_entries[:])
         numbers = self._numbers.verified(request.session_id, request.number_grants)
         reply.lost_locks.extend(self._gate.limit_claims(principal, request, numbers))
         if request.session_id and self._resume(request, reply):
@@ -205,6 +202,16 @@ class SessionService:
         reply.grants_exclusive = request.answers_itself and request.answers_in_share and not mounted.read_only
         request.gives_way &= request.answers_in_share
         return self._machine.read(lambda state: share_named(state, mounted.name).number)
+
+    def _replay(self, principal: Principal, session: int, sent: list[bytes]) -> bool:
+        """Replay the entries that a session kept. False: some are lost."""
+        kept, is_whole = sent, True
+        if principal.grants is not None:
+            kept = self._speculative.genuine(session, sent)
+            is_whole = len(kept) == len(sent)
+        elif sent and self._speculative.signs_all:
+            kept, is_whole = self._speculative.without_forged(session, sent)
+        return (not kept or self._admission.adopt(session, kept)) and is_whole
 
     def _resume(self, request: metadata_pb2.OpenSessionRequest, reply: metadata_pb2.OpenSessionReply) -> bool:
         """Resume a session with its client's leases, open files and locks; False when it has ended."""

@@ -2,6 +2,7 @@
 
 Sessions keep these entries (docs/design/many-servers.md). A session that is bound to shares gets only the
 entries of its own operations, each with a MAC: the next master replays nothing that the session has made up.
+Once retention is used, all sessions get MACs: a made-up entry could change a sealed file.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -69,6 +70,7 @@ class SpeculativeReplies:
         connections: Mapping[int, Connection],
         is_upgrading: Callable[[], bool] = bool,
         keys: Callable[[], Sequence[CapabilityKey]] = tuple,
+        uses_retention: Callable[[], bool] = bool,
     ) -> None:
         """`connections`: where each session lives now.
 
@@ -76,6 +78,7 @@ class SpeculativeReplies:
         none of a session that is bound to shares. `keys`: those that all nodes know.
         """
         self._keys = keys
+        self._uses_retention = uses_retention
         self._is_upgrading = is_upgrading
         self._machine = machine
         self._connections = connections
@@ -120,6 +123,22 @@ class SpeculativeReplies:
             keeper.keeps_others and machine.answers_with_others(keeper.told) and not self._is_upgrading()
         )
 
+    @property
+    def signs_all(self) -> bool:
+        """Whether the entries of all sessions have MACs. A cluster without identities has no keys."""
+        return self._uses_retention() and bool(self._keys())
+
+    def without_forged(self, session: int, kept: Sequence[bytes]) -> tuple[list[bytes], bool]:
+        """As `genuine`, for `signs_all`. Also says whether nothing is lost with the other entries.
+
+        Entries from before retention was first used have no MAC, but the log has them all.
+        """
+        older = list(takewhile(lambda each: not self.genuine(session, [each]), kept))
+        signed = self.genuine(session, kept[len(older) :])
+        return signed, len(older) + len(signed) == len(kept) and self._machine.handover.has_kept(
+            session, older
+        )
+
     def genuine(self, session: int, kept: Iterable[bytes]) -> list[bytes]:
         """The entries that a master gave to a session that is bound to shares, up to the first other one."""
         keys = self._keys()
@@ -143,6 +162,6 @@ class SpeculativeReplies:
             settled_sequence=settled,
             first_sequence=entries[0].sequence if entries else settled + 1,
             entries=[self._with_mac(keeper.session, each) for each in payloads]
-            if keeper.is_bound
+            if keeper.is_bound or self.signs_all
             else payloads,
         )

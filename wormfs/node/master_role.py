@@ -46,6 +46,7 @@ from wormfs.workers.health import Health
 from wormfs.workers.jobs import Jobs
 from wormfs.workers.packing import Packer
 from wormfs.workers.repair import Repair
+from wormfs.workers.retention import RetentionKeeper
 from wormfs.workers.routine import Routine
 from wormfs.workers.savings import ClusterSavings
 from wormfs.workers.share_marker import ShareMarker
@@ -226,6 +227,7 @@ class MasterRole:
         cluster.hosting.start(nursery)
         nursery.start_soon(cluster.share_marker.run)
         nursery.start_soon(cluster.snapshots.run)
+        nursery.start_soon(RetentionKeeper(machine, master).run)
         nursery.start_soon(cluster.savings.run)
         nursery.start_soon(Compactor(machine, master, parts.seeds).run, parts.config.fold_after_s)
         nursery.start_soon(Routine(machine, nodes, cluster.jobs).run)

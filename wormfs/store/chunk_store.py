@@ -203,7 +203,7 @@ class ChunkStore:
     async def put(self, disk: int, header: ChunkHeader, buffer: ChunkBuffer, *, replace: bool = True) -> None:
         """Store a chunk; it is durable on return. A repeated put of the same chunk is harmless.
 
-        `replace=False`: raises ExistsError if the disk has this chunk already.
+        `replace=False`: raises ExistsError if the disk has this chunk already, with other bytes.
 
         The buffer still belongs to the caller, who must not change it meanwhile. After a cancellation the
         chunk may be stored, or not.

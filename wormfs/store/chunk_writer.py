@@ -14,6 +14,7 @@ was not answered, which is garbage by its stripe id. A torn chunk is never in pl
 import contextlib
 import errno
 import fcntl
+import filecmp
 import itertools
 import os
 from collections.abc import Callable, Iterable, Sequence
@@ -143,7 +144,8 @@ class ChunkWriter:
         chunks = self.disk.chunks_path
         folder = layout.file_folder(put.header.file)
         target = f"{chunks}/{folder}/{layout.chunk_name(put.header.key)}"
-        if not put.replace and os.path.lexists(target):  # nobody else places chunks on this disk now
+        is_taken = not put.replace and os.path.lexists(target)  # nobody else places chunks on this disk now
+        if is_taken and not filecmp.cmp(put.temporary, target, shallow=False):
             raise ExistsError(f"the disk has chunk {put.header.chunk_index} of this stripe already")
         for _ in range(_MKDIR_TRIES):
             try:

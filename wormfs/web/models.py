@@ -64,6 +64,9 @@ _TYPED: dict[str, Any] = {
     "chunk_size_bytes": Annotated[int, Field(ge=0, lt=1 << 32), AS_CHUNK_SIZE, NUMBER_OR_TEXT],
     "bytes_max": Size,
     "valid_s": Seconds,
+    "period_s": Seconds,
+    "quiet_s": Seconds,
+    "until_ns": TimeNs,
 }
 """Fields of requests that also take the forms of docs/reference/values.md."""
 _HIDDEN = frozenset({"password_hash", "secret_hash", "marks", "capability", "seal"})

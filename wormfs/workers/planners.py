@@ -9,6 +9,7 @@ from wormfs.core.events import PolicyGiven
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.jobs import Job, JobKind
 from wormfs.core.model.stripes import chunk_length_bytes
+from wormfs.core.namespace.retained import may_convert
 from wormfs.core.placement.policies import must_convert, policy_below, wanted_policy
 from wormfs.core.placement.spreading import Levels, plan_moves
 from wormfs.core.state import Decision, StateView
@@ -84,7 +85,11 @@ def _give_policy(view: StateView, page: NamePage) -> Decision:
     number = policy_below(view, directory)
     files = (view.inodes.get(entry.inode) for entry in page.entries if stat.S_ISREG(entry.mode))
     return Decision(
-        tuple(PolicyGiven(row.inode, number) for row in files if row is not None and row.policy != number)
+        tuple(
+            PolicyGiven(row.inode, number)
+            for row in files
+            if row is not None and row.policy != number and may_convert(view, row, number)
+        )
     )
 
 

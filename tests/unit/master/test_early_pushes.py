@@ -68,7 +68,7 @@ class Connection:
 class Master:
     """Early answers to one session, after each of which one more entry is unsettled."""
 
-    def __init__(self, *, is_bound: bool = False) -> None:
+    def __init__(self, *, is_bound: bool = False, uses_retention: bool = False) -> None:
         self.machine, self.end = Unsettled(), Connection()
         connection: Any = self.end
         self._answers = SpeculativeReplies(
@@ -76,6 +76,7 @@ class Master:
             {1: connection},
             lambda: self.machine.is_upgrading,
             CAPABILITY_KEYS.copy,
+            lambda: uses_retention,
         )
         self._answers.begin(1, keeps_others=True, is_bound=is_bound)
         self.genuine = self._answers.genuine
@@ -150,3 +151,10 @@ def test_what_settles_before_the_push_leaves_is_not_handed_over() -> None:
     master.machine.settle(12)
     master.end.send()
     assert (master.end.kept.all(), master.end.gaps) == ([], 0)
+
+
+def test_with_retention_every_session_gets_signed_entries() -> None:
+    master = Master(uses_retention=True)
+    assert master.answers(10)
+    master.end.send()
+    assert master.genuine(1, master.end.kept.all()) == [b"10"]

@@ -12,7 +12,7 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 
 from wormfs.core.auth.access import Permission
 from wormfs.fs.sessions import SessionKey
-from wormfs.metadata.operations import cloning, content, delegated, saving_space
+from wormfs.metadata.operations import cloning, content, delegated, retention, saving_space
 from wormfs.metadata.operations.index import BY_REQUEST, OPERATIONS
 from wormfs.metadata.operations.record import Operation
 from wormfs.node.gateway import Gateway
@@ -24,6 +24,7 @@ INTERNAL = {
     content.MOVE_CHUNKS,
     content.COMPACT_PATCHES,
     cloning.CLONE_STEP,
+    retention.LOCK_STEP,
     delegated.DELEGATED_COMMAND,
 }
 """Operations that no client can ask for."""
@@ -107,6 +108,7 @@ OTHER_NUMBERS = frozenset(
         "new_stripe_id",
         "abandoned",
         "holder",
+        "period_s",
         "change",
         "file",
     ]

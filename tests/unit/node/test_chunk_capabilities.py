@@ -10,7 +10,7 @@ import trio
 
 from tests.unit.store.samples import CLUSTER, open_disk
 from wormfs.codec.checksums import block_checksums
-from wormfs.core.auth.access import Principal
+from wormfs.core.auth.access import EVERYTHING, Principal
 from wormfs.core.auth.capabilities import issue
 from wormfs.core.auth.rights import CapabilityKey, ShareGrant
 from wormfs.core.errors import CapabilityError, ExistsError
@@ -79,7 +79,16 @@ BOUND = Principal("10.0.0.2:1", f"wormfs://c/{LAPTOP}", grants={SHARE: ShareGran
 
 async def test_who_may_use_all_files_needs_no_capability(node: Node) -> None:
     await node.put(WHOLE, OLD)
-    await node.put(WHOLE, NEW)
+    assert await node.get(WHOLE) == OLD
+
+
+async def test_only_nodes_replace_a_chunk_with_other_bytes(node: Node) -> None:
+    await node.put(WHOLE, OLD)
+    await node.put(WHOLE, OLD)
+    with pytest.raises(ExistsError):
+        await node.put(WHOLE, NEW)
+    assert await node.get(WHOLE) == OLD
+    await node.put(Principal("10.0.0.3:1", "wormfs://c/node/two", permissions=EVERYTHING), NEW)
     assert await node.get(WHOLE) == NEW
 
 

@@ -149,6 +149,11 @@ class _SpaceSettings:
     of_directories = ()  # the master alone hands settings to new files
 
 
+class _Retention:
+    def is_pinned(self, _directory: int) -> bool:
+        return False  # the master grants no such directory
+
+
 class HeldState:
     """The inodes and names under this client's exclusive leases.
 
@@ -162,6 +167,7 @@ class HeldState:
         self.names = _HeldNames(self.directories)
         self.policies = _Policies()
         self.space_settings = _SpaceSettings()
+        self.retention = _Retention()
         self.shares = _Shares()
         self.limited_uids: frozenset[int] = frozenset()
         """Users with a quota."""

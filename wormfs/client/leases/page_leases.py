@@ -195,6 +195,12 @@ class PageLeases:
             pages.dropped = False
             pages.wake()
 
+    async def write_back(self, state: InodeState) -> None:
+        """Have the kernel write back what programs have stored into mapped pages."""
+        pages = state.kernel_pages
+        if pages is not None and pages.may_be_mapped:
+            await self._drop(state.inode, pages)
+
     def _start_cleaning(self, inode: int, pages: KernelPages) -> None:
         self._nursery.start_soon(self._clean, inode, pages)
 

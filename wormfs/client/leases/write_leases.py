@@ -13,7 +13,7 @@ from wormfs.client.content.inode_state import InodeState
 from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
-from wormfs.core.errors import DataLossError, StaleError, UnavailableError, WormError
+from wormfs.core.errors import DataLossError, RetainedError, StaleError, UnavailableError, WormError
 from wormfs.rpc import methods
 from wormfs.rpc.stream_client import CallReply
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
@@ -94,14 +94,15 @@ class WriteLeases:
         raise UnavailableError(f"inode {state.inode}: the write lease expires as fast as it is granted")
 
     async def _acquire_unless_gone(self, state: InodeState) -> CallReply[metadata_pb2.FileMapReply]:
-        """As `_acquire`. Drops the dirty bytes of a file that the master lacks: no retry can flush them."""
+        """As `_acquire`. Drops the dirty bytes of a file that is gone or sealed: no retry can flush them."""
         try:
             return await self._acquire(state.inode)
-        except StaleError as gone:
+        except (StaleError, RetainedError) as gone:
             await self._writer.stored(state)
             if not state.has_dirty:
                 raise
-            why = f"inode {state.inode} does not exist any more; its dirty bytes are dropped"
+            fate = "does not exist any more" if isinstance(gone, StaleError) else "was sealed meanwhile"
+            why = f"inode {state.inode} {fate}; its dirty bytes are dropped"
             raise self._drop_dirty(state, why) from gone
 
     def _drop_dirty(self, state: InodeState, why: str) -> DataLossError:
@@ -114,6 +115,10 @@ class WriteLeases:
     def note_lost(self, state: InodeState, error: WormError) -> None:
         """Dirty bytes were dropped: the next fsync or close reports it, and the kernel drops its pages."""
         state.lost = error
+        self.drop_pages(state)
+
+    def drop_pages(self, state: InodeState) -> None:
+        """Have the kernel drop a file's pages, in the background."""
         self._nursery.start_soon(self._kernel.invalidate_inode, state.inode, True)
 
     async def _acquire(self, inode: int) -> CallReply[metadata_pb2.FileMapReply]:

@@ -8,12 +8,14 @@ from wormfs.client.content.entries import Entry, locked_for_writing
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.delegated.operations import DelegatedOperations
 from wormfs.client.leases.open_inodes import OpenInodes
+from wormfs.client.leases.page_leases import PageLeases
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.core.errors import DataLossError, TooLargeError
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES, ROOT_INODE
 from wormfs.core.model.inode_flags import check_flags
+from wormfs.core.model.retention import seals_by_mode
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2
 
@@ -30,6 +32,7 @@ class AttributeChanges:
         leases: WriteLeases,
         writer: FileWriter,
         own: DelegatedOperations,
+        pages: PageLeases,
     ) -> None:
         self._session = session
         self._inodes = inodes
@@ -39,6 +42,7 @@ class AttributeChanges:
         self._leases = leases
         self._writer = writer
         self._own = own
+        self._pages = pages
 
     async def getattr(self, inode: int) -> Entry:
         """Return an inode's attributes."""
@@ -98,6 +102,8 @@ class AttributeChanges:
             )
             if inode and (row := await self._own.attempt(change, inode=inode)):
                 return self._own.entry(row, self._own.cache_s(inode))
+            if mode is not None and seals_by_mode(mode) and (state := self._inodes.states.get(inode)):
+                await self._pages.write_back(state)  # a sealed file would refuse them later
         return await self._set_after_writes(request, size_bytes)
 
     async def _set_after_writes(

@@ -13,9 +13,9 @@ from wormfs.client.leases.write_back import WriteBack
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
-from wormfs.core.errors import BadHandleError, DataLossError, TooLargeError
+from wormfs.core.errors import BadHandleError, DataLossError, RetainedError, TooLargeError
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES
-from wormfs.core.model.inode_flags import check_writable
+from wormfs.core.model.inode_flags import check_not_sealed, check_writable
 
 DIRTY_CHECKS = 64
 """Writers check for too many dirty data once per `dirty_bytes` / DIRTY_CHECKS written bytes, and not at
@@ -168,7 +168,12 @@ class WriteRequests:
         Raises QuotaError if the file may not grow so far.
         """
         while True:
-            await self._leases.ensure(state)
+            try:
+                await self._leases.ensure(state)
+                check_not_sealed(state.inode, state.attributes.flags)
+            except RetainedError:
+                self._leases.drop_pages(state)  # those of a mapping hold the refused bytes
+                raise
             start = state.size_bytes if offset_bytes < 0 else offset_bytes
             for at in (start, start + len(data) - 1):
                 await self._maps.ensure(state, at // state.stripe_size_bytes)

@@ -15,6 +15,7 @@ from wormfs.core.errors import InvalidError
 from wormfs.core.events import Event, FilesPacked, FileWritten, LongFileInlined, NewFormatUsed
 from wormfs.core.layout.file_map import check_inline_data, complete_stripe, plan_write
 from wormfs.core.limits import INLINE_MAX_BYTES, MOUNT_PACKED_MAX_BYTES
+from wormfs.core.model.inode_flags import check_not_sealed
 from wormfs.core.model.patches import PACK_NUMBER, pack
 from wormfs.core.model.records import Extent, Inode, RangePatches, Stripe
 from wormfs.core.namespace.changes import check_content, existing_inode
@@ -41,6 +42,7 @@ def decide_whole_file(
     """
     row = existing_inode(view, inode)
     check_content(row)
+    check_not_sealed(inode, row.flags)
     if not row.size_bytes <= size_bytes <= min(MOUNT_PACKED_MAX_BYTES, row.stripe_size_bytes):
         raise InvalidError(f"inode {inode}: a pack takes no file of {size_bytes} bytes")
     mtime_ns = written_at(row.mtime_ns, mtime_ns) if mtime_ns else at.time_ns

@@ -22,6 +22,7 @@ from wormfs.core.namespace.changes import (
     existing_inode,
     moved_to,
 )
+from wormfs.core.namespace.retained import check_movable
 from wormfs.core.shares.membership import check_no_share, check_same_share, marked_by_move
 from wormfs.core.state import At, Decision, StateView, Touch
 
@@ -87,6 +88,7 @@ def decide_rename(
         parent, name, new_parent, new_name, row.inode, replaced.inode if replaced else 0, exchange
     )
     moved = (row, replaced) if replaced is not None and exchange else (row,)
+    check_movable(view, *moved)
     events: tuple[Event, ...] = (event, *marked_by_move(share, *moved))
     if flags & RENAME_WHITEOUT:
         size = old_holder.stripe_size_bytes  # of no use to a device

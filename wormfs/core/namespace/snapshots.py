@@ -7,9 +7,12 @@ hides it; the master then *purges* the rows that were kept for it, page by page.
 import re
 
 from wormfs.core.errors import ExistsError, InvalidError, NoSpaceError, NotFoundError
-from wormfs.core.events import NewFormatUsed, SnapshotDeleted, SnapshotPurged, SnapshotTaken
+from wormfs.core.events import NewFormatUsed, SnapshotDeleted, SnapshotLockSet, SnapshotPurged, SnapshotTaken
 from wormfs.core.model.records import Snapshot
+from wormfs.core.model.retention import NO_LOCK, Lock, StoredLock
+from wormfs.core.model.retention_locks import with_date
 from wormfs.core.model.snapshot_inodes import REAL_END, slot_of
+from wormfs.core.namespace.retained import check_deletable
 from wormfs.core.state import Decision, StateView
 
 SNAPSHOTS_MAX = 2_000
@@ -32,10 +35,12 @@ def snapshot_named(view: StateView, name: str) -> Snapshot:
     return found
 
 
-def decide_take(view: StateView, name: str, period: str = "") -> Decision:
+def decide_take(
+    view: StateView, name: str, period: str = "", lock: Lock = NO_LOCK, now_ns: int = 0
+) -> Decision:
     """Take a snapshot of all files. `period`: of the schedule that takes it, and later deletes it.
 
-    Raises InvalidError, ExistsError, NoSpaceError.
+    `lock`: its lock from `now_ns` on. Raises InvalidError, ExistsError, NoSpaceError.
     """
     check_snapshot_name(name)
     if name in view.snapshots.by_name:
@@ -48,12 +53,18 @@ def decide_take(view: StateView, name: str, period: str = "") -> Decision:
     number = view.snapshots.last_number + 1
     while slot_of(number) in taken:
         number += 1
-    return Decision((NewFormatUsed(), SnapshotTaken(number, name, period)))
+    events = NewFormatUsed(), SnapshotTaken(number, name, period)
+    if lock == NO_LOCK:
+        return Decision(events)
+    release_ns = with_date(StoredLock(), view.retention.tick, now_ns, lock.mode, lock.until_ns).release_ns
+    return Decision((*events, SnapshotLockSet(number, *lock, release_ns)))
 
 
 def decide_delete(view: StateView, name: str) -> Decision:
-    """Delete a snapshot. Raises NotFoundError."""
-    return Decision((SnapshotDeleted(snapshot_named(view, name).number),))
+    """Delete a snapshot. Raises NotFoundError, RetainedError."""
+    snapshot = snapshot_named(view, name)
+    check_deletable(view, snapshot)
+    return Decision((SnapshotDeleted(snapshot.number),))
 
 
 def decide_purge(view: StateView, row_count: int) -> Decision:

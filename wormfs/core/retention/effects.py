@@ -8,8 +8,8 @@ from wormfs.core import events as ev
 from wormfs.core.errors import DataLossError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.inode_flags import SEALED
-from wormfs.core.retention.clock import estimate_ns
-from wormfs.core.retention.model import Lock, Mode, Rule, StoredLock, Tick, snapshot_subject
+from wormfs.core.model.retention import Lock, Mode, Rule, StoredLock, Tick, snapshot_subject
+from wormfs.core.model.retention_clock import estimate_ns
 from wormfs.core.retention.rules import rule_below
 from wormfs.core.state import At, State
 
@@ -33,8 +33,9 @@ def apply_retention(state: State, event: ev.RetentionEvent, at: At) -> None:
                 _unpin(state, home, event.inode)
         case ev.SnapshotLockSet():
             table.put_lock(snapshot_subject(event.number), _stored(event))
-        case ev.EntriesWatched():
+        case ev.DirectoryScanned():
             table.put_scan(event.directory, event.after or None)
+        case ev.FilesWatched():
             _watch(state, event.directory, event.inodes, at)
         case ev.FileUnwatched():
             table.unwatch(event.inode)
@@ -86,7 +87,9 @@ def _sealed(state: State, event: ev.FileSealed) -> None:
 
 def _rule_set(state: State, event: ev.RetentionRuleSet, at: At) -> None:
     if event.mode:
-        state.retention.put_rule(event.inode, Rule(Mode(event.mode), event.period_s, event.quiet_s))
+        state.retention.put_rule(
+            event.inode, Rule(Mode(event.mode), event.period_s, event.quiet_s, event.received)
+        )
         _pin(state, event.inode, event.inode)
     else:
         _remove_rule(state, event.inode)

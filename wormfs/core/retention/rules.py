@@ -7,12 +7,10 @@ A file has the flag SEALED exactly while it has a lock, and all other rules refu
 from wormfs.core import events as ev
 from wormfs.core.errors import InvalidError, NoSpaceError, NotFoundError, UnavailableError
 from wormfs.core.inheritance import setting_directory
+from wormfs.core.model import retention_locks as locks
 from wormfs.core.model.inode_flags import SEALED
 from wormfs.core.model.records import Inode
-from wormfs.core.model.snapshot_inodes import check_real, real_inode
-from wormfs.core.namespace.changes import check_content, directory, existing_inode
-from wormfs.core.retention import locks
-from wormfs.core.retention.model import (
+from wormfs.core.model.retention import (
     NO_LOCK,
     PERIOD_MAX_S,
     RULES_MAX,
@@ -23,6 +21,8 @@ from wormfs.core.retention.model import (
     Rule,
     StoredLock,
 )
+from wormfs.core.model.snapshot_inodes import check_real, real_inode
+from wormfs.core.namespace.changes import check_content, directory, existing_inode
 from wormfs.core.state import At, Decision, StateView, Touch
 
 
@@ -55,8 +55,9 @@ def ruling_directory(view: StateView, directory_inode: int) -> int:
 
 
 def rule_below(view: StateView, directory_inode: int) -> Rule | None:
-    """The rule for the files in a directory: its own, or the inherited one."""
-    return own_rule(view, ruling_directory(view, directory_inode))
+    """The rule that seals files in a directory: its own, or the inherited one."""
+    rule = own_rule(view, ruling_directory(view, directory_inode))
+    return None if rule is None or rule.received else rule
 
 
 def homes_of(view: StateView, row: Inode) -> tuple[int, ...]:

@@ -3,7 +3,7 @@
 import hashlib
 import os
 import stat
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from wormfs.client.gateway import GrpcConnection
@@ -13,6 +13,7 @@ from wormfs.fs.tree import Tree
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import snapshots_pb2 as pb
 from wormfs.rpc.v1 import types_pb2
+from wormfs.rpc.v1.retention_pb2 import Retained
 
 REPLY_TIMEOUT_S = 120.0
 """The master's time for each reply. It may have to wait until a dead mount has lost its leases."""
@@ -28,11 +29,18 @@ class Line(NamedTuple):
 
 
 def changes_between(
-    gateway: GrpcConnection, request: pb.DiffRequest, compared: Callable[[int], None]
+    gateway: GrpcConnection,
+    request: pb.DiffRequest,
+    compared: Callable[[int], None],
+    retained: Callable[[Sequence[Retained]], None] = lambda _: None,
 ) -> Iterator[pb.PathChange]:
-    """All changes, in the master's order. `compared` gets the count of paths so far. Raises WormError."""
+    """All changes, in the master's order. `compared` gets the count of paths so far. Raises WormError.
+
+    `retained` gets the rules and locks, if the request asks for them.
+    """
     for reply in gateway.stream(methods.SNAPSHOTS_DIFF, request, timeout_s=REPLY_TIMEOUT_S):
         compared(reply.compared)
+        retained(reply.retained)
         yield from reply.changes
         if reply.end:
             return

@@ -8,7 +8,7 @@ import json
 import os
 import posixpath
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 
@@ -40,6 +40,7 @@ from wormfs.fs.replication.writer import TreeWriter
 from wormfs.fs.tree import Tree
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2, snapshots_pb2
+from wormfs.rpc.v1.retention_pb2 import Retained, RetentionLock
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamPlace, StreamRecord
 
 RECEIPT_S = 2.0
@@ -151,9 +152,17 @@ def _makes_file(record: StreamRecord) -> bool:
 
 
 async def write_all(
-    target: Target, path: bytes, reader: StreamReader, receipt: Receipt, read_so_far: Callable[[int], None]
+    target: Target,
+    path: bytes,
+    reader: StreamReader,
+    receipt: Receipt,
+    read_so_far: Callable[[int], None],
+    adopt: Callable[[Sequence[Retained]], None],
 ) -> None:
-    """Apply a stream to the directory at `path`. `read_so_far` gets the bytes read. Raises WormError."""
+    """Apply a stream to the directory at `path`. `read_so_far` gets the bytes read. Raises WormError.
+
+    `adopt` gets the rules and locks, and may block.
+    """
     async with open_filesystem(target.addresses, label="snapshot receive") as filesystem:
         top = (await filesystem.resolve(path)).attributes.inode
         base = posixpath.join(LIST_NAME, receipt.base_name.encode()) + path
@@ -180,6 +189,10 @@ async def write_all(
                 raise
             if record.end:
                 return await save()
+            if record.HasField("retention"):
+                await save()  # no change of a sealed file could be repeated
+                await trio.to_thread.run_sync(adopt, record.retention.retained)
+                continue
             after = order_of(record.after)
             # The record that makes a file moves the place no further: it is repeated until bytes follow it.
             if after > start or (after == start and _makes_file(record)):
@@ -191,9 +204,17 @@ async def write_all(
                 saved_s = trio.current_time()
 
 
-def finish(gateway: GrpcConnection, tree: Tree, path: bytes, receipt: Receipt) -> None:
+def finish(
+    gateway: GrpcConnection,
+    tree: Tree,
+    path: bytes,
+    receipt: Receipt,
+    lock: RetentionLock | None = None,
+    *,
+    confirmed: bool = False,
+) -> None:
     """Take the snapshot that keeps what was received."""
-    request = snapshots_pb2.CreateSnapshotRequest(name=receipt.name)
+    request = snapshots_pb2.CreateSnapshotRequest(name=receipt.name, lock=lock, confirmed=confirmed)
     gateway.call(methods.SNAPSHOTS_CREATE_SNAPSHOT, request, timeout_s=REPLY_TIMEOUT_S)
     value = json.dumps(asdict(receipt) | {"is_taken": True}).encode()
     inode = tree.resolve(path).inode

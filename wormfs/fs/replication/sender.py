@@ -2,7 +2,7 @@
 
 import os
 import stat
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from typing import IO, BinaryIO
 
@@ -14,7 +14,8 @@ from wormfs.client.gateway import GrpcConnection
 from wormfs.core.errors import DataLossError, NotDirectoryError, NotFoundError
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.fs.replication.changes import changes_between
-from wormfs.fs.replication.stream import DATA_BYTES, OWN_XATTR, StreamWriter, order_of
+from wormfs.fs.replication.retention import RetentionSpool
+from wormfs.fs.replication.stream import DATA_BYTES, OWN_XATTR, StreamWriter, order_of, spool_message, spooled
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import snapshots_pb2 as pb
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamChange, StreamHead, StreamPlace, StreamRecord, StreamXattr
@@ -34,7 +35,11 @@ def snapshot_named(gateway: GrpcConnection, name: str) -> pb.Snapshot:
 
 
 def spool_changes(
-    gateway: GrpcConnection, head: StreamHead, spool: IO[bytes], compared: Callable[[int], None]
+    gateway: GrpcConnection,
+    head: StreamHead,
+    spool: IO[bytes],
+    compared: Callable[[int], None],
+    retention: RetentionSpool | None = None,
 ) -> tuple[_Bases, dict[int, bytes]]:
     """Write all changes to a file. Also returns, by inode, an unchanged name of files with several."""
     bases: _Bases = {}
@@ -42,7 +47,8 @@ def spool_changes(
     request = pb.DiffRequest(
         old=head.since.name, new=head.snapshot.name, path=head.path, details=True, may_leave_out_xattrs=True
     )
-    for change in changes_between(gateway, request, compared):
+    request.retention = retention is not None
+    for change in changes_between(gateway, request, compared, retention.add if retention else lambda _: None):
         if change.stays:
             names[change.new.inode] = change.path
             continue
@@ -50,15 +56,8 @@ def spool_changes(
             raise NotDirectoryError(f"{os.fsdecode(head.path)} must be a directory in these snapshots")
         if stat.S_ISREG(change.old.mode) and change.old.size_bytes > WHOLE_BYTES:
             bases[real_inode(change.old.inode)] = change.path, change.old.inode
-        packed = change.SerializeToString()
-        spool.write(len(packed).to_bytes(4) + packed)
-    spool.seek(0)
+        spool_message(spool, change)
     return bases, names
-
-
-def _spooled(spool: IO[bytes]) -> Iterator[pb.PathChange]:
-    while length := spool.read(4):
-        yield pb.PathChange.FromString(spool.read(int.from_bytes(length)))
 
 
 def _for_stream(change: pb.PathChange) -> pb.PathChange:
@@ -91,17 +90,25 @@ class SnapshotSender:
         self._waiting = [StreamRecord(head=head)]
         self._waiting_bytes = 0
 
-    async def run(self, target: Target, spool: IO[bytes], first_names: dict[int, bytes]) -> None:
+    async def run(
+        self,
+        target: Target,
+        spool: IO[bytes],
+        first_names: dict[int, bytes],
+        retention: RetentionSpool | None = None,
+    ) -> None:
         """`first_names`: of files with several names, one that the receiver has."""
         start = self._head.start
         async with open_filesystem(target.addresses, label="snapshot send") as filesystem:
-            for number, change in enumerate(_spooled(spool)):
+            for number, change in enumerate(map(pb.PathChange.FromString, spooled(spool))):
                 first_name = change.path
                 if change.new.nlink > 1 and not stat.S_ISDIR(change.new.mode):
                     first_name = first_names.setdefault(change.new.inode, change.path)
                 if number >= start.change:
                     place = start if number == start.change else StreamPlace(change=number)
                     await self._send_change(filesystem, change, place, first_name)
+            for record in retention.records() if retention else ():
+                await self._add(record)
             await self._add(StreamRecord(end=True), flush=True)
 
     async def _add(self, record: StreamRecord, *, flush: bool = False) -> None:

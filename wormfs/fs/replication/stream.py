@@ -6,15 +6,18 @@ of its place is found before the receiver uses it.
 """
 
 import re
-from typing import BinaryIO
+from collections.abc import Iterator
+from typing import IO, BinaryIO
 
 import xxhash
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
 
 from wormfs.core.errors import DataLossError, InvalidError
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamPlace, StreamRecord
 
 MAGIC = b"WormFS snapshot stream 1\n"
+RETENTION_MAGIC = b"WormFS snapshot stream 2\n"
+"""Begins only streams with rules or locks. Release 0.4.0, which would drop these, refuses them."""
 DATA_BYTES = 4 << 20
 OWN_XATTR = b"trusted.wormfs.received"
 """Of the directory that receives: how far it is. No stream carries this attribute."""
@@ -40,7 +43,7 @@ class StreamWriter:
         for record in records:
             packed = record.SerializeToString()
             length = len(packed).to_bytes(_LENGTH_BYTES)
-            start = b"" if self._sum else MAGIC
+            start = b"" if self._sum else RETENTION_MAGIC if record.head.has_retention else MAGIC
             self._sum = _checksum(self._sum, length, packed)
             self._out.writelines((start, length, packed, self._sum))
         self._out.flush()
@@ -57,7 +60,7 @@ class StreamReader:
     def read(self) -> StreamRecord:
         """The next record. Raises DataLossError if the stream is damaged or ends, InvalidError, OSError."""
         if not self.read_bytes:
-            if self._source.read(len(MAGIC)) != MAGIC:
+            if self._source.read(len(MAGIC)) not in (MAGIC, RETENTION_MAGIC):
                 raise InvalidError("the input is no stream of `wormfs snapshot send`")
             self.read_bytes = len(MAGIC)
         damaged = DataLossError(f"the stream is damaged after byte {self.read_bytes}")
@@ -79,6 +82,19 @@ class StreamReader:
         if len(taken) < length_bytes:
             raise DataLossError(f"the stream ends too early, after byte {self.read_bytes}")
         return taken
+
+
+def spool_message(spool: IO[bytes], message: Message) -> None:
+    """Append a message to a temporary file."""
+    packed = message.SerializeToString()
+    spool.write(len(packed).to_bytes(_LENGTH_BYTES) + packed)
+
+
+def spooled(spool: IO[bytes]) -> Iterator[bytes]:
+    """All messages of such a file."""
+    spool.seek(0)
+    while length := spool.read(_LENGTH_BYTES):
+        yield spool.read(int.from_bytes(length))
 
 
 def order_of(place: StreamPlace) -> tuple[int, int]:

@@ -153,7 +153,8 @@ class TreeWriter:
                 await fs.removexattr(inode, name)
         for each in change.xattrs:
             await self._set_xattr(inode, each)
-        mode = None if stat.S_ISLNK(new.mode) else stat.S_IMODE(new.mode)
+        # A needless chmod would seal a read-only file below a retention rule of this cluster.
+        mode = None if stat.S_ISLNK(new.mode) or found.attributes.mode == new.mode else stat.S_IMODE(new.mode)
         await fs.setattr(
             inode, mode=mode, uid=new.uid, gid=new.gid, atime_ns=new.atime_ns, mtime_ns=new.mtime_ns
         )

@@ -9,7 +9,9 @@ import trio
 
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.model.records import Snapshot
+from wormfs.core.model.retention import NO_LOCK, Lock
 from wormfs.core.model.snapshot_inodes import parts_of, slot_of
+from wormfs.core.namespace.retained import snapshot_lock
 from wormfs.core.namespace.snapshot_schedule import due, parse_schedule
 from wormfs.core.namespace.snapshots import (
     TEMPORARY,
@@ -39,7 +41,7 @@ class SnapshotKeeper:
         self._in_use: set[str] = set()  # temporary snapshots
         self._temporary_count = 0
 
-    async def take(self, name: str, period: str = "") -> Snapshot:
+    async def take(self, name: str, period: str = "", lock: Lock = NO_LOCK) -> Snapshot:
         """Take a durable snapshot. It has every change that any mount answered before this call.
 
         Raises as decide_take; NotSupportedError during an upgrade.
@@ -49,7 +51,7 @@ class SnapshotKeeper:
         self._master.formats.require("snapshots", of_mounts=False)
         if period != TEMPORARY and (shortage := machine.keeper.short_of_space):  # `send` only reads
             raise NoSpaceError(shortage)
-        decide = partial(decide_take, name=name, period=period)
+        decide = partial(decide_take, name=name, period=period, lock=lock, now_ns=machine.now_ns())
         machine.read(decide)  # a bad name disturbs no mount
         await self._master.admit_to_content()
         machine.change(decide)
@@ -58,7 +60,7 @@ class SnapshotKeeper:
         return taken
 
     async def delete(self, name: str) -> None:
-        """Delete a snapshot, durably. Raises NotFoundError."""
+        """Delete a snapshot, durably. Raises NotFoundError, RetainedError."""
         await self._master.admit()
         gone = self._machine.read(lambda state: snapshot_named(state, name))
         self._machine.change(lambda state: decide_delete(state, name))
@@ -108,8 +110,10 @@ class SnapshotKeeper:
         delete += [
             each.name for each in all_now if each.period == TEMPORARY and each.name not in self._in_use
         ]
+        by_name = snapshots.by_name
         for name in delete:
-            await self.delete(name)
+            if self._machine.read(partial(snapshot_lock, snapshot=by_name[name])) == NO_LOCK:
+                await self.delete(name)
         for name, period in take:
             await self.take(name, period)
 

@@ -21,6 +21,10 @@ _OF_INODE = {
     "file_truncated": "truncated",
     "hole_punched": "made a hole in",
     "slices_appended": "copied data into",
+    "retention_rule_set": "changed the retention rule of",
+    "file_sealed": "set the retention lock of",
+    "file_unsealed": "unsealed",
+    "governance_bypassed": "overrode the governance lock of",
     "range_copied": "copied data into",
 }
 

@@ -26,6 +26,10 @@ LEFT_OUT: dict[str, tuple[str, ...]] = {
     "hole_punched": (),
     "range_copied": (),
     "slices_appended": ("stripes", "patches", "gaps", "inodes", "indexes", "lengths_bytes"),
+    "retention_rule_set": (),
+    "file_sealed": (),
+    "file_unsealed": (),
+    "governance_bypassed": (),
     "master_elected": (),
 }
 """The events that are kept, and which of their fields are not."""

@@ -25,6 +25,10 @@ OF_INODE = frozenset(
         "file_truncated",
         "hole_punched",
         "range_copied",
+        "retention_rule_set",
+        "file_sealed",
+        "file_unsealed",
+        "governance_bypassed",
         "slices_appended",
     }
 )

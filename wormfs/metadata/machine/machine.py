@@ -157,7 +157,7 @@ class Machine:
 
     def gate_events(self, check: Callable[[Sequence[ev.Event]], None]) -> None:
         """Have `check` called before an entry is logged that sessions cannot replay. It may raise."""
-        self._sequencer.check_events = check
+        self._sequencer.gates.append(check)
 
     def together(self) -> AbstractContextManager[None]:
         """Write the entries of all commands in the body to the log at its end, in one write to each disk.

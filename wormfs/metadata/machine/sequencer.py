@@ -33,7 +33,7 @@ class Sequencer:
         self._epoch = epoch
         self._clock = clock
         self._uncommitted = 0
-        self.check_events: Callable[[Sequence[Event]], None] = lambda _: None
+        self.gates: list[Callable[[Sequence[Event]], None]] = []
         """See Machine.gate_events."""
         self._first_served = (
             0  # the first entry of this mastership that is not independent (core.leases.ordering)
@@ -82,7 +82,8 @@ class Sequencer:
         else:
             session = done.session_id if can_replay(decision.events) else 0
         if not session:
-            self.check_events(decision.events)
+            for gate in self.gates:
+                gate(decision.events)
         self._log.append(entry.sequence, pack_entry(entry), session)
         if not self._first_served and (caller is not None or not is_independent(decision.events)):
             self._first_served = entry.sequence

@@ -11,6 +11,7 @@ from wormfs.core.namespace.changes import (
     decide_set_xattr,
     existing_inode,
 )
+from wormfs.core.retention.triggers import sealed_by_chmod
 from wormfs.core.state import At, Decision
 from wormfs.metadata.operations.record import Operation
 from wormfs.metadata.operations.replies import attr_reply, changed_attributes
@@ -36,7 +37,8 @@ def _set_attr(state: "SqliteState", at: At, request: fs.SetAttrRequest) -> Decis
     wanted: dict[str, Any] = {
         field.name: value for field, value in request.ListFields() if field.name not in ("caller", "inode")
     }
-    return decide_set_attr(state, at, inode=request.inode, **wanted)
+    decision = decide_set_attr(state, at, inode=request.inode, **wanted)
+    return sealed_by_chmod(state, at, decision) if state.retention.rules and "mode" in wanted else decision
 
 
 SET_ATTR = Operation(

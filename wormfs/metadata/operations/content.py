@@ -16,7 +16,7 @@ from wormfs.core.content.writing import (
 from wormfs.core.events import RangeCopied
 from wormfs.core.layout.owners import owners_of
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
-from wormfs.core.model.inode_flags import check_writable
+from wormfs.core.model.inode_flags import check_not_sealed, check_writable
 from wormfs.core.namespace.changes import check_content, existing_inode
 from wormfs.core.placement.moving import Move, decide_adopt_chunks, decide_move_chunks
 from wormfs.core.state import At, Decision
@@ -88,6 +88,7 @@ GET_FILE_MAP = Operation(
 def _acquire_write_lease(state: "SqliteState", request: md.AcquireWriteLeaseRequest) -> md.FileMapReply:
     row = existing_inode(state, request.inode)
     check_content(row)
+    check_not_sealed(row.inode, row.flags)
     return map_reply(state, row)
 
 

@@ -6,6 +6,7 @@ from itertools import chain
 import xxhash
 
 from wormfs.core.limits import INLINE_MAX_BYTES, ROOT_INODE
+from wormfs.core.model.inode_flags import SEALED
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, overlay_index, page_of, patched_bytes, unpack
 from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.metadata.state.columns import unpack_disks, unpack_holes
@@ -62,6 +63,11 @@ _PROBLEMS: tuple[tuple[str, str], ...] = (
         "SELECT k.inode, k.stripe_index FROM kept_stripes k LEFT JOIN stripes s "
         f"ON s.inode = k.inode + {MADE_UP} AND s.stripe_index = k.kept_index "
         "WHERE k.kept_index IS NOT NULL AND s.inode IS NULL",
+    ),
+    (
+        "inode {0} has a retention lock, but is not a sealed file with a name",
+        "SELECT l.subject FROM retention_locks l LEFT JOIN inodes i ON i.inode = l.subject "
+        f"WHERE l.subject > 0 AND (i.inode IS NULL OR NOT i.nlink OR NOT i.flags & {SEALED})",
     ),
     (
         "the balances of storage credits sum to {0} units, not to zero",

@@ -2,7 +2,7 @@
 
 import sqlite3
 
-from wormfs.core.retention.model import NO_LOCK, SECOND_NS, Lock, Mode, Rule, StoredLock, Tick
+from wormfs.core.model.retention import NO_LOCK, SECOND_NS, Lock, Mode, Rule, StoredLock, Tick
 from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.schema import RETENTION_VERSION
 
@@ -10,7 +10,7 @@ _NONE = StoredLock()
 
 
 class RetentionRows:
-    """Implements wormfs.core.retention.port.RetentionTable."""
+    """Implements wormfs.core.model.retention_tables.RetentionTable."""
 
     def __init__(self, connection: sqlite3.Connection, head: StateHead) -> None:
         self._execute = connection.execute
@@ -21,7 +21,10 @@ class RetentionRows:
     def load(self) -> None:
         """Read the rules. The head must be loaded."""
         rows = self._execute("SELECT * FROM retention_rules")
-        self.rules = {inode: Rule(Mode(mode), *periods) for inode, mode, *periods in rows}
+        self.rules = {
+            inode: Rule(Mode(mode), period_s, quiet_s, bool(received))
+            for inode, mode, period_s, quiet_s, received in rows
+        }
         self.is_used = bool(self.tick.wall_ns)
 
     @property
@@ -43,7 +46,7 @@ class RetentionRows:
             self._execute("DELETE FROM retention_rules WHERE inode = ?", (directory,))
             self.rules.pop(directory, None)
         else:
-            self._execute("INSERT OR REPLACE INTO retention_rules VALUES (?, ?, ?, ?)", (directory, *rule))
+            self._execute("INSERT OR REPLACE INTO retention_rules VALUES (?, ?, ?, ?, ?)", (directory, *rule))
             self.rules[directory] = rule
 
     # --- locks --------------------------------------------------------------------------------
@@ -75,6 +78,12 @@ class RetentionRows:
             (*now, limit),
         )
         return [subject for (subject,) in rows]
+
+    def last_locked_inode(self) -> int:
+        """No inode with a higher number is in a locked snapshot."""
+        query = "SELECT last_inode FROM snapshots WHERE number = -(SELECT min(subject) FROM retention_locks)"
+        row = self._execute(query).fetchone()
+        return 0 if row is None else int(row[0])
 
     # --- pins ---------------------------------------------------------------------------------
 
@@ -119,6 +128,12 @@ class RetentionRows:
         """Files whose quiet period is over."""
         query = "SELECT inode FROM retention_watched WHERE due_ns <= ? ORDER BY due_ns LIMIT ?"
         return [inode for (inode,) in self._execute(query, (clock_ns, limit))]
+
+    def quiet_over_s(self, inode: int) -> int:
+        """The length of a file's quiet period if it is over; else 0."""
+        query = "SELECT quiet_ns FROM retention_watched WHERE inode = ? AND due_ns <= ?"
+        row = self._execute(query, (inode, self.tick.clock_ns)).fetchone()
+        return 0 if row is None else int(row[0]) // SECOND_NS
 
     def put_scan(self, directory: int, after: bytes | None) -> None:
         """Note that a directory's entries behind `after` are yet to be watched. None: none are."""

@@ -493,9 +493,10 @@ CREATE TABLE IF NOT EXISTS stripes_indexed (
 """
 
 SCHEMA_RETENTION = """
--- core/retention/model.py explains the columns of rules and locks.
+-- core/model/retention.py explains the columns of rules and locks.
 CREATE TABLE IF NOT EXISTS retention_rules (
-    inode INTEGER PRIMARY KEY, mode INTEGER NOT NULL, period_s INTEGER NOT NULL, quiet_s INTEGER NOT NULL
+    inode INTEGER PRIMARY KEY, mode INTEGER NOT NULL, period_s INTEGER NOT NULL, quiet_s INTEGER NOT NULL,
+    received INTEGER NOT NULL
 );
 CREATE TABLE IF NOT EXISTS retention_locks (
     subject    INTEGER PRIMARY KEY,        -- a file with the flag SEALED, or minus a snapshot's number

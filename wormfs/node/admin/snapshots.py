@@ -5,16 +5,19 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, aclosing
 from functools import partial
 
-from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal, authorize
 from wormfs.core.errors import ExistsError, InvalidError, NotDirectoryError, NotFoundError, RefusedError
 from wormfs.core.events import NewFormatUsed, ScheduleSet
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import Inode, Snapshot
+from wormfs.core.model.retention import NO_LOCK, Lock
 from wormfs.core.model.snapshot_inodes import MADE_UP, Shown, parts_of, real_inode, slot_of
 from wormfs.core.namespace.changes import check_content, directory, existing_inode
+from wormfs.core.namespace.retained import snapshot_lock
 from wormfs.core.namespace.snapshot_schedule import stored_schedule, time_name
 from wormfs.core.namespace.snapshots import TEMPORARY, snapshot_named
 from wormfs.core.namespace.xattrs import xattrs_bytes
+from wormfs.core.retention.actions import check_confirmed
 from wormfs.core.shares.membership import share_with
 from wormfs.core.state import Decision
 from wormfs.master.snapshots.comparing import Pacer, PathPair, changed_ranges, has_same_content, pairs
@@ -25,7 +28,9 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import check_all_files, resolve
 from wormfs.node.admin.operations import Cluster, operation, stream_operation
 from wormfs.node.admin.paths import row_at
+from wormfs.node.admin.retention_reports import retained_now
 from wormfs.rpc import methods as m
+from wormfs.rpc.retention_messages import lock_message, lock_record
 from wormfs.rpc.v1 import snapshots_pb2 as pb
 from wormfs.rpc.v1 import types_pb2
 
@@ -36,9 +41,15 @@ _XATTRS_BYTES = 2 << 20
 
 
 @operation(m.SNAPSHOTS_CREATE_SNAPSHOT, Permission.OPERATE)
-async def create(cluster: Cluster, _: Principal, request: pb.CreateSnapshotRequest) -> pb.Snapshot:
+async def create(cluster: Cluster, principal: Principal, request: pb.CreateSnapshotRequest) -> pb.Snapshot:
     """Take a snapshot. Raises as SnapshotKeeper.take."""
-    return _message(await cluster.snapshots.take(request.name or _free_name(cluster, "manual")))
+    lock = lock_record(request.lock)
+    if lock != NO_LOCK:
+        authorize(principal, Permission.ADMINISTER)
+        check_confirmed(lock.mode, confirmed=request.confirmed)
+    return _message(
+        await cluster.snapshots.take(request.name or _free_name(cluster, "manual"), lock=lock), lock
+    )
 
 
 @operation(m.SNAPSHOTS_LIST_SNAPSHOTS, Permission.VIEW)
@@ -88,8 +99,12 @@ async def diff(
         if old is None and new is None:
             raise NotFoundError(f"{_shown(request.path)}: no such file or directory in these snapshots")
         reply, pacer, compared = pb.DiffReply(), Pacer(machine), 0
+        with_retention = request.retention and machine.keeper.identity.retention.is_used
         for pair, change in _changes(machine, old, new, request):
             compared += not pair.leaves
+            if with_retention and pair.new is not None and not pair.leaves:
+                retained = machine.read(partial(retained_now, path=pair.path, shown=pair.new))
+                reply.retained.extend([] if retained is None else [retained])
             if change is not None:
                 if old is not None and not request.details:
                     await _compare_content(machine, pacer, parts_of(old.inode).slot, pair, change)
@@ -263,12 +278,17 @@ def _change(state: SqliteState, pair: PathPair, request: pb.DiffRequest) -> pb.P
     return change
 
 
-def _message(snapshot: Snapshot) -> pb.Snapshot:
-    return pb.Snapshot(**{name: getattr(snapshot, name) for name in pb.Snapshot.DESCRIPTOR.fields_by_name})
+def _message(snapshot: Snapshot, lock: Lock) -> pb.Snapshot:
+    names = set(Snapshot._fields).intersection(pb.Snapshot.DESCRIPTOR.fields_by_name)
+    return pb.Snapshot(**{name: getattr(snapshot, name) for name in names}, lock=lock_message(lock))
 
 
 def _listing(state: SqliteState) -> pb.ListSnapshotsReply:
     snapshots = state.snapshots
-    listed = [_message(each) for each in snapshots.by_name.values() if each.period != TEMPORARY]
+    listed = [
+        _message(each, snapshot_lock(state, each))
+        for each in snapshots.by_name.values()
+        if each.period != TEMPORARY
+    ]
     purging = len(snapshots.deleted) + len(snapshots.by_name) - len(listed)
     return pb.ListSnapshotsReply(snapshots=listed, schedule=snapshots.schedule, purging=purging)

@@ -20,6 +20,7 @@ from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.paths import hide_job_paths
 from wormfs.node.admin.problems import Grade, Problem, find_problems, judge
+from wormfs.node.admin.retention_reports import retention_figures
 from wormfs.node.admin.running_out import running_out
 from wormfs.node.admin.s3_gateways import gateway_problems, online_gateways
 from wormfs.node.admin.weak_points import weak_points
@@ -54,6 +55,7 @@ async def get_status(cluster: Cluster, principal: Principal, _: pb.GetStatusRequ
     reply.inode_count = counts.inodes
     reply.stripe_count = counts.stripes
     reply.garbage_chunk_count = counts.garbage_chunks
+    reply.retention.CopyFrom(retention_figures(machine))
     reply.missing_chunk_count = danger.missing_chunks
     reply.stripes_one_loss_from_loss = danger.at_the_edge
     reply.stripes_lost = danger.lost

@@ -160,7 +160,9 @@ class ChunkService:
             name = (request.disk, header.key)
             if name not in self._deleted:
                 with self._drain.work():
-                    await store.put(request.disk, header, buffer, replace=context.principal.grants is None)
+                    # A client that could replace chunks could change sealed files and snapshots.
+                    replace = Permission.SERVE in context.principal.permissions
+                    await store.put(request.disk, header, buffer, replace=replace)
             if name in self._deleted:  # before, or while it was written
                 await store.delete(request.disk, [header.key])
                 raise StaleError(f"stripe {header.stripe_id} was given up before its chunk arrived")

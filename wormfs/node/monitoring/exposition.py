@@ -68,6 +68,16 @@ def add_status(page: MetricsPage, status: StatusReply) -> None:
     _add_jobs(page, status)
     _add_metadata(page, status)
     _add_disk_care(page, status)
+    _add_retention(page, status)
+
+
+def _add_retention(page: MetricsPage, status: StatusReply) -> None:
+    has = status.retention
+    page.gauge("retention_rules", "Directories with a retention rule.", has.rules)
+    page.gauge("retention_sealed_files", "Files with a date or a legal hold.", has.sealed_files)
+    page.gauge("retention_locked_snapshots", "Snapshots with a date or a legal hold.", has.locked_snapshots)
+    page.gauge("retention_legal_holds", "Legal holds of files and snapshots.", has.legal_holds)
+    page.counter("retention_clock_seconds_total", "The clock by which locks expire.", has.clock_s)
 
 
 def _add_health(page: MetricsPage, status: StatusReply) -> None:

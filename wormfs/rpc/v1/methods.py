@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, s3_gateways_pb2, s3_keys_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, retention_pb2, s3_gateways_pb2, s3_keys_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -57,6 +57,12 @@ CATALOG_TRIM_CATALOG = Method("wormfs.v1.Catalog/TrimCatalog", disk_care_pb2.Tri
 DISKHEALTH_EXCHANGE_DISK_RECORDS = Method("wormfs.v1.DiskHealth/ExchangeDiskRecords", disk_care_pb2.DiskRecordsRequest, disk_care_pb2.DiskRecordsReply)
 S3GATEWAYS_ADD_S3_COUNTS = Method("wormfs.v1.S3Gateways/AddS3Counts", s3_gateways_pb2.S3Counts, types_pb2.Empty)
 S3GATEWAYS_NOTE_S3_REFUSAL = Method("wormfs.v1.S3Gateways/NoteS3Refusal", s3_gateways_pb2.S3Refusal, types_pb2.Empty)
+RETENTION_SET_RULE = Method("wormfs.v1.Retention/SetRule", retention_pb2.SetRuleRequest, retention_pb2.Retained)
+RETENTION_CHANGE_LOCK = Method("wormfs.v1.Retention/ChangeLock", retention_pb2.ChangeLockRequest, retention_pb2.ChangeLockReply)
+RETENTION_GET_RETENTION = Method("wormfs.v1.Retention/GetRetention", retention_pb2.GetRetentionRequest, retention_pb2.Retained)
+RETENTION_LIST_RULES = Method("wormfs.v1.Retention/ListRules", retention_pb2.ListRulesRequest, retention_pb2.ListRulesReply)
+RETENTION_LIST_SEALED = Method("wormfs.v1.Retention/ListSealed", retention_pb2.ListSealedRequest, retention_pb2.ListSealedReply)
+RETENTION_ADOPT = Method("wormfs.v1.Retention/Adopt", retention_pb2.AdoptRequest, types_pb2.Empty)
 SPACE_SET_SETTINGS = Method("wormfs.v1.Space/SetSettings", space_pb2.SetSettingsRequest, space_pb2.PlaceSettings)
 SPACE_LIST_SETTINGS = Method("wormfs.v1.Space/ListSettings", space_pb2.ListSettingsRequest, space_pb2.ListSettingsReply)
 SPACE_GET_USAGE = Method("wormfs.v1.Space/GetUsage", space_pb2.GetUsageRequest, space_pb2.UsageReply)

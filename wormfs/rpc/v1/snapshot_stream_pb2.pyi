@@ -1,7 +1,9 @@
+from wormfs.rpc.v1 import retention_pb2 as _retention_pb2
 from wormfs.rpc.v1 import snapshots_pb2 as _snapshots_pb2
+from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Mapping as _Mapping
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
 from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
@@ -15,18 +17,22 @@ class StreamPlace(_message.Message):
     def __init__(self, change: _Optional[int] = ..., offset_bytes: _Optional[int] = ...) -> None: ...
 
 class StreamHead(_message.Message):
-    __slots__ = ("cluster_id", "snapshot", "since", "path", "start")
+    __slots__ = ("cluster_id", "snapshot", "since", "path", "start", "has_retention", "has_compliance")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
     PATH_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
+    HAS_RETENTION_FIELD_NUMBER: _ClassVar[int]
+    HAS_COMPLIANCE_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     snapshot: _snapshots_pb2.Snapshot
     since: _snapshots_pb2.Snapshot
     path: bytes
     start: StreamPlace
-    def __init__(self, cluster_id: _Optional[str] = ..., snapshot: _Optional[_Union[_snapshots_pb2.Snapshot, _Mapping]] = ..., since: _Optional[_Union[_snapshots_pb2.Snapshot, _Mapping]] = ..., path: _Optional[bytes] = ..., start: _Optional[_Union[StreamPlace, _Mapping]] = ...) -> None: ...
+    has_retention: bool
+    has_compliance: bool
+    def __init__(self, cluster_id: _Optional[str] = ..., snapshot: _Optional[_Union[_snapshots_pb2.Snapshot, _Mapping]] = ..., since: _Optional[_Union[_snapshots_pb2.Snapshot, _Mapping]] = ..., path: _Optional[bytes] = ..., start: _Optional[_Union[StreamPlace, _Mapping]] = ..., has_retention: _Optional[bool] = ..., has_compliance: _Optional[bool] = ...) -> None: ...
 
 class StreamChange(_message.Message):
     __slots__ = ("change", "base", "link")
@@ -58,8 +64,14 @@ class StreamXattr(_message.Message):
     xattr: _snapshots_pb2.Xattr
     def __init__(self, path: _Optional[bytes] = ..., xattr: _Optional[_Union[_snapshots_pb2.Xattr, _Mapping]] = ...) -> None: ...
 
+class StreamRetention(_message.Message):
+    __slots__ = ("retained",)
+    RETAINED_FIELD_NUMBER: _ClassVar[int]
+    retained: _containers.RepeatedCompositeFieldContainer[_retention_pb2.Retained]
+    def __init__(self, retained: _Optional[_Iterable[_Union[_retention_pb2.Retained, _Mapping]]] = ...) -> None: ...
+
 class StreamRecord(_message.Message):
-    __slots__ = ("after", "head", "begin", "content", "finish", "end", "xattr")
+    __slots__ = ("after", "head", "begin", "content", "finish", "end", "xattr", "retention")
     AFTER_FIELD_NUMBER: _ClassVar[int]
     HEAD_FIELD_NUMBER: _ClassVar[int]
     BEGIN_FIELD_NUMBER: _ClassVar[int]
@@ -67,6 +79,7 @@ class StreamRecord(_message.Message):
     FINISH_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
     XATTR_FIELD_NUMBER: _ClassVar[int]
+    RETENTION_FIELD_NUMBER: _ClassVar[int]
     after: StreamPlace
     head: StreamHead
     begin: StreamChange
@@ -74,4 +87,5 @@ class StreamRecord(_message.Message):
     finish: _snapshots_pb2.PathChange
     end: bool
     xattr: StreamXattr
-    def __init__(self, after: _Optional[_Union[StreamPlace, _Mapping]] = ..., head: _Optional[_Union[StreamHead, _Mapping]] = ..., begin: _Optional[_Union[StreamChange, _Mapping]] = ..., content: _Optional[_Union[StreamBytes, _Mapping]] = ..., finish: _Optional[_Union[_snapshots_pb2.PathChange, _Mapping]] = ..., end: _Optional[bool] = ..., xattr: _Optional[_Union[StreamXattr, _Mapping]] = ...) -> None: ...
+    retention: StreamRetention
+    def __init__(self, after: _Optional[_Union[StreamPlace, _Mapping]] = ..., head: _Optional[_Union[StreamHead, _Mapping]] = ..., begin: _Optional[_Union[StreamChange, _Mapping]] = ..., content: _Optional[_Union[StreamBytes, _Mapping]] = ..., finish: _Optional[_Union[_snapshots_pb2.PathChange, _Mapping]] = ..., end: _Optional[bool] = ..., xattr: _Optional[_Union[StreamXattr, _Mapping]] = ..., retention: _Optional[_Union[StreamRetention, _Mapping]] = ...) -> None: ...

@@ -1,3 +1,4 @@
+from wormfs.rpc.v1 import retention_pb2 as _retention_pb2
 from wormfs.rpc.v1 import types_pb2 as _types_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
@@ -8,24 +9,30 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Snapshot(_message.Message):
-    __slots__ = ("number", "name", "period", "taken_ns", "sequence")
+    __slots__ = ("number", "name", "period", "taken_ns", "sequence", "lock")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PERIOD_FIELD_NUMBER: _ClassVar[int]
     TAKEN_NS_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    LOCK_FIELD_NUMBER: _ClassVar[int]
     number: int
     name: str
     period: str
     taken_ns: int
     sequence: int
-    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., period: _Optional[str] = ..., taken_ns: _Optional[int] = ..., sequence: _Optional[int] = ...) -> None: ...
+    lock: _retention_pb2.RetentionLock
+    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., period: _Optional[str] = ..., taken_ns: _Optional[int] = ..., sequence: _Optional[int] = ..., lock: _Optional[_Union[_retention_pb2.RetentionLock, _Mapping]] = ...) -> None: ...
 
 class CreateSnapshotRequest(_message.Message):
-    __slots__ = ("name",)
+    __slots__ = ("name", "lock", "confirmed")
     NAME_FIELD_NUMBER: _ClassVar[int]
+    LOCK_FIELD_NUMBER: _ClassVar[int]
+    CONFIRMED_FIELD_NUMBER: _ClassVar[int]
     name: str
-    def __init__(self, name: _Optional[str] = ...) -> None: ...
+    lock: _retention_pb2.RetentionLock
+    confirmed: bool
+    def __init__(self, name: _Optional[str] = ..., lock: _Optional[_Union[_retention_pb2.RetentionLock, _Mapping]] = ..., confirmed: _Optional[bool] = ...) -> None: ...
 
 class ListSnapshotsRequest(_message.Message):
     __slots__ = ()
@@ -54,18 +61,20 @@ class SetScheduleRequest(_message.Message):
     def __init__(self, schedule: _Optional[str] = ...) -> None: ...
 
 class DiffRequest(_message.Message):
-    __slots__ = ("old", "new", "path", "details", "may_leave_out_xattrs")
+    __slots__ = ("old", "new", "path", "details", "may_leave_out_xattrs", "retention")
     OLD_FIELD_NUMBER: _ClassVar[int]
     NEW_FIELD_NUMBER: _ClassVar[int]
     PATH_FIELD_NUMBER: _ClassVar[int]
     DETAILS_FIELD_NUMBER: _ClassVar[int]
     MAY_LEAVE_OUT_XATTRS_FIELD_NUMBER: _ClassVar[int]
+    RETENTION_FIELD_NUMBER: _ClassVar[int]
     old: str
     new: str
     path: bytes
     details: bool
     may_leave_out_xattrs: bool
-    def __init__(self, old: _Optional[str] = ..., new: _Optional[str] = ..., path: _Optional[bytes] = ..., details: _Optional[bool] = ..., may_leave_out_xattrs: _Optional[bool] = ...) -> None: ...
+    retention: bool
+    def __init__(self, old: _Optional[str] = ..., new: _Optional[str] = ..., path: _Optional[bytes] = ..., details: _Optional[bool] = ..., may_leave_out_xattrs: _Optional[bool] = ..., retention: _Optional[bool] = ...) -> None: ...
 
 class Xattr(_message.Message):
     __slots__ = ("name", "value")
@@ -100,14 +109,16 @@ class PathChange(_message.Message):
     def __init__(self, path: _Optional[bytes] = ..., old: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., new: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., target: _Optional[bytes] = ..., xattrs: _Optional[_Iterable[_Union[Xattr, _Mapping]]] = ..., xattrs_left_out: _Optional[bool] = ..., stays: _Optional[bool] = ..., leaves: _Optional[bool] = ..., same_content: _Optional[bool] = ..., rewritten: _Optional[bool] = ...) -> None: ...
 
 class DiffReply(_message.Message):
-    __slots__ = ("changes", "compared", "end")
+    __slots__ = ("changes", "compared", "end", "retained")
     CHANGES_FIELD_NUMBER: _ClassVar[int]
     COMPARED_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
+    RETAINED_FIELD_NUMBER: _ClassVar[int]
     changes: _containers.RepeatedCompositeFieldContainer[PathChange]
     compared: int
     end: bool
-    def __init__(self, changes: _Optional[_Iterable[_Union[PathChange, _Mapping]]] = ..., compared: _Optional[int] = ..., end: _Optional[bool] = ...) -> None: ...
+    retained: _containers.RepeatedCompositeFieldContainer[_retention_pb2.Retained]
+    def __init__(self, changes: _Optional[_Iterable[_Union[PathChange, _Mapping]]] = ..., compared: _Optional[int] = ..., end: _Optional[bool] = ..., retained: _Optional[_Iterable[_Union[_retention_pb2.Retained, _Mapping]]] = ...) -> None: ...
 
 class DiffFileRequest(_message.Message):
     __slots__ = ("old_inode", "new_inode", "offset_bytes")

@@ -8,6 +8,7 @@ from wormfs.web.api.operation_routes import Route, add_route
 _DIRECTORY = {"path": "/photos"}
 _FILE = {"path": "/photos/beach.jpg"}
 _POLICY = {**_DIRECTORY, "policy": {"k": 4, "m": 2}}
+_RULE = {**_DIRECTORY, "mode": "governance", "period_s": 2592000}
 _GRANT = {"user": {"identity": "client/laptop", "read_only": True}}
 _KEY = {"name": "anna/backup", "role": "viewer", "valid_s": 31536000}
 _OWN_KEY = {"name": "backup", "role": "none", "valid_s": 31536000}
@@ -48,6 +49,15 @@ ROUTES = {
     "quotas": (
         Route("GET /quotas", m.QUOTAS_LIST_QUOTAS, "List quotas"),
         Route("PUT /quotas", m.QUOTAS_SET_QUOTA, "Set or remove a quota"),
+    ),
+    "retention": (
+        Route("GET /retention", m.RETENTION_GET_RETENTION, "Get the lock and the rule at a path", _FILE),
+        Route("GET /retention/rules", m.RETENTION_LIST_RULES, "List retention rules"),
+        Route("PUT /retention/rules", m.RETENTION_SET_RULE, "Set a retention rule", _RULE),
+        Route("DELETE /retention/rules", m.RETENTION_SET_RULE, "Remove a retention rule", _DIRECTORY),
+        Route("GET /retention/files", m.RETENTION_LIST_SEALED, "List sealed files"),
+        Route("POST /retention/locks/{action}", m.RETENTION_CHANGE_LOCK, "Change locks", slow=True),
+        Route("POST /retention/adopt", m.RETENTION_ADOPT, "Adopt locks of a copy", _DIRECTORY, slow=True),
     ),
     "credits": (
         Route("GET /credits", m.STORAGECREDITS_GET_BALANCE, "Get a balance"),

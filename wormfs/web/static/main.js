@@ -13,6 +13,7 @@ import { Nodes } from "./pages/nodes.js";
 import { Overview, verdictOf } from "./pages/overview.js";
 import { Performance } from "./pages/performance.js";
 import { S3 } from "./pages/s3.js";
+import { Retention } from "./pages/retention.js";
 import { Snapshots } from "./pages/snapshots.js";
 import { UploadList } from "./pages/upload-list.js";
 import { act, closeDialogs, Overlays } from "./ui/dialogs.js";
@@ -26,6 +27,7 @@ const PAGES = [
   { key: "s3", title: "S3", needs: "read", orElse: "view", view: S3 },
   { key: "credits", title: "Credits", view: Credits },
   { key: "snapshots", title: "Snapshots", needs: "view", view: Snapshots },
+  { key: "retention", title: "Retention", needs: "view", view: Retention },
   { key: "integrity", title: "Integrity", needs: "view", view: Integrity },
   { key: "performance", title: "Performance", needs: "view", view: Performance },
   { key: "access", title: "Access", needs: "view", view: Access },

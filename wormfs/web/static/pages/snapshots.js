@@ -5,6 +5,7 @@ import { html } from "../core/view.js";
 import { ask } from "../ui/dialogs.js";
 import { Button, Card, Loaded, Notice, Page, Table } from "../ui/parts.js";
 import { Remove } from "./access-parts.js";
+import { isLocked, LockButtons, LockText } from "./retention.js";
 
 const take = () => ask("Take a snapshot", {
   text: "It keeps all files as they are now, and takes space only for what changes later.",
@@ -33,6 +34,7 @@ const SNAPSHOTS = {
     session.value.all_files ? html`<a href=${filesLink(`/.snapshots/${name}`)}>${name}</a>` : html`<b>${name}</b>`,
   Taken: ({ taken_ns }) => html`${date(taken_ns)} <span class="muted">${ago(taken_ns)}</span>`,
   Period: ({ period }) => period || "by hand",
+  Lock: LockText,
 };
 
 export function Snapshots() {
@@ -49,8 +51,10 @@ export function Snapshots() {
           actions=${html`<${Button} needs="operate" icon="plus" onClick=${take}>Take a snapshot<//>`}>
           ${purging > 0 && html`<${Notice} tone="info" text="The space of ${counted(purging, "deleted snapshot")} is being freed." />`}
           <${Table} label="Snapshots" rows=${snapshots.toReversed()} columns=${SNAPSHOTS} empty="There are no snapshots."
-            actions=${({ name }) => html`
-              <${Remove} verb="Delete" of=${name} path="/snapshots/${name}" text="What only this snapshot has is gone for good." />`} />
+            actions=${({ name, lock }) => html`
+              <${LockButtons} of=${name} subject=${{ snapshot: name }} lock=${lock} />
+              ${!isLocked(lock) && html`
+                <${Remove} verb="Delete" of=${name} path="/snapshots/${name}" text="What only this snapshot has is gone for good." />`}`} />
         <//>`}
       <//>
     <//>`;

@@ -3,8 +3,8 @@
 from datetime import UTC, datetime
 
 from wormfs.core.errors import InvalidError, RetainedError
-from wormfs.core.retention.clock import estimate_ns, left_ns
-from wormfs.core.retention.model import SECOND_NS, UNTIL_MAX_NS, Lock, Mode, StoredLock, Tick
+from wormfs.core.model.retention import SECOND_NS, UNTIL_MAX_NS, Lock, Mode, StoredLock, Tick
+from wormfs.core.model.retention_clock import estimate_ns, left_ns
 
 
 def date_text(until_ns: int) -> str:

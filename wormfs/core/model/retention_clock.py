@@ -4,7 +4,7 @@ The master measures this time with a clock that nobody can set, and logs it in t
 from the last tick. A lock ends only when both the wall clock and the retention clock have reached its date.
 """
 
-from wormfs.core.retention.model import SECOND_NS, StoredLock, Tick
+from wormfs.core.model.retention import SECOND_NS, StoredLock, Tick
 
 STEP_MAX_NS = 120 * SECOND_NS
 """One tick advances the clock by no more than this."""

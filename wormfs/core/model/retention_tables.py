@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Protocol
 
-from wormfs.core.retention.model import Rule, StoredLock, Tick
+from wormfs.core.model.retention import Rule, StoredLock, Tick
 
 
 class RetentionView(Protocol):
@@ -19,6 +19,15 @@ class RetentionView(Protocol):
 
     def lock(self, subject: int) -> StoredLock:
         """A subject's lock; an empty one if it has none."""
+
+    def last_locked_inode(self) -> int:
+        """No inode with a higher number is in a locked snapshot."""
+
+    def quiet_over_s(self, inode: int) -> int:
+        """The length of a file's quiet period if it is over; else 0."""
+
+    def next_scan(self) -> tuple[int, bytes] | None:
+        """The arguments of a `put_scan` that is not done."""
 
     def is_pinned(self, directory: int) -> bool:
         """Whether a directory has a rule, or a rule or a sealed file anywhere below it."""

@@ -1,0 +1,13 @@
+"""Names of the files and directories that WormFS itself keeps among those of users."""
+
+PUT_PREFIX = b".wormfs-put-"
+"""A file that will replace another one when it is complete."""
+UPLOAD_PREFIX = b".wormfs-upload-"
+"""The directory of an upload in parts."""
+S3_NAME = b".wormfs-s3"
+"""A directory with parts of uploads, delete markers and older versions of objects."""
+
+
+def is_own_name(name: bytes) -> bool:
+    """Whether a name is one of these."""
+    return name == S3_NAME or name.startswith((PUT_PREFIX, UPLOAD_PREFIX))

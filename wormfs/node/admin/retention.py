@@ -1,0 +1,144 @@
+"""Changes of retention rules and locks."""
+
+import posixpath
+from functools import partial
+
+from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.errors import InvalidError, NotFoundError, RetainedError, StaleError
+from wormfs.core.model.retention import Lock, Rule, snapshot_subject
+from wormfs.core.namespace.changes import check_name, existing_inode
+from wormfs.core.namespace.own_names import is_own_name
+from wormfs.core.namespace.snapshots import TEMPORARY, snapshot_named
+from wormfs.core.retention.actions import (
+    Action,
+    LockChange,
+    changes_to_adopt,
+    check_confirmed,
+    decide_snapshot_lock,
+)
+from wormfs.core.retention.rules import decide_set_rule, rule_below
+from wormfs.core.state import At
+from wormfs.fs.errors import naming
+from wormfs.master.snapshots.comparing import Pacer
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.operations.retention import LOCK_STEP
+from wormfs.node.admin.files import resolve
+from wormfs.node.admin.operations import Cluster, operation
+from wormfs.node.admin.paths import check_path
+from wormfs.node.admin.retention_reports import get_retention, page_of_files
+from wormfs.rpc import methods as m
+from wormfs.rpc.retention_messages import PAGE_MAX, change_record, lock_message, lock_record, mode_record
+from wormfs.rpc.v1 import retention_pb2 as pb
+from wormfs.rpc.v1 import types_pb2
+
+
+@operation(m.RETENTION_SET_RULE, Permission.ADMINISTER)
+async def set_rule(cluster: Cluster, principal: Principal, request: pb.SetRuleRequest) -> pb.Retained:
+    """Set or remove a directory's rule. Raises InvalidError, NotFoundError, NotSupportedError."""
+    machine, rule = cluster.machine, Rule(mode_record(request.mode), request.period_s, request.quiet_s)
+    check_confirmed(rule.mode, confirmed=request.confirmed)
+    await cluster.master.admit_to_names()
+    _put_rule(machine, request.path, _inode_at(machine, principal, request.path), rule if any(rule) else None)
+    await machine.log.wait_durable(machine.sequence)
+    return await get_retention(cluster, principal, pb.GetRetentionRequest(path=request.path))
+
+
+@operation(m.RETENTION_CHANGE_LOCK, Permission.ADMINISTER)
+async def change_lock(
+    cluster: Cluster, principal: Principal, request: pb.ChangeLockRequest
+) -> pb.ChangeLockReply:
+    """Change locks. Raises InvalidError, NotFoundError, RetainedError, NotSupportedError."""
+    machine = cluster.machine
+    if bool(request.path) == bool(request.snapshot):
+        raise InvalidError("name either a path or a snapshot")
+    await cluster.master.admit_to_names()
+    change = change_record(request, machine.now_ns())
+    if request.snapshot:
+        reply = _change_snapshot(machine, request.snapshot, change)
+    else:
+        inode = _inode_at(machine, principal, request.path)
+        if not machine.read(lambda state: existing_inode(state, inode).is_dir):
+            changed = await _change_file(cluster, request.path, inode, request)
+            reply = pb.ChangeLockReply(changed=changed, lock=lock_message(_lock(machine, inode)))
+        elif request.recursive:
+            reply = await _change_tree(cluster, principal, request, change.action)
+        else:
+            shown = request.path.decode(errors="replace")
+            raise InvalidError(f"{shown} is a directory: add --recursive for all files below it")
+    await machine.log.wait_durable(machine.sequence)
+    return reply
+
+
+@operation(m.RETENTION_ADOPT, Permission.ADMINISTER)
+async def adopt(cluster: Cluster, principal: Principal, request: pb.AdoptRequest) -> types_pb2.Empty:
+    """Take the rules and locks of a snapshot stream. Raises as `set_rule` and `change_lock`."""
+    if len(request.retained) > PAGE_MAX:
+        raise InvalidError(f"{len(request.retained)} rules and locks in one request; at most {PAGE_MAX}")
+    await cluster.master.admit_to_names()
+    machine, pacer = cluster.machine, Pacer(cluster.machine)
+    for sent in request.retained:
+        names = sent.path.split(b"/") if sent.path else []
+        for name in names:  # a stream must not reach outside its directory
+            check_name(name)
+        path = posixpath.join(request.path, *names)
+        inode = _inode_at(machine, principal, path)
+        if sent.rule.mode and machine.read(partial(rule_below, directory_inode=inode)) is None:
+            rule = Rule(mode_record(sent.rule.mode), sent.rule.period_s, sent.rule.quiet_s, received=True)
+            _put_rule(machine, path, inode, rule)
+        locks = _lock(machine, inode), lock_record(sent.lock)
+        for change in changes_to_adopt(*locks, machine.now_ns(), confirmed=request.confirmed):
+            await _change_file(cluster, path, inode, pb.ChangeLockRequest(**change._asdict()))
+        await pacer.rest_if_due()
+    await machine.log.wait_durable(machine.sequence)
+    return types_pb2.Empty()
+
+
+def _inode_at(machine: Machine, principal: Principal, path: bytes) -> int:
+    if not path:  # an unset variable in a script must not lock the whole cluster
+        raise InvalidError("the path is empty: write / for the root")
+    check_path(machine, principal, path)
+    return resolve(machine, path)
+
+
+def _lock(machine: Machine, subject: int) -> Lock:
+    return machine.read(lambda state: state.retention.lock(subject).lock)
+
+
+def _put_rule(machine: Machine, path: bytes, inode: int, rule: Rule | None) -> None:
+    at = At(machine.sequence + 1, machine.now_ns())
+    with naming(path):
+        machine.change(lambda state: decide_set_rule(state, at, inode=inode, rule=rule))
+
+
+def _change_snapshot(machine: Machine, name: str, change: LockChange) -> pb.ChangeLockReply:
+    snapshot = machine.read(lambda state: snapshot_named(state, name))
+    if snapshot.period == TEMPORARY:
+        raise InvalidError(f"the snapshot {name} is temporary: `wormfs snapshot create` takes one to lock")
+    decision = machine.change(lambda state: decide_snapshot_lock(state, machine.now_ns(), snapshot, change))
+    lock = _lock(machine, snapshot_subject(snapshot.number))
+    return pb.ChangeLockReply(changed=len(decision.events), lock=lock_message(lock))
+
+
+async def _change_file(cluster: Cluster, path: bytes, inode: int, request: pb.ChangeLockRequest) -> int:
+    with naming(path):
+        return (
+            await cluster.master.perform(LOCK_STEP, pb.LockStepRequest(inode=inode, change=request))
+        ).changed
+
+
+async def _change_tree(
+    cluster: Cluster, principal: Principal, request: pb.ChangeLockRequest, action: Action
+) -> pb.ChangeLockReply:
+    machine, only_sealed = cluster.machine, action not in (Action.SEAL, Action.HOLD)
+    files, following = page_of_files(machine, principal, request.path, request.after, only_sealed=only_sealed)
+    reply, pacer = pb.ChangeLockReply(next=following), Pacer(machine)
+    for path, row in files:
+        is_ours = not only_sealed and any(map(is_own_name, path.split(b"/")))
+        if is_ours or (action == Action.EXTEND and not _lock(machine, row.inode).mode):
+            continue
+        try:
+            reply.changed += await _change_file(cluster, path, row.inode, request)
+        except (RetainedError, NotFoundError, StaleError) as error:
+            reply.problems.append(error.message)
+        await pacer.rest_if_due()
+    return reply
