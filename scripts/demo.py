@@ -222,7 +222,9 @@ class Demo:
     def bring_up(self) -> None:
         """The cluster and the mount."""
         with step("start six nodes: each file becomes 4 data and 2 parity chunks on six disks"):
-            wormfs("dev", "up", "--dir", self.cluster, "--nodes", str(NODES), "--engine", self.engine)
+            wormfs(
+                "dev", "up", "--dir", self.cluster, "--nodes", str(NODES), "--engine", self.engine, "--no-s3"
+            )
         with step(f"mount it at {self.mount}"):
             self.mount.mkdir()
             self.mount_it()

@@ -18,7 +18,7 @@ from wormfs.dev.processes import (
     spawn_node,
     start_nodes,
 )
-from wormfs.dev.s3 import DevS3, open_s3
+from wormfs.dev.s3 import DevS3, open_s3, s3_endpoints
 from wormfs.settings.kinds import POLICY
 from wormfs.settings.node import policy_problem
 
@@ -176,6 +176,8 @@ def _wanted_size(arguments: argparse.Namespace) -> DevSize:
 def _check_same(folder: DevFolder, arguments: argparse.Namespace) -> None:
     """An existing cluster is started as it is; options that say otherwise are refused, not ignored."""
     nodes = folder.nodes()
+    if arguments.s3_everywhere and len(s3_endpoints(folder)) < len(nodes):
+        raise InvalidError(f"{folder.path} was made without --s3-everywhere; set s3.listen in each node.yaml")
     disks = len(list(nodes[0].folder.glob("disk-*"))) if nodes else 0
     # Disk folders may have been lost; the configuration still names them.
     wanted_disks = None if arguments.disks is not None and arguments.disks > disks else arguments.disks

@@ -50,6 +50,8 @@ class NodeAddresses(NamedTuple):
     grpc: str
     admin: str = ""
     """`host:port` of its web page; empty: it has none."""
+    s3: str = ""
+    """The same for its S3 gateway."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +116,8 @@ class DevNode:
             config = yaml.safe_load(self.config.read_text(encoding="utf-8"))
             unix_socket = config.get("unix_socket")
             streams = f"unix:{unix_socket}" if unix_socket else config["listen"]
-            return NodeAddresses(streams, config["grpc_listen"], config.get("admin", {}).get("listen", ""))
+            admin, s3 = (config.get(name, {}).get("listen", "") for name in ("admin", "s3"))
+            return NodeAddresses(streams, config["grpc_listen"], admin, s3)
         except (OSError, yaml.YAMLError, KeyError, TypeError) as error:
             raise ConfigError(f"{self.config} cannot be read as a dev node's: {error}") from error
 

@@ -34,10 +34,15 @@ class DevS3(NamedTuple):
     """Of all nodes that serve S3."""
 
 
+def s3_endpoints(folder: DevFolder) -> list[str]:
+    """The URLs of the nodes that serve S3. Raises ConfigError."""
+    serving = [node for node in folder.nodes() if node.addresses().s3]
+    return [load_node_config(node.config, environment={}).s3_endpoint for node in serving]
+
+
 def open_s3(folder: DevFolder) -> DevS3 | None:
     """Make the key if the cluster lacks it. None: no node serves S3. Raises WormError."""
-    configs = [load_node_config(node.config, environment={}) for node in folder.nodes()]
-    endpoints = [config.s3_endpoint for config in configs if config.s3.listen]
+    endpoints = s3_endpoints(folder)
     if not endpoints:
         return None
     access_key, secret_key = trio.run(_open, folder.node(1).addresses().streams, len(endpoints))

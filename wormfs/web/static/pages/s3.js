@@ -17,7 +17,7 @@ function showKey({ key, secret_key, endpoints: [first] }) {
   };
   const lines = Object.entries(variables).map(([name, value]) => `export ${name}=${value}`);
   const warning = key.has_files ? "" : " The key can use no files until its user gets access to them.";
-  showToCopy(`S3 key ${key.name}`, `Copy the secret key now: it is not shown again.${warning}`, lines.join("\n"));
+  showToCopy(`S3 key ${key.name}`, `Copy the secret key now: it is not shown again.${warning}`, lines.join("\n"), "wide");
 }
 
 const createKey = () => ask("Create an S3 key", {

@@ -37,8 +37,8 @@ function say(text) {
 }
 
 /** Show a text that the person needs elsewhere, such as a token. */
-export function showToCopy(title, hint, text) {
-  show(title, () => html`<p><${Sentence} text=${hint} /></p><${ToCopy} text=${text} />`);
+export function showToCopy(title, hint, text, kind) {
+  show(title, () => html`<p><${Sentence} text=${hint} /></p><${ToCopy} text=${text} />`, kind);
 }
 
 function ToCopy({ text }) {
