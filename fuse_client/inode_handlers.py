@@ -104,7 +104,7 @@ class InodeHandlers:
                 raise FUSEError(errno.EOPNOTSUPP)
             await self._set(request.inode, sum(flag for flag, xflag in _XFLAGS if xflags & xflag))
         else:
-            flags = (await self._filesystem.getattr(request.inode)).attributes.flags
+            flags = (await self._filesystem.getattr(request.inode)).attributes.flags & KEPT
             if command == _GET_FLAGS:
                 answer = _FLAGS.pack(flags)
             else:
