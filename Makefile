@@ -32,6 +32,7 @@ help:
 	@echo 'make bench-heal  how fast a wiped disk heals under load, beside GlusterFS and MooseFS (root)'
 	@echo 'make bench-scale  costs as files, mounts, nodes and threads grow: JSON, tables, plots (root)'
 	@echo 'make bench-etcd  metadata of many servers, beside JuiceFS on the same etcd members (root)'
+	@echo 'make bench-s3  PUT, GET and LIST over S3, beside MinIO, Garage and SeaweedFS (root)'
 	@echo 'make wheel     dist/wormfs-*.whl, for pip'
 	@echo 'make deb       dist/wormfs_*.deb, for apt'
 	@echo 'make image     the container image wormfs:VERSION, with docker or podman'
@@ -119,6 +120,10 @@ bench-heal: setup
 
 bench-scale: setup
 	@$(python) -m benches.scale $(BENCH)
+
+.PHONY: bench-s3
+bench-s3: setup
+	@$(python) -m benches.s3 $(BENCH)
 
 bench-etcd: setup
 	@$(python) -m benches.etcd $(BENCH)
