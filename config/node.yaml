@@ -176,6 +176,8 @@ s3:
   # key_file: /etc/letsencrypt/live/s3.example.org/privkey.pem
   # The region that the gateway reports to clients.
   region: us-east-1
+  # The length of a day in lifecycle rules, while this node is master. Shorten it only to try rules out.
+  lifecycle_day: 1d
 
 # Who logged in, who was refused, who changed the cluster: `wormfs audit` shows it.
 audit:

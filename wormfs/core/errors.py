@@ -331,6 +331,24 @@ class ConfigError(WormError):
     exit_code = 2
 
 
+class S3Error(InvalidError):
+    """A refusal that has a code in the S3 API. The message begins with this code."""
+
+    @classmethod
+    def of(cls, code: str, reason: str) -> "S3Error":
+        """`code`: such as NoSuchKey."""
+        return cls(f"{code}: {reason}")
+
+    @property
+    def code(self) -> str:
+        """As in S3's error XML."""
+        return self.message.partition(": ")[0]
+
+
+class BucketChangedError(StaleError):
+    """A request was allowed under a bucket's older configuration: fetch that again, and decide anew."""
+
+
 def _tree(root: type[WormError]) -> dict[str, type[WormError]]:
     found = {root.__name__: root}
     for child in root.__subclasses__():

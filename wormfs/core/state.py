@@ -785,3 +785,4 @@ class Decision(NamedTuple):
     touched: tuple[Touch, ...] = ()
     created: bool = False
     change: ContentChange | None = None  # saves `apply` the computation if there is one content event
+    result: object = None  # for the reply, if `inode` does not say enough

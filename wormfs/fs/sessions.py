@@ -1,8 +1,8 @@
 """Sessions that a server holds for its users: opened at the first request, and closed when they are idle."""
 
 import logging
-from collections.abc import AsyncIterator, Callable, Hashable, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 
 import trio
@@ -41,6 +41,16 @@ class PooledSession:
         if self.opened is None:
             raise type(self.failure)(self.failure.message)
         return self.opened
+
+    @contextmanager
+    def used(self) -> Iterator[FileSystem]:
+        """The client, which stays open during the block."""
+        self.user_count += 1
+        try:
+            yield self.filesystem
+        finally:
+            self.user_count -= 1
+            self.was_used = True
 
 
 class SessionPool:
@@ -87,13 +97,8 @@ class SessionPool:
     @asynccontextmanager
     async def use(self, key: SessionKey) -> AsyncIterator[FileSystem]:
         """A session that stays open during the block. Raises WormError."""
-        session = await self.get(key)
-        session.user_count += 1
-        try:
-            yield session.filesystem
-        finally:
-            session.user_count -= 1
-            session.was_used = True
+        with (await self.get(key)).used() as filesystem:
+            yield filesystem
 
     async def _keep(self, key: SessionKey, session: PooledSession) -> None:
         addresses, root = self._addresses(), ShareRoot(key.share, key.identity)

@@ -40,6 +40,7 @@ from wormfs.master.gates import Gates
 from wormfs.master.locks import LockService
 from wormfs.master.nodes import Nodes
 from wormfs.master.number_grants import NumberGrants
+from wormfs.master.object_gate import serving_objects
 from wormfs.master.placing import disks_expected_s, place
 from wormfs.master.quotas import Quotas
 from wormfs.master.recalls import Recalls
@@ -209,6 +210,8 @@ class MasterService:
             if handler is not None and operation.method in METHODS:  # others are the master's own
                 if operation.decide is not None:
                     handler = self.quotas.guarded(handler)
+                if operation.by_keys:
+                    handler = serving_objects(self._machine, operation, handler)
                 if confirmed and operation.shows_state:
                     handler = confirming(self._machine, handler, self._speculative_reply(operation))
                 self._serve(registry, operation, handler)

@@ -25,6 +25,7 @@ from wormfs.core.errors import InvalidError, NotPermittedError, RefusedError
 from wormfs.core.leases.table import LeaseTable
 from wormfs.core.limits import UNCONFIRMED_MAX
 from wormfs.core.shares.share_access import (
+    ALL_SHARES,
     allowed_mode,
     check_access,
     grant_for,
@@ -218,6 +219,8 @@ class ShareGate:
 
         `name`: the share that the client asked for. Raises RefusedError, InvalidError, UnavailableError.
         """
+        if name == ALL_SHARES and principal.by_gateway:
+            return None
         share = self._machine.read(lambda state: share_to_mount(state, principal.grants, name))
         if share is None:
             return None
@@ -243,6 +246,8 @@ def _check_effects(
     state: SqliteState, grants: Mapping[int, ShareGrant], operation: Operation[Any, Any], request: Message
 ) -> None:
     """Check the inodes that a request reaches by name, and put the grant's owner into it."""
+    if operation.by_keys:
+        return
     reached = [inode for inode in operation.reaches(state, request) if inode is not None]
     check_access(state, grants, reached, writes=False)
     if isinstance(request, filesystem_pb2.MakeNodeRequest):

@@ -18,7 +18,7 @@ import trio
 from wormfs.core.errors import ReadOnlyError, UnavailableError
 from wormfs.core.shares.membership import share_with
 from wormfs.metadata.machine.machine import Machine
-from wormfs.metadata.operations import attributes, cloning, content, names
+from wormfs.metadata.operations import attributes, cloning, content, names, objects
 from wormfs.metadata.operations.record import Operation
 
 RETRY_S = 1.0
@@ -30,6 +30,7 @@ _ALLOWED = frozenset(
         names.REMOVE_DIR_IF,
         attributes.REMOVE_XATTR,
         cloning.CLONE_STEP,
+        objects.DELETE_OBJECTS,
     }
 )
 _FLUSHES = frozenset({content.COMMIT_WRITE, content.ALLOCATE_STRIPES})

@@ -44,6 +44,7 @@ from wormfs.workers.dedup import Dedup
 from wormfs.workers.disk_watch import DiskWatch
 from wormfs.workers.health import Health
 from wormfs.workers.jobs import Jobs
+from wormfs.workers.lifecycle import Lifecycle
 from wormfs.workers.packing import Packer
 from wormfs.workers.repair import Repair
 from wormfs.workers.retention import RetentionKeeper
@@ -229,6 +230,7 @@ class MasterRole:
         nursery.start_soon(cluster.snapshots.run)
         nursery.start_soon(RetentionKeeper(machine, master).run)
         nursery.start_soon(cluster.savings.run)
+        nursery.start_soon(Lifecycle(machine, master, parts.config.s3.lifecycle_day_s).run)
         nursery.start_soon(Compactor(machine, master, parts.seeds).run, parts.config.fold_after_s)
         nursery.start_soon(Routine(machine, nodes, cluster.jobs).run)
         copies = cluster.repair.mover.copies

@@ -32,6 +32,7 @@ class Caller:
     secret: str = field(repr=False)
     person: Person
     node: OwnNode = field(repr=False, compare=False)
+    is_limited: bool = False  # the key is read-only, or for one share
 
     def visitor(self, address: str) -> Visitor:
         """For admin operations with the key's rights. Check the signature first: the node relies on that."""
@@ -91,7 +92,9 @@ class Callers:
         async def ask() -> _Cached:
             asked_s = trio.current_time()
             found = await self._node.call(m.S3KEYS_FIND_S3_KEY, FindS3KeyRequest(access_key=access_key))
-            return _Cached(Caller(found.secret_key, person_record(found.person), self._node), asked_s)
+            return _Cached(
+                Caller(found.secret_key, person_record(found.person), self._node, found.is_limited), asked_s
+            )
 
         return await retry(ask, pause_s=_PAUSE_S)
 

@@ -6,7 +6,17 @@ from pathlib import Path
 
 from wormfs.core.errors import ConfigError
 from wormfs.core.values.addresses import S3_PORT
-from wormfs.settings.kinds import BOOLEAN, FULL_TEXT, PATH, address, integer, is_loopback, list_of, optional
+from wormfs.settings.kinds import (
+    BOOLEAN,
+    FULL_TEXT,
+    PATH,
+    address,
+    duration,
+    integer,
+    is_loopback,
+    list_of,
+    optional,
+)
 from wormfs.settings.loader import setting
 from wormfs.system.cores import usable_cores
 
@@ -27,6 +37,7 @@ class S3Config:
     names: tuple[str, ...] = setting(list_of(FULL_TEXT), default=())
     domains: tuple[str, ...] = setting(list_of(FULL_TEXT), default=())
     region: str = setting(FULL_TEXT, default="us-east-1")
+    lifecycle_day_s: float = setting(duration(0.1, 86_400), default=86_400.0)
     cert_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
     key_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
 

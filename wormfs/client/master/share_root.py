@@ -61,7 +61,7 @@ class ShareRoot:
         self._owner = {
             name: getattr(reply.share, name) for name in ("uid", "gid") if reply.share.HasField(name)
         }
-        self.share = self.name  # also if the machine may use more, later
+        self.share = self.name or self.share  # also if the machine may use more, later
 
     @property
     def name(self) -> str:

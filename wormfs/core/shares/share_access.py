@@ -15,6 +15,9 @@ from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.core.shares.membership import share_named, share_of
 from wormfs.core.state import Decision, StateView
 
+ALL_SHARES = "*"
+"""As the share of a gateway's session: it has no root, and names the directories of its shares by number."""
+
 
 def grant_for(view: StateView, grants: Mapping[int, ShareGrant], inode: int) -> ShareGrant | None:
     """What an identity may do with an inode. None: the inode was freed, or a mount got its number ahead.

@@ -12,6 +12,7 @@ from wormfs.metadata.operations import (
     delegated,
     joining,
     names,
+    objects,
     retention,
     saving_space,
     sessions,
@@ -21,7 +22,18 @@ from wormfs.rpc.methods import Method
 
 OPERATIONS: tuple[Operation[Any, Any], ...] = tuple(
     value
-    for module in (attributes, cloning, content, joining, names, delegated, retention, saving_space, sessions)
+    for module in (
+        attributes,
+        cloning,
+        content,
+        joining,
+        names,
+        objects,
+        delegated,
+        retention,
+        saving_space,
+        sessions,
+    )
     for value in vars(module).values()
     if isinstance(value, Operation)
 )

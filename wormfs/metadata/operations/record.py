@@ -38,6 +38,8 @@ class Operation(Generic[Request, Reply]):
     """`inodes` lists nothing: each delegated command is checked by the record of its change."""
     only_reads: tuple[str, ...] = ()
     """Those of `inodes` that a command does not change: a share that can only be read is enough for them."""
+    by_keys: bool = False
+    """The request names files by S3 keys below the share's directory `bucket`, which they cannot leave."""
 
     # What it does to the metadata
 

@@ -145,7 +145,9 @@ async def find(cluster: Cluster, _: Principal, request: pb.FindS3KeyRequest) -> 
     if person.is_unauthenticated:
         raise UnknownCallerError("the user of this S3 key has no access any more")
     secret = cluster.master.share_keys.s3_secret(credential_of(key))
-    return pb.FindS3KeyReply(secret_key=secret, person=person_message(person))
+    return pb.FindS3KeyReply(
+        secret_key=secret, person=person_message(person), is_limited=key.read_only or key.share > 0
+    )
 
 
 def _message(cluster: Cluster, key: ApiKey) -> pb.S3Key:

@@ -1,6 +1,7 @@
 from wormfs.rpc.v1 import types_pb2 as _types_pb2
 from wormfs.rpc.v1 import slices_pb2 as _slices_pb2
 from wormfs.rpc.v1 import filesystem_pb2 as _filesystem_pb2
+from wormfs.rpc.v1 import objects_pb2 as _objects_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor

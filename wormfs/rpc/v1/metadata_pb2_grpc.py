@@ -5,6 +5,7 @@ import warnings
 
 from wormfs.rpc.v1 import filesystem_pb2 as wormfs_dot_v1_dot_filesystem__pb2
 from wormfs.rpc.v1 import metadata_pb2 as wormfs_dot_v1_dot_metadata__pb2
+from wormfs.rpc.v1 import objects_pb2 as wormfs_dot_v1_dot_objects__pb2
 from wormfs.rpc.v1 import slices_pb2 as wormfs_dot_v1_dot_slices__pb2
 from wormfs.rpc.v1 import types_pb2 as wormfs_dot_v1_dot_types__pb2
 
@@ -163,6 +164,36 @@ class MetadataStub:
                 '/wormfs.v1.Metadata/ReadChanges',
                 request_serializer=wormfs_dot_v1_dot_filesystem__pb2.ReadChangesRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_filesystem__pb2.ReadChangesReply.FromString,
+                _registered_method=True)
+        self.FindObject = channel.unary_unary(
+                '/wormfs.v1.Metadata/FindObject',
+                request_serializer=wormfs_dot_v1_dot_objects__pb2.FindObjectRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_objects__pb2.FindObjectReply.FromString,
+                _registered_method=True)
+        self.ListObjects = channel.unary_unary(
+                '/wormfs.v1.Metadata/ListObjects',
+                request_serializer=wormfs_dot_v1_dot_objects__pb2.ListObjectsRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_objects__pb2.ListObjectsReply.FromString,
+                _registered_method=True)
+        self.PutObject = channel.unary_unary(
+                '/wormfs.v1.Metadata/PutObject',
+                request_serializer=wormfs_dot_v1_dot_objects__pb2.PutObjectRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_objects__pb2.ObjectOutcome.FromString,
+                _registered_method=True)
+        self.DeleteObjects = channel.unary_unary(
+                '/wormfs.v1.Metadata/DeleteObjects',
+                request_serializer=wormfs_dot_v1_dot_objects__pb2.DeleteObjectsRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_objects__pb2.DeleteObjectsReply.FromString,
+                _registered_method=True)
+        self.UpdateObject = channel.unary_unary(
+                '/wormfs.v1.Metadata/UpdateObject',
+                request_serializer=wormfs_dot_v1_dot_objects__pb2.UpdateObjectRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_objects__pb2.ObjectOutcome.FromString,
+                _registered_method=True)
+        self.ConfigureBucket = channel.unary_unary(
+                '/wormfs.v1.Metadata/ConfigureBucket',
+                request_serializer=wormfs_dot_v1_dot_objects__pb2.ConfigureBucketRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_objects__pb2.ObjectOutcome.FromString,
                 _registered_method=True)
         self.OpenFile = channel.unary_unary(
                 '/wormfs.v1.Metadata/OpenFile',
@@ -446,6 +477,48 @@ class MetadataServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FindObject(self, request, context):
+        """an S3 key to its file
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListObjects(self, request, context):
+        """a page of a bucket
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PutObject(self, request, context):
+        """gives content a key
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DeleteObjects(self, request, context):
+        """objects, versions or uploads
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def UpdateObject(self, request, context):
+        """tags, ACL or lock
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ConfigureBucket(self, request, context):
+        """versioning, policy and the like
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def OpenFile(self, request, context):
         """counts an open; a removed file lives as long
         """
@@ -716,6 +789,36 @@ def add_MetadataServicer_to_server(servicer, server):
                     servicer.ReadChanges,
                     request_deserializer=wormfs_dot_v1_dot_filesystem__pb2.ReadChangesRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_filesystem__pb2.ReadChangesReply.SerializeToString,
+            ),
+            'FindObject': grpc.unary_unary_rpc_method_handler(
+                    servicer.FindObject,
+                    request_deserializer=wormfs_dot_v1_dot_objects__pb2.FindObjectRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_objects__pb2.FindObjectReply.SerializeToString,
+            ),
+            'ListObjects': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListObjects,
+                    request_deserializer=wormfs_dot_v1_dot_objects__pb2.ListObjectsRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_objects__pb2.ListObjectsReply.SerializeToString,
+            ),
+            'PutObject': grpc.unary_unary_rpc_method_handler(
+                    servicer.PutObject,
+                    request_deserializer=wormfs_dot_v1_dot_objects__pb2.PutObjectRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_objects__pb2.ObjectOutcome.SerializeToString,
+            ),
+            'DeleteObjects': grpc.unary_unary_rpc_method_handler(
+                    servicer.DeleteObjects,
+                    request_deserializer=wormfs_dot_v1_dot_objects__pb2.DeleteObjectsRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_objects__pb2.DeleteObjectsReply.SerializeToString,
+            ),
+            'UpdateObject': grpc.unary_unary_rpc_method_handler(
+                    servicer.UpdateObject,
+                    request_deserializer=wormfs_dot_v1_dot_objects__pb2.UpdateObjectRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_objects__pb2.ObjectOutcome.SerializeToString,
+            ),
+            'ConfigureBucket': grpc.unary_unary_rpc_method_handler(
+                    servicer.ConfigureBucket,
+                    request_deserializer=wormfs_dot_v1_dot_objects__pb2.ConfigureBucketRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_objects__pb2.ObjectOutcome.SerializeToString,
             ),
             'OpenFile': grpc.unary_unary_rpc_method_handler(
                     servicer.OpenFile,
@@ -1495,6 +1598,168 @@ class Metadata:
             '/wormfs.v1.Metadata/ReadChanges',
             wormfs_dot_v1_dot_filesystem__pb2.ReadChangesRequest.SerializeToString,
             wormfs_dot_v1_dot_filesystem__pb2.ReadChangesReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FindObject(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Metadata/FindObject',
+            wormfs_dot_v1_dot_objects__pb2.FindObjectRequest.SerializeToString,
+            wormfs_dot_v1_dot_objects__pb2.FindObjectReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListObjects(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Metadata/ListObjects',
+            wormfs_dot_v1_dot_objects__pb2.ListObjectsRequest.SerializeToString,
+            wormfs_dot_v1_dot_objects__pb2.ListObjectsReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PutObject(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Metadata/PutObject',
+            wormfs_dot_v1_dot_objects__pb2.PutObjectRequest.SerializeToString,
+            wormfs_dot_v1_dot_objects__pb2.ObjectOutcome.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DeleteObjects(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Metadata/DeleteObjects',
+            wormfs_dot_v1_dot_objects__pb2.DeleteObjectsRequest.SerializeToString,
+            wormfs_dot_v1_dot_objects__pb2.DeleteObjectsReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def UpdateObject(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Metadata/UpdateObject',
+            wormfs_dot_v1_dot_objects__pb2.UpdateObjectRequest.SerializeToString,
+            wormfs_dot_v1_dot_objects__pb2.ObjectOutcome.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ConfigureBucket(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Metadata/ConfigureBucket',
+            wormfs_dot_v1_dot_objects__pb2.ConfigureBucketRequest.SerializeToString,
+            wormfs_dot_v1_dot_objects__pb2.ObjectOutcome.FromString,
             options,
             channel_credentials,
             insecure,

@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, metadata_pb2, monitoring_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, retention_pb2, s3_gateways_pb2, s3_keys_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, buckets_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, metadata_pb2, monitoring_pb2, objects_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, retention_pb2, s3_gateways_pb2, s3_keys_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -52,6 +52,10 @@ AUDIT_CHECK = Method("wormfs.v1.Audit/Check", audit_pb2.CheckAuditRequest, audit
 AUDIT_READ_TRAIL = Method("wormfs.v1.Audit/ReadTrail", audit_pb2.ReadTrailRequest, audit_pb2.ReadTrailReply)
 AUDIT_CHECK_TRAIL = Method("wormfs.v1.Audit/CheckTrail", audit_pb2.CheckTrailRequest, audit_pb2.TrailState)
 AUDIT_READ_PAST = Method("wormfs.v1.Audit/ReadPast", audit_pb2.ReadPastRequest, audit_pb2.PastEntries)
+BUCKETS_LIST_BUCKETS = Method("wormfs.v1.Buckets/ListBuckets", buckets_pb2.ListBucketsRequest, buckets_pb2.ListBucketsReply)
+BUCKETS_CREATE_BUCKET = Method("wormfs.v1.Buckets/CreateBucket", buckets_pb2.CreateBucketRequest, buckets_pb2.Bucket)
+BUCKETS_DELETE_BUCKET = Method("wormfs.v1.Buckets/DeleteBucket", buckets_pb2.BucketRequest, types_pb2.Empty)
+BUCKETS_GET_BUCKET = Method("wormfs.v1.Buckets/GetBucket", buckets_pb2.BucketRequest, buckets_pb2.BucketDetails)
 CATALOG_PUT_CATALOG_CHUNK = Method("wormfs.v1.Catalog/PutCatalogChunk", chunk_pb2.PutChunkRequest, chunk_pb2.PutChunkReply)
 CATALOG_TRIM_CATALOG = Method("wormfs.v1.Catalog/TrimCatalog", disk_care_pb2.TrimCatalogRequest, disk_care_pb2.TrimCatalogReply)
 DISKHEALTH_EXCHANGE_DISK_RECORDS = Method("wormfs.v1.DiskHealth/ExchangeDiskRecords", disk_care_pb2.DiskRecordsRequest, disk_care_pb2.DiskRecordsReply)
@@ -146,6 +150,12 @@ METADATA_LIST_XATTRS = Method("wormfs.v1.Metadata/ListXattrs", filesystem_pb2.Li
 METADATA_REMOVE_XATTR = Method("wormfs.v1.Metadata/RemoveXattr", filesystem_pb2.RemoveXattrRequest, types_pb2.Empty)
 METADATA_STAT_FS = Method("wormfs.v1.Metadata/StatFs", filesystem_pb2.StatFsRequest, filesystem_pb2.StatFsReply)
 METADATA_READ_CHANGES = Method("wormfs.v1.Metadata/ReadChanges", filesystem_pb2.ReadChangesRequest, filesystem_pb2.ReadChangesReply)
+METADATA_FIND_OBJECT = Method("wormfs.v1.Metadata/FindObject", objects_pb2.FindObjectRequest, objects_pb2.FindObjectReply)
+METADATA_LIST_OBJECTS = Method("wormfs.v1.Metadata/ListObjects", objects_pb2.ListObjectsRequest, objects_pb2.ListObjectsReply)
+METADATA_PUT_OBJECT = Method("wormfs.v1.Metadata/PutObject", objects_pb2.PutObjectRequest, objects_pb2.ObjectOutcome)
+METADATA_DELETE_OBJECTS = Method("wormfs.v1.Metadata/DeleteObjects", objects_pb2.DeleteObjectsRequest, objects_pb2.DeleteObjectsReply)
+METADATA_UPDATE_OBJECT = Method("wormfs.v1.Metadata/UpdateObject", objects_pb2.UpdateObjectRequest, objects_pb2.ObjectOutcome)
+METADATA_CONFIGURE_BUCKET = Method("wormfs.v1.Metadata/ConfigureBucket", objects_pb2.ConfigureBucketRequest, objects_pb2.ObjectOutcome)
 METADATA_OPEN_FILE = Method("wormfs.v1.Metadata/OpenFile", metadata_pb2.OpenFileRequest, metadata_pb2.FileMapReply)
 METADATA_CLOSE_FILES = Method("wormfs.v1.Metadata/CloseFiles", metadata_pb2.CloseFilesRequest, types_pb2.Empty)
 METADATA_GET_FILE_MAP = Method("wormfs.v1.Metadata/GetFileMap", metadata_pb2.GetFileMapRequest, metadata_pb2.FileMapReply)

@@ -82,9 +82,11 @@ class FindS3KeyRequest(_message.Message):
     def __init__(self, access_key: _Optional[str] = ...) -> None: ...
 
 class FindS3KeyReply(_message.Message):
-    __slots__ = ("secret_key", "person")
+    __slots__ = ("secret_key", "person", "is_limited")
     SECRET_KEY_FIELD_NUMBER: _ClassVar[int]
     PERSON_FIELD_NUMBER: _ClassVar[int]
+    IS_LIMITED_FIELD_NUMBER: _ClassVar[int]
     secret_key: str
     person: _people_pb2.Person
-    def __init__(self, secret_key: _Optional[str] = ..., person: _Optional[_Union[_people_pb2.Person, _Mapping]] = ...) -> None: ...
+    is_limited: bool
+    def __init__(self, secret_key: _Optional[str] = ..., person: _Optional[_Union[_people_pb2.Person, _Mapping]] = ..., is_limited: _Optional[bool] = ...) -> None: ...

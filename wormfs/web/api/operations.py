@@ -46,6 +46,11 @@ ROUTES = {
         Route("GET /hosts", m.HOSTS_LIST_HOSTS, "List hosted disks, with reputation and history"),
         Route("DELETE /hosts/{disk}/history", m.HOSTS_PARDON, "Forget the history of a hosted disk"),
     ),
+    "buckets": (
+        Route("GET /buckets", m.BUCKETS_LIST_BUCKETS, "List the S3 buckets that you may use"),
+        Route("POST /buckets", m.BUCKETS_CREATE_BUCKET, "Create a bucket", {"name": "backups"}),
+        Route("DELETE /buckets/{name}", m.BUCKETS_DELETE_BUCKET, "Remove an empty bucket"),
+    ),
     "quotas": (
         Route("GET /quotas", m.QUOTAS_LIST_QUOTAS, "List quotas"),
         Route("PUT /quotas", m.QUOTAS_SET_QUOTA, "Set or remove a quota"),

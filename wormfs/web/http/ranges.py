@@ -1,26 +1,14 @@
 """The header `Range` (RFC 9110, section 14)."""
 
-import re
-
 from starlette.exceptions import HTTPException
 
-_ONE_RANGE = re.compile(r"bytes=([0-9]{0,20})-([0-9]{0,20})")
+from wormfs.core.values.ranges import parse_range
 
 
 def wanted_range(header: str, size_bytes: int) -> range | None:
-    """The bytes that the header asks for. None: the whole file, also for several ranges or a malformed one.
-
-    Raises HTTPException (416) for a range that has no byte of the file.
-    """
-    found = _ONE_RANGE.fullmatch(header.strip())
-    first, last = found.groups() if found else ("", "")
-    if not (first or last) or (first and last and int(last) < int(first)):
-        return None
-    if first:
-        wanted = range(int(first), min(int(last) + 1, size_bytes) if last else size_bytes)
-    else:
-        wanted = range(max(0, size_bytes - int(last)), size_bytes)
-    if not wanted:
+    """As `parse_range`. Raises HTTPException (416) for a range that has no byte of the file."""
+    wanted = parse_range(header, size_bytes)
+    if wanted is not None and not wanted:
         raise HTTPException(
             416, f"the file has {size_bytes} bytes", {"Content-Range": f"bytes */{size_bytes}"}
         )

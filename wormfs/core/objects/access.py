@@ -1,0 +1,133 @@
+"""Who may do what in a bucket: by the share's grants first, then by its policy and ACLs."""
+
+from collections.abc import Callable, Mapping
+from enum import Enum, auto
+from typing import NamedTuple
+
+from wormfs.core.objects.acl import BY_BUCKET_ACL, BY_OBJECT_ACL, acl_allows, is_public_acl
+from wormfs.core.objects.documents import boolean, check_children, malformed, parse_xml
+from wormfs.core.objects.policy import EXISTING_TAG, parse_policy
+from wormfs.core.objects.records import ObjectRecord
+
+OWNER_ENFORCED, OWNER_PREFERRED = "BucketOwnerEnforced", "BucketOwnerPreferred"
+_OWNERSHIPS = (OWNER_ENFORCED, OWNER_PREFERRED, "ObjectWriter")
+_BLOCKS = ("BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets")
+_NEVER_DENIED = frozenset(("GetBucketPolicy", "PutBucketPolicy", "DeleteBucketPolicy"))
+"""A policy cannot lock out those who could correct it."""
+_GUEST_WRITES = frozenset(
+    {
+        *BY_BUCKET_ACL,
+        *BY_OBJECT_ACL,
+        "DeleteObjectVersion",
+        *(f"{verb}Object{version}Tagging" for verb in ("Put", "Delete") for version in ("", "Version")),
+    }
+)
+"""No policy lets a guest configure the bucket, or set or lift retention."""
+
+
+class Access(Enum):
+    """Why a request is allowed."""
+
+    DENIED = auto()
+    MEMBER = auto()
+    """The caller may use the share, and acts as its own user."""
+    GUEST = auto()
+    """The policy or an ACL allows it. The caller acts as the owner of the bucket's directory."""
+
+
+class Requester(NamedTuple):
+    """A caller, and its rights to one share. The default is an anonymous one."""
+
+    account: str = ""
+    may_read: bool = False
+    may_write: bool = False
+    is_limited: bool = False
+    """Its key is read-only or for one share: it gets nothing that is given to its account by name."""
+
+
+def is_reading(action: str) -> bool:
+    """Whether an action changes nothing."""
+    return action.startswith(("Get", "List"))
+
+
+def parse_public_access_block(document: bytes) -> frozenset[str]:
+    """The names of the blocks that are on. Raises S3Error."""
+    root = parse_xml(document, "PublicAccessBlockConfiguration")
+    check_children(root, *_BLOCKS)
+    return frozenset(each for each in _BLOCKS if boolean(root.findtext(each)))
+
+
+def parse_ownership(document: bytes) -> str:
+    """Who owns new objects. Raises S3Error."""
+    found = parse_xml(document, "OwnershipControls").findtext("Rule/ObjectOwnership", "")
+    if found not in _OWNERSHIPS:
+        raise malformed(f"ObjectOwnership is one of {', '.join(_OWNERSHIPS)}")
+    return found
+
+
+class BucketAccess:
+    """The documents of a bucket that concern access. Raises S3Error if one cannot be read."""
+
+    def __init__(self, name: str, documents: Mapping[str, bytes]) -> None:
+        self._name = name
+        policy, block, ownership = map(documents.get, ("policy", "publicAccessBlock", "ownershipControls"))
+        self._statements = parse_policy(policy) if policy else []
+        self.blocks = parse_public_access_block(block) if block else frozenset()
+        self.ownership = parse_ownership(ownership) if ownership else ""
+        self.acl = documents.get("acl", b"").decode(errors="replace")
+        self.looks_at_tags = any(
+            test.key.startswith(EXISTING_TAG) for each in self._statements for test in each.tests
+        )
+
+    @property
+    def has_public_policy(self) -> bool:
+        """Whether the policy lets everybody in."""
+        return any(each.is_public for each in self._statements)
+
+    @property
+    def is_public(self) -> bool:
+        """Whether the policy or the bucket's ACL does."""
+        return self.has_public_policy or is_public_acl(self.acl)
+
+    def decide(
+        self,
+        who: Requester,
+        action: str,
+        key: str,
+        context: Callable[[], dict[str, str]],
+        record: ObjectRecord | None = None,
+    ) -> Access:
+        """`key`: empty for an action on the bucket. `context`: the condition keys. `record`: the object's."""
+        is_member = who.may_read if is_reading(action) else who.may_write
+        if is_member and (not self._statements or (action in _NEVER_DENIED and who.may_write)):
+            return Access.MEMBER
+        values, resource = context(), f"{self._name}/{key}" if key else self._name
+        if record is not None:
+            values |= {EXISTING_TAG + name.lower(): value for name, value in record.tags.items()}
+        if any(
+            not each.allows and each.applies(who.account, action, resource, values)
+            for each in self._statements
+        ):
+            return Access.DENIED
+        if is_member:
+            return Access.MEMBER
+        if not is_reading(action) and action not in _GUEST_WRITES:
+            return Access.DENIED
+        account, is_restricted = "" if who.is_limited else who.account, "RestrictPublicBuckets" in self.blocks
+        by_policy = any(
+            each.allows
+            and not (is_restricted and each.is_public)
+            and each.applies(account, action, resource, values)
+            for each in self._statements
+        )
+        return Access.GUEST if by_policy or self._acl_allows(account, action, record) else Access.DENIED
+
+    def _acl_allows(self, account: str, action: str, record: ObjectRecord | None) -> bool:
+        if self.ownership == OWNER_ENFORCED:
+            return False
+        ignore_public = "IgnorePublicAcls" in self.blocks
+        if action in BY_BUCKET_ACL:
+            return acl_allows(self.acl, account, BY_BUCKET_ACL[action], ignore_public=ignore_public)
+        if action in BY_OBJECT_ACL and record is not None:
+            return acl_allows(record.acl, account, BY_OBJECT_ACL[action], ignore_public=ignore_public)
+        return False

@@ -1,0 +1,127 @@
+"""Makes, configures and removes buckets."""
+
+import re
+import stat
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from wormfs.core.auth.permissions import User, check_owner
+from wormfs.core.auth.rights import ShareGrant
+from wormfs.core.errors import S3Error
+from wormfs.core.events import EntryRemoved, InodesMarked, XattrRemoved, XattrSet
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.model.inode_flags import check_changeable
+from wormfs.core.model.records import Share
+from wormfs.core.namespace.changes import check_removable, decide_make_node, decide_remove_dir, existing_inode
+from wormfs.core.objects.draft import Draft
+from wormfs.core.objects.editor import BucketEditor
+from wormfs.core.objects.records import (
+    BUCKET_XATTR,
+    DOCUMENT_XATTRS,
+    ENABLED,
+    SUSPENDED,
+    BucketRecord,
+    pack_record,
+)
+from wormfs.core.objects.tree import entries
+from wormfs.core.retention.model import Rule
+from wormfs.core.retention.rules import decide_set_rule, own_rule
+from wormfs.core.shares.membership import decide_make_share, decide_remove_share
+from wormfs.core.shares.share_access import decide_grant, revoked_with
+from wormfs.core.state import At, Decision, StateView, Touch
+
+_LABEL = r"[a-z0-9]([a-z0-9-]*[a-z0-9])?"
+_NAME = re.compile(rf"(?=.{{3,63}}$)(?!\d+\.\d+\.\d+\.\d+$){_LABEL}(\.{_LABEL})*")
+_EMPTY_DIRECTORIES_MAX = 2000
+
+
+def no_such_bucket() -> S3Error:
+    """The error for a name that no share has."""
+    return S3Error.of("NoSuchBucket", "the bucket does not exist")
+
+
+def decide_create_bucket(
+    view: StateView, at: At, name: str, account: str, user: User | None, *, object_lock: bool
+) -> Decision:
+    """Make the directory `/NAME`, and make it a share. `account`, such as `user/anna`, gets access to it."""
+    if not _NAME.fullmatch(name):
+        raise S3Error.of(
+            "InvalidBucketName",
+            "a bucket's name is a DNS name of 3 to 63 lowercase letters, digits, hyphens and dots",
+        )
+    if any(share.name == name for share in view.shares.all.values()):
+        raise S3Error.of("BucketAlreadyExists", f"the bucket {name} exists: choose another name")
+    if view.names.get(ROOT_INODE, name.encode()) is not None:
+        raise S3Error.of("BucketAlreadyExists", f"/{name} exists: `wormfs share create` makes it a bucket")
+    uid, gid = (0, 0) if user is None else (user.uid, user.gid)
+    made = decide_make_node(
+        view, at, parent=ROOT_INODE, name=name.encode(), mode=stat.S_IFDIR | 0o755, uid=uid, gid=gid
+    )
+    assert made.inode is not None
+    draft, inode, number = Draft(view, at), made.inode.inode, view.shares.next_number
+    draft.add(made)
+    draft.append(decide_make_share(draft.view, name, made.inode).events)
+    record = BucketRecord(at.sequence, account.partition("/")[2], ENABLED if object_lock else "", object_lock)
+    draft.append((InodesMarked(number, (), inode, b""), XattrSet(inode, BUCKET_XATTR, pack_record(record))))
+    rights = view.access.table.rights.get(account)
+    if rights is not None and not rights.all_files:
+        draft.append(decide_grant(view, account, ShareGrant(number), only=False).events)
+    return draft.decision()
+
+
+def decide_delete_bucket(view: StateView, at: At, share: Share, name: bytes) -> Decision:
+    """Remove a share and its directory, which has this `name`. Empty directories in it go, too."""
+    draft, root = Draft(view, at), existing_inode(view, share.inode)
+    found = [(root.parent, name, root.inode)]
+    for _, _, directory in found:
+        for entry, inode in entries(view, directory):
+            if not existing_inode(view, inode).is_dir or len(found) > _EMPTY_DIRECTORIES_MAX:
+                raise S3Error.of(
+                    "BucketNotEmpty",
+                    "the bucket has objects, versions, uploads, or files that only mounts show: remove them",
+                )
+            found.append((directory, entry, inode))
+    for parent, entry, _ in reversed(found[1:]):
+        draft.add(decide_remove_dir(draft.view, at, parent=parent, name=entry))
+    check_removable(existing_inode(view, root.parent), root)
+    draft.append((*revoked_with(view, share), *decide_remove_share(share).events))
+    draft.append(
+        [EntryRemoved(root.parent, name, root.inode)], [Touch(root.parent, (name,)), Touch(root.inode)]
+    )
+    return draft.decision()
+
+
+class Configuration(NamedTuple):
+    """What to change of a bucket."""
+
+    documents: Mapping[str, bytes] = {}  # an empty one is removed
+    versioning: str = ""
+    object_lock: bool = False  # turn it on, with `default_retention`
+    default_retention: Rule | None = None
+
+
+def configure_bucket(editor: BucketEditor, wanted: Configuration) -> None:
+    """Only root and the directory's owner may do this: policies and lifecycle rules act as that owner."""
+    root, record = editor.root, editor.bucket._replace(revision=editor.at.sequence)
+    if editor.user is not None:
+        check_owner(editor.user, root)
+    check_changeable(root)
+    if wanted.versioning not in ("", ENABLED, SUSPENDED) or wanted.documents.keys() - DOCUMENT_XATTRS.keys():
+        raise S3Error.of("MalformedXML", f"versioning is {ENABLED} or {SUSPENDED}")
+    record = record._replace(
+        versioning=wanted.versioning or record.versioning,
+        has_object_lock=record.has_object_lock or wanted.object_lock,
+    )
+    if record.has_object_lock and record.versioning != ENABLED:
+        raise S3Error.of("InvalidBucketState", "a bucket with object lock must have versioning enabled")
+    for name, document in sorted(wanted.documents.items()):
+        if document:
+            editor.set_xattr(root.inode, DOCUMENT_XATTRS[name], document)
+        else:
+            editor.draft.append([XattrRemoved(root.inode, DOCUMENT_XATTRS[name])])
+    editor.set_xattr(root.inode, BUCKET_XATTR, pack_record(record))
+    if wanted.object_lock:
+        rule, old = wanted.default_retention, own_rule(editor.view, root.inode)
+        if rule and old:  # S3 has no field for the quiet period
+            rule = rule._replace(quiet_s=old.quiet_s)
+        editor.draft.add_opaque(decide_set_rule(editor.view, editor.at, inode=root.inode, rule=rule))

@@ -1,0 +1,363 @@
+"""S3's changes of objects. Each is one log entry, with its condition, its versions and its retention."""
+
+import stat
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from itertools import islice
+from typing import NamedTuple
+
+from wormfs.core.auth.permissions import WRITE, check_owner
+from wormfs.core.content.writing import decide_commit_write
+from wormfs.core.errors import ConditionError, InvalidError, S3Error, StaleError
+from wormfs.core.limits import INLINE_MAX_BYTES, NUMBER_MAX
+from wormfs.core.model.inode_flags import check_changeable
+from wormfs.core.model.records import Extent, Inode
+from wormfs.core.namespace.changes import decide_link, decide_set_attr, existing_inode
+from wormfs.core.objects.editor import IMPLICIT, BucketEditor
+from wormfs.core.objects.keys import Names, escaped_file, escaped_path, split_key
+from wormfs.core.objects.listing import part_name
+from wormfs.core.objects.records import ENABLED, NULL_VERSION, PARTS_XATTR, BucketRecord, ObjectRecord
+from wormfs.core.objects.tree import UPLOADS, VERSIONS, BucketTree, Stored, entries
+from wormfs.core.retention.model import Lock, Mode
+from wormfs.core.retention.rules import decide_seal, decide_set_hold, decide_set_retention, is_sealed
+from wormfs.core.times import unpack_time
+
+PARTS_MAX = 10_000
+
+
+class Precondition(NamedTuple):
+    """What the object must be for a change to happen. ETags have no quotes; `*` is any ETag."""
+
+    match: Sequence[str] = ()
+    none_match: Sequence[str] = ()
+    size_bytes: int | None = None
+    mtime_s: int | None = None
+    change: int = 0
+    """The change number of the inode that the caller has seen. The object must still exist."""
+
+    def check(self, found: Stored) -> None:
+        """Raises ConditionError."""
+        tags, row = {"*", found.record.etag}, found.row
+        if (
+            (self.match and tags.isdisjoint(self.match))
+            or not tags.isdisjoint(self.none_match)
+            or self.size_bytes not in (None, row.size_bytes)
+            or self.mtime_s not in (None, unpack_time(row.mtime_ns) // 10**9)
+            or self.change not in (0, row.change)
+        ):
+            raise ConditionError("the object does not meet the request's condition")
+
+    def check_put(self, found: Stored | None) -> None:
+        """Raises ConditionError, S3Error."""
+        if found is not None:
+            self.check(found)
+        elif self.match:
+            raise no_such_key()
+
+
+class Content(NamedTuple):
+    """The bytes of a new object or part: an unnamed file, or inline data."""
+
+    size_bytes: int = 0
+    inode: int = 0
+    extents: Sequence[Extent] = ()
+
+
+class Outcome(NamedTuple):
+    """What a change made or removed."""
+
+    version_id: str = ""  # empty in a bucket that never had versioning
+    is_marker: bool = False
+
+
+def no_such_key(version_id: str = "") -> S3Error:
+    """The error for a missing object."""
+    if version_id:
+        return S3Error.of("NoSuchVersion", "the key has no version with this id")
+    return S3Error.of("NoSuchKey", "the key does not exist")
+
+
+def reach(tree: BucketTree, key: bytes, version_id: str = "", upload_id: str = "") -> None:
+    """Visit all that a change of a key may read or change."""
+    names = split_key(key)[0]
+    tree.version(key, version_id)
+    tree.file(escaped_path(key))
+    for depth, (holder, name) in enumerate(zip(tree.walk(names), names, strict=False)):
+        if tree.child(holder.inode, escaped_file(name)[0]):
+            tree.file(names[:depth] + escaped_file(name))
+    tree.walk(UPLOADS + escaped_path(key))
+    if tree.bucket.versioning:
+        list(islice(tree.history(key), 2))
+        tree.noncurrent(key, NULL_VERSION)
+    if upload_id:
+        with suppress(S3Error):
+            tree.upload(key, upload_id)
+
+
+# --- versions -----------------------------------------------------------------------------------
+
+
+def _next_version(editor: BucketEditor, key: bytes, wanted: str) -> str:
+    """An id that sorts before the key's history: `wanted`, unless the clock went back."""
+    newest = next(editor.history(key), None)
+    if newest is None or wanted.encode() < newest.path[-1]:
+        return wanted
+    return f"{max(0, int(newest.path[-1], 16) - 1):016x}"
+
+
+def _id_at(time_ns: int) -> str:
+    return f"{NUMBER_MAX - time_ns:016x}"
+
+
+def _history_path(editor: BucketEditor, key: bytes, name: str, *, is_null: bool) -> Names:
+    path = VERSIONS + escaped_path(key)
+    holder = editor.make_directories(path)
+    if is_null:
+        editor.set_record(holder.inode, IMPLICIT._replace(version=name))
+    return (*path, name.encode())
+
+
+def _archive(editor: BucketEditor, key: bytes, found: Stored) -> None:
+    name = _next_version(editor, key, found.record.version or _id_at(editor.at.time_ns - 1))
+    # Files from a mount have no id. Only one can be the null version, and none may be lost.
+    is_null = not found.record.version and editor.noncurrent(key, NULL_VERSION) is None
+    record = found.record._replace(version="" if is_null else name)
+    editor.move(found._replace(record=record), _history_path(editor, key, name, is_null=is_null))
+
+
+def _supersede(editor: BucketEditor, key: bytes, current: Stored | None) -> str:
+    """Make room for a newer version or a delete marker. Returns its id; empty for the null version."""
+    versioning = editor.bucket.versioning
+    if current is not None:
+        editor.check_removal(current.parent, current.row)
+        if current.row.is_file and (versioning == ENABLED or (versioning and current.record.version)):
+            _archive(editor, key, current)
+        else:
+            editor.remove(current)
+        editor.drop_shadowed(escaped_path(key))
+    if versioning == ENABLED:
+        return _next_version(editor, key, _id_at(editor.at.time_ns))
+    if versioning and (null := editor.noncurrent(key, NULL_VERSION)):
+        editor.check_removal(editor.nearest_directory(key).inode, null.row)
+        editor.remove(null)
+        editor.prune(null.path[:-1])
+    return ""
+
+
+# --- writing ------------------------------------------------------------------------------------
+
+
+def _new_mode(editor: BucketEditor, holder: Inode, old: Stored | None) -> tuple[int, int, int]:
+    """The mode, uid and gid of a new file: those of the one that it replaces, else its directory's."""
+    if old is None or old.row.is_dir:
+        return holder.mode & 0o664 | 0o600, *editor.owner_in(holder)
+    mode, user = old.row.mode & 0o777 | 0o600, editor.user
+    if user is None or user.uid == old.row.uid:
+        return mode, old.row.uid, old.row.gid
+    return (mode, user.uid, old.row.gid) if old.row.gid in user.groups else (mode & 0o707, user.uid, user.gid)
+
+
+def _place(
+    editor: BucketEditor, parent: int, name: bytes, content: Content, access: tuple[int, int, int]
+) -> int:
+    """Give content a free name. Returns the inode."""
+    view, at, (mode, uid, gid) = editor.view, editor.at, access
+    size_bytes, inode, extents = content
+    if not inode:
+        if size_bytes > INLINE_MAX_BYTES:
+            raise InvalidError(f"an inline object has at most {INLINE_MAX_BYTES} bytes")
+        inode = editor.make(parent, name, stat.S_IFREG | mode, uid, gid).inode
+        if size_bytes:
+            editor.draft.add_opaque(
+                decide_commit_write(
+                    view, at, session_id=0, inode=inode, extents=extents, size_bytes=size_bytes
+                )
+            )
+        return inode
+    row = existing_inode(view, inode)
+    if row.nlink or row.size_bytes != size_bytes:
+        raise StaleError(f"inode {inode} is not the unnamed file that was written")
+    editor.draft.add(decide_set_attr(view, at, inode=inode, mode=mode, uid=uid, gid=gid, mtime_ns=at.time_ns))
+    editor.draft.add(decide_link(view, at, inode=inode, parent=parent, name=name))
+    return inode
+
+
+def _is_directory_object(editor: BucketEditor, key: bytes, current: Stored | None) -> bool:
+    """Whether an empty object with this key is a directory. Those have no versions."""
+    if not key.endswith(b"/") or (current is not None and current.row.is_file):
+        return False
+    return next(editor.history(key), None) is None
+
+
+def put_object(
+    editor: BucketEditor,
+    key: bytes,
+    record: ObjectRecord,
+    content: Content,
+    condition: Precondition,
+    lock: Lock | None = None,
+    parts: bytes = b"",
+) -> Outcome:
+    """Make or replace an object. If `record.upload` is set, that upload ends in the same step."""
+    if record.upload:
+        abort_upload(editor, key, record.upload)
+    current = editor.current(key)
+    condition.check_put(current)
+    editor.check_writable(key)
+    if lock is not None:
+        check_object_lock(editor.bucket)
+    record = record._replace(version="", is_marker=False, is_implicit=False)
+    if not content.size_bytes and lock is None and _is_directory_object(editor, key, current):
+        made = editor.make_directories(split_key(key)[0])
+        check_changeable(made)
+        editor.set_record(made.inode, record)
+        return Outcome()
+    version = _supersede(editor, key, current)
+    path = editor.free_path(key)
+    holder = editor.make_directories(path[:-1])
+    inode = _place(editor, holder.inode, path[-1], content, _new_mode(editor, holder, current))
+    editor.set_record(inode, record._replace(version=version, has_object_lock=editor.bucket.has_object_lock))
+    if parts:
+        editor.set_xattr(inode, PARTS_XATTR, parts)
+    editor.draft.add_opaque(decide_seal(editor.view, editor.at, inode=inode, parent=holder.inode, lock=lock))
+    return Outcome(version)
+
+
+def begin_upload(editor: BucketEditor, key: bytes, record: ObjectRecord) -> str:
+    """Begin a multipart upload. Returns its id, which sorts behind those of earlier uploads."""
+    editor.check_writable(key)
+    upload_id = f"{editor.at.sequence:016x}{editor.at.time_ns:016x}"
+    made = editor.make_directories((*UPLOADS, *escaped_path(key), upload_id.encode()))
+    editor.set_record(made.inode, record._replace(is_implicit=False))
+    return upload_id
+
+
+def put_part(
+    editor: BucketEditor, key: bytes, upload_id: str, number: int, record: ObjectRecord, content: Content
+) -> None:
+    """Make or replace a part."""
+    if not 1 <= number <= PARTS_MAX:
+        raise S3Error.of("InvalidArgument", f"a part has a number from 1 to {PARTS_MAX}")
+    owner = editor.owner_in(editor.check_writable(key))
+    upload, name = editor.upload(key, upload_id), part_name(number)
+    if (old := editor.file((*upload.path, name))) is not None:
+        editor.remove(old)
+    editor.set_record(_place(editor, upload.row.inode, name, content, (0o600, *owner)), record)
+
+
+def abort_upload(editor: BucketEditor, key: bytes, upload_id: str) -> None:
+    """Remove an upload with its parts."""
+    editor.check_writable(key)
+    upload = editor.upload(key, upload_id)
+    parts = list(islice(entries(editor.view, upload.row.inode), PARTS_MAX + 1))
+    if len(parts) > PARTS_MAX:
+        raise S3Error.of(
+            "PathConflict", "the upload's directory has other files: remove them through a mount"
+        )
+    editor.remove_upload(upload, parts)
+
+
+# --- deleting -----------------------------------------------------------------------------------
+
+
+def delete_object(
+    editor: BucketEditor, key: bytes, version_id: str, condition: Precondition, *, bypass_governance: bool
+) -> Outcome:
+    """Remove a version for good, or without an id the object: with versioning, by a delete marker."""
+    found = editor.version(key, version_id)
+    if found is not None:
+        condition.check(found)
+    elif condition.change:
+        raise ConditionError("the object is gone")
+    is_directory = found is not None and found.row.is_dir
+    if editor.bucket.versioning and not version_id and not is_directory:
+        outcome = _add_marker(editor, key, None if found is None or found.is_hidden else found)
+    else:
+        if found is not None:
+            _remove_version(editor, key, found, bypass_governance=bypass_governance)
+        outcome = Outcome(version_id, found is not None and found.record.is_marker)
+    if found is not None:
+        editor.prune(escaped_path(key)[:-1])
+    return outcome
+
+
+def _add_marker(editor: BucketEditor, key: bytes, current: Stored | None) -> Outcome:
+    owner = editor.owner_in(editor.check_writable(key))
+    version = _supersede(editor, key, current)
+    name = version or _next_version(editor, key, _id_at(editor.at.time_ns))
+    path = _history_path(editor, key, name, is_null=not version)
+    inode = _place(editor, editor.make_directories(path[:-1]).inode, path[-1], Content(), (0o644, *owner))
+    editor.set_record(inode, ObjectRecord(version=version, is_marker=True))
+    return Outcome(version or NULL_VERSION, is_marker=True)
+
+
+def _remove_version(editor: BucketEditor, key: bytes, found: Stored, *, bypass_governance: bool) -> None:
+    editor.check_removal(editor.nearest_directory(key).inode if found.is_hidden else found.parent, found.row)
+    was_latest = not found.is_hidden or found == editor.latest(key)
+    editor.remove(found, bypass_governance=bypass_governance)
+    if not found.is_hidden:
+        editor.drop_shadowed(escaped_path(key))
+    if editor.bucket.versioning or found.is_hidden:
+        older = next(editor.history(key), None)
+        if was_latest and older is not None and not older.record.is_marker:
+            editor.move(older, editor.free_path(key))
+        editor.prune(VERSIONS + escaped_path(key))
+
+
+# --- tags, ACLs and locks -----------------------------------------------------------------------
+
+
+class Update(NamedTuple):
+    """None leaves a property as it is."""
+
+    tags: Mapping[str, str] | None = None
+    acl: str | None = None
+    retention: tuple[Mode, int] | None = None  # with the date
+    legal_hold: bool | None = None
+    bypass_governance: bool = False
+
+
+def check_object_lock(bucket: BucketRecord) -> None:
+    """Raise S3Error unless an admin has allowed the bucket's writers to lock objects."""
+    if not bucket.has_object_lock:
+        raise S3Error.of("InvalidRequest", "the bucket has no object lock configuration")
+
+
+def update_object(editor: BucketEditor, key: bytes, version_id: str, update: Update, change: int) -> Outcome:
+    """Change one property of a version. Its ETag and its mtime stay. `change`: see Precondition."""
+    locks = update.retention is not None or update.legal_hold is not None
+    if locks:
+        check_object_lock(editor.bucket)
+    found = editor.version(key, version_id)
+    if found is None or found.record.is_marker:
+        raise no_such_key(version_id)
+    Precondition(change=change).check(found)
+    view, at, row, record = editor.view, editor.at, found.row, found.record
+    if editor.user is not None and editor.user.uid != row.uid:
+        editor.check(row, WRITE)
+        if update.tags is None:
+            check_owner(editor.user, row)
+    if not is_sealed(row) or not (locks or record.has_object_lock):
+        check_changeable(row)
+        record = record._replace(has_object_lock=record.has_object_lock or locks)
+    if update.tags is not None:
+        record = record._replace(tags=update.tags)
+    if update.acl is not None:
+        record = record._replace(acl=update.acl)
+    if record != found.record:
+        editor.set_record(row.inode, record)
+    if update.retention is not None:
+        mode, until_ns = update.retention
+        editor.draft.add_opaque(
+            decide_set_retention(
+                view,
+                at,
+                inode=row.inode,
+                mode=mode,
+                until_ns=until_ns,
+                bypass_governance=update.bypass_governance,
+            )
+        )
+    elif update.legal_hold is not None:
+        editor.draft.add_opaque(decide_set_hold(view, at, inode=row.inode, on=update.legal_hold))
+    return Outcome(record.version)

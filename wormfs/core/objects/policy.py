@@ -1,0 +1,168 @@
+"""Bucket policies, in AWS's JSON. A policy with anything that cannot be evaluated here is refused."""
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from fnmatch import fnmatchcase
+from ipaddress import ip_address, ip_network
+from typing import Any, NamedTuple
+
+from wormfs.core.errors import S3Error
+from wormfs.core.objects.documents import not_implemented
+
+POLICY_MAX_BYTES = 20 * 1024
+_BUCKET_ARN = "arn:aws:s3:::"
+_USERNAME = "${aws:username}"
+_FIELDS = {"Sid", "Effect", "Principal", "Action", "NotAction", "Resource", "NotResource", "Condition"}
+_KEYS = {
+    *(f"aws:{each}" for each in ("referer", "securetransport", "sourceip", "useragent", "username")),
+    *(f"s3:{each}" for each in ("delimiter", "max-keys", "prefix", "versionid", "if-match", "if-none-match")),
+}
+EXISTING_TAG, REQUEST_TAG = "s3:existingobjecttag/", "s3:requestobjecttag/"
+_KEY_PREFIXES = ("s3:x-amz-", EXISTING_TAG, REQUEST_TAG)
+
+
+def is_like(text: str, pattern: str) -> bool:
+    """Match with the wildcards `*` and `?`. fnmatch does not backtrack exponentially."""
+    return fnmatchcase(text, pattern.replace("[", "[[]"))
+
+
+def _is_in_network(text: str, network: str) -> bool:
+    try:
+        return ip_address(text) in ip_network(network, strict=False)
+    except ValueError:
+        return False
+
+
+def _equal_words(text: str, wanted: str) -> bool:
+    return text.lower() == wanted.lower()
+
+
+_OPERATORS: dict[str, Callable[[str, str], bool]] = {
+    "StringEquals": str.__eq__,
+    "StringNotEquals": str.__eq__,
+    "StringEqualsIgnoreCase": _equal_words,
+    "StringNotEqualsIgnoreCase": _equal_words,
+    "StringLike": is_like,
+    "StringNotLike": is_like,
+    "IpAddress": _is_in_network,
+    "NotIpAddress": _is_in_network,
+    "Bool": _equal_words,
+    "Null": _equal_words,
+}
+
+
+class _Test(NamedTuple):
+    operator: str
+    if_exists: bool
+    key: str
+    values: list[str]
+
+    def holds(self, context: Mapping[str, str], account: str) -> bool:
+        found, is_negated = context.get(self.key), "Not" in self.operator
+        if self.operator == "Null":
+            found = str(found is None)
+        if found is None:
+            return self.if_exists or is_negated
+        compare = _OPERATORS[self.operator]
+        return any(compare(found, each) for each in _for_account(self.values, account)) != is_negated
+
+
+class Statement(NamedTuple):
+    """One statement, checked."""
+
+    allows: bool
+    principals: list[str]  # accounts, or `*`
+    actions: list[str]
+    other_actions: bool  # NotAction
+    resources: list[str]
+    other_resources: bool
+    tests: list[_Test]
+
+    @property
+    def is_public(self) -> bool:
+        """Whether it lets everybody in, from anywhere."""
+        return (
+            self.allows
+            and "*" in self.principals
+            and all(each.operator != "IpAddress" for each in self.tests)
+        )
+
+    def applies(self, account: str, action: str, resource: str, context: Mapping[str, str]) -> bool:
+        """`account`: empty if anonymous. `resource`: `bucket` or `bucket/key`. `context`: lowercase keys."""
+        return (
+            ("*" in self.principals or account in self.principals)
+            and any(is_like(f"s3:{action.lower()}", each) for each in self.actions) != self.other_actions
+            and any(is_like(resource, each) for each in _for_account(self.resources, account))
+            != self.other_resources
+            and all(each.holds(context, account) for each in self.tests)
+        )
+
+
+def _for_account(patterns: Sequence[str], account: str) -> list[str]:
+    return [each.replace(_USERNAME, account) for each in patterns if account or _USERNAME not in each]
+
+
+def _malformed(why: str) -> S3Error:
+    return S3Error.of("MalformedPolicy", why)
+
+
+def parse_policy(document: bytes) -> list[Statement]:
+    """The statements. Raises S3Error."""
+    if len(document) > POLICY_MAX_BYTES:
+        raise _malformed(f"a policy has at most {POLICY_MAX_BYTES} bytes")
+    try:
+        found = json.loads(document)["Statement"]
+        return [_statement(each) for each in (found if isinstance(found, list) else [found])]
+    except KeyError as error:
+        raise _malformed(f"the policy lacks {error}") from None
+    except (ValueError, TypeError, AttributeError, RecursionError) as error:
+        raise _malformed(f"the policy cannot be read: {str(error)[:100]}") from None
+
+
+def _texts(value: object) -> list[str]:
+    values = value if isinstance(value, list) else [value]
+    if not values or not all(isinstance(each, str | int) for each in values):
+        raise _malformed("a field has a text, or a list of texts")
+    if any("${" in str(each).replace(_USERNAME, "") for each in values):
+        raise not_implemented(f"other policy variables than {_USERNAME}")
+    return [str(each) for each in values]
+
+
+def _statement(fields: dict[str, Any]) -> Statement:
+    if fields.keys() - _FIELDS or fields["Effect"] not in ("Allow", "Deny"):
+        raise _malformed(f"a statement has the Effect Allow or Deny, and only {', '.join(sorted(_FIELDS))}")
+    if {"Action", "NotAction"} <= fields.keys() or {"Resource", "NotResource"} <= fields.keys():
+        raise _malformed("a statement cannot have both a field and its negation")
+    principal = {"AWS": "*"} if fields["Principal"] == "*" else fields["Principal"]
+    if principal.keys() - {"AWS", "CanonicalUser"}:
+        raise not_implemented("other principals than accounts and *")
+    principals = [each.rpartition(":user/")[2] for names in principal.values() for each in _texts(names)]
+    actions = [each.lower() for each in _texts(fields.get("NotAction") or fields["Action"])]
+    resources = _texts(fields.get("NotResource") or fields["Resource"])
+    if not all(principals) or not all(each == "*" or each.startswith("s3:") for each in actions):
+        raise _malformed("a principal is * or arn:aws:iam:::user/NAME, and an action begins with s3:")
+    if not all(each == "*" or each.startswith(_BUCKET_ARN) for each in resources):
+        raise _malformed(f"a resource begins with {_BUCKET_ARN}")
+    return Statement(
+        fields["Effect"] == "Allow",
+        principals,
+        actions,
+        "NotAction" in fields,
+        [each.removeprefix(_BUCKET_ARN) for each in resources],
+        "NotResource" in fields,
+        [
+            _test(operator, key.lower(), _texts(values))
+            for operator, tests in fields.get("Condition", {}).items()
+            for key, values in tests.items()
+        ],
+    )
+
+
+def _test(operator: str, key: str, values: list[str]) -> _Test:
+    plain = operator.removesuffix("IfExists")
+    if plain not in _OPERATORS or not (key in _KEYS or key.startswith(_KEY_PREFIXES)):
+        raise not_implemented(f"the condition {operator[:40]!r} on {key[:60]!r}")
+    if plain.endswith("IpAddress"):
+        for each in values:
+            ip_network(each, strict=False)
+    return _Test(plain, plain != operator, key, values)

@@ -1,0 +1,111 @@
+"""What S3 knows of an object or a bucket beyond its inode: JSON in extended attributes.
+
+So snapshots and copies keep it, and no table is needed. Root on a mount can write these attributes: fields of
+a wrong type count as missing.
+"""
+
+import json
+import re
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Any, NamedTuple, TypeVar
+
+from wormfs.core.model.records import Inode
+
+RECORD_XATTR = b"trusted.s3.object"
+PARTS_XATTR = b"trusted.s3.parts"
+BUCKET_XATTR = b"trusted.s3.bucket"
+DOCUMENT_XATTRS = {
+    name: b"trusted.s3." + name.encode()
+    for name in ("acl", "cors", "lifecycle", "ownershipControls", "policy", "publicAccessBlock", "tagging")
+}
+"""A bucket's configuration, by the name of its subresource."""
+ENABLED, SUSPENDED = "Enabled", "Suspended"
+NULL_VERSION = "null"
+VERSION_ID = re.compile(r"[0-9a-f]{16}")
+
+
+class ObjectRecord(NamedTuple):
+    """Of an object, a part, an upload, a delete marker, or a directory that S3 made."""
+
+    change: int = 0
+    """`etag`, `checksum` and the parts count only while the inode has this change number."""
+    etag: str = ""
+    checksum: str = ""
+    """`CRC32:base64`; of a composite one `SHA256:base64-3`; of an upload `CRC32:FULL_OBJECT`."""
+    upload: str = ""  # the id of the multipart upload that made it
+    version: str = ""  # empty: the null version
+    is_marker: bool = False
+    is_implicit: bool = False
+    """A directory that was made for the keys below it, and goes with the last of them."""
+    has_object_lock: bool = False
+    """Its retention is S3's: that protects the version, and lets a newer one take its name."""
+    owner: str = ""
+    acl: str = ""  # see acl.py
+    headers: Mapping[str, str] = {}
+    tags: Mapping[str, str] = {}
+
+
+class BucketRecord(NamedTuple):
+    """Of a share's directory. A share without one is a bucket with these defaults."""
+
+    revision: int = 0
+    """The log entry that last changed any of its configuration."""
+    owner: str = ""
+    versioning: str = ""  # ENABLED, SUSPENDED, or never set
+    has_object_lock: bool = False
+
+
+R = TypeVar("R", ObjectRecord, BucketRecord)
+NO_RECORD = ObjectRecord()
+_encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
+_decode = json.JSONDecoder().raw_decode
+
+
+def pack_record(record: ObjectRecord | BucketRecord) -> bytes:
+    """The attribute's value."""
+    return _encode(
+        {name: value for name, value in zip(record._fields, record, strict=True) if value}
+    ).encode()
+
+
+def _unpack(kind: type[R], packed: bytes) -> R:
+    defaults = kind._field_defaults
+    try:
+        found: dict[str, Any] = _decode(packed.decode())[0]
+        if b"\\u" in packed:
+            _encode(found).encode()  # refuses lone surrogates
+        fields = {
+            name: value
+            for name, value in found.items()
+            if type(value) is type(defaults.get(name, ...))
+            and (type(value) is not dict or all(type(each) is str for each in value.values()))
+        }
+    except (ValueError, AttributeError, RecursionError):
+        fields = {}
+    return kind(**fields)
+
+
+def unpack_record(packed: bytes | None) -> ObjectRecord:
+    """The reverse of `pack_record`."""
+    return _unpack(ObjectRecord, packed) if packed else NO_RECORD
+
+
+@lru_cache(maxsize=256)
+def unpack_bucket(packed: bytes | None) -> BucketRecord:
+    """The reverse of `pack_record`."""
+    record = _unpack(BucketRecord, packed or b"{}")
+    return record if 0 <= record.revision < 1 << 63 else record._replace(revision=0)
+
+
+def valid_record(row: Inode, packed: bytes | None) -> ObjectRecord:
+    """A record without what a change outside S3 may have made wrong.
+
+    The ETag then has a dash, so that SDKs do not compare it with an MD5.
+    """
+    record = unpack_record(packed)
+    if record.version and not VERSION_ID.fullmatch(record.version):
+        record = record._replace(version="")
+    if record.change == row.change or row.is_dir:
+        return record
+    return record._replace(change=0, etag=f"{row.inode:032x}-{row.change}", checksum="", upload="")

@@ -1,0 +1,193 @@
+"""Finds objects, versions and uploads in a bucket's directory.
+
+Every walk begins at that directory, and follows neither `..` nor symlinks. So no key leaves its bucket.
+"""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from wormfs.core.auth.permissions import SEARCH, User, check_access
+from wormfs.core.errors import BucketChangedError, S3Error, UnavailableError
+from wormfs.core.model.records import Inode
+from wormfs.core.objects.keys import INTERNAL, Names, escaped_file, escaped_path, is_plain, split_key
+from wormfs.core.objects.records import (
+    BUCKET_XATTR,
+    NO_RECORD,
+    NULL_VERSION,
+    RECORD_XATTR,
+    VERSION_ID,
+    ObjectRecord,
+    unpack_bucket,
+    valid_record,
+)
+from wormfs.core.state import StateView
+
+HIDDEN = INTERNAL + b"s3"
+VERSIONS: Names = (HIDDEN, b"versions")
+"""Below it each key has a directory with its noncurrent versions and delete markers, the newest first.
+
+The `version` in that directory's record is the name of the null version.
+"""
+UPLOADS: Names = (HIDDEN, b"uploads")
+"""Below it each key has a directory with one directory of parts for each upload."""
+EMPTY_ETAG = "d41d8cd98f00b204e9800998ecf8427e"
+_PAGE_MAX = 512
+
+
+class Stored(NamedTuple):
+    """An object, a version, an upload or a part."""
+
+    path: Names
+    parent: int
+    row: Inode
+    record: ObjectRecord
+
+    @property
+    def version_id(self) -> str:
+        """As clients see it."""
+        return self.record.version or NULL_VERSION
+
+    @property
+    def is_hidden(self) -> bool:
+        """Whether it is anything but a current object."""
+        return self.path[0] == HIDDEN
+
+
+def entries(view: StateView, directory: int, after: bytes = b"") -> Iterator[tuple[bytes, int]]:
+    """The names behind `after`, with their inodes. The first pages are small: many callers need one name."""
+    limit = 8
+    while True:
+        page = view.names.page(directory, after, limit)
+        yield from page
+        if len(page) < limit:
+            return
+        after, limit = page[-1][0], min(4 * limit, _PAGE_MAX)
+
+
+class BucketTree:
+    """One bucket, as one user may read it. Methods raise AccessDeniedError by the modes of directories."""
+
+    def __init__(self, view: StateView, root: int, user: User | None) -> None:
+        """`user`: None is root. Raises BucketChangedError if the directory is no share any more."""
+        row = view.inodes.get(root)
+        share = None if row is None else view.shares.all.get(row.share)
+        if row is None or share is None or share.inode != root:
+            raise BucketChangedError("the bucket was removed")
+        if share.number in view.shares.unmarked:
+            raise UnavailableError(f"the files of the new share {share.name} are still being marked")
+        self.view, self.root = view, row
+        self.user = None if user is None or user.is_root else user
+        self.bucket = unpack_bucket(view.inodes.xattr(root, BUCKET_XATTR))
+        self.visited = {root}
+        """Every inode that an answer depends on: the master recalls their leases first."""
+
+    def check(self, row: Inode, wanted: int) -> None:
+        """Check the user's access to an inode."""
+        if self.user is not None:
+            check_access(self.user, row, wanted)
+
+    def row(self, inode: int) -> Inode:
+        """An inode that has a name in the bucket."""
+        self.visited.add(inode)
+        found = self.view.inodes.get(inode)
+        assert found is not None
+        return found
+
+    def child(self, parent: int, name: bytes) -> Inode | None:
+        """The inode with a name."""
+        inode = self.view.names.get(parent, name)
+        return None if inode is None else self.row(inode)
+
+    def record(self, row: Inode) -> ObjectRecord:
+        """An inode's record."""
+        return valid_record(row, self.view.inodes.xattr(row.inode, RECORD_XATTR))
+
+    def walk(self, path: Names) -> list[Inode]:
+        """The bucket's directory, and the directories of a path as far as they exist."""
+        rows = [self.root]
+        for name in path:
+            row = self.child(rows[-1].inode, name)
+            if row is None or not row.is_dir:
+                break
+            rows.append(row)
+        if self.user is not None and path[:1] != (HIDDEN,):
+            for row in rows:
+                self.check(row, SEARCH)
+        return rows
+
+    def directory(self, path: Names) -> Inode | None:
+        """The directory at a path."""
+        rows = self.walk(path)
+        return rows[-1] if len(rows) > len(path) else None
+
+    def nearest_directory(self, key: bytes) -> Inode:
+        """The last directory on a key's path that exists. Its mode and its policy count for the key."""
+        return self.walk(split_key(key)[0])[-1]
+
+    def file(self, path: Names) -> Stored | None:
+        """The regular file at a path."""
+        holder = self.directory(path[:-1])
+        row = None if holder is None else self.child(holder.inode, path[-1])
+        if holder is None or row is None or not row.is_file:
+            return None
+        return Stored(path, holder.inode, row, self.record(row))
+
+    def current(self, key: bytes) -> Stored | None:
+        """The object that a key names."""
+        names, last = split_key(key)
+        found = (is_plain(last) and self.file((*names, last))) or self.file(names + escaped_file(last))
+        if found is None and not last and (row := self.directory(names)):
+            record = self.directory_record(row)
+            return None if record is None else Stored(names, row.parent, row, record)
+        return found
+
+    def directory_record(self, row: Inode) -> ObjectRecord | None:
+        """A directory is an object if a PUT made it, or if it was made outside S3 and is empty."""
+        record = self.record(row)
+        if record.is_implicit or (record is NO_RECORD and self.view.names.has_any(row.inode)):
+            return None
+        return record._replace(etag=EMPTY_ETAG)
+
+    def children(self, path: Names, after: bytes = b"") -> Iterator[Stored]:
+        """All that is in a hidden directory, by name."""
+        if (holder := self.directory(path)) is not None:
+            for name, inode in entries(self.view, holder.inode, after):
+                row = self.row(inode)
+                yield Stored((*path, name), holder.inode, row, self.record(row))
+
+    def history(self, key: bytes, after: bytes = b"") -> Iterator[Stored]:
+        """A key's noncurrent versions and delete markers, the newest first."""
+        for each in self.children(VERSIONS + escaped_path(key), after):
+            if each.row.is_file and VERSION_ID.fullmatch(each.path[-1].decode("latin-1")):
+                yield each
+
+    def latest(self, key: bytes) -> Stored | None:
+        """The current object, or the delete marker that hides the key."""
+        found = self.current(key)
+        if found is None and self.bucket.versioning:
+            newest = next(self.history(key), None)
+            return newest if newest is not None and newest.record.is_marker else None
+        return found
+
+    def noncurrent(self, key: bytes, version_id: str) -> Stored | None:
+        """A version in a key's history."""
+        path, name = VERSIONS + escaped_path(key), version_id
+        if version_id == NULL_VERSION and (holder := self.directory(path)):
+            name = self.record(holder).version
+        found = self.file((*path, name.encode()))
+        return found if found is not None and found.version_id == version_id else None
+
+    def version(self, key: bytes, version_id: str) -> Stored | None:
+        """One version of a key; the latest one if `version_id` is empty."""
+        if not version_id:
+            return self.latest(key)
+        found = self.current(key)
+        return found if found and found.version_id == version_id else self.noncurrent(key, version_id)
+
+    def upload(self, key: bytes, upload_id: str) -> Stored:
+        """The directory of an upload's parts. Raises S3Error."""
+        path = (*UPLOADS, *escaped_path(key), upload_id.encode())
+        row = self.directory(path)
+        if row is None:
+            raise S3Error.of("NoSuchUpload", "the upload was completed or aborted, or never began")
+        return Stored(path, row.parent, row, self.record(row))

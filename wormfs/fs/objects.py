@@ -1,0 +1,104 @@
+"""The bytes of S3 objects. Their names, versions and conditions are the master's (core/objects)."""
+
+import os
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+
+from wormfs.client.content.buffers import BytesPool
+from wormfs.client.content.pieces import Buffer
+from wormfs.client.content.stripe_content import whole_bytes
+from wormfs.client.filesystem import FileSystem, Handle
+from wormfs.core.errors import BusyError, TooFewChunksError
+from wormfs.core.limits import HOLE_BLOCK_BYTES, INLINE_MAX_BYTES
+from wormfs.core.model.patches import PATCH_BYTES, unpack
+from wormfs.core.model.stripes import split_range
+from wormfs.fs.backend import released
+from wormfs.rpc.v1.objects_pb2 import FindObjectReply
+from wormfs.rpc.v1.types_pb2 import Attributes, Extent
+from wormfs.security.sealing import seal_extent
+
+STEP_BYTES = 1 << 20
+POOL = BytesPool(32 << 20)
+Send = Callable[[Buffer], Awaitable[None]]
+"""Must have copied or sent the bytes before it first waits: they may be a view of the client's cache."""
+
+
+async def inline_extents(client: FileSystem, share: int, data: bytes) -> list[Extent]:
+    """The content of a small object, which goes to the master with its name. Raises NoKeyError."""
+    assert len(data) <= INLINE_MAX_BYTES
+    key = await client.keys.for_writing(share)
+    if key is None:
+        return [Extent(data=data)] if data else []
+    extents = []
+    for start in range(0, len(data), HOLE_BLOCK_BYTES):
+        sealed = seal_extent(key, start, data[start : start + HOLE_BLOCK_BYTES])
+        extents.append(Extent(offset_bytes=start, data=sealed.sealed, sealed_bytes=len(sealed)))
+    return extents
+
+
+@asynccontextmanager
+async def unnamed_file(client: FileSystem, directory: int, uid: int) -> AsyncIterator[Handle]:
+    """A file for new content. Unless the block gives it a name it disappears, also after a crash."""
+    _, handle = await client.make_unnamed(directory, 0o600, uid, 0, os.O_WRONLY)
+    async with released(client, handle):
+        yield handle
+
+
+def check_unchanged(before: Attributes, now: Attributes) -> None:
+    """Raise BusyError if a mount has written to a file. A file that was replaced or moved is as it was."""
+    if (now.mtime_ns, now.size_bytes) != (before.mtime_ns, before.size_bytes):
+        raise BusyError("the file was changed through a mount while it was read: try again")
+
+
+async def read_object(client: FileSystem, found: FindObjectReply, wanted: range, send: Send) -> None:
+    """Send bytes of an object. Raises StaleError if it is gone, BusyError before it would mix two states."""
+    if not wanted:
+        return
+    if found.has_content:
+        with suppress(TooFewChunksError):  # repair may have moved them: an open file follows its map
+            if await _read_by_map(client, found, wanted, send):
+                return
+    before = found.attributes
+    async with released(client, await client.open(before.inode, os.O_RDONLY)) as handle:
+        for step in split_range(wanted.start, len(wanted), STEP_BYTES):
+            data = await client.read(handle, step.index * STEP_BYTES + step.start_bytes, step.length_bytes)
+            check_unchanged(before, handle.state.attributes)
+            await send(data)
+
+
+async def _read_by_map(client: FileSystem, found: FindObjectReply, wanted: range, send: Send) -> bool:
+    """Read inline data, one stripe or a part of a pack, without opening the file. False: it has more."""
+    attributes = found.attributes
+    if not found.stripes and attributes.size_bytes <= INLINE_MAX_BYTES:
+        await client.keys.have_keys(found.extents)
+        content = bytearray(attributes.size_bytes)
+        for offset, data in client.keys.opened(found.extents, attributes.stripe_size_bytes):
+            assert isinstance(data, bytes)
+            content[offset : offset + len(data)] = data
+        await send(memoryview(content)[wanted.start : wanted.stop])
+        return True
+    if len(found.stripes) != 1 or found.extents or found.stripes[0].holes:
+        return False
+    stripe, offset = found.stripes[0], 0
+    length = stripe.valid_bytes
+    if found.patches:
+        packed = found.patches[0].packed
+        _, length, _, offset = next(unpack(packed))
+        if len(packed) > PATCH_BYTES:
+            return False
+    if length != attributes.size_bytes:
+        return False
+    is_whole = len(wanted) == stripe.length_bytes
+    buffer = POOL.acquire_at_least(whole_bytes(stripe) if is_whole else len(wanted))
+    out = memoryview(buffer)[: len(wanted)]
+    if is_whole:
+        await client.stripe_content.read_whole(
+            attributes.inode, stripe, memoryview(buffer)[: whole_bytes(stripe)]
+        )
+    else:
+        await client.stripe_content.read_range(
+            attributes.inode, stripe, offset + wanted.start, offset + wanted.stop, out
+        )
+    await send(out)
+    POOL.release(buffer)
+    return True

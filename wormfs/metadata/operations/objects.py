@@ -1,0 +1,333 @@
+"""Operations on S3 objects. They name files by keys, so each request of a client is one round trip."""
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from wormfs.core.auth.access import Permission
+from wormfs.core.auth.permissions import READ, WRITE, User
+from wormfs.core.errors import BucketChangedError, InvalidError, UnavailableError, WormError
+from wormfs.core.objects import changes
+from wormfs.core.objects.buckets import Configuration, configure_bucket
+from wormfs.core.objects.documents import checked_tags
+from wormfs.core.objects.editor import BucketEditor
+from wormfs.core.objects.keys import KEY_MAX_BYTES, check_key
+from wormfs.core.objects.listing import Kind, Listed, Page, Query, list_page, list_parts
+from wormfs.core.objects.records import PARTS_XATTR, pack_record, unpack_record
+from wormfs.core.objects.tree import BucketTree, Stored, entries
+from wormfs.core.retention.model import Lock, Mode, Rule
+from wormfs.core.retention.rules import is_sealed, lock_of
+from wormfs.core.state import At, Decision, StateView
+from wormfs.metadata.operations.record import Operation
+from wormfs.metadata.operations.replies import map_reply
+from wormfs.metadata.state.convert import extent_records, fill_attributes
+from wormfs.rpc import methods as m
+from wormfs.rpc.errors_wire import to_reply
+from wormfs.rpc.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from wormfs.metadata.state.sqlite_state import SqliteState
+
+DELETIONS_MAX = 100
+_EVENTS_MAX = 1000
+"""A command with so many events leaves its other deletions to the next one."""
+ObjectRequest: TypeAlias = (
+    pb.FindObjectRequest
+    | pb.ListObjectsRequest
+    | pb.PutObjectRequest
+    | pb.DeleteObjectsRequest
+    | pb.UpdateObjectRequest
+    | pb.ConfigureBucketRequest
+)
+
+
+def _user(view: StateView, request: ObjectRequest) -> User | None:
+    scope = request.scope
+    if scope.uid:
+        return User(scope.uid, scope.gid, frozenset(scope.groups))
+    root = view.inodes.get(request.bucket) if scope.as_owner else None
+    return None if root is None else User(root.uid, root.gid, frozenset((root.gid,)))
+
+
+def _check_revision(tree: BucketTree, request: ObjectRequest) -> None:
+    if tree.bucket.revision != request.scope.revision:
+        raise BucketChangedError("the bucket's configuration has changed")
+
+
+def _tree(view: StateView, request: ObjectRequest) -> BucketTree:
+    tree = BucketTree(view, request.bucket, _user(view, request))
+    _check_revision(tree, request)
+    return tree
+
+
+def _editor(view: StateView, at: At, request: ObjectRequest) -> BucketEditor:
+    editor = BucketEditor(view, at, request.bucket, _user(view, request))
+    _check_revision(editor, request)
+    return editor
+
+
+def _reaching(visit: Callable[[BucketTree, Any], object]) -> Callable[[StateView, Any], Iterable[int]]:
+    """`reaches`, by a function that visits inodes. Errors are left to the operation itself."""
+
+    def reaches(view: StateView, request: ObjectRequest) -> Iterable[int]:
+        visited = {request.bucket}
+        with suppress(WormError):
+            tree = _tree(view, request)
+            visited = tree.visited
+            visit(tree, request)
+        return visited
+
+    return reaches
+
+
+def _precondition(message: pb.ObjectCondition) -> changes.Precondition:
+    return changes.Precondition(**{field.name: value for field, value in message.ListFields()})
+
+
+def _mode(number: int) -> Mode:
+    if number > Mode.COMPLIANCE:
+        raise InvalidError(f"there is no retention mode {number}")
+    return Mode(number)
+
+
+# --- queries ------------------------------------------------------------------------------------
+
+
+def _found(tree: BucketTree, request: pb.FindObjectRequest) -> Stored | None:
+    check_key(request.key)
+    if request.to_write or request.upload:
+        tree.check(tree.nearest_directory(request.key), WRITE if request.to_write else READ)
+        if request.HasField("condition"):
+            _precondition(request.condition).check_put(tree.current(request.key))
+        return tree.upload(request.key, request.upload) if request.upload else None
+    found = tree.version(request.key, request.version)
+    if found is not None:
+        tree.check(found.row, READ)
+    return found
+
+
+def _find(state: "SqliteState", request: pb.FindObjectRequest) -> pb.FindObjectReply:
+    tree, reply = _tree(state, request), pb.FindObjectReply()
+    found = _found(tree, request)
+    if request.to_write:
+        holder = tree.nearest_directory(request.key)
+        reply.directory, reply.uid = holder.inode, (tree.user or holder).uid
+    if found is None:
+        return reply
+    row = found.row
+    fill_attributes(reply.attributes, row)
+    reply.record = pack_record(found.record)
+    if is_sealed(row):
+        reply.lock.mode, reply.lock.until_ns, reply.lock.legal_hold = lock_of(state, row)
+    if request.with_parts and found.record.upload:
+        reply.parts = state.inodes.xattr(row.inode, PARTS_XATTR) or b""
+    if request.with_content and row.size_bytes <= row.stripe_size_bytes:
+        content = map_reply(state, row, 0, 1)
+        reply.has_content = True
+        reply.stripes.extend(content.stripes)
+        reply.patches.extend(content.patches)
+        reply.extents.extend(content.extents)
+    return reply
+
+
+FIND_OBJECT = Operation(
+    m.METADATA_FIND_OBJECT,
+    Permission.READ,
+    inodes=("bucket",),
+    answer=_find,
+    reaches=_reaching(_found),
+    describes=lambda request, reply: (request.bucket, reply.attributes.inode),
+    cacheable=False,
+    by_keys=True,
+    program_waits=True,
+)
+
+
+def _page(tree: BucketTree, request: pb.ListObjectsRequest) -> Page:
+    texts = request.prefix, request.delimiter, request.start
+    if request.kind > Kind.PARTS or max(map(len, texts)) > 2 * KEY_MAX_BYTES:
+        raise InvalidError("a listing needs a known kind, and a prefix and a marker no longer than keys")
+    query = Query(Kind(request.kind), *texts, request.after_id, request.limit)
+    if query.kind is Kind.PARTS:
+        return list_parts(tree, request.prefix, request.upload, query)
+    return list_page(tree, query)
+
+
+def _add_item(reply: pb.ListObjectsReply, item: Listed, kind: int) -> None:
+    key, row, record = item[:3]
+    added = reply.items.add(
+        size_bytes=row.size_bytes, mtime_ns=row.mtime_ns, etag=record.etag, owner=record.owner
+    )
+    if kind == Kind.PARTS:
+        added.checksum, added.file = record.checksum, row.inode
+    else:
+        added.key = key.decode()
+    if kind:
+        added.id, added.is_latest, added.is_marker = item.id, item.is_latest, record.is_marker
+        if kind == Kind.UPLOADS:
+            added.mtime_ns = row.birth_ns
+
+
+def _list(state: "SqliteState", request: pb.ListObjectsRequest) -> pb.ListObjectsReply:
+    page, kind = _page(_tree(state, request), request), request.kind
+    reply = pb.ListObjectsReply(next_start=page.next_start, next_after_id=page.next_after_id)
+    reply.prefixes.extend([each.decode(errors="replace") for each in page.prefixes])
+    for item in page.items:
+        _add_item(reply, item, kind)
+    return reply
+
+
+LIST_OBJECTS = Operation(
+    m.METADATA_LIST_OBJECTS,
+    Permission.READ,
+    inodes=("bucket",),
+    answer=_list,
+    reaches=_reaching(_page),
+    describes=lambda request, _: (request.bucket,),
+    cacheable=False,
+    by_keys=True,
+    program_waits=True,
+)
+
+# --- commands -----------------------------------------------------------------------------------
+
+
+def _command(
+    method: m.Method[Any, Any],
+    decide: Callable[["SqliteState", At, Any], Decision],
+    visit: Callable[[BucketTree, Any], object],
+    *more_inodes: str,
+    grows: bool = True,
+) -> Operation[Any, Any]:
+    return Operation(
+        method,
+        Permission.WRITE,
+        inodes=("bucket", *more_inodes),
+        decide=decide,
+        make_reply=lambda _state, decision, _sequence: decision.result,
+        grows=grows,
+        reaches=_reaching(visit),
+        cacheable=False,
+        by_keys=True,
+        program_waits=True,
+    )
+
+
+def _reach_upload(tree: BucketTree, key: bytes, upload_id: str) -> None:
+    tree.visited.update([inode for _, inode in entries(tree.view, tree.upload(key, upload_id).row.inode)])
+
+
+def _reach_put(tree: BucketTree, request: pb.PutObjectRequest) -> None:
+    check_key(request.key)
+    if request.inode:
+        tree.visited.add(request.inode)
+    changes.reach(tree, request.key, "", request.upload)
+    if request.upload and not request.part:
+        _reach_upload(tree, request.key, request.upload)
+
+
+def _put(state: "SqliteState", at: At, request: pb.PutObjectRequest) -> Decision:
+    key, record = request.key, unpack_record(request.record)
+    check_key(key)
+    editor, reply = _editor(state, at, request), pb.ObjectOutcome(time_ns=at.time_ns)
+    content = changes.Content(request.size_bytes, request.inode, extent_records(request.extents[:]))
+    if request.begins_upload:
+        reply.id = changes.begin_upload(editor, key, record)
+    elif request.part:
+        changes.put_part(editor, key, request.upload, request.part, record, content)
+    else:
+        lock = None
+        if request.HasField("lock"):
+            lock = Lock(_mode(request.lock.mode), request.lock.until_ns, request.lock.legal_hold)
+        record, condition = record._replace(upload=request.upload), _precondition(request.condition)
+        reply.id = changes.put_object(editor, key, record, content, condition, lock, request.parts).version_id
+    return editor.draft.decision(reply)
+
+
+PUT_OBJECT = _command(m.METADATA_PUT_OBJECT, _put, _reach_put, "inode")
+
+
+def _reach_deleted(tree: BucketTree, request: pb.DeleteObjectsRequest) -> None:
+    for each in request.deletions[:DELETIONS_MAX]:
+        with suppress(WormError):
+            check_key(each.key)
+            changes.reach(tree, each.key, each.version)
+            if each.upload:
+                _reach_upload(tree, each.key, each.upload)
+
+
+def _delete_one(editor: BucketEditor, deletion: pb.ObjectDeletion, *, bypass: bool) -> changes.Outcome:
+    check_key(deletion.key)
+    if deletion.upload:
+        changes.abort_upload(editor, deletion.key, deletion.upload)
+        return changes.Outcome()
+    condition = _precondition(deletion.condition)
+    return changes.delete_object(editor, deletion.key, deletion.version, condition, bypass_governance=bypass)
+
+
+def _delete(state: "SqliteState", at: At, request: pb.DeleteObjectsRequest) -> Decision:
+    batch, reply = _editor(state, at, request), pb.DeleteObjectsReply()
+    for deletion in request.deletions[:DELETIONS_MAX]:
+        editor = BucketEditor(batch.view, at, request.bucket, batch.user)
+        try:
+            outcome = _delete_one(editor, deletion, bypass=request.bypass_governance)
+        except UnavailableError:
+            raise
+        except WormError as error:
+            reply.outcomes.add(error=to_reply(error))
+            continue
+        batch.draft.merge(editor.draft)
+        reply.outcomes.add(id=outcome.version_id, is_marker=outcome.is_marker)
+        if len(batch.draft.events) >= _EVENTS_MAX:
+            break
+    return batch.draft.decision(reply)
+
+
+DELETE_OBJECTS = _command(m.METADATA_DELETE_OBJECTS, _delete, _reach_deleted, grows=False)
+
+
+def _update(state: "SqliteState", at: At, request: pb.UpdateObjectRequest) -> Decision:
+    check_key(request.key)
+    editor, which, retention = _editor(state, at, request), request.WhichOneof("update"), request.retention
+    update = changes.Update(
+        checked_tags(request.tags.tags.items()) if which == "tags" else None,
+        request.acl if which == "acl" else None,
+        (_mode(retention.mode), retention.until_ns) if which == "retention" else None,
+        request.legal_hold if which == "legal_hold" else None,
+        request.bypass_governance,
+    )
+    outcome = changes.update_object(editor, request.key, request.version, update, request.change)
+    return editor.draft.decision(pb.ObjectOutcome(id=outcome.version_id))
+
+
+def _reach_updated(tree: BucketTree, request: pb.UpdateObjectRequest) -> None:
+    check_key(request.key)
+    tree.version(request.key, request.version)
+
+
+UPDATE_OBJECT = _command(m.METADATA_UPDATE_OBJECT, _update, _reach_updated)
+
+
+def _configure(state: "SqliteState", at: At, request: pb.ConfigureBucketRequest) -> Decision:
+    editor, lock = _editor(state, at, request), request.object_lock
+    rule = Rule(_mode(lock.mode), lock.period_s) if lock.mode else None
+    configure_bucket(
+        editor,
+        Configuration(dict(request.documents), request.versioning, request.HasField("object_lock"), rule),
+    )
+    return editor.draft.decision(pb.ObjectOutcome())
+
+
+CONFIGURE_BUCKET = _command(m.METADATA_CONFIGURE_BUCKET, _configure, lambda _tree, _request: None)
+
+
+def needs_admin(request: ObjectRequest) -> bool:
+    """Whether a request weakens retention, or lets others impose it."""
+    match request:
+        case pb.DeleteObjectsRequest():
+            return request.bypass_governance
+        case pb.UpdateObjectRequest():
+            return request.bypass_governance or (request.HasField("legal_hold") and not request.legal_hold)
+        case pb.ConfigureBucketRequest():
+            return request.HasField("object_lock")
+    return False

@@ -1,0 +1,133 @@
+"""Shares as S3 buckets."""
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.errors import NotFoundError, S3Error, UnavailableError
+from wormfs.core.limits import NUMBER_MAX
+from wormfs.core.model.records import Share
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.objects.access import BucketAccess
+from wormfs.core.objects.buckets import decide_create_bucket, decide_delete_bucket, no_such_bucket
+from wormfs.core.objects.records import BUCKET_XATTR, DOCUMENT_XATTRS, unpack_bucket
+from wormfs.core.retention.rules import own_rule
+from wormfs.core.shares.membership import share_named
+from wormfs.core.shares.share_keys import newest_key
+from wormfs.core.state import At, Decision, StateView
+from wormfs.metadata.state.policy_places import path_of
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.node.admin.operations import Cluster, operation
+from wormfs.rpc import methods as m
+from wormfs.rpc.hidden_paths import HIDDEN
+from wormfs.rpc.v1 import buckets_pb2 as pb
+from wormfs.rpc.v1.types_pb2 import Empty
+
+
+@operation(m.BUCKETS_LIST_BUCKETS, Permission.CONNECT)
+async def list_buckets(
+    cluster: Cluster, principal: Principal, _: pb.ListBucketsRequest
+) -> pb.ListBucketsReply:
+    """The shares whose files the caller may use."""
+    await cluster.master.admit()
+
+    def listed(state: SqliteState) -> list[pb.Bucket]:
+        shares = sorted(state.shares.all.values(), key=lambda each: each.name)
+        grants = state.shares.all if principal.grants is None else principal.grants
+        return [_message(state, each, principal) for each in shares if each.number in grants]
+
+    return pb.ListBucketsReply(buckets=cluster.machine.read(listed))
+
+
+@operation(m.BUCKETS_CREATE_BUCKET, Permission.ADMINISTER)
+async def create_bucket(cluster: Cluster, principal: Principal, request: pb.CreateBucketRequest) -> pb.Bucket:
+    """Make a directory and its share in one step. Raises S3Error."""
+    if cluster.nodes.is_upgrading:
+        raise UnavailableError(
+            "some nodes run another version of WormFS: upgrade them all, then make buckets"
+        )
+
+    def decide(state: SqliteState, at: At) -> Decision:
+        rights = state.access.table.rights.get(principal.account)
+        user = None if rights is None else rights.user
+        return decide_create_bucket(
+            state, at, request.name, principal.account, user, object_lock=request.object_lock
+        )
+
+    await _change(cluster, decide)
+    return cluster.machine.read(lambda state: _message(state, _share(state, request.name), principal))
+
+
+@operation(m.BUCKETS_DELETE_BUCKET, Permission.ADMINISTER)
+async def delete_bucket(cluster: Cluster, _: Principal, request: pb.BucketRequest) -> Empty:
+    """Remove an empty share and its directory in one step. Raises S3Error."""
+
+    def decide(state: SqliteState, at: At) -> Decision:
+        share = _share(state, request.name)
+        name = state.names.of_inode(existing_inode(state, share.inode).parent, share.inode)
+        return decide_delete_bucket(state, at, share, name)
+
+    await _change(cluster, decide)
+    return Empty()
+
+
+@operation(m.BUCKETS_GET_BUCKET, Permission.SERVE, audited=False)
+async def get_bucket(cluster: Cluster, _: Principal, request: pb.BucketRequest) -> pb.BucketDetails:
+    """A bucket's whole configuration. Raises S3Error."""
+    await cluster.master.admit()
+
+    def details(state: SqliteState) -> pb.BucketDetails:
+        share = _share(state, request.name)
+        reply = pb.BucketDetails(
+            share=share.number,
+            root=share.inode,
+            record=state.inodes.xattr(share.inode, BUCKET_XATTR),
+            documents=_documents(state, share),
+            encrypted=newest_key(state, share.number) > 0,
+        )
+        if rule := own_rule(state, share.inode):
+            reply.default_retention.mode, reply.default_retention.period_s = rule.mode, rule.period_s
+        return reply
+
+    return cluster.machine.read(details)
+
+
+async def _change(cluster: Cluster, decide: Callable[[SqliteState, At], Decision]) -> None:
+    machine = cluster.machine
+    await cluster.master.admit_to_names()
+    decision = machine.change(lambda state: decide(state, At(state.head.applied + 1, machine.now_ns())))
+    await cluster.master.recall(decision.touched)
+    await machine.log.wait_durable(machine.sequence)
+    cluster.access.take(machine.cluster.access)
+
+
+def _share(view: StateView, name: str) -> Share:
+    try:
+        return share_named(view, name)
+    except NotFoundError:
+        raise no_such_bucket() from None
+
+
+def _documents(view: StateView, share: Share) -> dict[str, bytes]:
+    found = {name: view.inodes.xattr(share.inode, xattr) for name, xattr in DOCUMENT_XATTRS.items()}
+    return {name: document for name, document in found.items() if document}
+
+
+def _message(state: SqliteState, share: Share, principal: Principal) -> pb.Bucket:
+    record, totals = (
+        unpack_bucket(state.inodes.xattr(share.inode, BUCKET_XATTR)),
+        state.totals.of(share.inode),
+    )
+    bucket = pb.Bucket(
+        name=share.name,
+        path=path_of(state, share.inode) if principal.sees_all_paths else HIDDEN,
+        created_ns=existing_inode(state, share.inode).birth_ns,
+        versioning=record.versioning,
+        object_lock=record.has_object_lock,
+        size_bytes=min(totals.bytes, NUMBER_MAX),
+        file_count=totals.files,
+        encrypted=newest_key(state, share.number) > 0,
+    )
+    with suppress(S3Error):  # a policy that cannot be read lets nobody in
+        bucket.is_public = BucketAccess(share.name, _documents(state, share)).is_public
+    return bucket

@@ -1,0 +1,147 @@
+"""The configuration of buckets: versioning, and documents that are checked and then stored whole."""
+
+import secrets
+from collections.abc import Callable
+from typing import NamedTuple
+from xml.etree.ElementTree import SubElement, tostring
+
+from wormfs.core.errors import S3Error
+from wormfs.core.objects import lifecycle
+from wormfs.core.objects.access import OWNER_ENFORCED, parse_ownership, parse_public_access_block
+from wormfs.core.objects.documents import check_children, malformed, not_implemented, parse_xml, tags_in
+from wormfs.core.objects.policy import parse_policy
+from wormfs.s3.call import Call, denied
+from wormfs.s3.cors import parse_cors
+from wormfs.s3.permit import allow
+from wormfs.s3.replies import document, element
+from wormfs.s3.services import Bucket
+
+
+class Document(NamedTuple):
+    """One kind of document, with its three handlers."""
+
+    subresource: str
+    name: str  # of its calls, after Get, Put or Delete
+    action: str  # in policies, after Get or Put
+    missing: str  # the code of the error
+    checked: Callable[[bytes, Bucket], bytes]  # returns what to store
+
+    async def get(self, call: Call) -> None:
+        """Send it."""
+        bucket = (await allow(call, f"Get{self.action}", fresh=True)).bucket
+        if self.subresource not in bucket.details.documents:
+            raise S3Error.of(self.missing, f"the bucket has no {self.subresource} configuration")
+        if self.subresource == "policy":
+            call.reply_headers["Content-Type"] = "application/json"
+        await call.respond(bucket.details.documents[self.subresource])
+
+    async def put(self, call: Call) -> None:
+        """Replace it."""
+        permit = await allow(call, f"Put{self.action}", fresh=True)
+        await permit.configure(documents={self.subresource: self.checked(await call.body(), permit.bucket)})
+        await call.respond(status=204 if self.subresource in ("policy", "tagging") else 200)
+
+    async def delete(self, call: Call) -> None:
+        """Remove it."""
+        await (await allow(call, f"Put{self.action}")).configure(documents={self.subresource: b""})
+        await call.respond(status=204)
+
+
+def _checked_by(parse: Callable[[bytes], object]) -> Callable[[bytes, Bucket], bytes]:
+    def checked(body: bytes, _: Bucket) -> bytes:
+        parse(body)
+        return body
+
+    return checked
+
+
+def _policy(body: bytes, bucket: Bucket) -> bytes:
+    if any(each.is_public for each in parse_policy(body)) and "BlockPublicPolicy" in bucket.access.blocks:
+        raise denied("the bucket blocks public policies")
+    return body
+
+
+def _ownership(body: bytes, bucket: Bucket) -> bytes:
+    if parse_ownership(body) == OWNER_ENFORCED and bucket.access.acl:
+        raise S3Error.of("InvalidBucketAclWithObjectOwnership", "make the bucket's ACL private first")
+    return body
+
+
+def _lifecycle(body: bytes, _: Bucket) -> bytes:
+    lifecycle.parse_lifecycle(body)
+    root = parse_xml(body, *lifecycle.ROOTS)
+    for rule in root:
+        if rule.find("ID") is None:
+            SubElement(rule, "ID").text = secrets.token_hex(8)
+    return document(lifecycle.ROOTS[0], *[tostring(rule, "unicode").replace("\r", "&#13;") for rule in root])
+
+
+DOCUMENTS = (
+    Document("cors", "BucketCors", "BucketCORS", "NoSuchCORSConfiguration", _checked_by(parse_cors)),
+    Document(
+        "lifecycle", "BucketLifecycle", "LifecycleConfiguration", "NoSuchLifecycleConfiguration", _lifecycle
+    ),
+    Document("policy", "BucketPolicy", "BucketPolicy", "NoSuchBucketPolicy", _policy),
+    Document(
+        "tagging",
+        "BucketTagging",
+        "BucketTagging",
+        "NoSuchTagSet",
+        _checked_by(lambda body: tags_in(parse_xml(body, "Tagging"), 50)),
+    ),
+    Document(
+        "ownershipControls",
+        "BucketOwnershipControls",
+        "BucketOwnershipControls",
+        "OwnershipControlsNotFoundError",
+        _ownership,
+    ),
+    Document(
+        "publicAccessBlock",
+        "PublicAccessBlock",
+        "BucketPublicAccessBlock",
+        "NoSuchPublicAccessBlockConfiguration",
+        _checked_by(parse_public_access_block),
+    ),
+)
+
+
+async def get_versioning(call: Call) -> None:
+    """GetBucketVersioning."""
+    bucket = (await allow(call, "GetBucketVersioning", fresh=True)).bucket
+    await call.respond(document("VersioningConfiguration", Status=bucket.record.versioning or None))
+
+
+async def put_versioning(call: Call) -> None:
+    """PutBucketVersioning."""
+    permit, root = await allow(call, "PutBucketVersioning"), await call.xml("VersioningConfiguration")
+    check_children(root, "Status", "MfaDelete")
+    if root.findtext("MfaDelete", "Disabled") != "Disabled":
+        raise not_implemented("MFA delete")
+    if not (status := root.findtext("Status")):
+        raise malformed("VersioningConfiguration needs Status")
+    await permit.configure(versioning=status)
+    await call.respond()
+
+
+async def get_policy_status(call: Call) -> None:
+    """GetBucketPolicyStatus."""
+    bucket = (await allow(call, "GetBucketPolicyStatus", fresh=True)).bucket
+    await call.respond(document("PolicyStatus", IsPublic=bucket.access.is_public))
+
+
+async def get_encryption(call: Call) -> None:
+    """GetBucketEncryption: whether the share is encrypted."""
+    if not (await allow(call, "GetEncryptionConfiguration", fresh=True)).bucket.details.encrypted:
+        raise S3Error.of("ServerSideEncryptionConfigurationNotFoundError", "the share is not encrypted")
+    rule = element("Rule", element("ApplyServerSideEncryptionByDefault", SSEAlgorithm="AES256"))
+    await call.respond(document("ServerSideEncryptionConfiguration", rule))
+
+
+async def preflight(call: Call) -> None:
+    """A browser's OPTIONS request. The gateway has added the CORS headers, if a rule allows it."""
+    if not {"origin", "access-control-request-method"} <= call.headers.keys():
+        raise S3Error.of("BadRequest", "a preflight needs Origin and Access-Control-Request-Method")
+    if "Access-Control-Allow-Origin" not in call.reply_headers:
+        raise S3Error.of("AccessForbidden", "no CORS rule of the bucket allows this request")
+    await call.respond()

@@ -1,0 +1,111 @@
+"""The headers that describe an object, and those with conditions."""
+
+import re
+from collections.abc import Mapping
+from urllib.parse import quote
+
+from wormfs.core.errors import ConditionError, S3Error
+from wormfs.core.objects.documents import checked_tags, not_implemented
+from wormfs.core.objects.lifecycle import expiry
+from wormfs.core.objects.records import ObjectRecord
+from wormfs.rpc.v1.objects_pb2 import ObjectCondition
+from wormfs.s3.http.exchange import http_date
+from wormfs.s3.permit import Found
+from wormfs.s3.replies import seconds_of
+from wormfs.s3.services import Bucket
+from wormfs.s3.signatures import parse_http_date
+from wormfs.s3.target import parse_pairs
+
+METADATA_MAX_BYTES = 8 << 10
+META = "x-amz-meta-"
+ENCRYPTION = "x-amz-server-side-encryption"
+STORED = (
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-type",
+    "expires",
+)
+_UNSUPPORTED = (
+    f"{ENCRYPTION}-",
+    "x-amz-copy-source-server-side-encryption",
+    "x-amz-if-match-initiated-time",
+    "x-amz-mfa",
+    "x-amz-website-redirect-location",
+    "x-amz-write-offset-bytes",
+)
+_TOKEN = re.compile(r"[-!#$%&'*+.^_`|~0-9a-z]+")
+
+
+def check_headers(headers: Mapping[str, str]) -> None:
+    """Refuse headers that ask for something which would not happen. Raises S3Error."""
+    for name in headers:
+        if name.startswith(_UNSUPPORTED):
+            raise not_implemented(f"the header {name[:80]}")
+    if headers.get("x-amz-storage-class", "STANDARD") != "STANDARD":
+        raise not_implemented("storage classes: `wormfs policy set` chooses the redundancy")
+
+
+def is_stored(name: str) -> bool:
+    """Whether an object keeps a header."""
+    return name in STORED or (name.startswith(META) and bool(_TOKEN.fullmatch(name)))
+
+
+def stored_headers(headers: Mapping[str, str]) -> dict[str, str]:
+    """The headers that an object keeps. Raises S3Error."""
+    found = {name: value for name, value in headers.items() if is_stored(name)}
+    if "aws-chunked" in found.get("content-encoding", ""):
+        others = [each for each in found.pop("content-encoding").split(",") if each.strip() != "aws-chunked"]
+        if others:
+            found["content-encoding"] = ",".join(others).strip()
+    if sum(map(len, (*found, *found.values()))) > METADATA_MAX_BYTES:
+        raise S3Error.of("MetadataTooLarge", f"an object has at most {METADATA_MAX_BYTES} bytes of metadata")
+    return found
+
+
+def header_tags(headers: Mapping[str, str]) -> dict[str, str]:
+    """The tags for a new object. Raises S3Error."""
+    return checked_tags(parse_pairs(headers["x-amz-tagging"])) if "x-amz-tagging" in headers else {}
+
+
+def state_headers(
+    bucket: Bucket, key: str, record: ObjectRecord, size_bytes: int, written_ns: int
+) -> dict[str, str]:
+    """What both reads and writes tell of an object: its version, encryption and expiry."""
+    found = {"x-amz-version-id": record.version} if record.version else {}
+    if bucket.details.encrypted:
+        found[ENCRYPTION] = "AES256"
+    if bucket.lifecycle and (
+        due := expiry(bucket.lifecycle, key.encode(), size_bytes, record.tags, written_ns)
+    ):
+        found["x-amz-expiration"] = f'expiry-date="{http_date(due[0] // 10**9)}", rule-id="{quote(due[1])}"'
+    return found
+
+
+def entity_tags(text: str | None) -> list[str]:
+    """The ETags of If-Match or If-None-Match, without quotes."""
+    return [] if text is None else [each.strip().removeprefix("W/").strip('"') for each in text.split(",")]
+
+
+def write_condition(headers: Mapping[str, str]) -> ObjectCondition | None:
+    """The condition for the master to check."""
+    match, none_match = headers.get("if-match"), headers.get("if-none-match")
+    if match is None and none_match is None:
+        return None
+    return ObjectCondition(match=entity_tags(match), none_match=entity_tags(none_match))
+
+
+def is_modified(found: Found, headers: Mapping[str, str], prefix: str = "") -> bool:
+    """Check the conditions of a read, in the order of RFC 9110. Raises ConditionError."""
+    tags, mtime_s = {"*", found.record.etag}, seconds_of(found.reply.attributes.mtime_ns)
+
+    def has_changed(tags_header: str, date_header: str) -> bool | None:
+        if prefix + tags_header in headers:
+            return tags.isdisjoint(entity_tags(headers[prefix + tags_header]))
+        since_s = parse_http_date(headers[prefix + date_header]) if prefix + date_header in headers else None
+        return None if since_s is None else mtime_s > since_s
+
+    if has_changed("if-match", "if-unmodified-since"):
+        raise ConditionError("the object does not meet the request's condition")
+    return has_changed("if-none-match", "if-modified-since") is not False

@@ -1,0 +1,188 @@
+"""ListObjects in both versions, ListObjectVersions and ListMultipartUploads."""
+
+from base64 import b64decode, urlsafe_b64encode
+from urllib.parse import quote
+
+from wormfs.core.errors import S3Error
+from wormfs.core.objects.documents import integer
+from wormfs.core.objects.listing import PAGE_MAX, Kind, start_after
+from wormfs.rpc import methods as m
+from wormfs.rpc.v1 import objects_pb2 as pb
+from wormfs.s3.call import Call, checked_version
+from wormfs.s3.permit import Permit, allow
+from wormfs.s3.replies import account_element, document, element, escape, iso_time, seconds_of
+
+
+def page_limit(call: Call, name: str) -> int:
+    """The parameter with the most entries of a page."""
+    return min(PAGE_MAX, integer(call.query.get(name) or str(PAGE_MAX), name))
+
+
+async def fetch_page(permit: Permit, request: pb.ListObjectsRequest, limit: int) -> pb.ListObjectsReply:
+    """`limit` entries, or all that are left. The master may need several bounded steps for them."""
+    request.limit = limit
+    page = await permit.ask(m.METADATA_LIST_OBJECTS, request)
+    while page.next_start and (left := limit - len(page.items) - len(page.prefixes)):
+        request.start, request.after_id, request.limit = page.next_start, page.next_after_id, left
+        page.next_start, page.next_after_id = b"", ""
+        page.MergeFrom(await permit.ask(m.METADATA_LIST_OBJECTS, request))
+    return page if limit else pb.ListObjectsReply()
+
+
+class _Listing:
+    """What the three kinds of listings have in common."""
+
+    page: pb.ListObjectsReply
+
+    def __init__(self, call: Call, permit: Permit, limit_name: str) -> None:
+        self._permit, query = permit, call.query
+        self.prefix, self._delimiter = query.get("prefix", ""), query.get("delimiter", "")
+        self.limit = page_limit(call, limit_name)
+        self._encoding = query.get("encoding-type") or None
+        if self._encoding not in (None, "url"):
+            raise S3Error.of("InvalidArgument", "encoding-type can only be url")
+
+    async def fetch(self, kind: Kind, marker: str, after_id: str = "") -> None:
+        """Get the page behind a key, or behind one of its versions or uploads."""
+        prefix, delimiter, key = self.prefix.encode(), self._delimiter.encode(), marker.encode()
+        start = key if after_id else start_after(key, prefix, delimiter)
+        request = pb.ListObjectsRequest(
+            kind=kind, prefix=prefix, delimiter=delimiter, start=start, after_id=after_id
+        )
+        self.page = await fetch_page(self._permit, request, self.limit)
+
+    def encoded(self, text: str | None) -> str | None:
+        return quote(text) if text and self._encoding else text
+
+    def next_markers(self) -> tuple[str | None, str | None]:
+        """The key and the id of the last entry, if more follow."""
+        page = self.page
+        if not page.next_start:
+            return None, None
+        if page.items and (not page.prefixes or page.items[-1].key > page.prefixes[-1]):
+            return page.items[-1].key, page.items[-1].id
+        return page.prefixes[-1], None
+
+    def owner(self, item: pb.ListedObject, tag: str = "Owner") -> str:
+        return account_element(item.owner or self._permit.bucket.owner, tag)
+
+    def described(self, item: pb.ListedObject) -> str:
+        """The fields of an object. A page has 1,000 of these, so they are formatted directly."""
+        key = quote(item.key) if self._encoding else escape(item.key)
+        head = f"<Key>{key}</Key><LastModified>{iso_time(seconds_of(item.mtime_ns))}</LastModified>"
+        if item.is_marker:
+            return head
+        etag = item.etag if item.etag.isalnum() else escape(item.etag)
+        return (
+            f'{head}<ETag>"{etag}"</ETag><Size>{item.size_bytes}</Size><StorageClass>STANDARD</StorageClass>'
+        )
+
+    def document(self, tag: str, items: list[str], **values: str | int | None) -> bytes:
+        return document(
+            tag,
+            *items,
+            *[element("CommonPrefixes", Prefix=self.encoded(each)) for each in self.page.prefixes],
+            **{"Prefix": self.encoded(self.prefix)} | values,
+            Delimiter=self.encoded(self._delimiter or None),
+            EncodingType=self._encoding,
+            IsTruncated=bool(self.page.next_start),
+        )
+
+
+def _marker_in(token: str) -> str:
+    try:
+        return b64decode(token, b"-_", validate=True).decode()
+    except ValueError:
+        raise S3Error.of("InvalidArgument", "the continuation token is not one of this server's") from None
+
+
+async def list_objects(call: Call) -> None:
+    """ListObjects and ListObjectsV2."""
+    listing, query = _Listing(call, await allow(call, "ListBucket"), "max-keys"), call.query
+    is_v2, token = query.get("list-type") == "2", query.get("continuation-token")
+    marker = query.get("start-after" if is_v2 else "marker", "")
+    await listing.fetch(Kind.OBJECTS, _marker_in(token) if is_v2 and token else marker)
+    page, (last, _) = listing.page, listing.next_markers()
+    has_owner = not is_v2 or query.get("fetch-owner", "").lower() == "true"
+    items = [
+        f"<Contents>{listing.described(each)}{listing.owner(each) if has_owner else ''}</Contents>"
+        for each in page.items
+    ]
+    values: dict[str, str | int | None] = {"Name": call.target.bucket, "MaxKeys": listing.limit}
+    if is_v2:
+        values |= {
+            "KeyCount": len(items) + len(page.prefixes),
+            "StartAfter": listing.encoded(marker or None),
+            "ContinuationToken": token,
+            "NextContinuationToken": last and urlsafe_b64encode(last.encode()).decode(),
+        }
+    else:  # SDKs do not decode the prefix of this version
+        values |= {
+            "Marker": listing.encoded(marker),
+            "NextMarker": listing.encoded(last),
+            "Prefix": listing.prefix,
+        }
+    await call.respond(listing.document("ListBucketResult", items, **values))
+
+
+async def list_versions(call: Call) -> None:
+    """ListObjectVersions."""
+    listing = _Listing(call, await allow(call, "ListBucketVersions"), "max-keys")
+    marker, after_id = (
+        call.query.get("key-marker", ""),
+        checked_version(call.query.get("version-id-marker") or None),
+    )
+    await listing.fetch(Kind.VERSIONS, marker, after_id)
+    last, last_id = listing.next_markers()
+    items = [
+        element(
+            "DeleteMarker" if each.is_marker else "Version",
+            listing.described(each),
+            listing.owner(each),
+            VersionId=each.id,
+            IsLatest=each.is_latest,
+        )
+        for each in listing.page.items
+    ]
+    body = listing.document(
+        "ListVersionsResult",
+        items,
+        Name=call.target.bucket,
+        MaxKeys=listing.limit,
+        KeyMarker=listing.encoded(marker),
+        VersionIdMarker=after_id,
+        NextKeyMarker=listing.encoded(last),
+        NextVersionIdMarker=last_id,
+    )
+    await call.respond(body)
+
+
+async def list_uploads(call: Call) -> None:
+    """ListMultipartUploads."""
+    listing = _Listing(call, await allow(call, "ListBucketMultipartUploads"), "max-uploads")
+    marker, after_id = call.query.get("key-marker", ""), call.query.get("upload-id-marker", "")
+    await listing.fetch(Kind.UPLOADS, marker, after_id)
+    last, last_id = listing.next_markers()
+    items = [
+        element(
+            "Upload",
+            listing.owner(each, "Initiator"),
+            listing.owner(each),
+            Key=listing.encoded(each.key),
+            UploadId=each.id,
+            StorageClass="STANDARD",
+            Initiated=iso_time(seconds_of(each.mtime_ns)),
+        )
+        for each in listing.page.items
+    ]
+    body = listing.document(
+        "ListMultipartUploadsResult",
+        items,
+        Bucket=call.target.bucket,
+        MaxUploads=listing.limit,
+        KeyMarker=listing.encoded(marker),
+        UploadIdMarker=after_id,
+        NextKeyMarker=listing.encoded(last),
+        NextUploadIdMarker=last_id,
+    )
+    await call.respond(body)

@@ -1,0 +1,120 @@
+"""PutObject, and the steps that all writes share: fill an unnamed file, then have the master name it."""
+
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+
+from wormfs.client.filesystem import Handle
+from wormfs.core.errors import NotFoundError, S3Error
+from wormfs.core.limits import INLINE_MAX_BYTES
+from wormfs.core.objects.documents import not_implemented
+from wormfs.core.objects.records import ObjectRecord, pack_record
+from wormfs.fs.objects import inline_extents, unnamed_file
+from wormfs.rpc import methods as m
+from wormfs.rpc.v1 import objects_pb2 as pb
+from wormfs.s3.api.acls import has_acl_headers, owner_and_acl
+from wormfs.s3.api.headers import ENCRYPTION, header_tags, state_headers, stored_headers, write_condition
+from wormfs.s3.api.locks import LOCK_HEADERS, requested_lock
+from wormfs.s3.call import Call
+from wormfs.s3.checksums import checksum_headers
+from wormfs.s3.payload import Payload
+from wormfs.s3.permit import Permit, allow
+
+PUT_MAX_BYTES = 5 << 40
+
+
+async def allow_write(call: Call) -> Permit:
+    """Check the right to write the key. Some headers are checked against the bucket's present settings."""
+    headers = call.headers
+    depends = has_acl_headers(headers) or not headers.keys().isdisjoint((ENCRYPTION, *LOCK_HEADERS))
+    permit = await allow(call, "PutObject", fresh=depends)
+    if ENCRYPTION in headers and not (headers[ENCRYPTION] == "AES256" and permit.bucket.details.encrypted):
+        raise not_implemented("encryption of single objects: use a share that was made with --encrypted")
+    if "versionId" in call.query or ("partNumber" in call.query and "uploadId" not in call.query):
+        raise S3Error.of("InvalidArgument", "a write takes no versionId, and partNumber only with uploadId")
+    return permit
+
+
+async def new_record(call: Call, permit: Permit) -> ObjectRecord:
+    """What the headers say of a new object."""
+    owner, acl = await owner_and_acl(call, permit)
+    return ObjectRecord(
+        owner=owner, acl=acl, headers=stored_headers(call.headers), tags=header_tags(call.headers)
+    )
+
+
+def new_request(call: Call, permit: Permit) -> pb.PutObjectRequest:
+    """The command for a new object, still without content and record."""
+    condition, lock = write_condition(call.headers), requested_lock(call.headers, permit)
+    return pb.PutObjectRequest(key=permit.key.encode(), condition=condition, lock=lock)
+
+
+@asynccontextmanager
+async def new_file(permit: Permit, request: pb.PutObjectRequest) -> AsyncIterator[Handle]:
+    """An unnamed file as the request's content. Fails early if the request could not succeed."""
+    condition = request.condition if request.HasField("condition") else None
+    question = pb.FindObjectRequest(key=request.key, to_write=True, condition=condition)
+    async with AsyncExitStack() as stack:
+        while True:
+            place = await permit.ask(m.METADATA_FIND_OBJECT, question)
+            try:
+                handle = await stack.enter_async_context(
+                    unnamed_file(permit.client, place.directory, place.uid)
+                )
+                break
+            except NotFoundError:  # an implicit directory went with its last key
+                continue
+        request.inode = handle.inode
+        yield handle
+
+
+async def commit(
+    call: Call, permit: Permit, request: pb.PutObjectRequest, record: ObjectRecord
+) -> pb.ObjectOutcome:
+    """Have the master decide. When this returns, the object is durable."""
+    request.record = pack_record(record)
+    outcome = await permit.ask(m.METADATA_PUT_OBJECT, request)
+    if not request.part:
+        record = record._replace(version=outcome.id)
+        call.reply_headers |= state_headers(
+            permit.bucket, permit.key, record, request.size_bytes, outcome.time_ns
+        )
+    return outcome
+
+
+async def store(
+    call: Call, permit: Permit, request: pb.PutObjectRequest, record: ObjectRecord, payload: Payload
+) -> None:
+    """Store a body as an object or a part, and set the headers of the response."""
+    async with AsyncExitStack() as stack:
+        client = permit.client
+        if payload.length_bytes is not None and payload.length_bytes <= INLINE_MAX_BYTES:
+            request.extents.extend(
+                await inline_extents(client, permit.bucket.share, await payload.read_all())
+            )
+        else:
+            handle = await stack.enter_async_context(new_file(permit, request))
+            client = permit.client
+            while piece := await payload.next_piece():
+                await client.write(handle, payload.size_bytes - len(piece), piece)
+                if payload.size_bytes == payload.length_bytes:
+                    await client.flush(handle)  # while the last piece is being hashed
+            await client.flush(handle)
+        request.size_bytes = payload.size_bytes
+        await commit(call, permit, request, record._replace(etag=payload.etag, checksum=payload.checksum))
+    call.reply_headers |= {"ETag": f'"{payload.etag}"'} | checksum_headers(payload.checksum)
+
+
+def check_has_length(call: Call) -> None:
+    """Without a length, a body would pass for an empty one."""
+    if call.exchange.length_bytes is None and "transfer-encoding" not in call.headers:
+        raise S3Error.of("MissingContentLength", "the request needs a Content-Length")
+
+
+async def put_object(call: Call) -> None:
+    """PutObject."""
+    permit = await allow_write(call)
+    check_has_length(call)
+    await store(
+        call, permit, new_request(call, permit), await new_record(call, permit), call.payload(PUT_MAX_BYTES)
+    )
+    await call.respond()

@@ -1,0 +1,98 @@
+"""The path of a request: parse, check the signature, route, and report errors as S3 does."""
+
+import logging
+import random
+import time
+from contextlib import ExitStack
+from functools import partial
+
+import trio
+
+from wormfs.core.errors import WormError
+from wormfs.core.objects.keys import check_key
+from wormfs.core.repeats import RepeatFilter
+from wormfs.node.visitors import OwnNode
+from wormfs.rpc.sockets import Listener
+from wormfs.s3.api.headers import check_headers
+from wormfs.s3.api.routes import find_route
+from wormfs.s3.call import Call
+from wormfs.s3.cors import VARY, cors_headers
+from wormfs.s3.http.connection import ClientGoneError
+from wormfs.s3.http.exchange import Exchange
+from wormfs.s3.http.server import TlsContext, serve_http
+from wormfs.s3.meter import Meter
+from wormfs.s3.replies import DECLARATION, element, failure_of
+from wormfs.s3.services import Services
+from wormfs.s3.signatures import find_signature
+from wormfs.s3.target import parse_target
+from wormfs.settings.node import NodeConfig
+
+log = logging.getLogger(__name__)
+_CLIENT_LEFT = 499  # for the metrics, as nginx has it
+_failures = RepeatFilter()
+
+
+async def serve(
+    config: NodeConfig, node: OwnNode, listener: Listener, tls: TlsContext | None, meter: Meter
+) -> None:
+    """Serve S3 until cancelled."""
+    services = Services(config, node)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(services.sessions.run)
+        await serve_http(listener, tls, partial(_serve_one, services, meter))
+
+
+async def _serve_one(services: Services, meter: Meter, exchange: Exchange) -> None:
+    connection, began_s, status = exchange.connection, 0.0, 0
+    connection.received_bytes = connection.sent_bytes = 0
+    exchange.reply_headers["x-amz-request-id"] = f"{random.getrandbits(64):016X}"
+    with ExitStack() as cleanup:
+        call = Call(services, exchange, cleanup)
+        try:
+            await exchange.receive_head()
+            began_s = time.perf_counter()
+            await _handle(call)
+        except ClientGoneError:
+            status = _CLIENT_LEFT
+            raise
+        except WormError as error:
+            status = await _report(call, error)
+        except Exception:
+            log.exception("S3 %s failed", call.operation)
+            status = await _report(call, WormError("the server's log has the cause"))
+        finally:
+            if began_s:
+                figures = time.perf_counter() - began_s, connection.received_bytes, connection.sent_bytes
+                meter.record(call.operation, status or exchange.status or _CLIENT_LEFT, *figures)
+
+
+async def _handle(call: Call) -> None:
+    exchange, headers, services = call.exchange, call.headers, call.services
+    target = call.target = parse_target(exchange.target, headers.get("host", ""), services.domains)
+    if "origin" in headers and target.bucket:
+        call.reply_headers |= VARY | cors_headers(
+            await services.cors_rules(target.bucket), exchange.method, headers
+        )
+    if exchange.method != "OPTIONS":  # a preflight has the signed URL of another method
+        await call.authenticate(find_signature(exchange.method, target, headers, time.time()))
+    call.operation, handler = find_route(exchange.method, target, headers)
+    check_headers(headers)
+    if target.key:
+        check_key(target.key.encode())
+    await handler(call)
+
+
+async def _report(call: Call, error: WormError) -> int:
+    """Tell the client, and return the status."""
+    exchange, (status, code, message) = call.exchange, failure_of(error)
+    if status >= 500 and status != 501 and _failures.is_news(message):
+        log.warning("S3 %s failed: %r", call.operation, message)
+    if exchange.status and not call.is_kept_alive:
+        exchange.keeps_alive = False  # a body that ends early is all that HTTP can say now
+        return status
+    if code in ("AccessDenied", "SignatureDoesNotMatch"):
+        what = f"{call.operation} {call.target.bucket}/{call.target.key}"
+        await call.services.callers.refused(call.caller, exchange.address, what, message)
+    body = element("Error", Code=code, Message=message, RequestId=call.reply_headers["x-amz-request-id"])
+    await call.respond(DECLARATION + body.encode(errors="replace"), status)
+    return status

@@ -1,0 +1,115 @@
+"""What the requests of one process share: keys, sessions, and the configuration of buckets."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cached_property, partial
+from typing import TypeVar
+
+import trio
+
+from wormfs.client.options import ClientOptions
+from wormfs.core.errors import S3Error
+from wormfs.core.lru import LruDict
+from wormfs.core.objects.access import BucketAccess
+from wormfs.core.objects.buckets import no_such_bucket
+from wormfs.core.objects.lifecycle import LifecycleRule, parse_lifecycle
+from wormfs.core.objects.records import unpack_bucket
+from wormfs.fs.sessions import SessionPool
+from wormfs.node.visitors import CALL_S, OwnNode
+from wormfs.rpc import methods as m
+from wormfs.rpc.v1.accounts_pb2 import ListAccountsRequest
+from wormfs.rpc.v1.buckets_pb2 import BucketDetails, BucketRequest
+from wormfs.s3.callers import Callers
+from wormfs.s3.cors import CorsRule, parse_cors
+from wormfs.settings.node import NodeConfig
+from wormfs.system.retry import retry
+
+T = TypeVar("T")
+NO_OWNER = "wormfs"
+"""S3 shows this owner for a share that no account has made."""
+_CACHED_S = 2.0
+"""The master refuses a request with an old revision. This limit is for changes through a mount."""
+_IDLE_S = 30.0
+_DENY_ALL = b'{"Statement": {"Effect": "Deny", "Principal": "*", "Action": "*", "Resource": "*"}}'
+_OPTIONS = ClientOptions(
+    no_master_s=30.0,
+    local_reads=False,
+    access_times=False,
+    cache_bytes=128 << 20,
+    block_cache_bytes=4 << 20,
+    ahead_bytes=1 << 20,
+    pack_cache_bytes=16 << 20,
+    readahead_stripes=2,
+    write_back_s=60.0,  # nobody sees an upload before its end, so a slow one may fill its stripes
+)
+
+
+class Bucket:
+    """A bucket's configuration at one revision."""
+
+    def __init__(self, name: str, details: BucketDetails) -> None:
+        self.name, self.details = name, details
+        self.share, self.root = details.share, details.root
+        self.record = unpack_bucket(details.record)
+        self.owner = self.record.owner or NO_OWNER
+        self.until_s = 0.0
+        try:
+            self.access = BucketAccess(name, details.documents)
+        except S3Error:  # it may have been meant to keep somebody out
+            self.access = BucketAccess(name, {"policy": _DENY_ALL})
+
+    def _parsed(self, name: str, parse: Callable[[bytes], list[T]]) -> list[T]:
+        with suppress(S3Error):
+            if name in self.details.documents:
+                return parse(self.details.documents[name])
+        return []
+
+    @cached_property
+    def cors(self) -> list[CorsRule]:
+        """Its CORS rules."""
+        return self._parsed("cors", parse_cors)
+
+    @cached_property
+    def lifecycle(self) -> list[LifecycleRule]:
+        """Its enabled lifecycle rules."""
+        return self._parsed("lifecycle", parse_lifecycle)
+
+
+class Services:
+    """`sessions.run` must be running."""
+
+    def __init__(self, config: NodeConfig, node: OwnNode) -> None:
+        self.config, self.node = config.s3, node
+        self.label = f"S3 on {config.name}"
+        self.domains = sorted(config.s3.domains, key=len, reverse=True)
+        self.callers = Callers(node)
+        self.sessions = SessionPool(lambda: node.addresses, _OPTIONS, _IDLE_S)
+        self._buckets = LruDict[str, Bucket](1000)
+
+    async def bucket(self, name: str, *, fresh: bool) -> Bucket:
+        """A bucket; with `fresh`, as the master has it now. Raises S3Error, UnavailableError."""
+        found, now_s = self._buckets.get(name), trio.current_time()
+        if found is not None and not fresh and now_s < found.until_s:
+            return found
+        if len(name) > 63:
+            raise no_such_bucket()
+        ask = partial(self.node.call, m.BUCKETS_GET_BUCKET, BucketRequest(name=name))
+        details = await retry(ask, pause_s=0.2, limit_s=CALL_S)
+        if found is None or found.details != details:
+            found = Bucket(name, details)
+        found.until_s = now_s + _CACHED_S
+        self._buckets.put(name, found)
+        return found
+
+    async def cors_rules(self, name: str) -> list[CorsRule]:
+        """A bucket's rules now; none if it does not exist."""
+        with suppress(S3Error):
+            return (await self.bucket(name, fresh=True)).cors
+        return []
+
+    async def accounts(self) -> set[str]:
+        """The names of all accounts."""
+        return {
+            each.name
+            for each in (await self.node.call(m.ACCOUNTS_LIST_ACCOUNTS, ListAccountsRequest())).accounts
+        }

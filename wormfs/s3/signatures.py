@@ -1,0 +1,226 @@
+"""AWS signatures in headers, URLs and forms: version 4, and version 2, which boto3 still presigns with."""
+
+import hmac
+import re
+from base64 import b64encode
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
+from functools import lru_cache
+from hashlib import sha256
+from typing import NamedTuple
+from urllib.parse import quote
+
+from wormfs.core.errors import S3Error
+from wormfs.core.objects.documents import integer, not_implemented
+from wormfs.s3.target import Target, decoded
+
+V4 = "AWS4-HMAC-SHA256"
+UNSIGNED = "UNSIGNED-PAYLOAD"
+EMPTY_SHA256 = sha256().hexdigest()
+SKEW_MAX_S = 15 * 60
+EXPIRES_MAX_S = 7 * 86_400
+V2_PARAMETERS = frozenset(("AWSAccessKeyId", "Expires", "Signature", "content-md5", "content-type"))
+LIST_PARAMETERS = frozenset(
+    "bucket-region continuation-token delimiter encoding-type fetch-owner key-marker list-type marker "  # noqa: SIM905
+    "max-buckets max-keys max-parts max-uploads part-number-marker prefix start-after upload-id-marker "
+    "version-id-marker".split()
+)
+"""Version 2 does not sign these."""
+_CREDENTIAL = re.compile(r"([^/]+)/([0-9]{8}/[ -.0-~]{0,63}/s3/aws4_request)")
+_STAMP = re.compile(r"[0-9]{8}T[0-9]{6}Z")
+_SPACES = re.compile(r"[ \t]{2,}|\t")
+
+
+def mismatch() -> S3Error:
+    """The error for a wrong signature."""
+    return S3Error.of("SignatureDoesNotMatch", "the signature is wrong: check the secret key")
+
+
+@lru_cache(maxsize=1024)
+def _signing_key(secret: str, scope: str) -> bytes:
+    key = f"AWS4{secret}".encode()
+    for part in scope.split("/"):
+        key = hmac.digest(key, part.encode(), "sha256")
+    return key
+
+
+class Signature(NamedTuple):
+    """What a request claims. `scope` is empty in version 2."""
+
+    access_key: str
+    value: str
+    texts: Callable[[], Iterable[str]]
+    """What the client may have signed. Clients differ in how they write the path."""
+    scope: str = ""
+    stamp: str = ""
+
+    def check(self, secret: str) -> None:
+        """Raise S3Error unless it was made with this secret."""
+        for text in self.texts():
+            signed = text.encode("latin-1", "replace")
+            if self.scope:
+                expected = hmac.digest(_signing_key(secret, self.scope), signed, "sha256").hex().encode()
+            else:
+                expected = b64encode(hmac.digest(secret.encode(), signed, "sha1"))
+            if hmac.compare_digest(expected, self.value.encode()):
+                return
+        raise mismatch()
+
+    def chained(self, kind: str, hashes: str, value: str) -> "Signature":
+        """The signature of the next chunk (`kind` PAYLOAD), or of the TRAILER."""
+        text = f"{V4}-{kind}\n{self.stamp}\n{self.scope}\n{self.value}\n{hashes}"
+        return self._replace(value=value, texts=lambda: (text,))
+
+
+def find_signature(method: str, target: Target, headers: dict[str, str], now_s: float) -> Signature | None:
+    """The signature, if it is well-formed and in time; None if there is none. Raises S3Error.
+
+    Adds the `x-amz-` parameters of a presigned URL to `headers`.
+    """
+    query, given = target.query, headers.get("authorization")
+    if "X-Amz-Algorithm" in query or "AWSAccessKeyId" in query:
+        if given is not None:
+            raise S3Error.of(
+                "InvalidArgument", "a request has its signature in the URL or in a header, not both"
+            )
+        sent = dict(headers)
+        headers |= {
+            name.lower(): as_header(query[name]) for name in query if name.lower().startswith("x-amz-")
+        }
+        if "X-Amz-Algorithm" in query:
+            return _presigned_v4(method, target, sent, now_s)
+        expires = query.get("Expires", "")
+        _check_unexpired(integer(expires, "Expires", code="AccessDenied"), now_s)
+        return _v2(method, target, headers, query["AWSAccessKeyId"], query.get("Signature", ""), expires)
+    if not given:
+        return None
+    scheme, _, rest = given.partition(" ")
+    if scheme != V4 and (scheme != "AWS" or ":" not in rest):
+        raise S3Error.of("InvalidArgument", f"the Authorization header must have a signature of type {V4}")
+    signed_s, stamp = _signed_at(headers.get("x-amz-date", headers.get("date", "")))
+    if abs(signed_s - now_s) > SKEW_MAX_S:
+        raise S3Error.of("RequestTimeTooSkewed", "the clocks of client and server differ by over 15 minutes")
+    if scheme == "AWS":
+        access_key, _, value = rest.rpartition(":")
+        return _v2(
+            method, target, headers, access_key, value, "" if "x-amz-date" in headers else headers["date"]
+        )
+    fields = dict([each.strip().partition("=")[::2] for each in rest.split(",")])
+    # curl leaves the header out of a request without a body. The payload is then checked to be empty.
+    return _v4(
+        method, target, headers, fields, stamp, headers.setdefault("x-amz-content-sha256", EMPTY_SHA256)
+    )
+
+
+def form_signature(fields: Mapping[str, str]) -> Signature | None:
+    """The signature of a POST form's policy. Raises S3Error."""
+    if fields.keys().isdisjoint(("policy", "awsaccesskeyid", "x-amz-credential")):
+        return None
+    try:
+        texts = (fields["policy"],)
+        if "x-amz-credential" not in fields:
+            return Signature(fields["awsaccesskeyid"], fields["signature"], lambda: texts)
+        access_key, scope = _credential(fields["x-amz-credential"], fields["x-amz-date"])
+        return Signature(access_key, fields["x-amz-signature"], lambda: texts, scope)
+    except KeyError as error:
+        raise S3Error.of("InvalidArgument", f"a signed form needs the field {error}") from None
+
+
+def as_header(text: str) -> str:
+    """Text as the value of a header: one character for each byte of its UTF-8."""
+    return text.encode().decode("latin-1")
+
+
+def parse_http_date(text: str) -> int | None:
+    """Seconds since 1970 UTC; None if it is no date."""
+    try:
+        found = datetime.fromisoformat(text) if _STAMP.fullmatch(text) else parsedate_to_datetime(text)
+        return int(found.replace(tzinfo=found.tzinfo or UTC).timestamp())
+    except (ValueError, OverflowError):
+        return None
+
+
+@lru_cache(maxsize=64)
+def _signed_at(text: str) -> tuple[int, str]:
+    seconds = parse_http_date(text)
+    if seconds is None or seconds < 0:
+        raise S3Error.of("AccessDenied", "a signed request needs a valid Date or x-amz-date")
+    return seconds, datetime.fromtimestamp(min(seconds, 1 << 37), UTC).strftime("%Y%m%dT%H%M%SZ")
+
+
+def _check_unexpired(until_s: float, now_s: float) -> None:
+    if now_s >= until_s:
+        raise S3Error.of("AccessDenied", "Request has expired")
+
+
+def _credential(text: str, stamp: str) -> tuple[str, str]:
+    found = _CREDENTIAL.fullmatch(text)
+    if found is None or found[2][:8] != stamp[:8]:
+        raise S3Error.of("AuthorizationHeaderMalformed", "a credential is KEY/DATE/REGION/s3/aws4_request")
+    return found[1], found[2]
+
+
+def _presigned_v4(method: str, target: Target, headers: Mapping[str, str], now_s: float) -> Signature:
+    fields = {name.removeprefix("X-Amz-"): value for name, value in target.query.items()}
+    if fields["Algorithm"] != V4:
+        raise not_implemented(f"other signatures than {V4}")
+    signed_s, stamp = _signed_at(fields.get("Date", ""))
+    valid_s = integer(fields.get("Expires", ""), "X-Amz-Expires", code="AccessDenied")
+    if valid_s > EXPIRES_MAX_S or signed_s > now_s + SKEW_MAX_S:
+        raise S3Error.of("AccessDenied", "a presigned URL is valid from its date on, for at most 7 days")
+    _check_unexpired(signed_s + valid_s, now_s)
+    payload = fields.get("Content-Sha256") or headers.get("x-amz-content-sha256", UNSIGNED)
+    return _v4(method, target, headers, fields, stamp, payload)
+
+
+def _v4(
+    method: str,
+    target: Target,
+    headers: Mapping[str, str],
+    fields: Mapping[str, str],
+    stamp: str,
+    payload: str,
+) -> Signature:
+    access_key, scope = _credential(fields.get("Credential", ""), stamp)
+    signed = fields.get("SignedHeaders", "")
+    names = signed.split(";")
+    # Else the holder of a presigned PUT could add x-amz-copy-source, and read any object of the signer.
+    for name in ("host", *[each for each in headers if each.startswith("x-amz-")]):
+        if name not in names and name != "x-amz-content-sha256":
+            raise S3Error.of("AccessDenied", f"the header {name[:60]} is not signed")
+    if len(set(names)) < len(names):
+        raise S3Error.of("AuthorizationHeaderMalformed", "SignedHeaders names a header twice")
+
+    def texts() -> Iterator[str]:
+        pairs = [(quote(name, ""), quote(value, "")) for name, value in target.query.items()]
+        query = "&".join([f"{name}={value}" for name, value in sorted(pairs) if name != "X-Amz-Signature"])
+        lines = _SPACES.sub(" ", "".join([f"{name}:{headers.get(name, '')}\n" for name in names]))
+        for path in _spellings(target.raw_path):
+            request = f"{method}\n{path}\n{query}\n{lines}\n{signed}\n{payload}"
+            yield f"{V4}\n{stamp}\n{scope}\n{sha256(request.encode('latin-1', 'replace')).hexdigest()}"
+
+    return Signature(access_key, fields.get("Signature", ""), texts, scope, stamp)
+
+
+def _spellings(raw_path: str) -> Iterator[str]:
+    yield raw_path
+    yield quote(decoded(raw_path))
+
+
+def _v2(
+    method: str, target: Target, headers: Mapping[str, str], access_key: str, value: str, date: str
+) -> Signature:
+    def texts() -> Iterator[str]:
+        lines = [method, headers.get("content-md5", ""), headers.get("content-type", ""), date]
+        lines += [f"{name}:{headers[name]}" for name in sorted(headers) if name.startswith("x-amz-")]
+        signed = [
+            as_header(f"{name}={text}" if text else name)
+            for name, text in sorted(target.query.items())
+            if name not in V2_PARAMETERS and name not in LIST_PARAMETERS and not name.lower().startswith("x-")
+        ]
+        path = f"/{target.bucket}{target.raw_path}" if target.is_host_style else target.raw_path
+        for spelling in _spellings(path) if target.key else (path, f"{path}/"):
+            yield "\n".join([*lines, spelling + ("?" + "&".join(signed) if signed else "")])
+
+    return Signature(access_key, value, texts)
