@@ -21,6 +21,7 @@ from fuse_client.attached_names import leads_to_submount
 from fuse_client.attributes import to_statvfs
 from fuse_client.counters import traffic
 from fuse_client.errno_map import answers_errno
+from fuse_client.file_sizes import FileSizes
 from fuse_client.first_pages import FirstPages
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import flags_of_read, flags_of_write, times_set_to_now
@@ -58,12 +59,14 @@ class MountOperations(pyfuse3.Operations):
         self,
         filesystem: "FileSystem",
         tables: KernelTables,
+        sizes: FileSizes,
         first_pages: FirstPages | None = None,
         flags: Collection[str] = (),
     ) -> None:
         """`flags`: the options of mount(8)."""
         self.syncs_names = "dirsync" in flags or "sync" in flags  # the kernel leaves that to the file system
         self._filesystem = filesystem
+        self.sizes = sizes
         self._first_pages = first_pages
         self._changing = tables.changing
         self._lookups = tables.lookups
@@ -73,6 +76,7 @@ class MountOperations(pyfuse3.Operations):
         self._directories = tables.directories
         self._pages = tables.pages
         self._stale_names = tables.stale_names
+        self._invalidated = tables.invalidated
         self._last_changed = tables.last_changed
         self.reads = Reads(
             filesystem,
@@ -122,6 +126,7 @@ class MountOperations(pyfuse3.Operations):
         """As `forget`, but synchronous. `inodes`: pairs of an inode and the number of lookups to subtract."""
         gone = self._lookups.subtract(inodes)
         if gone:
+            self._invalidated.difference_update(gone)
             for inode in self._last_changed.keys() & gone:
                 del self._last_changed[inode]
             if self._first_pages is not None:
@@ -215,7 +220,7 @@ class MountOperations(pyfuse3.Operations):
         """An inode's attributes."""
         if inode in self._stale_names.barriers:
             await self._stale_names.wait(inode, ctx.pid)
-        return self.reads.show(await self._filesystem.getattr(inode))
+        return self.reads.show(await self.sizes.getattr(inode))
 
     @answers_errno
     async def setattr(
@@ -255,6 +260,7 @@ class MountOperations(pyfuse3.Operations):
             ctime_ns=pack_time(attr.st_ctime_ns) if fields.update_ctime else None,
             touch=touch,
         )
+        self.sizes.attributes_set(inode)
         return self.reads.show(entry)
 
     @answers_errno
@@ -279,6 +285,7 @@ class MountOperations(pyfuse3.Operations):
         handle = opened.handle
         keeps = self._filesystem.pages.opened(handle)
         given = self._first_pages is not None and self._first_pages.give(handle)
+        self.sizes.opened(handle.inode)
         opened.was_cached = given or keeps
         return opened.was_cached
 
@@ -296,6 +303,7 @@ class MountOperations(pyfuse3.Operations):
             if flags & os.O_TRUNC:
                 await take_set_id(self._filesystem, inode, ctx)
             handle = await self._filesystem.open(inode, flags)
+        await self.sizes.prepare_open(inode)
         await self._close_unheard(handle)
         return self._opened(OpenFile(handle, loses_set_id))
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from pyfuse3 import FUSEError
 
 from fuse_client.attributes import ST_BLOCK_BYTES, ReplyPacker, io_size_bytes, split_time, to_statvfs
+from fuse_client.file_sizes import FileSizes
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import Opcode, RawRequest, answers
 from fuse_client.tables import OpenFile
@@ -51,9 +52,10 @@ def _is_of_flags(body: bytes) -> bool:
 class InodeHandlers:
     """One mount's handlers."""
 
-    def __init__(self, filesystem: "FileSystem", tables: KernelTables) -> None:
+    def __init__(self, filesystem: "FileSystem", tables: KernelTables, sizes: FileSizes) -> None:
         self._filesystem = filesystem
         self._tables = tables
+        self._sizes = sizes
 
     @answers(Opcode.STATFS)
     async def statfs(self, request: RawRequest) -> bytes:
@@ -79,13 +81,14 @@ class InodeHandlers:
         )
         self._tables.lookups.add(handle.inode)
         self._filesystem.pages.opened(handle)
+        self._sizes.opened(handle.inode)
         number = self._tables.files.add(OpenFile(handle, request.uid != 0))
         return ReplyPacker(self._filesystem.access_times).entry(entry) + _OPEN_OUT.pack(number, 0, 0)
 
     @answers(Opcode.STATX)
     async def statx(self, request: RawRequest) -> bytes:
         """The kernel sends STATX instead of GETATTR when a program asks for the birth time."""
-        entry = await self._filesystem.getattr(request.inode)
+        entry = await self._sizes.getattr(request.inode)
         if request.inode in self._tables.stale_names.barriers:
             entry = replace(entry, cache_s=0.0)
         return _pack_statx(entry, self._filesystem.access_times.of(entry.attributes))

@@ -64,13 +64,15 @@ class MountKernelCache:
         self._notifier: KernelNotifier | None = None
         self._threads = trio.CapacityLimiter(_THREADS)
         self._page_threads = trio.CapacityLimiter(_PAGE_THREADS)
+        self._size_threads = trio.CapacityLimiter(_THREADS)  # they may wait for those of a recall
         tables.drop_attributes = self.drop_attributes
         self._used = UsedInodes(tables.lookups, point, self._threads)
 
     def attach(self, notifier: KernelNotifier | None) -> None:
         """The kernel is connected. None: the mount has ended, and the kernel has dropped its cache."""
         before, self._notifier = self._notifier, notifier
-        if before is not None and not (self._threads.borrowed_tokens or self._page_threads.borrowed_tokens):
+        limiters = (self._threads, self._page_threads, self._size_threads)
+        if before is not None and not any(each.borrowed_tokens for each in limiters):
             before.close()
 
     def is_heard(self) -> bool:
@@ -97,6 +99,7 @@ class MountKernelCache:
             listing.note((inode,))
         if self._notifier is None or inode not in self._tables.lookups:
             return None
+        self._tables.invalidated.add(inode)
         return partial(self._notifier.invalidate_inode, inode, data=data)
 
     async def invalidate_inode(self, inode: int, data: bool) -> None:
@@ -182,6 +185,26 @@ class MountKernelCache:
         except OSError as error:
             _log.info("the kernel did not take the content of inode %d: %s", inode, error.strerror)
             return False
+
+    async def extend(self, inode: int, size_bytes: Callable[[], int], *, drop_pages: bool) -> None:
+        """Raise the kernel's size of a file, if it is smaller. No recall may wait for this.
+
+        `size_bytes` is called at the last moment, in a thread.
+        """
+        notifier = self._notifier
+        if notifier is None:
+            return
+
+        def run() -> None:
+            if drop_pages:
+                notifier.invalidate_inode(inode, data=True)
+            if wanted_bytes := size_bytes():
+                notifier.extend(inode, wanted_bytes)
+
+        try:
+            await trio.to_thread.run_sync(run, abandon_on_cancel=True, limiter=self._size_threads)
+        except OSError:
+            _log.exception("the kernel did not take the size of inode %d", inode)
 
     async def invalidate_entry(self, parent: int, name: bytes) -> None:
         """Drop a name of a directory. No path that a program resolves afterwards uses the old entry."""

@@ -20,6 +20,8 @@ class KernelTables:
         self.stale_names = StaleNames(self.directories)
         self.last_changed: dict[int, Sequence[tuple[int, bytes]]] = {}
         """By directory: the names of this mount's last removal or rename there."""
+        self.invalidated: set[int] = set()
+        """Known inodes whose size in the kernel may be old at their next open (file_sizes.py)."""
         self.drop_attributes: Callable[[int], None] = lambda _: None  # from the kernel's cache, at once
 
     @contextmanager

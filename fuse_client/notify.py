@@ -7,6 +7,7 @@ freed while a call is stuck in the kernel, and they know no FUSE_NOTIFY_PRUNE.
 
 import contextlib
 import errno
+import mmap
 import os
 import re
 import struct
@@ -24,6 +25,7 @@ _INODE = struct.Struct("=Qqq")  # inode, offset, length; length 0 to the end, of
 _CONTENT = struct.Struct("=QQII")  # inode, offset, length, 0; the bytes follow
 _INODES = struct.Struct("=IIQ")  # count, 0, 0; the inodes follow
 _ENTRY = struct.Struct("=QII")  # parent, name length, flags
+_UNREADABLE_BYTE = mmap.mmap(-1, 1, mmap.MAP_PRIVATE, prot=0)
 
 # The kernel does not know the inode or name (ENOENT, ENOTDIR), or the mount is gone: nothing is cached.
 _NOTHING_CACHED = frozenset(
@@ -65,6 +67,18 @@ class KernelNotifier:
         """
         return self._send(_STORE, _CONTENT.pack(inode, 0, len(content), 0), content)
 
+    def extend(self, inode: int, size_bytes: int) -> None:
+        """Raise the kernel's size of a file, if it is smaller. Blocks while the last page is locked.
+
+        Only a store of at least one byte does that, and a real byte could overwrite a program's newer one.
+        The kernel sets the size before it copies (fuse_notify_store), so it gets a byte that it cannot read.
+        """
+        try:
+            self._send(_STORE, _CONTENT.pack(inode, size_bytes - 1, 1, 0), _UNREADABLE_BYTE)
+        except OSError as error:
+            if error.errno != errno.EFAULT:
+                raise
+
     def invalidate_entry(self, parent: int, name: bytes) -> bool:
         """Drop a name; False when the kernel does not know it. Blocks while the directory is locked."""
         return self._send(_INVAL_ENTRY, _ENTRY.pack(parent, len(name), 0) + name + b"\0")
@@ -85,7 +99,7 @@ class KernelNotifier:
                 self._has_prune = False
         return self._has_prune
 
-    def _send(self, code: int, body: bytes, content: bytes = b"") -> bool:
+    def _send(self, code: int, body: bytes, content: bytes | mmap.mmap = b"") -> bool:
         header = _HEADER.pack(_HEADER.size + len(body) + len(content), code, 0)
         try:
             os.writev(self._descriptor, (header, body, content))

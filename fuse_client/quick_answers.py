@@ -48,6 +48,8 @@ class QuickAnswers:
         self._lacks = filesystem.known_missing
         self._keeps_cache = operations.keeps_cache
         self._may_fill = filesystem.pages.may_fill
+        self._is_current = operations.sizes.is_current
+        self._may_open = operations.sizes.may_open
         self._reads = operations.reads
         self._forget = operations.forget_now
         self._lookups = tables.lookups
@@ -76,11 +78,15 @@ class QuickAnswers:
     def getattr(self, inode: int, body: bytes) -> Answer:
         """Return an inode's attributes."""
         entry = self._filesystem.known_attributes(inode)
-        return None if entry is None or inode in self._barriers else self._pack.attributes(entry)
+        if entry is None or inode in self._barriers or not self._is_current(inode):
+            return None
+        return self._pack.attributes(entry)
 
     @answers_at_once(Opcode.OPEN)
     def open(self, inode: int, body: bytes) -> Answer:
         """Open a file for reading."""
+        if not self._may_open(inode):
+            return None
         handle = self._filesystem.known_open(inode, *_OPEN_IN.unpack_from(body))
         if handle is None:
             return None

@@ -168,6 +168,7 @@ class QuickChanges:
         if row is None:
             return None
         self._tables.changed((inode,))
+        self._operations.sizes.attributes_set(inode)
         return self._when_sent(self._pack.attributes(self._own.entry(row, self._cache_s())))
 
     @answers_at_once(Opcode.FLUSH)

@@ -20,6 +20,7 @@ import pyfuse3
 import trio
 
 from fuse_client import device, native, raw_requests
+from fuse_client.file_sizes import FileSizes
 from fuse_client.first_pages import FirstPages
 from fuse_client.handlers import MountOperations
 from fuse_client.hole_handlers import HoleHandlers
@@ -96,7 +97,11 @@ async def serve_mount(settings: MountSettings, on_ready: Callable[[], None]) -> 
             await filesystem.getattr(ROOT_INODE)
             scope.deadline = math.inf
             operations = MountOperations(
-                filesystem, tables, FirstPages(filesystem, kernel.store), settings.flags
+                filesystem,
+                tables,
+                FileSizes(filesystem, tables, kernel),
+                FirstPages(filesystem, kernel.store),
+                settings.flags,
             )
             device.attach(
                 operations,
@@ -139,7 +144,7 @@ def _raw_handlers(
     handlers: list[object] = [
         HoleHandlers(filesystem, tables, kernel),
         LockHandlers(filesystem.locks, filesystem.pages, tables),
-        InodeHandlers(filesystem, tables),
+        InodeHandlers(filesystem, tables, operations.sizes),
     ]
     if options.request_reader and native.requests is not None:
         handlers += [kind(filesystem, tables, operations) for kind in (QuickAnswers, QuickListings)]

@@ -48,6 +48,7 @@ class MemoryFileSystem:
         self.failure: Exception | None = None
         self.access_times = AccessTimes(cast(Session, None), kept=False)
         self.locks = None  # lock handlers are created, but never called
+        self.inodes = SimpleNamespace(states={})
         self.pages = SimpleNamespace(opened=lambda handle: handle.keep_cache, may_fill=lambda _: True)
         self._inodes: dict[int, _Inode] = {}
         self._next = ROOT_INODE

@@ -9,7 +9,9 @@ from typing import Any
 import trio
 
 from fuse_client import device
+from fuse_client.file_sizes import FileSizes
 from fuse_client.handlers import MountOperations
+from fuse_client.inode_handlers import InodeHandlers
 from fuse_client.kernel_cache import MountKernelCache
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.quick_answers import QuickAnswers
@@ -40,6 +42,7 @@ async def mount_memory(
     raw_handlers: Sequence[object] = (),
     *,
     answers_at_once: bool = False,
+    statx: bool = False,
     flags: Sequence[str] = (),
 ) -> AsyncIterator[Mounted]:
     """Mount at `point` during the block. `answers_at_once`: also answer through the `known_` methods."""
@@ -47,9 +50,11 @@ async def mount_memory(
     made = filesystem or MemoryFileSystem()
     tables = KernelTables()
     kernel = MountKernelCache(tables, point)
-    operations = MountOperations(made.port, tables, flags=flags)
+    operations = MountOperations(made.port, tables, FileSizes(made.port, tables, kernel), flags=flags)
     if answers_at_once:
         raw_handlers = (*raw_handlers, QuickAnswers(made.port, tables, operations))
+    if statx:
+        raw_handlers = (*raw_handlers, InodeHandlers(made.port, tables, operations.sizes))
     device.attach(operations, point, source="wormfs:memory", read_only=False, flags=flags)
     ready = trio.Event()
     async with trio.open_nursery() as nursery:

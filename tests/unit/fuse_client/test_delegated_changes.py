@@ -12,6 +12,7 @@ from typing import cast
 import pyfuse3
 import pytest
 
+from fuse_client.file_sizes import FileSizes
 from fuse_client.handlers import FETCHED_ANEW_MAX, MountOperations
 from fuse_client.kernel_cache import MountKernelCache
 from fuse_client.kernel_tables import KernelTables
@@ -109,7 +110,8 @@ class Mount:
     def __init__(self) -> None:
         self.filesystem = RepliesFileSystem()
         self.tables = KernelTables()
-        self.operations = MountOperations(self.filesystem.port, self.tables)
+        sizes = FileSizes(self.filesystem.port, self.tables, MountKernelCache(self.tables, Path()))
+        self.operations = MountOperations(self.filesystem.port, self.tables, sizes)
         self.inodes: dict[bytes, int] = {}
         self.listing = OpenDirectory(ROOT_INODE)
         self._number = self.tables.listings.add(self.listing)

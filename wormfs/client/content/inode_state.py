@@ -19,6 +19,7 @@ import trio
 
 from wormfs.client.content.inode_gate import InodeGate
 from wormfs.client.content.inode_leases import InodeLeases
+from wormfs.client.content.kernel_attributes import KernelAttributes
 from wormfs.client.content.kernel_pages import KernelPages
 from wormfs.client.content.patch_map import NO_PATCHES, Patches, PatchPage
 from wormfs.client.content.pieces import DirtyStripe, Piece, lay_spans, overlay, total_bytes
@@ -107,6 +108,7 @@ class InodeState:
         "failure",
         "gate",
         "inode",
+        "kernel_attributes",
         "kernel_pages",
         "leases",
         "lost",
@@ -131,6 +133,7 @@ class InodeState:
         self.inode = attributes.inode
         self.leases = InodeLeases()
         self.gate = InodeGate()
+        self.kernel_attributes: KernelAttributes | None = None  # if a kernel has opened the file
         self.kernel_pages: KernelPages | None = None  # if programs may have mapped the file
         self.attributes = attributes  # as the master sent them last
         self.size_bytes = attributes.size_bytes  # including dirty data
@@ -216,6 +219,7 @@ class InodeState:
 
     def adopt_attributes(self, attributes: types_pb2.Attributes) -> None:
         """Take the master's attributes. The size still includes dirty data."""
+        old, old_bytes = self.attributes, self.size_bytes
         self.attributes = attributes
         self.size_bytes = attributes.size_bytes
         size = attributes.stripe_size_bytes
@@ -228,6 +232,8 @@ class InodeState:
                 index = max(self.storing, key=lambda each: (self.storing[each].dirty.end_bytes > 0, each))
             if end := self.storing[index].dirty.end_bytes:
                 self.size_bytes = max(self.size_bytes, index * size + end)
+        if self.kernel_attributes is not None:
+            self.kernel_attributes.note(old, attributes, self.size_bytes - old_bytes)
 
     @property
     def local_mtime_ns(self) -> int:
