@@ -83,3 +83,12 @@ def test_an_open_server_reports_a_taken_port_and_keeps_its_key(short_folder):
         assert "AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY={}\n".format(*s3.key) in run_well(*up)
         _served(s3).close()
         assert s3.log().count('message="S3 is not served') == 1
+
+
+@pytest.mark.unsampled
+def test_dev_up_fails_if_no_process_can_start(short_folder):
+    with (
+        pytest.raises(AssertionError, match="S3 processes have ended"),
+        s3_cluster(short_folder() / "c", cert_file="/gone", key_file="/gone"),
+    ):
+        pass

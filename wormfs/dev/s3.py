@@ -7,7 +7,6 @@ import trio
 
 from wormfs.core.errors import ConfigError, ExistsError, UnavailableError, UnknownCallerError
 from wormfs.dev.layout import DevFolder
-from wormfs.node.children.s3_figures import PORT_REMEDY
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import s3_keys_pb2 as pb
@@ -59,9 +58,9 @@ async def _check_listening(address: str, gateway_count: int) -> None:
     async with open_connection([address], timeout_s=_WAIT_S) as connection:
         status = (await connection.call(m.CLUSTER_GET_STATUS, GetStatusRequest(), timeout_s=_WAIT_S)).message
     for each in status.s3_gateways:
-        if each.remedy == PORT_REMEDY:
+        if each.problem and not each.has_started:
             raise ConfigError(f"the cluster runs, but on {each.node}, {each.problem}; {each.remedy}")
-    if sum(bool(each.process_count) for each in status.s3_gateways) < gateway_count:
+    if sum(each.has_started for each in status.s3_gateways) < gateway_count:
         raise UnavailableError("the cluster runs, but its S3 gateway does not: see the logs of the nodes")
 
 

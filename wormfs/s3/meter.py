@@ -55,10 +55,12 @@ class Meter:
 
     async def keep_reporting(self, node: OwnNode) -> None:
         """Report until cancelled. A failed report is not repeated, because it might then count twice."""
+        is_known = False  # the first report tells the node that this process serves
         while True:
-            await trio.sleep(_REPORT_EVERY_S)
-            if self._counts:
+            if self._counts or not is_known:
                 try:
                     await node.call(m.S3GATEWAYS_ADD_S3_COUNTS, self.take())
+                    is_known = True
                 except WormError as error:
                     log.debug("some requests are missing from the metrics: %s", error.message)
+            await trio.sleep(_REPORT_EVERY_S)

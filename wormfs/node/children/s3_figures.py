@@ -54,6 +54,7 @@ class S3Figures:
         self._recent_exits, self._recent_requests, self._recent_failures = _Recent(), _Recent(), _Recent()
         self.port_problem = ""
         self._process_count = 0
+        self._has_started = False
         self._exit_count = 0
         self._requests = Counter[tuple[str, int]]()
         self._timings = defaultdict[str, Timing](Timing)
@@ -88,6 +89,7 @@ class S3Figures:
 
     def add(self, report: pb.S3Counts) -> None:
         """Add the report of a process."""
+        self._has_started = True
         for count in report.counts:
             timing = self._timings[count.operation]
             for index, more in enumerate(count.buckets[: len(timing.buckets)]):
@@ -110,6 +112,7 @@ class S3Figures:
             endpoint=config.s3_endpoint,
             region=config.s3.region,
             process_count=self._process_count,
+            has_started=self._has_started,
         )
         if self.port_problem:
             report.problem, report.remedy = self.port_problem, PORT_REMEDY

@@ -580,6 +580,7 @@ COMMENTS = {
     'S3Gateway.process_count': 'that run now',
     'S3Gateway.problem': 'for people; empty: it has none',
     'S3Gateway.remedy': 'what to do about it',
+    'S3Gateway.has_started': 'a process has got as far as to serve',
     'RetentionLock': 'What keeps a file or a snapshot.',
     'RetentionLock.mode': 'unspecified: it has no date',
     'RetentionLock.until_ns': 'nanoseconds since 1970 UTC',

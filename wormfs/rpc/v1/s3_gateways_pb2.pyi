@@ -42,17 +42,19 @@ class S3Refusal(_message.Message):
     def __init__(self, name: _Optional[str] = ..., address: _Optional[str] = ..., what: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class S3Gateway(_message.Message):
-    __slots__ = ("node", "endpoint", "region", "process_count", "problem", "remedy")
+    __slots__ = ("node", "endpoint", "region", "process_count", "problem", "remedy", "has_started")
     NODE_FIELD_NUMBER: _ClassVar[int]
     ENDPOINT_FIELD_NUMBER: _ClassVar[int]
     REGION_FIELD_NUMBER: _ClassVar[int]
     PROCESS_COUNT_FIELD_NUMBER: _ClassVar[int]
     PROBLEM_FIELD_NUMBER: _ClassVar[int]
     REMEDY_FIELD_NUMBER: _ClassVar[int]
+    HAS_STARTED_FIELD_NUMBER: _ClassVar[int]
     node: str
     endpoint: str
     region: str
     process_count: int
     problem: str
     remedy: str
-    def __init__(self, node: _Optional[str] = ..., endpoint: _Optional[str] = ..., region: _Optional[str] = ..., process_count: _Optional[int] = ..., problem: _Optional[str] = ..., remedy: _Optional[str] = ...) -> None: ...
+    has_started: bool
+    def __init__(self, node: _Optional[str] = ..., endpoint: _Optional[str] = ..., region: _Optional[str] = ..., process_count: _Optional[int] = ..., problem: _Optional[str] = ..., remedy: _Optional[str] = ..., has_started: _Optional[bool] = ...) -> None: ...
