@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import expect
 
-from tests.admin_site import PASSWORD, Site, ok, refused
+from tests.admin_site import PASSWORD, Site, ok, put, refused
 from tests.s3.clusters import s3_cluster
 from tests.web.tab import open_tab
 from tests.web.test_user_pages import picture
@@ -12,6 +12,19 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.v1.s3_keys_pb2 import FindS3KeyRequest
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+
+
+def _manage_buckets(tab, site):
+    for name in ("photos", "backups", "mistake"):
+        tab.do("Create a bucket", {"Name": name, "Object lock": name == "backups"})
+    ok(put(site.admin, "/photos/beach.raw", bytes(810 << 10)))
+    tab.do("Delete mistake")
+    expect(tab.card("Buckets").get_by_role("row")).to_contain_text(["Name", "object lock", "810 KiB"])
+    with tab.failing("status of 4"):
+        expect(tab.submit("Delete photos").get_by_role("alert")).to_be_visible()
+        picture(tab, "s3-not-empty")
+        tab.close_dialog()
+    assert [each["name"] for each in ok(site.admin.get("/buckets"))["buckets"]] == ["backups", "photos"]
 
 
 def test_an_admin_manages_everything_and_a_user_the_own_keys(browser, short_folder):
@@ -23,6 +36,7 @@ def test_an_admin_manages_everything_and_a_user_the_own_keys(browser, short_fold
         anna = site.new_user("anna", uid=1000)
         tab.go("s3")
         expect(tab.card("Endpoints")).to_contain_text(s3.endpoint)
+        _manage_buckets(tab, site)
         tab.do("Create an S3 key", {"Name": "anna/viewer", "Read only": True})
         picture(tab, "s3-key")
         shown = dict(line.removeprefix("export ").split("=") for line in tab.copied().splitlines())
@@ -37,6 +51,8 @@ def test_an_admin_manages_everything_and_a_user_the_own_keys(browser, short_fold
         tab.log_in("anna", PASSWORD)
         expect(tab.card("Your keys")).to_contain_text("anna/viewer")
         expect(tab.card("Your keys")).not_to_contain_text("s3/dev")
+        expect(tab.card("Buckets")).to_contain_text("photos")
+        expect(tab.card("Buckets").get_by_role("button")).to_have_count(0)
         tab.do("Create an S3 key", {"Name": "restic"})
         tab.close_dialog()
         tab.do("Revoke anna/viewer")

@@ -5,6 +5,7 @@ import { html } from "../core/view.js";
 import { ask, showToCopy } from "../ui/dialogs.js";
 import { Button, Card, Loaded, Notice, Page, Table } from "../ui/parts.js";
 import { ONE_SHARE, READ_ONLY, VALID } from "./access-parts.js";
+import { Buckets } from "./s3-buckets.js";
 
 const TEN_YEARS_S = 3653 * 86400;
 const keysRoute = () => (may("administer") ? "/s3-keys" : "/account/s3-keys");
@@ -78,6 +79,7 @@ export function S3({ state }) {
     <${Page} title="S3">
       ${problems.map(({ text, remedy }) => html`<${Notice} tone="warn" text=${text} remedy=${remedy} />`)}
       ${loaded.data && html`<${Endpoints} endpoints=${loaded.data.endpoints} troubled=${problems.length > 0} />`}
+      <${Buckets} />
       <${Card} title=${title} hint="S3 clients sign their requests with a key."
         actions=${html`<${Button} icon="plus" onClick=${createKey}>Create an S3 key<//>`}>
         <${Loaded} of=${loaded}>${({ keys }) => html`
