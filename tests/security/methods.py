@@ -23,6 +23,7 @@ FOR_BOUND_MACHINES = {
     "MakeNode OpenFile OpenSession PunchHole ReadDir ReadLink ReadTree RecallDone RemoveDir "
     "RemoveXattr Rename RenewSession SetAttr SetXattr ShareRange StatFs Sync TellReads "
     "ReadChanges TakeCredit TellUnsaved TellUsed Unlink RemoveDirIf RenameIf UnlinkIf "
+    "ConfigureBucket DeleteObjects FindObject ListObjects PutObject UpdateObject "
     # master/delegated_gate.py checks each own command in the same way.
     "ConfirmOwn TakeExclusive TellOwn",
 }
@@ -48,6 +49,7 @@ FOR_OTHERS = {
     "Monitoring": "BeginBackup Deliver GetActivity GetMetrics GetReport ListAlerts NoteBackup ShareLedger "
     "SilenceAlert TestAlert",
     "People": "Admit CallFor LogOut",
+    "Buckets": "CreateBucket DeleteBucket GetBucket ListBuckets",
     "S3Gateways": "AddS3Counts NoteS3Refusal",
     "S3Keys": "CreateOwnS3Key CreateS3Key FindS3Key ListOwnS3Keys ListS3Keys RevokeOwnS3Key RevokeS3Key",
     "Snapshots": "Clone CreateSnapshot DeleteSnapshot Diff DiffFile ListSnapshots Restore SetSchedule",

@@ -16,6 +16,7 @@ from wormfs.core.auth.accounts import find_key, rights_with_key
 from wormfs.core.auth.identities import Identity, Kind, parse_identity, user_uri
 from wormfs.core.auth.permissions import User
 from wormfs.core.auth.rights import AccessTable, Rights, Role, ShareGrant
+from wormfs.core.auth.s3_keys import is_s3_key
 from wormfs.core.errors import RefusedError
 
 
@@ -241,7 +242,8 @@ def _identified(principal: Principal, identity: Identity, table: AccessTable) ->
     if identity.kind is Kind.HOST:  # no entry in the table gives it more
         return replace(principal, user=None, permissions=_OF_HOSTED_NODES, grants={})
     permissions = Permission.CONNECT | Permission.ENROLL | _OF_ROLES[rights.role]
-    if rights.all_files or rights.shares:
+    # The session of an S3 key goes on when its last bucket is deleted, and can return its leases.
+    if rights.all_files or rights.shares or (principal.by_gateway and key is not None and is_s3_key(key)):
         permissions |= Permission.READ
         if principal.by_gateway or (rights.user is None and identity.kind is Kind.CLIENT):
             permissions |= Permission.MOUNT

@@ -9,14 +9,21 @@ from typing import NamedTuple
 from wormfs.core.auth.permissions import WRITE, check_owner
 from wormfs.core.content.writing import decide_commit_write
 from wormfs.core.errors import ConditionError, InvalidError, S3Error, StaleError
-from wormfs.core.limits import INLINE_MAX_BYTES, NUMBER_MAX
+from wormfs.core.limits import INLINE_MAX_BYTES
 from wormfs.core.model.inode_flags import check_changeable
 from wormfs.core.model.records import Extent, Inode
 from wormfs.core.namespace.changes import decide_link, decide_set_attr, existing_inode
 from wormfs.core.objects.editor import IMPLICIT, BucketEditor
 from wormfs.core.objects.keys import Names, escaped_file, escaped_path, split_key
 from wormfs.core.objects.listing import part_name
-from wormfs.core.objects.records import ENABLED, NULL_VERSION, PARTS_XATTR, BucketRecord, ObjectRecord
+from wormfs.core.objects.records import (
+    ENABLED,
+    NULL_VERSION,
+    PARTS_XATTR,
+    BucketRecord,
+    ObjectRecord,
+    version_id_at,
+)
 from wormfs.core.objects.tree import UPLOADS, VERSIONS, BucketTree, Stored, entries
 from wormfs.core.retention.model import Lock, Mode
 from wormfs.core.retention.rules import decide_seal, decide_set_hold, decide_set_retention, is_sealed
@@ -105,10 +112,6 @@ def _next_version(editor: BucketEditor, key: bytes, wanted: str) -> str:
     return f"{max(0, int(newest.path[-1], 16) - 1):016x}"
 
 
-def _id_at(time_ns: int) -> str:
-    return f"{NUMBER_MAX - time_ns:016x}"
-
-
 def _history_path(editor: BucketEditor, key: bytes, name: str, *, is_null: bool) -> Names:
     path = VERSIONS + escaped_path(key)
     holder = editor.make_directories(path)
@@ -118,9 +121,8 @@ def _history_path(editor: BucketEditor, key: bytes, name: str, *, is_null: bool)
 
 
 def _archive(editor: BucketEditor, key: bytes, found: Stored) -> None:
-    name = _next_version(editor, key, found.record.version or _id_at(editor.at.time_ns - 1))
-    # Files from a mount have no id. Only one can be the null version, and none may be lost.
-    is_null = not found.record.version and editor.noncurrent(key, NULL_VERSION) is None
+    name = _next_version(editor, key, found.record.version or version_id_at(editor.at.time_ns - 1))
+    is_null = not found.record.version
     record = found.record._replace(version="" if is_null else name)
     editor.move(found._replace(record=record), _history_path(editor, key, name, is_null=is_null))
 
@@ -136,7 +138,7 @@ def _supersede(editor: BucketEditor, key: bytes, current: Stored | None) -> str:
             editor.remove(current)
         editor.drop_shadowed(escaped_path(key))
     if versioning == ENABLED:
-        return _next_version(editor, key, _id_at(editor.at.time_ns))
+        return _next_version(editor, key, version_id_at(editor.at.time_ns))
     if versioning and (null := editor.noncurrent(key, NULL_VERSION)):
         editor.check_removal(editor.nearest_directory(key).inode, null.row)
         editor.remove(null)
@@ -269,6 +271,8 @@ def delete_object(
         condition.check(found)
     elif condition.change:
         raise ConditionError("the object is gone")
+    elif condition != Precondition():
+        return Outcome()  # it is gone, as the caller wants; a marker would make a repeated request fail
     is_directory = found is not None and found.row.is_dir
     if editor.bucket.versioning and not version_id and not is_directory:
         outcome = _add_marker(editor, key, None if found is None or found.is_hidden else found)
@@ -284,7 +288,7 @@ def delete_object(
 def _add_marker(editor: BucketEditor, key: bytes, current: Stored | None) -> Outcome:
     owner = editor.owner_in(editor.check_writable(key))
     version = _supersede(editor, key, current)
-    name = version or _next_version(editor, key, _id_at(editor.at.time_ns))
+    name = version or _next_version(editor, key, version_id_at(editor.at.time_ns))
     path = _history_path(editor, key, name, is_null=not version)
     inode = _place(editor, editor.make_directories(path[:-1]).inode, path[-1], Content(), (0o644, *owner))
     editor.set_record(inode, ObjectRecord(version=version, is_marker=True))

@@ -69,20 +69,22 @@ def _rule(rule: Element) -> LifecycleRule:
 
     if required(rule, "Status") not in ("Enabled", "Disabled"):
         raise malformed("the Status of a rule is Enabled or Disabled")
-    date = rule.findtext(".//Date")
+    date = rule.findtext("Expiration/Date")
     at_ns = 0 if date is None else date_ns(date, "Date")
-    if at_ns % DAY_NS or (date is not None and rule.find("Expiration/Days") is not None):
+    is_midnight = all(date_ns(each.text or "", "Date") % DAY_NS == 0 for each in rule.iter("Date"))
+    if not is_midnight or (date is not None and rule.find("Expiration/Days") is not None):
         raise S3Error.of("InvalidArgument", "a Date is at midnight UTC, and does not go with Days")
     check_children(rule, "ID", "Status", "Prefix", "Filter", *_ACTIONS)
     for path, known in (("Filter", ("And", *_FILTERS)), ("Filter/And", _FILTERS), *_ACTIONS.items()):
         for element in rule.findall(path):
             check_children(element, *known)
     prefixes = {each.text for each in rule.iter("Prefix") if each.text}
-    if len(prefixes) > 1 or not any(each.tag in _ACTIONS for each in rule):
+    prefix = max(prefixes, key=len, default="")
+    if not all(map(prefix.startswith, prefixes)) or not any(each.tag in _ACTIONS for each in rule):
         raise S3Error.of("InvalidRequest", "a rule has at most one prefix, and at least one action")
     return LifecycleRule(
         id=rule.findtext("ID", ""),
-        prefix="".join(prefixes).encode(),
+        prefix=prefix.encode(),
         tags=tags_in(rule),
         sizes=range(number("ObjectSizeGreaterThan", 0, -1) + 1, number("ObjectSizeLessThan", 1, NUMBER_MAX)),
         days=number("Days"),
@@ -136,8 +138,8 @@ class Expiry:
         """The expired ones. A current object has an empty `id`: with versioning it gets a delete marker."""
         for item in items:
             newer = self._previous
-            if newer is not None and newer.key == item.key and item.is_latest:
-                continue  # a listing repeats it after a deletion, and it is nobody's successor here
+            if newer is not None and newer.key == item.key and item.position <= newer.position:
+                continue  # a listing may repeat versions if its marker was deleted
             if newer is None or newer.key != item.key:
                 yield from self._lone_marker()
                 newer, self._newer_noncurrent = None, 0

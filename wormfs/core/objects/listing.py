@@ -45,6 +45,7 @@ class Listed(NamedTuple):
     record: ObjectRecord
     id: str = ""  # of the version or the upload; the number of a part
     is_latest: bool = True
+    position: bytes = b""  # orders the versions of a key, also the null version
 
 
 class Page(NamedTuple):
@@ -99,15 +100,18 @@ def _versions(tree: BucketTree, found: Candidate, after_id: str) -> Iterator[Lis
         null = tree.noncurrent(key, NULL_VERSION)
         after = b"" if null is None else null.path[-1]
     # A client that deletes each page makes an older version current, which it has not seen yet.
-    if current is not None and after_id != current.version_id and _is_unseen(tree, key, after_id):
+    if current is not None and _is_unseen(tree, key, current.version_id, after_id):
         yield Listed(key, current.row, current.record, current.version_id)
     latest = current or tree.latest(key)
     for each in tree.history(key, after):
-        yield Listed(key, each.row, each.record, each.version_id, each == latest)
+        yield Listed(key, each.row, each.record, each.version_id, each == latest, each.path[-1])
 
 
-def _is_unseen(tree: BucketTree, key: bytes, after_id: str) -> bool:
-    return not after_id or tree.noncurrent(key, after_id) is None
+def _is_unseen(tree: BucketTree, key: bytes, current_id: str, after_id: str) -> bool:
+    if not after_id:
+        return True
+    may_be_older = NULL_VERSION in (current_id, after_id) or current_id > after_id
+    return current_id != after_id and may_be_older and tree.noncurrent(key, after_id) is None
 
 
 def _uploads(tree: BucketTree, found: Candidate, after_id: str) -> Iterator[Listed]:

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any, NamedTuple, TypeVar
 
+from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.records import Inode
 
 RECORD_XATTR = b"trusted.s3.object"
@@ -60,6 +61,11 @@ R = TypeVar("R", ObjectRecord, BucketRecord)
 NO_RECORD = ObjectRecord()
 _encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
 _decode = json.JSONDecoder().raw_decode
+
+
+def version_id_at(time_ns: int) -> str:
+    """The ids of later versions sort first."""
+    return f"{NUMBER_MAX - time_ns:016x}"
 
 
 def pack_record(record: ObjectRecord | BucketRecord) -> bytes:

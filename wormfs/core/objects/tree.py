@@ -9,7 +9,8 @@ from typing import NamedTuple
 from wormfs.core.auth.permissions import SEARCH, User, check_access
 from wormfs.core.errors import BucketChangedError, S3Error, UnavailableError
 from wormfs.core.model.records import Inode
-from wormfs.core.objects.keys import INTERNAL, Names, escaped_file, escaped_path, is_plain, split_key
+from wormfs.core.namespace.own_names import S3_NAME
+from wormfs.core.objects.keys import Names, escaped_file, escaped_path, is_plain, split_key
 from wormfs.core.objects.records import (
     BUCKET_XATTR,
     NO_RECORD,
@@ -19,10 +20,11 @@ from wormfs.core.objects.records import (
     ObjectRecord,
     unpack_bucket,
     valid_record,
+    version_id_at,
 )
 from wormfs.core.state import StateView
 
-HIDDEN = INTERNAL + b"s3"
+HIDDEN = S3_NAME
 VERSIONS: Names = (HIDDEN, b"versions")
 """Below it each key has a directory with its noncurrent versions and delete markers, the newest first.
 
@@ -139,6 +141,14 @@ class BucketTree:
         if found is None and not last and (row := self.directory(names)):
             record = self.directory_record(row)
             return None if record is None else Stored(names, row.parent, row, record)
+        if (
+            found
+            and self.bucket.versioning
+            and not found.record.version
+            and self.noncurrent(key, NULL_VERSION)
+        ):
+            # A file from a mount has no id, and only one version can be the null version.
+            return found._replace(record=found.record._replace(version=version_id_at(found.row.birth_ns)))
         return found
 
     def directory_record(self, row: Inode) -> ObjectRecord | None:

@@ -12,7 +12,7 @@ from wormfs.core.objects.buckets import Configuration, configure_bucket
 from wormfs.core.objects.documents import checked_tags
 from wormfs.core.objects.editor import BucketEditor
 from wormfs.core.objects.keys import KEY_MAX_BYTES, check_key
-from wormfs.core.objects.listing import Kind, Listed, Page, Query, list_page, list_parts
+from wormfs.core.objects.listing import Kind, Listed, Page, Query, list_page, list_parts, part_name
 from wormfs.core.objects.records import PARTS_XATTR, pack_record, unpack_record
 from wormfs.core.objects.tree import BucketTree, Stored, entries
 from wormfs.core.retention.model import Lock, Mode, Rule
@@ -222,7 +222,9 @@ def _reach_put(tree: BucketTree, request: pb.PutObjectRequest) -> None:
     if request.inode:
         tree.visited.add(request.inode)
     changes.reach(tree, request.key, "", request.upload)
-    if request.upload and not request.part:
+    if request.part:
+        tree.child(tree.upload(request.key, request.upload).row.inode, part_name(request.part))
+    elif request.upload:
         _reach_upload(tree, request.key, request.upload)
 
 

@@ -79,7 +79,9 @@ def state_headers(
     if bucket.lifecycle and (
         due := expiry(bucket.lifecycle, key.encode(), size_bytes, record.tags, written_ns)
     ):
-        found["x-amz-expiration"] = f'expiry-date="{http_date(due[0] // 10**9)}", rule-id="{quote(due[1])}"'
+        found["x-amz-expiration"] = (
+            f'expiry-date="{http_date(-(-due[0] // 10**9))}", rule-id="{quote(due[1])}"'
+        )
     return found
 
 

@@ -129,8 +129,7 @@ async def get_attributes(call: Call) -> None:
         raise S3Error.of("InvalidArgument", "x-amz-object-attributes must name attributes, such as ETag")
     children = []
     if "Checksum" in wanted and record.checksum:
-        sums = checksum_fields(record.checksum, with_type=True)
-        children.append(element("Checksum", **{name: text.partition("-")[0] for name, text in sums.items()}))
+        children.append(element("Checksum", **checksum_fields(record.checksum, with_type=True)))
     if "ObjectParts" in wanted and (parts := parts_of(found)):
         children.append(_parts_element(call, parts))
     call.reply_headers["Last-Modified"] = http_date(seconds_of(found.reply.attributes.mtime_ns))
