@@ -101,7 +101,7 @@ class Lifecycle:
             due = due[len(reply.outcomes) :]
 
 
-def _page(view: StateView, share: Share, query: Query) -> Page:
+def _page(view: StateView, share: Share, query: Query) -> Page[Listed]:
     return list_page(BucketTree(view, share.inode, None), query)
 
 

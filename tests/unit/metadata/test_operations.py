@@ -111,6 +111,9 @@ OTHER_NUMBERS = frozenset(
         "period_s",
         "change",
         "file",
+        "revision",
+        "period_s",
+        "change",
     ]
 )
 """Names of fields with 64-bit numbers that are no inodes."""

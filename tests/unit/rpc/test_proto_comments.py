@@ -12,6 +12,7 @@ from wormfs.rpc.v1 import (
     access_pb2,
     accounts_pb2,
     audit_pb2,
+    buckets_pb2,
     chunk_pb2,
     cluster_pb2,
     disk_care_pb2,
@@ -23,13 +24,17 @@ from wormfs.rpc.v1 import (
     job_pb2,
     metadata_pb2,
     monitoring_pb2,
+    objects_pb2,
     people_pb2,
     quotas_pb2,
     rebuild_pb2,
     relay_pb2,
     replication_pb2,
     retention_pb2,
+    s3_gateways_pb2,
+    s3_keys_pb2,
     shares_pb2,
+    slices_pb2,
     snapshot_stream_pb2,
     snapshots_pb2,
     space_pb2,
@@ -46,6 +51,11 @@ FILES: tuple[FileDescriptor, ...] = tuple(
         access_pb2,
         accounts_pb2,
         chunk_pb2,
+        buckets_pb2,
+        objects_pb2,
+        s3_gateways_pb2,
+        s3_keys_pb2,
+        slices_pb2,
         rebuild_pb2,
         cluster_pb2,
         disk_care_pb2,
@@ -128,7 +138,7 @@ def _names_in_message(message: Descriptor, prefix: str = "") -> Iterator[str]:
             yield inside + oneof.name
     for enum in message.enum_types:
         yield from _names_in_enum(enum, inside)
-    for nested in message.nested_types:
+    for nested in (each for each in message.nested_types if not each.GetOptions().map_entry):
         yield from _names_in_message(nested, inside)
 
 

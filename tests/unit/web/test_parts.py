@@ -28,7 +28,7 @@ def test_every_admin_operation_has_a_route() -> None:
     others = {each.name.rpartition("/")[2] for each in METHODS if is_operation(each) and each not in listed}
     with_own_code = {"GetStatus", "Fsck", "Search", "AddAccount", "SetPassword", "SetOwnPassword"}
     with_own_code |= {"AddOwnLink", "ListLinks"}
-    for_machines = {"Join", "Renew", "AddEnrolled", "GetPolicy", "DiffFile", "FindS3Key"}
+    for_machines = {"Join", "Renew", "AddEnrolled", "GetPolicy", "DiffFile", "FindS3Key", "GetBucket"}
     assert others == with_own_code | for_machines
 
 

@@ -1,20 +1,21 @@
 """Pages of a bucket's objects, versions or uploads, with common prefixes."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from enum import IntEnum
 from itertools import islice
-from typing import NamedTuple
+from typing import Generic, NamedTuple, TypeVar
 
 from wormfs.core.auth.permissions import READ, SEARCH
 from wormfs.core.errors import AccessDeniedError
 from wormfs.core.model.records import Inode
 from wormfs.core.objects.keys import escaped_path, is_key
 from wormfs.core.objects.records import NULL_VERSION, ObjectRecord
-from wormfs.core.objects.scan import PAST_PREFIX, Candidate, KeyScan
+from wormfs.core.objects.scan import PAST_PREFIX, Brief, Briefs, Candidate, KeyScan
 from wormfs.core.objects.tree import UPLOADS, VERSIONS, BucketTree
 
 PAGE_MAX = 1000
+T = TypeVar("T")
 
 
 class Kind(IntEnum):
@@ -38,7 +39,7 @@ class Query(NamedTuple):
 
 
 class Listed(NamedTuple):
-    """An object, a version, an upload or a part."""
+    """A version, an upload or a part."""
 
     key: bytes
     row: Inode
@@ -48,10 +49,10 @@ class Listed(NamedTuple):
     position: bytes = b""  # orders the versions of a key, also the null version
 
 
-class Page(NamedTuple):
+class Page(NamedTuple, Generic[T]):
     """Items and prefixes are both in order, and count against one limit."""
 
-    items: list[Listed]
+    items: list[T]
     prefixes: list[bytes]
     next_start: bytes = b""
     """Empty at the end. A page may have fewer entries than its limit, or none, before the end."""
@@ -70,14 +71,14 @@ def common_prefix(key: bytes, prefix: bytes, delimiter: bytes) -> bytes:
     return b"" if found < 0 else key[: found + len(delimiter)]
 
 
-def _object(tree: BucketTree, found: Candidate, _after_id: str) -> Iterator[Listed]:
+def _object(tree: BucketTree, found: Candidate) -> Brief | None:
     key, row, is_plain = found
+    record = None
     if is_plain:
         record = tree.record(row) if row.is_file else tree.directory_record(row)
-        if record is not None:
-            yield Listed(key, row, record)
     elif _may_list(tree, key) and (stored := tree.current(key)):
-        yield Listed(key, stored.row, stored.record)
+        row, record = stored.row, stored.record
+    return record and (key, row.size_bytes, row.mtime_ns, record.etag, record.owner)
 
 
 def _may_list(tree: BucketTree, key: bytes) -> bool:
@@ -121,29 +122,51 @@ def _uploads(tree: BucketTree, found: Candidate, after_id: str) -> Iterator[List
                 yield Listed(found.key, each.row, each.record, each.path[-1].decode())
 
 
-_ITEMS: dict[Kind, Callable[[BucketTree, Candidate, str], Iterator[Listed]]] = {
-    Kind.OBJECTS: _object,
-    Kind.VERSIONS: _versions,
-    Kind.UPLOADS: _uploads,
-}
-
-
-def list_page(tree: BucketTree, query: Query) -> Page:
-    """One page. Directories that the user may not read are left out."""
-    kind, prefix, delimiter, start, after_id, limit = query
-    tree.check(tree.root, SEARCH if b"/" in prefix else READ | SEARCH)
-    scan, page, last = KeyScan(tree, prefix, start), Page([], []), b""
-    scan.add_root(tree.directory(UPLOADS) if kind is Kind.UPLOADS else tree.root)
-    if kind is Kind.VERSIONS:
+def _scan(tree: BucketTree, query: Query) -> KeyScan:
+    tree.check(tree.root, SEARCH if b"/" in query.prefix else READ | SEARCH)
+    scan = KeyScan(tree, query.prefix, query.start)
+    scan.add_root(tree.directory(UPLOADS) if query.kind is Kind.UPLOADS else tree.root)
+    if query.kind is Kind.VERSIONS:
         scan.add_root(tree.directory(VERSIONS))
-    left, items_of = min(limit, PAGE_MAX), _ITEMS[kind]
+    return scan
+
+
+def _distinct(scan: KeyScan, *, looks_up: bool) -> Iterator[Candidate]:
+    last = b""
     for found in scan:
-        key = found.key
-        if key == last or not is_key(key):
+        if found.key != last and is_key(found.key):
+            last = found.key
+            if looks_up or not found.is_plain:
+                scan.steps += last.count(b"/")
+            yield found
+
+
+def list_objects(tree: BucketTree, query: Query, briefs: Briefs) -> Page[Brief]:
+    """One page. Directories that the user may not read are left out."""
+    scan, page = _scan(tree, query), Page[Brief]([], [])
+    for found in _distinct(scan, looks_up=False):
+        if (item := _object(tree, found)) is None:
             continue
-        if kind or not found.is_plain:
-            scan.steps += key.count(b"/") // 4
-        last, last_id = key, after_id if key == start else ""
+        if not (left := min(query.limit, PAGE_MAX) - len(page.items) - len(page.prefixes)):
+            return page._replace(next_start=found.key)
+        if common := common_prefix(found.key, query.prefix, query.delimiter):
+            page.prefixes.append(common)
+            scan.skip(common)
+            continue
+        page.items.append(item)
+        if found.is_plain and query.delimiter in (b"", b"/"):
+            page.items.extend(scan.take_files(briefs, left - 1))
+    return page._replace(next_start=scan.resume)
+
+
+def list_page(tree: BucketTree, query: Query) -> Page[Listed]:
+    """As `list_objects`, for versions or uploads, of which a key has several."""
+    kind, prefix, delimiter, start, after_id, limit = query
+    scan, page = _scan(tree, query), Page[Listed]([], [])
+    left, items_of = min(limit, PAGE_MAX), _uploads if kind is Kind.UPLOADS else _versions
+    for found in _distinct(scan, looks_up=True):
+        key = found.key
+        last_id = after_id if key == start else ""
         for item in items_of(tree, found, last_id):
             if not left:
                 return page._replace(next_start=key, next_after_id=last_id)
@@ -162,7 +185,7 @@ def part_name(number: int) -> bytes:
     return b"%05d" % number
 
 
-def list_parts(tree: BucketTree, key: bytes, upload_id: str, query: Query) -> Page:
+def list_parts(tree: BucketTree, key: bytes, upload_id: str, query: Query) -> Page[Listed]:
     """The parts of an upload behind the name `query.after_id`. Raises S3Error."""
     tree.nearest_directory(key)
     limit, found = (

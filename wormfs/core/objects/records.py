@@ -60,6 +60,9 @@ class BucketRecord(NamedTuple):
 R = TypeVar("R", ObjectRecord, BucketRecord)
 NO_RECORD = ObjectRecord()
 _encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
+_PLAIN_HEAD = re.compile(
+    rb'\{"change":(\d{1,19}),"etag":"([-\w]+)",(?:"\w+":(?:true|"[^"\\]*"),)*?"owner":"([-.\w]+)"'
+)
 _decode = json.JSONDecoder().raw_decode
 
 
@@ -114,4 +117,16 @@ def valid_record(row: Inode, packed: bytes | None) -> ObjectRecord:
         record = record._replace(version="")
     if record.change == row.change or row.is_dir:
         return record
-    return record._replace(change=0, etag=f"{row.inode:032x}-{row.change}", checksum="", upload="")
+    return record._replace(change=0, etag=_inode_etag(row.inode, row.change), checksum="", upload="")
+
+
+def _inode_etag(inode: int, change: int) -> str:
+    return f"{inode:032x}-{change}"
+
+
+def etag_and_owner(inode: int, change: int, packed: bytes | None) -> tuple[str, str]:
+    """These two fields of a file's `valid_record`, in a fifth of the time: a listing needs 1,000."""
+    if packed and (head := _PLAIN_HEAD.match(packed)) and int(head[1]) == change:
+        return head[2].decode(), head[3].decode()
+    record = unpack_record(packed)
+    return record.etag if record.change == change else _inode_etag(inode, change), record.owner

@@ -5,9 +5,10 @@ So a heap holds each open range of names, and each directory that is still to be
 that it can have. Starting costs a few lookups for each level of the first key, whatever the bucket's size.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from heapq import heappop, heappush
-from itertools import count
+from itertools import count, islice
+from stat import S_ISREG
 from typing import NamedTuple
 
 from wormfs.core.auth.permissions import READ, SEARCH
@@ -22,8 +23,10 @@ from wormfs.core.objects.keys import (
     KEY_MAX_BYTES,
     LONG,
     first_piece,
+    is_key,
     is_plain,
 )
+from wormfs.core.objects.records import RECORD_XATTR, etag_and_owner
 from wormfs.core.objects.tree import BucketTree, entries
 
 PAST_PREFIX = b"\xff"
@@ -31,6 +34,10 @@ PAST_PREFIX = b"\xff"
 STEPS_MAX = 4000
 """One scan looks at so many names. All other requests wait for it."""
 _SLASH = ord("/")
+Briefs = Callable[[int, bytes, bytes], Iterator[tuple[bytes, int, int, int, int, int, bytes | None]]]
+"""For a directory, from a name on: each name, inode, mode, size, mtime, change, and one attribute's value."""
+Brief = tuple[bytes, int, int, str, str]
+"""An object's key, size, mtime, ETag and owner. A plain tuple: a page has 1,000."""
 
 
 class Candidate(NamedTuple):
@@ -109,6 +116,33 @@ class KeyScan:
             found = self._enter(item) if isinstance(item, _Directory) else self._take(item, key, inode)
             if found is not None:
                 yield found
+
+    def take_files(self, briefs: Briefs, limit: int) -> list[Brief]:
+        """Take the next candidates with one query, as long as they are plain files of one directory."""
+        heap, found = self._heap, list[Brief]()
+        names = heap[0][2] if heap else None
+        if not isinstance(names, _Range) or names.marker or not names.directory.is_plain:
+            return found
+        top, base, visit = heappop(heap), names.directory.base, self._tree.visited.add
+        end = min(self._prefix + PAST_PREFIX, heap[0][0] if heap else PAST_PREFIX)
+        rows = briefs(names.directory.inode, top[0][len(base) :], RECORD_XATTR)
+        for name, inode, mode, size_bytes, mtime_ns, change, record in islice(rows, limit):
+            key = base + name
+            if (
+                key >= end
+                or not S_ISREG(mode)
+                or not is_key(key)
+                or (name[0] in b".@" and not is_plain(name))
+            ):
+                break
+            visit(inode)
+            etag, owner = etag_and_owner(inode, change, record)
+            found.append((key, size_bytes, mtime_ns, etag, owner))
+        if found:
+            self._seek(names.directory, b"", found[-1][0][len(base) :] + b"\0")
+        else:
+            heappush(heap, top)
+        return found
 
     def _push(self, key: bytes, item: _Directory | _Range, inode: int = 0) -> None:
         heappush(self._heap, (key, next(self._ties), item, inode))

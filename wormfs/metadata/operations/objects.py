@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
 from wormfs.core.auth.access import Permission
 from wormfs.core.auth.permissions import READ, WRITE, User
@@ -12,7 +12,16 @@ from wormfs.core.objects.buckets import Configuration, configure_bucket
 from wormfs.core.objects.documents import checked_tags
 from wormfs.core.objects.editor import BucketEditor
 from wormfs.core.objects.keys import KEY_MAX_BYTES, check_key
-from wormfs.core.objects.listing import Kind, Listed, Page, Query, list_page, list_parts, part_name
+from wormfs.core.objects.listing import (
+    Kind,
+    Listed,
+    Page,
+    Query,
+    list_objects,
+    list_page,
+    list_parts,
+    part_name,
+)
 from wormfs.core.objects.records import PARTS_XATTR, pack_record, unpack_record
 from wormfs.core.objects.tree import BucketTree, Stored, entries
 from wormfs.core.retention.model import Lock, Mode, Rule
@@ -143,13 +152,15 @@ FIND_OBJECT = Operation(
 )
 
 
-def _page(tree: BucketTree, request: pb.ListObjectsRequest) -> Page:
+def _page(tree: BucketTree, request: pb.ListObjectsRequest) -> Page[Any]:
     texts = request.prefix, request.delimiter, request.start
     if request.kind > Kind.PARTS or max(map(len, texts)) > 2 * KEY_MAX_BYTES:
         raise InvalidError("a listing needs a known kind, and a prefix and a marker no longer than keys")
     query = Query(Kind(request.kind), *texts, request.after_id, request.limit)
     if query.kind is Kind.PARTS:
         return list_parts(tree, request.prefix, request.upload, query)
+    if query.kind is Kind.OBJECTS:
+        return list_objects(tree, query, cast("SqliteState", tree.view).names.briefs)
     return list_page(tree, query)
 
 
@@ -162,18 +173,22 @@ def _add_item(reply: pb.ListObjectsReply, item: Listed, kind: int) -> None:
         added.checksum, added.file = record.checksum, row.inode
     else:
         added.key = key.decode()
-    if kind:
-        added.id, added.is_latest, added.is_marker = item.id, item.is_latest, record.is_marker
-        if kind == Kind.UPLOADS:
-            added.mtime_ns = row.birth_ns
+    added.id, added.is_latest, added.is_marker = item.id, item.is_latest, record.is_marker
+    if kind == Kind.UPLOADS:
+        added.mtime_ns = row.birth_ns
 
 
 def _list(state: "SqliteState", request: pb.ListObjectsRequest) -> pb.ListObjectsReply:
     page, kind = _page(_tree(state, request), request), request.kind
     reply = pb.ListObjectsReply(next_start=page.next_start, next_after_id=page.next_after_id)
     reply.prefixes.extend([each.decode(errors="replace") for each in page.prefixes])
-    for item in page.items:
-        _add_item(reply, item, kind)
+    if kind == Kind.OBJECTS:
+        columns: tuple[Any, ...] = reply.keys, reply.sizes_bytes, reply.mtimes_ns, reply.etags, reply.owners
+        for column, values in zip(columns, zip(*page.items, strict=True), strict=False):
+            column.extend(values)
+    else:
+        for item in page.items:
+            _add_item(reply, item, kind)
     return reply
 
 

@@ -5,6 +5,7 @@ Directories that programs fill are also in memory, whole, so that looking for a 
 
 import sqlite3
 from collections import defaultdict
+from collections.abc import Iterator
 
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import MADE_UP
@@ -124,6 +125,19 @@ class SqliteNames:
                 return self._stored_listing(parent, after, limit)
             page.append((name, row))
         return page
+
+    def briefs(
+        self, parent: int, first: bytes, xattr: bytes
+    ) -> Iterator[tuple[bytes, int, int, int, int, int, bytes | None]]:
+        """As `Briefs` of core/objects/scan.py. Rows are read only as far as the caller iterates."""
+        self._inodes.flush()
+        return self._execute(
+            "SELECT e.name, e.inode, mode, size_bytes, mtime_ns, change, value "
+            "FROM entries e CROSS JOIN inodes i ON i.inode = e.inode "
+            "LEFT JOIN xattrs x ON x.inode = e.inode AND x.name = ? "
+            "WHERE e.parent = ? AND e.name >= ? ORDER BY e.name",
+            (xattr, parent, first),
+        )
 
     def _stored_listing(self, parent: int, after: bytes, limit: int) -> list[tuple[bytes, Inode]]:
         self._inodes.flush()

@@ -142,16 +142,26 @@ class ListObjectsRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., bucket: _Optional[int] = ..., scope: _Optional[_Union[ObjectScope, _Mapping]] = ..., kind: _Optional[int] = ..., prefix: _Optional[bytes] = ..., delimiter: _Optional[bytes] = ..., start: _Optional[bytes] = ..., after_id: _Optional[str] = ..., limit: _Optional[int] = ..., upload: _Optional[str] = ...) -> None: ...
 
 class ListObjectsReply(_message.Message):
-    __slots__ = ("items", "prefixes", "next_start", "next_after_id")
+    __slots__ = ("items", "prefixes", "next_start", "next_after_id", "keys", "sizes_bytes", "mtimes_ns", "etags", "owners")
     ITEMS_FIELD_NUMBER: _ClassVar[int]
     PREFIXES_FIELD_NUMBER: _ClassVar[int]
     NEXT_START_FIELD_NUMBER: _ClassVar[int]
     NEXT_AFTER_ID_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    SIZES_BYTES_FIELD_NUMBER: _ClassVar[int]
+    MTIMES_NS_FIELD_NUMBER: _ClassVar[int]
+    ETAGS_FIELD_NUMBER: _ClassVar[int]
+    OWNERS_FIELD_NUMBER: _ClassVar[int]
     items: _containers.RepeatedCompositeFieldContainer[ListedObject]
     prefixes: _containers.RepeatedScalarFieldContainer[str]
     next_start: bytes
     next_after_id: str
-    def __init__(self, items: _Optional[_Iterable[_Union[ListedObject, _Mapping]]] = ..., prefixes: _Optional[_Iterable[str]] = ..., next_start: _Optional[bytes] = ..., next_after_id: _Optional[str] = ...) -> None: ...
+    keys: _containers.RepeatedScalarFieldContainer[str]
+    sizes_bytes: _containers.RepeatedScalarFieldContainer[int]
+    mtimes_ns: _containers.RepeatedScalarFieldContainer[int]
+    etags: _containers.RepeatedScalarFieldContainer[str]
+    owners: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, items: _Optional[_Iterable[_Union[ListedObject, _Mapping]]] = ..., prefixes: _Optional[_Iterable[str]] = ..., next_start: _Optional[bytes] = ..., next_after_id: _Optional[str] = ..., keys: _Optional[_Iterable[str]] = ..., sizes_bytes: _Optional[_Iterable[int]] = ..., mtimes_ns: _Optional[_Iterable[int]] = ..., etags: _Optional[_Iterable[str]] = ..., owners: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class PutObjectRequest(_message.Message):
     __slots__ = ("caller", "bucket", "scope", "key", "record", "inode", "extents", "size_bytes", "condition", "lock", "upload", "part", "parts", "begins_upload")

@@ -1,6 +1,7 @@
 """ListObjects in both versions, ListObjectVersions and ListMultipartUploads."""
 
 from base64 import b64decode, urlsafe_b64encode
+from collections.abc import Callable
 from urllib.parse import quote
 
 from wormfs.core.errors import S3Error
@@ -10,7 +11,7 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import objects_pb2 as pb
 from wormfs.s3.call import Call, checked_version
 from wormfs.s3.permit import Permit, allow
-from wormfs.s3.replies import account_element, document, element, escape, iso_time, seconds_of
+from wormfs.s3.replies import account_element, document, element, escape, fields, iso_time, seconds_of
 
 
 def page_limit(call: Call, name: str) -> int:
@@ -22,11 +23,16 @@ async def fetch_page(permit: Permit, request: pb.ListObjectsRequest, limit: int)
     """`limit` entries, or all that are left. The master may need several bounded steps for them."""
     request.limit = limit
     page = await permit.ask(m.METADATA_LIST_OBJECTS, request)
-    while page.next_start and (left := limit - len(page.items) - len(page.prefixes)):
+    while page.next_start and (left := limit - len(page.keys) - len(page.items) - len(page.prefixes)):
         request.start, request.after_id, request.limit = page.next_start, page.next_after_id, left
         page.next_start, page.next_after_id = b"", ""
         page.MergeFrom(await permit.ask(m.METADATA_LIST_OBJECTS, request))
     return page if limit else pb.ListObjectsReply()
+
+
+def _converted(texts: list[str], convert: Callable[[str], str]) -> list[str]:
+    joined = "".join(texts)
+    return texts if convert(joined) == joined else list(map(convert, texts))
 
 
 class _Listing:
@@ -61,21 +67,27 @@ class _Listing:
             return None, None
         if page.items and (not page.prefixes or page.items[-1].key > page.prefixes[-1]):
             return page.items[-1].key, page.items[-1].id
-        return page.prefixes[-1], None
+        return max(page.prefixes[-1:] + page.keys[-1:]), None
 
-    def owner(self, item: pb.ListedObject, tag: str = "Owner") -> str:
-        return account_element(item.owner or self._permit.bucket.owner, tag)
+    def owner(self, account: str, tag: str = "Owner") -> str:
+        return account_element(account or self._permit.bucket.owner, tag)
 
-    def described(self, item: pb.ListedObject) -> str:
-        """The fields of an object. A page has 1,000 of these, so they are formatted directly."""
-        key = quote(item.key) if self._encoding else escape(item.key)
-        head = f"<Key>{key}</Key><LastModified>{iso_time(seconds_of(item.mtime_ns))}</LastModified>"
-        if item.is_marker:
-            return head
-        etag = item.etag if item.etag.isalnum() else escape(item.etag)
-        return (
-            f'{head}<ETag>"{etag}"</ETag><Size>{item.size_bytes}</Size><StorageClass>STANDARD</StorageClass>'
+    def contents(self, *, has_owner: bool) -> list[str]:
+        """The objects. A page has 1,000, so they are formatted directly."""
+        page = self.page
+        keys, etags = (
+            _converted(page.keys[:], quote if self._encoding else escape),
+            _converted(page.etags[:], escape),
         )
+        times = map(iso_time, map(seconds_of, page.mtimes_ns[:]))
+        owners = map(self.owner, page.owners[:]) if has_owner else [""] * len(keys)
+        return [
+            f'<Contents><Key>{key}</Key><LastModified>{time}</LastModified><ETag>"{etag}"</ETag>'
+            f"<Size>{size}</Size><StorageClass>STANDARD</StorageClass>{owner}</Contents>"
+            for key, time, etag, size, owner in zip(
+                keys, times, etags, page.sizes_bytes[:], owners, strict=True
+            )
+        ]
 
     def document(self, tag: str, items: list[str], **values: str | int | None) -> bytes:
         return document(
@@ -104,10 +116,7 @@ async def list_objects(call: Call) -> None:
     await listing.fetch(Kind.OBJECTS, _marker_in(token) if is_v2 and token else marker)
     page, (last, _) = listing.page, listing.next_markers()
     has_owner = not is_v2 or query.get("fetch-owner", "").lower() == "true"
-    items = [
-        f"<Contents>{listing.described(each)}{listing.owner(each) if has_owner else ''}</Contents>"
-        for each in page.items
-    ]
+    items = listing.contents(has_owner=has_owner)
     values: dict[str, str | int | None] = {"Name": call.target.bucket, "MaxKeys": listing.limit}
     if is_v2:
         values |= {
@@ -137,8 +146,12 @@ async def list_versions(call: Call) -> None:
     items = [
         element(
             "DeleteMarker" if each.is_marker else "Version",
-            listing.described(each),
-            listing.owner(each),
+            listing.owner(each.owner),
+            ""
+            if each.is_marker
+            else fields(ETag=f'"{each.etag}"', Size=each.size_bytes, StorageClass="STANDARD"),
+            Key=listing.encoded(each.key),
+            LastModified=iso_time(seconds_of(each.mtime_ns)),
             VersionId=each.id,
             IsLatest=each.is_latest,
         )
@@ -166,8 +179,8 @@ async def list_uploads(call: Call) -> None:
     items = [
         element(
             "Upload",
-            listing.owner(each, "Initiator"),
-            listing.owner(each),
+            listing.owner(each.owner, "Initiator"),
+            listing.owner(each.owner),
             Key=listing.encoded(each.key),
             UploadId=each.id,
             StorageClass="STANDARD",

@@ -58,7 +58,7 @@ class Bucket(World):
         return decision.result
 
     def put(self, key, data=b"x", tags=None, **fields):
-        record = pack_record(ObjectRecord(etag=md5(data).hexdigest(), tags=tags or {}))
+        record = pack_record(ObjectRecord(etag=md5(data).hexdigest(), owner="anna", tags=tags or {}))
         content = {"size_bytes": len(data), "extents": [Extent(data=data)] if data else []}
         return self.run(objects.PUT_OBJECT, key=key.encode(), record=record, **content, **fields).id
 
@@ -79,6 +79,9 @@ class Bucket(World):
         after_id = ""
         while True:
             page = self.run(objects.LIST_OBJECTS, start=start, after_id=after_id, limit=limit, **fields)
+            for key, etag in zip(page.keys, page.etags, strict=True):
+                page.items.add(key=key, etag=etag)
+                assert etag == self.tree().current(key.encode()).record.etag
             assert len(page.items) + len(page.prefixes) <= limit
             yield page
             if not page.next_start:

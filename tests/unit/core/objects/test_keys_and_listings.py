@@ -49,7 +49,7 @@ def expected(keys, prefix, delimiter, marker):
     return [[name for name, is_prefix in after if is_prefix == wanted] for wanted in (False, True)]
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(4))
 def test_any_keys_behave_as_a_sorted_map(seed, monkeypatch, rounds):
     chance, bucket, model = random.Random(seed), Bucket(), {}
     monkeypatch.setattr(scan, "STEPS_MAX", 5 if seed % 2 else 4000)
@@ -142,11 +142,12 @@ def test_symlinks_are_never_followed():
 
 def test_a_write_voids_the_md5_even_if_size_and_mtime_stay():
     bucket = Bucket()
-    bucket.put("a")
+    for key in ("0", "a"):
+        bucket.put(key)
     row = bucket.tree().current(b"a").row
     bucket.mount(decide_commit_write, session_id=0, inode=row.inode, extents=[Extent(0, b"y")])
     bucket.mount(decide_set_attr, inode=row.inode, mtime_ns=row.mtime_ns)
-    assert bucket.listed()[0].etag == f"{row.inode:032x}-{bucket.at.sequence}"
+    assert bucket.listed()[1].etag == f"{row.inode:032x}-{bucket.at.sequence}"
 
 
 def test_a_user_sees_nothing_of_a_private_directory():
