@@ -11,8 +11,8 @@ export PYTHONNOUSERSITE=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 
 packages=(build-essential e2fsprogs fuse3 git iproute2 libfuse3-dev make nftables openssl pkg-config procps rsync
           python3 python3-dev python3-venv util-linux xfsprogs)
-option=${1:-}  # --browser: also what the tests of the web page need; --all: also what only `make test-all` needs
-[ -z "$option" ] || packages+=(chromium-headless-shell curl fonts-inter)
+option=${1:-}  # --browser: also the browser and the S3 clients of `make test`; --all: also what only `make test-all` needs
+[ -z "$option" ] || packages+=(chromium-headless-shell curl fonts-inter rclone restic)
 stamp=.venv/wormfs-setup
 say() { printf 'setup: %s\n' "$*"; }
 fail() { printf 'setup: %s\n' "$*" >&2; exit 1; }

@@ -10,6 +10,7 @@ from typing import NamedTuple
 import yaml
 
 from tests.harness import Cluster, run_well
+from tests.monitoring.watched import free_address
 from wormfs.dev.layout import DevFolder, DevSize
 from wormfs.system.processes import command_line
 
@@ -70,6 +71,7 @@ def s3_cluster(
     policy: tuple[int, int] = (2, 1),
     is_open: bool = False,
     admin: bool = False,
+    metrics: bool = False,
     **s3: object,
 ) -> Iterator[S3Cluster]:
     """One node has the embedded engine, more have etcd. `s3`: settings, such as `tls=True`."""
@@ -79,6 +81,8 @@ def s3_cluster(
     for node in layout.nodes():
         config = yaml.safe_load(node.config.read_text())
         config["s3"] |= {"processes": 1, **s3}
+        if metrics:
+            config["metrics"] = {"listen": free_address()}
         node.config.write_text(yaml.safe_dump(config))
     try:
         printed = json.loads(run_well("dev", "up", "--dir", folder, "--json"))
