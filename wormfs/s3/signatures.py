@@ -29,6 +29,8 @@ LIST_PARAMETERS = frozenset(
 """Version 2 does not sign these."""
 _CREDENTIAL = re.compile(r"([^/]+)/([0-9]{8}/[ -.0-~]{0,63}/s3/aws4_request)")
 _STAMP = re.compile(r"[0-9]{8}T[0-9]{6}Z")
+_V2_SEPARATOR = re.compile(r"[&=:\n]")
+_V2_JOINED = re.compile(r"&(?:response-|uploadId|versionId)")
 _SPACES = re.compile(r"[ \t]{2,}|\t")
 
 
@@ -211,6 +213,12 @@ def _spellings(raw_path: str) -> Iterator[str]:
 def _v2(
     method: str, target: Target, headers: Mapping[str, str], access_key: str, value: str, date: str
 ) -> Signature:
+    # Version 2 joins parameters without escapes. One named `acl&versionId` would pass for these two.
+    for name, text in target.query.items():
+        is_joined = "\n" in text if name.lower().startswith("x-amz-") else _V2_JOINED.search(text)
+        if _V2_SEPARATOR.search(name) or (is_joined and name not in LIST_PARAMETERS):
+            raise S3Error.of("AccessDenied", f"the parameter {name[:60]!r} needs a signature of version 4")
+
     def texts() -> Iterator[str]:
         lines = [method, headers.get("content-md5", ""), headers.get("content-type", ""), date]
         lines += [f"{name}:{headers[name]}" for name in sorted(headers) if name.startswith("x-amz-")]
