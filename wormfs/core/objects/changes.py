@@ -26,7 +26,14 @@ from wormfs.core.objects.records import (
 )
 from wormfs.core.objects.tree import UPLOADS, VERSIONS, BucketTree, Stored, entries
 from wormfs.core.retention.model import Lock, Mode
-from wormfs.core.retention.rules import decide_seal, decide_set_hold, decide_set_retention, is_sealed
+from wormfs.core.retention.rules import (
+    decide_seal,
+    decide_set_hold,
+    decide_set_retention,
+    is_sealed,
+    own_rule,
+    rule_below,
+)
 from wormfs.core.times import unpack_time
 
 PARTS_MAX = 10_000
@@ -90,8 +97,9 @@ def reach(tree: BucketTree, key: bytes, version_id: str = "", upload_id: str = "
     tree.version(key, version_id)
     tree.file(escaped_path(key))
     for depth, (holder, name) in enumerate(zip(tree.walk(names), names, strict=False)):
-        if tree.child(holder.inode, escaped_file(name)[0]):
-            tree.file(names[:depth] + escaped_file(name))
+        escaped = escaped_file(name)
+        if tree.child(holder.inode, escaped[0]) and len(escaped) > 1:  # a walk at each level is quadratic
+            tree.file(names[:depth] + escaped)
     tree.walk(UPLOADS + escaped_path(key))
     if tree.bucket.versioning:
         list(islice(tree.history(key), 2))
@@ -191,6 +199,18 @@ def _is_directory_object(editor: BucketEditor, key: bytes, current: Stored | Non
     return next(editor.history(key), None) is None
 
 
+def _is_object_lock(editor: BucketEditor, path: Names, lock: Lock | None) -> bool:
+    """Whether S3 seals a new file: by the request, or the bucket's default. Other seals keep its name."""
+    if not editor.bucket.has_object_lock:
+        return False
+    view, (root, *below) = editor.view, editor.walk(path[:-1])
+    if any(own_rule(view, each.inode) for each in below):
+        return False
+    if rule_below(view, root.inode):
+        return own_rule(view, root.inode) is not None
+    return lock is not None and any(lock)
+
+
 def put_object(
     editor: BucketEditor,
     key: bytes,
@@ -218,7 +238,9 @@ def put_object(
     path = editor.free_path(key)
     holder = editor.make_directories(path[:-1])
     inode = _place(editor, holder.inode, path[-1], content, _new_mode(editor, holder, current))
-    editor.set_record(inode, record._replace(version=version, has_object_lock=editor.bucket.has_object_lock))
+    editor.set_record(
+        inode, record._replace(version=version, has_object_lock=_is_object_lock(editor, path, lock))
+    )
     if parts:
         editor.set_xattr(inode, PARTS_XATTR, parts)
     editor.draft.add_opaque(decide_seal(editor.view, editor.at, inode=inode, parent=holder.inode, lock=lock))
@@ -227,11 +249,19 @@ def put_object(
 
 def begin_upload(editor: BucketEditor, key: bytes, record: ObjectRecord) -> str:
     """Begin a multipart upload. Returns its id, which sorts behind those of earlier uploads."""
-    editor.check_writable(key)
+    owner = editor.owner_in(editor.check_writable(key))
     upload_id = f"{editor.at.sequence:016x}{editor.at.time_ns:016x}"
-    made = editor.make_directories((*UPLOADS, *escaped_path(key), upload_id.encode()))
+    holder = editor.make_directories(UPLOADS + escaped_path(key))
+    made = editor.make(holder.inode, upload_id.encode(), stat.S_IFDIR | 0o700, *owner)
     editor.set_record(made.inode, record._replace(is_implicit=False))
     return upload_id
+
+
+def _changeable_upload(editor: BucketEditor, key: bytes, upload_id: str) -> Stored:
+    """A sticky directory protects an upload as it does a file of the user who began it."""
+    holder, upload = editor.check_writable(key), editor.upload(key, upload_id)
+    editor.check_removal(holder.inode, upload.row)
+    return upload
 
 
 def put_part(
@@ -241,7 +271,7 @@ def put_part(
     if not 1 <= number <= PARTS_MAX:
         raise S3Error.of("InvalidArgument", f"a part has a number from 1 to {PARTS_MAX}")
     owner = editor.owner_in(editor.check_writable(key))
-    upload, name = editor.upload(key, upload_id), part_name(number)
+    upload, name = _changeable_upload(editor, key, upload_id), part_name(number)
     if (old := editor.file((*upload.path, name))) is not None:
         editor.remove(old)
     editor.set_record(_place(editor, upload.row.inode, name, content, (0o600, *owner)), record)
@@ -249,8 +279,7 @@ def put_part(
 
 def abort_upload(editor: BucketEditor, key: bytes, upload_id: str) -> None:
     """Remove an upload with its parts."""
-    editor.check_writable(key)
-    upload = editor.upload(key, upload_id)
+    upload = _changeable_upload(editor, key, upload_id)
     parts = list(islice(entries(editor.view, upload.row.inode), PARTS_MAX + 1))
     if len(parts) > PARTS_MAX:
         raise S3Error.of(

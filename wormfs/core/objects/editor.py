@@ -13,7 +13,7 @@ from wormfs.core.namespace.renaming import RENAME_NOREPLACE, decide_rename
 from wormfs.core.objects.draft import Draft
 from wormfs.core.objects.keys import Names, escaped_file, is_plain, split_key
 from wormfs.core.objects.records import RECORD_XATTR, ObjectRecord, pack_record
-from wormfs.core.objects.tree import HIDDEN, BucketTree, Stored
+from wormfs.core.objects.tree import HIDDEN, VERSIONS, BucketTree, Stored
 from wormfs.core.retention.rules import decide_release, is_sealed, own_rule
 from wormfs.core.state import At, Decision, StateView, Touch
 
@@ -170,11 +170,18 @@ class BucketEditor(BucketTree):
                 or self._has_settings(row)
             ):
                 return
+            if path[0] != HIDDEN and self._guards_versions(path[:depth], row, holder):
+                return
             if (row.flags | holder.flags) & (IMMUTABLE | APPEND_ONLY):
                 return
             self.draft.add(decide_remove_dir(self.view, self.at, parent=holder.inode, name=name))
             if path[0] != HIDDEN and is_plain(name) and self._move_back(path[:depth], holder):
                 return
+
+    def _guards_versions(self, path: Names, row: Inode, holder: Inode) -> bool:
+        """Whether old versions below a directory would get other readers or writers without it."""
+        differs = (row.mode, row.uid, row.gid) != (holder.mode, holder.uid, holder.gid)
+        return differs and self.directory(VERSIONS + path) is not None
 
     def _has_settings(self, row: Inode) -> bool:
         """Whether an admin has set something for a directory, which would be lost with it."""
