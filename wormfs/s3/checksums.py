@@ -58,7 +58,7 @@ def claimed_checksum(headers: Mapping[str, str]) -> str:
     names = [each for each in headers if each.startswith(HEADER) and each[len(HEADER) :] not in _NO_CHECKSUMS]
     if len(names) > 1:
         raise S3Error.of("InvalidRequest", "a request has at most one x-amz-checksum")
-    return f"{known_algorithm(names[0][len(HEADER) :])}:{headers[names[0]]}" if names else ""
+    return f"{known_algorithm(names[0][len(HEADER) :] or HEADER)}:{headers[names[0]]}" if names else ""
 
 
 def checksum_type(checksum: str) -> str:

@@ -76,7 +76,7 @@ async def _handle(call: Call) -> None:
     if exchange.method != "OPTIONS":  # a preflight has the signed URL of another method
         await call.authenticate(find_signature(exchange.method, target, headers, time.time()))
     call.operation, handler = find_route(exchange.method, target, headers)
-    check_headers(headers)
+    check_headers(exchange.method, headers)
     if target.key:
         check_key(target.key.encode())
     await handler(call)

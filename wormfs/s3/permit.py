@@ -22,6 +22,7 @@ from wormfs.s3.call import Call, denied
 from wormfs.s3.services import Bucket
 from wormfs.s3.target import decoded, parse_pairs
 
+BYPASS = "x-amz-bypass-governance-retention"
 _TRIES = 100
 """A request is tried again only because another one has configured the bucket."""
 
@@ -44,10 +45,15 @@ async def allow(call: Call, action: str, *, fresh: bool = False) -> "Permit":
     `fresh`: needed if the handler answers from the bucket's configuration, without asking the master.
     """
     permit = Permit(call, action, call.target.bucket, call.target.key, call.version_id)
-    await permit.check(fresh=fresh)
-    if call.headers.get("x-amz-expected-bucket-owner", permit.bucket.owner) != permit.bucket.owner:
-        raise denied("the bucket has another owner")
+    await permit.check(fresh=fresh or BYPASS in call.headers)  # a retry does not decide the bypass again
+    check_expected_owner(call, permit.bucket)
     return permit
+
+
+def check_expected_owner(call: Call, bucket: Bucket) -> None:
+    """Raise S3Error if the request is meant for the bucket of somebody else."""
+    if call.headers.get("x-amz-expected-bucket-owner", bucket.owner) != bucket.owner:
+        raise denied("the bucket has another owner")
 
 
 class Permit:
@@ -57,14 +63,20 @@ class Permit:
     client: FileSystem
 
     def __init__(self, call: Call, action: str, bucket: str, key: str = "", version_id: str = "") -> None:
-        has_versions = (
-            version_id and not action.endswith(("Retention", "LegalHold")) and action != "PutObject"
-        )
-        self._action = action.replace("Object", "ObjectVersion") if has_versions else action
+        self._plain_action = action
         self._call, self._name, self.key, self.version_id = call, bucket, key, version_id
         self.is_guest = False
         self.seen_change = 0
         """Not 0 if the decision depends on the object's ACL or tags, as they were at this change."""
+
+    @property
+    def _action(self) -> str:
+        """As policies name it. Without versioning, the null version is the object itself."""
+        action, version_id = self._plain_action, self.version_id
+        is_version = self.key and version_id and (version_id != NULL_VERSION or self.bucket.record.versioning)
+        if not is_version or action == "PutObject" or action.endswith(("Retention", "LegalHold")):
+            return action
+        return action.replace("Object", "ObjectVersion")
 
     async def check(self, *, fresh: bool = False) -> None:
         """Raise S3Error unless the action is allowed."""

@@ -76,7 +76,7 @@ def required(element: Element, path: str) -> str:
 
 def integer(text: str, what: str, least: int = 0, code: str = "InvalidArgument") -> int:
     """A decimal number. Raises S3Error."""
-    if not _INTEGER.fullmatch(text.strip()) or int(text) < least:
+    if not _INTEGER.fullmatch(text.strip(" \t\r\n")) or int(text) < least:
         raise S3Error.of(code, f"{what} must be a whole number, at least {least}")
     return int(text)
 

@@ -57,6 +57,14 @@ class _Test(NamedTuple):
     key: str
     values: list[str]
 
+    @property
+    def limits_network(self) -> bool:
+        """Whether few addresses meet it. As AWS does, this takes a network above /8 for everybody."""
+        return (self.operator, self.key) == ("IpAddress", "aws:sourceip") and all(
+            network.prefixlen >= network.max_prefixlen // 4
+            for network in (ip_network(each, strict=False) for each in self.values)
+        )
+
     def holds(self, context: Mapping[str, str], account: str) -> bool:
         found, is_negated = context.get(self.key), "Not" in self.operator
         if self.operator == "Null":
@@ -81,11 +89,7 @@ class Statement(NamedTuple):
     @property
     def is_public(self) -> bool:
         """Whether it lets everybody in, from anywhere."""
-        return (
-            self.allows
-            and "*" in self.principals
-            and all(each.operator != "IpAddress" for each in self.tests)
-        )
+        return self.allows and "*" in self.principals and not any(each.limits_network for each in self.tests)
 
     def applies(self, account: str, action: str, resource: str, context: Mapping[str, str]) -> bool:
         """`account`: empty if anonymous. `resource`: `bucket` or `bucket/key`. `context`: lowercase keys."""

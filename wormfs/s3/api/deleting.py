@@ -13,7 +13,7 @@ from wormfs.rpc.v1 import objects_pb2 as pb
 from wormfs.s3.api.headers import entity_tags
 from wormfs.s3.api.locks import bypasses_governance
 from wormfs.s3.call import LIST_MAX_BYTES, Call, checked_version, denied
-from wormfs.s3.permit import Permit, allow
+from wormfs.s3.permit import Permit, allow, check_expected_owner
 from wormfs.s3.replies import document, element, failure_of
 from wormfs.s3.signatures import parse_http_date
 
@@ -89,6 +89,7 @@ async def _delete_some(call: Call, objects: list[Element], outcomes: dict[Elemen
     """Add outcomes, at least one. Raises BucketChangedError."""
     await call.refresh_rights()
     bucket = await call.services.bucket(call.target.bucket, fresh=True)
+    check_expected_owner(call, bucket)
     request, sent = pb.DeleteObjectsRequest(bypass_governance=True), dict[Element, Permit]()
     for each in objects:
         try:

@@ -73,7 +73,7 @@ def _as_headers(fields: Mapping[str, str]) -> dict[str, str]:
         headers["x-amz-acl"] = fields["acl"]
     if "tagging" in fields:
         headers["x-amz-tagging"] = urlencode(tags_in(parse_xml(fields["tagging"].encode(), "Tagging")))
-    check_headers(headers)
+    check_headers("POST", headers)
     return headers
 
 

@@ -35,13 +35,18 @@ _UNSUPPORTED = (
     "x-amz-website-redirect-location",
     "x-amz-write-offset-bytes",
 )
+_UNSUPPORTED_BY_METHOD = {
+    "PUT": ("content-range", "if-unmodified-since"),
+    "POST": ("if-unmodified-since",),
+    "DELETE": ("if-none-match", "if-unmodified-since"),
+}
 _TOKEN = re.compile(r"[-!#$%&'*+.^_`|~0-9a-z]+")
 
 
-def check_headers(headers: Mapping[str, str]) -> None:
+def check_headers(method: str, headers: Mapping[str, str]) -> None:
     """Refuse headers that ask for something which would not happen. Raises S3Error."""
     for name in headers:
-        if name.startswith(_UNSUPPORTED):
+        if name.startswith(_UNSUPPORTED) or name in _UNSUPPORTED_BY_METHOD.get(method, ()):
             raise not_implemented(f"the header {name[:80]}")
     if headers.get("x-amz-storage-class", "STANDARD") != "STANDARD":
         raise not_implemented("storage classes: `wormfs policy set` chooses the redundancy")

@@ -10,7 +10,7 @@ from wormfs.core.objects.documents import date_ns, integer, malformed, required
 from wormfs.core.retention.model import PERIOD_MAX_S, UNTIL_MAX_NS, Mode
 from wormfs.rpc.v1.objects_pb2 import DefaultRetention, ObjectLock, UpdateObjectRequest
 from wormfs.s3.call import Call
-from wormfs.s3.permit import Permit, allow
+from wormfs.s3.permit import BYPASS, Permit, allow
 from wormfs.s3.replies import document, element, iso_time
 
 LOCK_HEADERS = _MODE, _UNTIL, _HOLD = tuple(
@@ -69,7 +69,7 @@ def lock_headers(lock: ObjectLock) -> dict[str, str]:
 def bypasses_governance(call: Call, permit: Permit) -> bool:
     """Whether to ask the master for that. Others than admins may send the header, but retention holds."""
     return (
-        call.headers.get("x-amz-bypass-governance-retention", "").lower() == "true"
+        call.headers.get(BYPASS, "").lower() == "true"
         and call.caller is not None
         and Permission.ADMINISTER in call.caller.person.permissions
         and permit.decide("BypassGovernanceRetention", permit.key) is Access.MEMBER
