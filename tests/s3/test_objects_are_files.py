@@ -12,6 +12,7 @@ from random import randbytes
 
 import pytest
 
+from tests.cluster.test_snapshot_streams import piped
 from tests.harness import wait_until
 from tests.monitoring.watched import fetch, metrics_address
 from tests.s3.clusters import s3_cluster
@@ -325,3 +326,29 @@ def test_an_upload_into_a_directory_with_a_rule_is_sealed(s3, boto, bucket, root
         with refused("AccessDenied"):
             boto.delete_object(Bucket=bucket, Key=key, BypassGovernanceRetention=True)
     assert boto.head_object(Bucket=bucket, Key="d/new/put")["ETag"] == etag_of(data)
+
+
+def test_the_copy_of_a_locked_bucket_follows_new_versions_and_loses_none(s3, boto):
+    def replicate(name, *since):
+        s3.cluster.wormfs("snapshot create", name)
+        stream = piped(s3.cluster, "send", "--path", "/original", *since, name).stdout
+        assert piped(s3.cluster, "receive", "/replica", "--name", f"{name}-copy", stream=stream).stderr == b""
+
+    def put(body):
+        lock = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": "2100-01-01T00:00:00Z"}
+        return boto.put_object(Bucket="original", Key="a/b", Body=body, **lock)["VersionId"]
+
+    boto.create_bucket(Bucket="original", ObjectLockEnabledForBucket=True)
+    versions = {put(b"first"): b"first"}
+    replicate("r1")
+    versions[put(b"second")] = b"second"
+    replicate("r2", "--since", "r1")
+    sealed = s3.cluster.wormfs("retention list", "/replica")
+    assert (sealed.count("/replica/"), sealed.count(".wormfs-superseded")) == (3, 1)
+    s3.cluster.wormfs("retention lift", "--recursive", "/replica/.wormfs-superseded")
+    replicate("r3", "--since", "r2")
+    assert ".wormfs-superseded" not in s3.cluster.wormfs("ls", "-a", "/replica")
+    s3.cluster.wormfs("share create", "replica", "--path", "/replica")
+    for version, body in versions.items():
+        found = boto.get_object(Bucket="replica", Key="a/b", VersionId=version)
+        assert (found["Body"].read(), found["ObjectLockMode"]) == (body, "GOVERNANCE")

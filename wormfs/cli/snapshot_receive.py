@@ -24,7 +24,7 @@ from wormfs.fs.replication.receiver import (
     snapshot_names,
     write_all,
 )
-from wormfs.fs.replication.retention import adopt, check_adoptable, lock_to_take
+from wormfs.fs.replication.retention import adopt, check_adoptable, lock_to_take, set_aside
 from wormfs.fs.replication.stream import StreamReader
 from wormfs.fs.tree import clean_path, open_tree
 
@@ -75,7 +75,8 @@ def _receive(arguments: argparse.Namespace) -> int:
             with Progress("receiving") as progress:
                 top = tree.locate(path).path
                 take_locks = partial(adopt, gateway, top, confirmed=arguments.yes)
-                trio.run(write_all, target, top, reader, receipt, progress.update, take_locks)
+                free_path = partial(set_aside, gateway, top)
+                trio.run(write_all, target, top, reader, receipt, progress.update, take_locks, free_path)
         except WormError as error:
             raise type(error)(
                 f"{error.message}; go on with `snapshot send --resume {receipt.token}`"

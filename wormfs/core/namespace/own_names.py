@@ -6,8 +6,10 @@ UPLOAD_PREFIX = b".wormfs-upload-"
 """The directory of an upload in parts."""
 S3_NAME = b".wormfs-s3"
 """A directory with parts of uploads, delete markers and older versions of objects."""
+SUPERSEDED_NAME = b".wormfs-superseded"
+"""A directory with locked versions whose paths a received snapshot has needed."""
 
 
 def is_own_name(name: bytes) -> bool:
     """Whether a name is one of these."""
-    return name == S3_NAME or name.startswith((PUT_PREFIX, UPLOAD_PREFIX))
+    return name in (S3_NAME, SUPERSEDED_NAME) or name.startswith((PUT_PREFIX, UPLOAD_PREFIX))

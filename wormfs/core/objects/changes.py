@@ -377,7 +377,7 @@ def update_object(editor: BucketEditor, key: bytes, version_id: str, update: Upd
         record = record._replace(tags=update.tags)
     if update.acl is not None:
         record = record._replace(acl=update.acl)
-    if record != found.record:
+    if record != found.record or not is_sealed(row):
         editor.set_record(row.inode, record)
     if update.retention is not None:
         mode, until_ns = update.retention

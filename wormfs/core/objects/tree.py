@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from wormfs.core.auth.permissions import SEARCH, User, check_access
-from wormfs.core.errors import BucketChangedError, S3Error, UnavailableError
+from wormfs.core.errors import BucketChangedError, S3Error, BusyError
 from wormfs.core.model.records import Inode
 from wormfs.core.namespace.own_names import S3_NAME
 from wormfs.core.objects.keys import Names, escaped_file, escaped_path, is_plain, split_key
@@ -76,7 +76,7 @@ class BucketTree:
         if row is None or share is None or share.inode != root:
             raise BucketChangedError("the bucket was removed")
         if share.number in view.shares.unmarked:
-            raise UnavailableError(f"the files of the new share {share.name} are still being marked")
+            raise BusyError(f"the files of the new share {share.name} are still being marked")
         self.view, self.root = view, row
         self.user = None if user is None or user.is_root else user
         self.bucket = unpack_bucket(view.inodes.xattr(root, BUCKET_XATTR))

@@ -157,17 +157,21 @@ async def write_all(
     reader: StreamReader,
     receipt: Receipt,
     read_so_far: Callable[[int], None],
-    adopt: Callable[[Sequence[Retained]], None],
+    adopt: Callable[[Sequence[Retained]], None] = lambda _: None,
+    set_aside: Callable[[bytes], None] | None = None,
 ) -> None:
     """Apply a stream to the directory at `path`. `read_so_far` gets the bytes read. Raises WormError.
 
-    `adopt` gets the rules and locks, and may block.
+    `adopt` gets the rules and locks, and may block. `set_aside`: as for TreeWriter.
     """
     async with open_filesystem(target.addresses, label="snapshot receive") as filesystem:
         top = (await filesystem.resolve(path)).attributes.inode
         base = posixpath.join(LIST_NAME, receipt.base_name.encode()) + path
         writer = TreeWriter(
-            filesystem, top, (await filesystem.resolve(base)).attributes.inode if receipt.base_name else 0
+            filesystem,
+            top,
+            (await filesystem.resolve(base)).attributes.inode if receipt.base_name else 0,
+            set_aside,
         )
         start = done = (receipt.change, receipt.offset_bytes)
 
@@ -179,6 +183,7 @@ async def write_all(
             receipt.change, receipt.offset_bytes = done
 
         await save()
+        await writer.remove_superseded()
         saved_s = trio.current_time()
         while True:
             try:

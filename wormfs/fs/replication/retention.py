@@ -47,6 +47,13 @@ def adopt(gateway: GrpcConnection, path: bytes, retained: Sequence[pb.Retained],
     gateway.call(methods.RETENTION_ADOPT, request, timeout_s=REPLY_TIMEOUT_S)
 
 
+def set_aside(gateway: GrpcConnection, top: bytes, path: bytes) -> None:
+    """Free the path of a locked S3 version (core/objects/superseded.py). Raises RetainedError."""
+    gateway.call(
+        methods.RETENTION_ADOPT, pb.AdoptRequest(path=top, superseded=path), timeout_s=REPLY_TIMEOUT_S
+    )
+
+
 def check_adoptable(gateway: GrpcConnection, head: StreamHead, *, confirmed: bool) -> None:
     """Check, before any file is written, that the caller may set the stream's locks. Raises WormError."""
     if head.has_compliance and not confirmed:

@@ -6,7 +6,10 @@ stream's paths never leave the directory: no symlink is followed, and `..` is no
 
 import os
 import stat
+from collections.abc import Callable
 from contextlib import suppress
+
+import trio
 
 from wormfs.client.filesystem import FileSystem, Handle
 from wormfs.core.errors import (
@@ -14,11 +17,16 @@ from wormfs.core.errors import (
     ExistsError,
     IsADirectoryWormError,
     NotDirectoryError,
+    NotEmptyError,
     NotFoundError,
+    RetainedError,
     WormError,
 )
 from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
+from wormfs.core.model.inode_flags import SEALED
 from wormfs.core.namespace.changes import check_name
+from wormfs.core.namespace.own_names import SUPERSEDED_NAME
+from wormfs.fs.namespace import DirectoryReader
 from wormfs.fs.replication.stream import OWN_XATTR
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamChange, StreamRecord
 from wormfs.rpc.v1.snapshots_pb2 import PathChange, Xattr
@@ -30,8 +38,14 @@ class TreeWriter:
     Its methods raise what the file system does.
     """
 
-    def __init__(self, filesystem: FileSystem, top: int, base: int) -> None:
-        """`base`: the directory `top` in the snapshot that the stream builds on; 0: there is none."""
+    def __init__(
+        self, filesystem: FileSystem, top: int, base: int, set_aside: Callable[[bytes], None] | None = None
+    ) -> None:
+        """`base`: the directory `top` in the snapshot that the stream builds on; 0: there is none.
+
+        `set_aside` gets the path of a sealed file that is in the way. It may block, and raise RetainedError.
+        """
+        self._set_aside = set_aside
         self._fs = filesystem
         self._top = top
         self._base = base
@@ -61,6 +75,25 @@ class TreeWriter:
             await self._fs.fsync(self._open[1])
         await self._fs.sync()
 
+    async def remove_superseded(self) -> None:
+        """Remove the files that earlier receives have set aside, and whose locks have ended."""
+        with suppress(NotFoundError, NotDirectoryError, NotEmptyError):
+            directory = await self._find(self._top, SUPERSEDED_NAME)
+            async for page in DirectoryReader(self._fs, directory):
+                for name, found in page:
+                    if stat.S_ISREG(found.mode) and not found.flags & SEALED:
+                        with suppress(RetainedError):
+                            await self._fs.unlink(directory, name)
+            await self._fs.rmdir(self._top, SUPERSEDED_NAME)
+
+    async def _unlink(self, path: bytes) -> None:
+        try:
+            await self._fs.unlink(*await self._place(path))
+        except RetainedError:
+            if self._set_aside is None:
+                raise
+            await trio.to_thread.run_sync(self._set_aside, path)
+
     async def _find(self, top: int, path: bytes) -> int:
         for name in path.split(b"/") if path else ():
             check_name(name)
@@ -87,7 +120,9 @@ class TreeWriter:
         await self._close()
         if not change.HasField("new"):
             with suppress(NotFoundError, NotDirectoryError, IsADirectoryWormError):  # removed before
-                await (fs.rmdir if change.leaves else fs.unlink)(*await self._place(change.path))
+                await (
+                    fs.rmdir(*await self._place(change.path)) if change.leaves else self._unlink(change.path)
+                )
             self._directory = (b"", self._top)
             return
         if not change.path:
@@ -98,7 +133,7 @@ class TreeWriter:
                 await fs.make_node(parent, name, new.mode, new.uid, new.gid)
             return
         with suppress(NotFoundError):
-            await fs.unlink(parent, name)
+            await self._unlink(change.path)
         if begin.link:
             await fs.link(await self._find(self._top, begin.link), parent, name)
         elif stat.S_ISREG(new.mode):

@@ -9,6 +9,7 @@ from wormfs.core.model.retention import Lock, Rule, snapshot_subject
 from wormfs.core.namespace.changes import check_name, existing_inode
 from wormfs.core.namespace.own_names import is_own_name
 from wormfs.core.namespace.snapshots import TEMPORARY, snapshot_named
+from wormfs.core.objects.superseded import decide_set_aside
 from wormfs.core.retention.actions import (
     Action,
     LockChange,
@@ -76,11 +77,14 @@ async def adopt(cluster: Cluster, principal: Principal, request: pb.AdoptRequest
         raise InvalidError(f"{len(request.retained)} rules and locks in one request; at most {PAGE_MAX}")
     await cluster.master.admit_to_names()
     machine, pacer = cluster.machine, Pacer(cluster.machine)
+    if request.superseded:
+        above, name = posixpath.split(_below(request.path, request.superseded))
+        top, parent = (_inode_at(machine, principal, each) for each in (request.path, above))
+        at = At(machine.sequence + 1, machine.now_ns())
+        moved = machine.change(partial(decide_set_aside, at=at, top=top, parent=parent, name=name))
+        await cluster.master.recall(moved.touched)
     for sent in request.retained:
-        names = sent.path.split(b"/") if sent.path else []
-        for name in names:  # a stream must not reach outside its directory
-            check_name(name)
-        path = posixpath.join(request.path, *names)
+        path = _below(request.path, sent.path)
         inode = _inode_at(machine, principal, path)
         if sent.rule.mode and machine.read(partial(rule_below, directory_inode=inode)) is None:
             rule = Rule(mode_record(sent.rule.mode), sent.rule.period_s, sent.rule.quiet_s, received=True)
@@ -91,6 +95,13 @@ async def adopt(cluster: Cluster, principal: Principal, request: pb.AdoptRequest
         await pacer.rest_if_due()
     await machine.log.wait_durable(machine.sequence)
     return types_pb2.Empty()
+
+
+def _below(top: bytes, path: bytes) -> bytes:
+    names = path.split(b"/") if path else []
+    for name in names:  # a stream must not reach outside its directory
+        check_name(name)
+    return posixpath.join(top, *names)
 
 
 def _inode_at(machine: Machine, principal: Principal, path: bytes) -> int:

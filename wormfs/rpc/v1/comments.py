@@ -645,6 +645,7 @@ COMMENTS = {
     'AdoptRequest.path': 'of the directory that receives',
     'AdoptRequest.retained': 'at most 500, with paths below that directory',
     'AdoptRequest.confirmed': 'needed for dates in compliance mode',
+    'AdoptRequest.superseded': "a locked S3 version below that directory, to move out of the stream's way",
     'LockStepRequest': "Inside the master: changes one file's lock under leases.",
     'LockStepRequest.caller': 'empty',
     'LockStepRequest.inode': 'the file',

@@ -169,14 +169,16 @@ class ListSealedReply(_message.Message):
     def __init__(self, files: _Optional[_Iterable[_Union[Retained, _Mapping]]] = ..., next: _Optional[bytes] = ...) -> None: ...
 
 class AdoptRequest(_message.Message):
-    __slots__ = ("path", "retained", "confirmed")
+    __slots__ = ("path", "retained", "confirmed", "superseded")
     PATH_FIELD_NUMBER: _ClassVar[int]
     RETAINED_FIELD_NUMBER: _ClassVar[int]
     CONFIRMED_FIELD_NUMBER: _ClassVar[int]
+    SUPERSEDED_FIELD_NUMBER: _ClassVar[int]
     path: bytes
     retained: _containers.RepeatedCompositeFieldContainer[Retained]
     confirmed: bool
-    def __init__(self, path: _Optional[bytes] = ..., retained: _Optional[_Iterable[_Union[Retained, _Mapping]]] = ..., confirmed: _Optional[bool] = ...) -> None: ...
+    superseded: bytes
+    def __init__(self, path: _Optional[bytes] = ..., retained: _Optional[_Iterable[_Union[Retained, _Mapping]]] = ..., confirmed: _Optional[bool] = ..., superseded: _Optional[bytes] = ...) -> None: ...
 
 class LockStepRequest(_message.Message):
     __slots__ = ("caller", "inode", "change")

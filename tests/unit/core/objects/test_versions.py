@@ -5,9 +5,10 @@ import random
 import pytest
 
 from tests.unit.core.objects.bucket import Bucket
-from wormfs.core.errors import ConditionError, S3Error
+from wormfs.core.errors import ConditionError, RetainedError, S3Error
 from wormfs.core.objects.lifecycle import DAY_NS, Expiry, parse_lifecycle
 from wormfs.core.objects.listing import Kind, Query, list_page
+from wormfs.core.objects.superseded import decide_set_aside
 from wormfs.metadata.operations import objects
 
 KEYS = ["a", "a/b", "a/b/", "a.txt", "/", "l" * 250, "l" * 250 + "/x", "l" * 600]
@@ -93,6 +94,14 @@ def test_a_failed_condition_leaves_the_object_and_the_upload():
     assert (bucket.get("a"), bucket.paths(), bucket.problems()) == (b"new", ["a"], [])
     with pytest.raises(S3Error, match="NoSuchUpload"):
         bucket.put("a", upload=upload, part=2)
+
+
+def test_a_version_that_s3_has_locked_here_cannot_be_set_aside():
+    bucket = Bucket("Enabled")
+    bucket.run(objects.CONFIGURE_BUCKET, object_lock={"mode": 2, "period_s": 100})
+    bucket.put("a")
+    with pytest.raises(RetainedError):
+        decide_set_aside(bucket.state, bucket.next(), top=bucket.root, parent=bucket.root, name=b"a")
 
 
 def rules(text):
