@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from wormfs.core.auth.permissions import SEARCH, User, check_access
-from wormfs.core.errors import BucketChangedError, S3Error, BusyError
+from wormfs.core.errors import BucketChangedError, BusyError, S3Error
 from wormfs.core.model.records import Inode
 from wormfs.core.namespace.own_names import S3_NAME
 from wormfs.core.objects.keys import Names, escaped_file, escaped_path, is_plain, split_key
