@@ -348,7 +348,7 @@ def test_the_copy_of_a_locked_bucket_follows_new_versions_and_loses_none(s3, bot
     s3.cluster.wormfs("retention lift", "--recursive", "/replica/.wormfs-superseded")
     replicate("r3", "--since", "r2")
     assert ".wormfs-superseded" not in s3.cluster.wormfs("ls", "-a", "/replica")
-    s3.cluster.wormfs("share create", "replica", "--path", "/replica")
+    s3.cluster.wormfs("share create", "/replica")
     for version, body in versions.items():
         found = boto.get_object(Bucket="replica", Key="a/b", VersionId=version)
         assert (found["Body"].read(), found["ObjectLockMode"]) == (body, "GOVERNANCE")
