@@ -396,6 +396,18 @@ def test_limits_and_unsupported_requests_are_refused(admin, bucket):
     assert admin.ok(f"GET {bucket}/k").body == b"old"
 
 
+def test_an_anonymous_deletion_has_a_short_body(guest, bucket):
+    assert guest.outcome(f"POST {bucket}?delete", deletion("k") + " " * 300_000) == "EntityTooLarge"
+
+
+def test_deep_keys_are_deleted_in_several_commands(admin, bucket):
+    admin.ok(f"PUT {bucket}?versioning", VERSIONING)
+    keys = [f"{'/' * 100}{number}" for number in range(50)]
+    reply = admin.ok(f"POST {bucket}?delete", deletion(*keys))
+    assert reply.texts("Key") == keys
+    assert len(set(reply.texts("DeleteMarkerVersionId"))) == 2  # an id is the time of its command
+
+
 def test_the_text_of_users_stays_text(admin, guest, bucket):
     text = quote("<a>&\r\nforged: 1")
     admin.ok(f"PUT {bucket}/{text}")

@@ -1,6 +1,6 @@
 """Operations on S3 objects. They name files by keys, so each request of a client is one round trip."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
@@ -40,6 +40,8 @@ if TYPE_CHECKING:
 DELETIONS_MAX = 100
 _EVENTS_MAX = 1000
 """A command with so many events leaves its other deletions to the next one."""
+_LEVELS_MAX = 4000
+"""So does one whose keys have so many directories: all other requests wait for its walks."""
 ObjectRequest: TypeAlias = (
     pb.FindObjectRequest
     | pb.ListObjectsRequest
@@ -264,8 +266,17 @@ def _put(state: "SqliteState", at: At, request: pb.PutObjectRequest) -> Decision
 PUT_OBJECT = _command(m.METADATA_PUT_OBJECT, _put, _reach_put, "inode")
 
 
-def _reach_deleted(tree: BucketTree, request: pb.DeleteObjectsRequest) -> None:
+def _first_deletions(request: pb.DeleteObjectsRequest) -> Iterator[pb.ObjectDeletion]:
+    levels = 0
     for each in request.deletions[:DELETIONS_MAX]:
+        yield each
+        levels += each.key.count(b"/")
+        if levels >= _LEVELS_MAX:
+            return
+
+
+def _reach_deleted(tree: BucketTree, request: pb.DeleteObjectsRequest) -> None:
+    for each in _first_deletions(request):
         with suppress(WormError):
             check_key(each.key)
             changes.reach(tree, each.key, each.version)
@@ -284,7 +295,7 @@ def _delete_one(editor: BucketEditor, deletion: pb.ObjectDeletion, *, bypass: bo
 
 def _delete(state: "SqliteState", at: At, request: pb.DeleteObjectsRequest) -> Decision:
     batch, reply = _editor(state, at, request), pb.DeleteObjectsReply()
-    for deletion in request.deletions[:DELETIONS_MAX]:
+    for deletion in _first_deletions(request):
         editor = BucketEditor(batch.view, at, request.bucket, batch.user)
         try:
             outcome = _delete_one(editor, deletion, bypass=request.bypass_governance)

@@ -18,6 +18,8 @@ from wormfs.s3.replies import document, element, failure_of
 from wormfs.s3.signatures import parse_http_date
 
 KEYS_MAX = 1000
+ANONYMOUS_MAX_BYTES = 256 << 10
+"""The keys are in memory before any right is checked, and anybody can open many connections."""
 
 
 def _condition(etag: str | None, size: str | None, modified: str | None) -> pb.ObjectCondition:
@@ -63,7 +65,7 @@ async def abort_upload(call: Call) -> None:
 async def delete_objects(call: Call) -> None:
     """DeleteObjects. Each key is allowed or refused by itself."""
     await call.services.bucket(call.target.bucket, fresh=False)
-    root = await call.xml("Delete", limit_bytes=LIST_MAX_BYTES)
+    root = await call.xml("Delete", limit_bytes=LIST_MAX_BYTES if call.caller else ANONYMOUS_MAX_BYTES)
     objects, is_quiet = root.findall("Object"), boolean(root.findtext("Quiet"))
     if not 0 < len(objects) <= KEYS_MAX:
         raise malformed(f"name 1 to {KEYS_MAX} objects")
