@@ -474,3 +474,11 @@ def test_no_request_causes_an_internal_error(admin, guest, bucket, rounds):
         if status in (500, 503):
             failures.append((line[:200], str(headers)[:200]))
     assert not failures
+
+
+def test_a_guest_who_may_only_upload_cannot_publish(admin, guest, bucket):
+    statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:PutObject", "Resource": "*"}
+    admin.ok(f"PUT {bucket}?policy", json.dumps({"Statement": statement}))
+    guest.ok(f"PUT {bucket}/new", "private")
+    assert guest(f"PUT {bucket}/new", "public", x_amz_acl="public-read").code == DENIED
+    assert guest(f"GET {bucket}/new").code == DENIED

@@ -166,7 +166,7 @@ class KeyScan:
         if self._allows(directory, row, READ):
             for marker in (b"", FILE, DIRECTORY, LONG) if has_escapes else (b"",):
                 self._seek(directory, marker, first)
-        if base.endswith(b"/") and not first and not directory.is_hidden:
+        if base.endswith(b"/") and not first and not directory.is_hidden and self._tree.directory_record(row):
             return Candidate(base, row, directory.is_plain and not has_escapes)
         return None
 

@@ -10,6 +10,7 @@ from wormfs.core.objects.acl import (
     EVERYBODY,
     PERMISSIONS,
     Grant,
+    acl_allows,
     canned_acl,
     is_public_acl,
     pack_acl,
@@ -93,7 +94,10 @@ async def owner_and_acl(call: Call, permit: Permit) -> tuple[str, str]:
     if not has_acl_headers(call.headers):
         return owner, ""
     acl = await requested_acl(call, bucket.access, owner, bucket.owner)
-    if acl and not permit.is_guest and permit.decide("PutObjectAcl", permit.key) is Access.DENIED:
+    # A bucket's ACL lets its writers choose any ACL. A policy for uploads alone must not let them publish.
+    by_acl = acl_allows(bucket.access.acl, call.account, "WRITE", ignore_public=False)
+    needs_right = (is_public_acl(acl) and not by_acl) if permit.is_guest else acl
+    if needs_right and permit.decide("PutObjectAcl", permit.key) is Access.DENIED:
         raise denied()
     return owner, acl
 

@@ -186,3 +186,12 @@ def test_a_page_costs_the_same_in_a_large_bucket(query):
         return len(taken)
 
     assert steps(1000) == steps(9000) > 0
+
+
+def test_a_deep_key_is_not_looked_up_at_each_of_its_levels(monkeypatch):
+    bucket, key, lookups = Bucket(), "/" * 200 + "a", []
+    bucket.put(key)
+    get = bucket.state.names.get
+    monkeypatch.setattr(bucket.state.names, "get", lambda *name: lookups.append(name) or get(*name))
+    assert bucket.all_keys() == [key]
+    assert len(lookups) < 1000
