@@ -9,9 +9,18 @@ from random import randbytes
 
 import httpx
 import pytest
+import trio
 
 from tests.s3.clusters import s3_cluster
 from tests.s3.sdk import CHECKSUMS, MIB, check_checksum, connect, get, keys
+from wormfs.core.errors import StaleError
+from wormfs.dev.layout import DevFolder
+from wormfs.node.visitors import OwnNode
+from wormfs.rpc.sockets import Listener, parse_address
+from wormfs.s3.api import copying, writing
+from wormfs.s3.gateway import serve
+from wormfs.s3.meter import Meter
+from wormfs.settings.node import load_node_config
 
 pytestmark = pytest.mark.cluster
 PYARROW = """
@@ -149,3 +158,52 @@ def test_pyarrow_writes_filters_and_removes_a_dataset(program, boto, bucket):
     """In a process of its own, because the AWS library's threads would outlive the test."""
     assert program(sys.executable, "-c", PYARROW, bucket) == "1500\n"
     assert keys(boto, bucket) == []
+
+
+@pytest.fixture
+async def near(s3):
+    """A client of a gateway in this process, so that a test can act between two steps of a request."""
+    config = load_node_config(DevFolder(s3.cluster.folder).node(1).config, environment={})
+    with socket.create_server(("127.0.0.1", 0)) as sock:
+        sock.setblocking(False)
+        address = f"127.0.0.1:{sock.getsockname()[1]}"
+        async with trio.open_nursery() as nursery:
+            node = OwnNode([s3.cluster.local(1)], nursery)
+            nursery.start_soon(serve, config, node, Listener(sock, parse_address(address)), None, Meter())
+            with closing(connect(s3, f"http://{address}")) as client:
+                yield client
+            nursery.cancel_scope.cancel()
+
+
+async def test_an_object_is_readable_before_its_writer_has_closed_it(near, bucket, monkeypatch):
+    data, commit, seen = randbytes(5 * MIB), writing.commit, []
+
+    def read():
+        near.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/k")
+        seen.extend(get(near, bucket, key) == data for key in ("k", "copy"))
+
+    async def commit_and_read(*arguments):
+        outcome = await commit(*arguments)
+        await trio.to_thread.run_sync(read)
+        return outcome
+
+    monkeypatch.setattr(writing, "commit", commit_and_read)
+    await trio.to_thread.run_sync(lambda: near.put_object(Bucket=bucket, Key="k", Body=data))
+    assert seen == [True, True]
+
+
+async def test_a_copy_starts_again_if_its_source_is_replaced(near, boto, bucket, monkeypatch):
+    append_copy = copying.append_copy
+
+    async def lose_the_source(*_):
+        monkeypatch.setattr(copying, "append_copy", append_copy)
+        await trio.to_thread.run_sync(
+            lambda: boto.put_object(Bucket=bucket, Key="k", Body=b"newer", ContentType="a/new")
+        )
+        raise StaleError("the master has purged the old file")
+
+    boto.put_object(Bucket=bucket, Key="k", Body=b"old", ContentType="a/old")
+    monkeypatch.setattr(copying, "append_copy", lose_the_source)
+    await trio.to_thread.run_sync(lambda: near.copy_object(Bucket=bucket, Key="c", CopySource=f"{bucket}/k"))
+    reply = await trio.to_thread.run_sync(lambda: boto.get_object(Bucket=bucket, Key="c"))
+    assert (reply["Body"].read(), reply["ContentType"]) == (b"newer", "a/new")

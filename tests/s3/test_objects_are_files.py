@@ -5,10 +5,11 @@ import json
 import mmap
 import os
 import re
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from random import randbytes
+from random import choice, randbytes
 
 import pytest
 
@@ -139,6 +140,31 @@ def test_each_side_sees_the_others_change_at_once(boto, bucket, root, size_bytes
         get(boto, bucket, "a.txt")
     boto.delete_object(Bucket=bucket, Key="a/b/file")
     assert os.listdir(root) == []
+
+
+def test_reads_and_copies_get_whole_objects_while_both_sides_replace_them(boto, bucket, root, rounds):
+    bodies = [randbytes(each) for each in (1000, 70_000, 80_000, 90_000)]
+
+    def put():
+        boto.put_object(Bucket=bucket, Key="k", Body=choice(bodies))
+
+    def rename():
+        (root / "new").write_bytes(choice(bodies))
+        (root / "new").rename(root / "k")
+
+    def read(key):
+        assert bodies.count(get(boto, bucket, "k"))
+        boto.copy_object(Bucket=bucket, Key=key, CopySource=f"{bucket}/k")
+        assert bodies.count(get(boto, bucket, key))
+        boto.delete_object(Bucket=bucket, Key=key)
+
+    put()
+    with ThreadPoolExecutor(6) as pool:
+        for number in range(rounds(12, 1000)):
+            tasks = [pool.submit(read, f"d/e/{each}") for each in range(5)]
+            for task in [*tasks, pool.submit(put if number % 4 else rename)]:
+                task.result()
+    assert os.listdir(root) == ["k"]
 
 
 @inline_and_striped

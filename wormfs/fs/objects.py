@@ -46,6 +46,8 @@ async def unnamed_file(client: FileSystem, directory: int, uid: int) -> AsyncIte
 
 def check_unchanged(before: Attributes, now: Attributes) -> None:
     """Raise BusyError if a mount has written to a file. A file that was replaced or moved is as it was."""
+    if now.change < before.change:
+        return  # this session wrote the file, and has cached it as it was before PutObject set its mtime
     if (now.mtime_ns, now.size_bytes) != (before.mtime_ns, before.size_bytes):
         raise BusyError("the file was changed through a mount while it was read: try again")
 

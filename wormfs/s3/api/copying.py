@@ -12,6 +12,7 @@ from wormfs.fs.joining import Slice, append_copy
 from wormfs.fs.objects import check_unchanged, read_object
 from wormfs.rpc.v1.objects_pb2 import PutObjectRequest
 from wormfs.s3.api.headers import is_modified
+from wormfs.s3.api.reading import retry_if_changed
 from wormfs.s3.api.uploads import PART_MAX_BYTES, new_part
 from wormfs.s3.api.writing import allow_write, commit, new_file, new_record, new_request
 from wormfs.s3.call import Call, checked_version, denied
@@ -56,6 +57,10 @@ def _copies(call: Call, header: str) -> bool:
 
 async def copy_object(call: Call) -> None:
     """CopyObject."""
+    await retry_if_changed(call, partial(_copy_object, call))
+
+
+async def _copy_object(call: Call) -> None:
     permit = await allow_write(call)
     source, record = await _source(call), await new_record(call, permit)
     algorithm = known_algorithm(call.headers.get(f"{HEADER}algorithm", ""))
@@ -75,6 +80,10 @@ async def copy_object(call: Call) -> None:
 
 async def copy_part(call: Call) -> None:
     """UploadPartCopy."""
+    await retry_if_changed(call, partial(_copy_part, call))
+
+
+async def _copy_part(call: Call) -> None:
     permit = await allow_write(call)
     (request, algorithm), source = await new_part(call, permit), await _source(call)
     if "x-amz-copy-source-range" in call.headers:

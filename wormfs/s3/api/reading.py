@@ -2,6 +2,7 @@
 
 import mimetypes
 import posixpath
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from wormfs.core.errors import BusyError, S3Error, StaleError
@@ -29,9 +30,14 @@ async def get_object(call: Call) -> None:
     permit = await allow(call, "GetObject")
     if ENCRYPTION in call.headers:
         raise S3Error.of("InvalidArgument", f"{ENCRYPTION} is a header of writes")
+    await retry_if_changed(call, lambda: _send(call, permit))
+
+
+async def retry_if_changed(call: Call, answer: Callable[[], Awaitable[None]]) -> None:
+    """Start again if the object that `answer` reads is changed or replaced before the response begins."""
     for _ in range(_TRIES):
         with suppress(StaleError, BusyError):
-            return await _send(call, permit)
+            return await answer()
         if call.exchange.status:
             break
     raise BusyError("the file was changed while it was read: try again")
