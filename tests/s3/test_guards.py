@@ -477,8 +477,7 @@ def test_no_request_causes_an_internal_error(admin, guest, bucket, rounds):
 
 
 def test_a_guest_who_may_only_upload_cannot_publish(admin, guest, bucket):
-    statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:PutObject", "Resource": "*"}
-    admin.ok(f"PUT {bucket}?policy", json.dumps({"Statement": statement}))
+    admin.ok(f"PUT {bucket}?policy", policy("Allow", "PutObject"))
     guest.ok(f"PUT {bucket}/new", "private")
-    assert guest(f"PUT {bucket}/new", "public", x_amz_acl="public-read").code == DENIED
-    assert guest(f"GET {bucket}/new").code == DENIED
+    assert guest.outcome(f"PUT {bucket}/new", "public", x_amz_acl="public-read") == DENIED
+    assert guest.outcome(f"GET {bucket}/new") == DENIED
