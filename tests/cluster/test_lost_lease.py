@@ -75,7 +75,7 @@ def work(number):
             file.write(b"again")
         if n % 2:
             os.unlink(name)
-    print(number, n)
+    os.write(1, b"%d %d\\n" % (number, n))  # print would let the lines of the threads mix
 def guarded(number):
     try:
         work(number)

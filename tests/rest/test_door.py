@@ -41,13 +41,15 @@ def test_every_route_refuses_strangers_and_users_without_rights(site: Site) -> N
             body = content and BODIES.get(path, content["schema"].get("examples", [{}])[0])
             # Users may call these, but hosting is off.
             is_own = path == "/hosts" or (path.startswith("/credits") and path != "/credits/gifts")
-            users = [] if path.startswith("/account/") else [(nobody, 400 if is_own else 403)]
+            is_for_all = path.startswith("/account/") or (verb, path) == ("get", "/buckets")
+            users = [] if is_for_all else [(nobody, 400 if is_own else 403)]
             for client, status in ((site.unauthenticated, 401), *users):
                 refused(
                     client.request(verb, path, json=body, params={"path": "/x", "sha256": "0" * 64}), status
                 )
             asked += 1
     assert asked > 60
+    assert ok(nobody.get("/buckets")) == {"buckets": []}
     with pytest.raises(InvalidStatus, match="401"), site.events(site.unauthenticated):
         pass
     records = ok(site.admin.get("/audit", params={"identity": "user/nobody"}))["records"]

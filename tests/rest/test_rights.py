@@ -43,7 +43,8 @@ def routes_not_refused(site, client):
 def test_a_key_for_a_share_has_nothing_but_the_share(site):
     program = site.client(site.new_key("admin/share", share="mine"))
     assert ok(program.get("/session"))["permissions"] == ["read", "write"]
-    assert routes_not_refused(site, program) == set()
+    assert routes_not_refused(site, program) == {"GET /buckets"}
+    assert [each["name"] for each in ok(program.get("/buckets"))["buckets"]] == ["mine"]
     ok(put(program, "/mine/new"))
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from wormfs.core.alert_names import ALERT_NAMES
 
 ROOT = Path(__file__).parents[3]
-NAME = r"[A-Z][a-z]+(?:[A-Z][a-z]+)+|Unhealthy"
+NAME = r"[A-Z][a-z0-9]+(?:[A-Z][a-z]+)+|Unhealthy"
 
 
 def test_the_names_are_those_of_the_code_and_of_the_manual():

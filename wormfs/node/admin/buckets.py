@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from contextlib import suppress
 
-from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal, authorize
 from wormfs.core.errors import NotFoundError, S3Error, UnavailableError
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.records import Share
@@ -28,7 +28,9 @@ from wormfs.rpc.v1.types_pb2 import Empty
 async def list_buckets(
     cluster: Cluster, principal: Principal, _: pb.ListBucketsRequest
 ) -> pb.ListBucketsReply:
-    """The shares whose files the caller may use."""
+    """The shares whose files the caller may use. A machine needs a role for this; a user does not."""
+    if not principal.account:
+        authorize(principal, Permission.VIEW)
     await cluster.master.admit()
 
     def listed(state: SqliteState) -> list[pb.Bucket]:
