@@ -199,6 +199,8 @@ class BucketEditor(BucketTree):
         found = self.child(holder.inode, escaped[0]) and self.file(path[:-1] + escaped)
         if not found or found.row.flags & (IMMUTABLE | APPEND_ONLY):
             return False
+        if is_sealed(found.row) and not found.record.has_object_lock:  # retention forbids the rename
+            return False
         self.move(found, path)
         self.prune(found.path[:-1])
         return True

@@ -9,6 +9,7 @@ from wormfs.core.errors import ConditionError, RetainedError, S3Error
 from wormfs.core.objects.lifecycle import DAY_NS, Expiry, parse_lifecycle
 from wormfs.core.objects.listing import Kind, Query, list_page
 from wormfs.core.objects.superseded import decide_set_aside
+from wormfs.core.retention.rules import decide_set_hold
 from wormfs.metadata.operations import objects
 
 KEYS = ["a", "a/b", "a/b/", "a.txt", "/", "l" * 250, "l" * 250 + "/x", "l" * 600]
@@ -164,3 +165,12 @@ def test_what_a_lifecycle_rule_expires(rule, day, expired, limit):
 def test_a_rule_that_would_do_something_else_is_refused(rule):
     with pytest.raises(S3Error, match="NotImplemented"):
         rules(rule)
+
+
+def test_a_sealed_file_does_not_keep_the_key_below_its_name_from_being_deleted():
+    bucket = Bucket()
+    bucket.put("a/b")
+    bucket.put("a", b"held")
+    bucket.mount(decide_set_hold, inode=bucket.tree().current(b"a").row.inode, on=True)
+    bucket.delete("a/b")
+    assert (bucket.all_keys(), bucket.get("a"), bucket.problems()) == (["a"], b"held", [])
