@@ -481,3 +481,13 @@ def test_a_guest_who_may_only_upload_cannot_publish(admin, guest, bucket):
     guest.ok(f"PUT {bucket}/new", "private")
     assert guest.outcome(f"PUT {bucket}/new", "public", x_amz_acl="public-read") == DENIED
     assert guest.outcome(f"GET {bucket}/new") == DENIED
+
+
+def test_an_ignored_acl_of_the_bucket_lets_no_guest_publish(admin, guest, bucket):
+    admin.ok(f"PUT {bucket}?acl", x_amz_acl="public-read-write")
+    admin.ok(f"PUT {bucket}?policy", policy("Allow", "PutObject"))
+    guest.ok(f"PUT {bucket}/before", "x", x_amz_acl="public-read")
+    root = "PublicAccessBlockConfiguration"
+    admin.ok(f"PUT {bucket}?publicAccessBlock", f"<{root}><IgnorePublicAcls>true</IgnorePublicAcls></{root}>")
+    assert guest.outcome(f"PUT {bucket}/after", "x", x_amz_acl="public-read") == DENIED
+    guest.ok(f"PUT {bucket}/after", "x")

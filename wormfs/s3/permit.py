@@ -116,7 +116,7 @@ class Permit:
     def decide(self, action: str, key: str, record: ObjectRecord | None = None, **more: str) -> Access:
         """Decide on any action in the bucket. `more`: condition keys."""
         return self.bucket.access.decide(
-            self._requester(), action, key, lambda: self._context() | more, record
+            self.requester(), action, key, lambda: self._context() | more, record
         )
 
     def require_member(self, action: str) -> None:
@@ -128,7 +128,8 @@ class Permit:
         """Only those who could list a key may learn that it is missing."""
         return self.decide("ListBucket", "", None, **{"s3:prefix": self.key}) is not Access.DENIED
 
-    def _requester(self) -> Requester:
+    def requester(self) -> Requester:
+        """The caller, with its rights to this bucket."""
         caller = self._call.caller
         if caller is None:
             return Requester()

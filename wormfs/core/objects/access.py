@@ -44,6 +44,11 @@ class Requester(NamedTuple):
     is_limited: bool = False
     """Its key is read-only or for one share: it gets nothing that is given to its account by name."""
 
+    @property
+    def grantee(self) -> str:
+        """The name under which policies and ACLs give it rights."""
+        return "" if self.is_limited else self.account
+
 
 def is_reading(action: str) -> bool:
     """Whether an action changes nothing."""
@@ -113,21 +118,22 @@ class BucketAccess:
             return Access.MEMBER
         if not is_reading(action) and action not in _GUEST_WRITES:
             return Access.DENIED
-        account, is_restricted = "" if who.is_limited else who.account, "RestrictPublicBuckets" in self.blocks
+        is_restricted = "RestrictPublicBuckets" in self.blocks
         by_policy = any(
             each.allows
             and not (is_restricted and each.is_public)
-            and each.applies(account, action, resource, values)
+            and each.applies(who.grantee, action, resource, values)
             for each in self._statements
         )
-        return Access.GUEST if by_policy or self._acl_allows(account, action, record) else Access.DENIED
+        return Access.GUEST if by_policy or self.allows_by_acl(who, action, record) else Access.DENIED
 
-    def _acl_allows(self, account: str, action: str, record: ObjectRecord | None) -> bool:
+    def allows_by_acl(self, who: Requester, action: str, record: ObjectRecord | None = None) -> bool:
+        """Whether the bucket's ACL or the object's allows an action, regardless of the policy."""
         if self.ownership == OWNER_ENFORCED:
             return False
         ignore_public = "IgnorePublicAcls" in self.blocks
         if action in BY_BUCKET_ACL:
-            return acl_allows(self.acl, account, BY_BUCKET_ACL[action], ignore_public=ignore_public)
+            return acl_allows(self.acl, who.grantee, BY_BUCKET_ACL[action], ignore_public=ignore_public)
         if action in BY_OBJECT_ACL and record is not None:
-            return acl_allows(record.acl, account, BY_OBJECT_ACL[action], ignore_public=ignore_public)
+            return acl_allows(record.acl, who.grantee, BY_OBJECT_ACL[action], ignore_public=ignore_public)
         return False

@@ -10,7 +10,6 @@ from wormfs.core.objects.acl import (
     EVERYBODY,
     PERMISSIONS,
     Grant,
-    acl_allows,
     canned_acl,
     is_public_acl,
     pack_acl,
@@ -95,7 +94,7 @@ async def owner_and_acl(call: Call, permit: Permit) -> tuple[str, str]:
         return owner, ""
     acl = await requested_acl(call, bucket.access, owner, bucket.owner)
     # A bucket's ACL lets its writers choose any ACL. A policy for uploads alone must not let them publish.
-    by_acl = acl_allows(bucket.access.acl, call.account, "WRITE", ignore_public=False)
+    by_acl = bucket.access.allows_by_acl(permit.requester(), "PutObject")
     needs_right = (is_public_acl(acl) and not by_acl) if permit.is_guest else acl
     if needs_right and permit.decide("PutObjectAcl", permit.key) is Access.DENIED:
         raise denied()
