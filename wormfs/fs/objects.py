@@ -9,8 +9,9 @@ from wormfs.client.content.pieces import Buffer
 from wormfs.client.content.stripe_content import whole_bytes
 from wormfs.client.filesystem import FileSystem, Handle
 from wormfs.core.errors import BusyError, TooFewChunksError
-from wormfs.core.limits import HOLE_BLOCK_BYTES, INLINE_MAX_BYTES
+from wormfs.core.limits import INLINE_MAX_BYTES
 from wormfs.core.model.patches import PATCH_BYTES, unpack
+from wormfs.core.model.sealing import SEALED_EXTENT_MAX_BYTES
 from wormfs.core.model.stripes import split_range
 from wormfs.fs.backend import released
 from wormfs.rpc.v1.objects_pb2 import FindObjectReply
@@ -30,8 +31,8 @@ async def inline_extents(client: FileSystem, share: int, data: bytes) -> list[Ex
     if key is None:
         return [Extent(data=data)] if data else []
     extents = []
-    for start in range(0, len(data), HOLE_BLOCK_BYTES):
-        sealed = seal_extent(key, start, data[start : start + HOLE_BLOCK_BYTES])
+    for start in range(0, len(data), SEALED_EXTENT_MAX_BYTES):
+        sealed = seal_extent(key, start, data[start : start + SEALED_EXTENT_MAX_BYTES])
         extents.append(Extent(offset_bytes=start, data=sealed.sealed, sealed_bytes=len(sealed)))
     return extents
 

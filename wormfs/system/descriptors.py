@@ -13,6 +13,12 @@ def limit() -> int:
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
+def raise_limit() -> None:
+    """Raise the soft limit to the hard one."""
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+
+
 def is_reserved(descriptor: int) -> bool:
     """Whether a new descriptor comes out of the reserve. The kernel hands out the lowest free number."""
     return descriptor >= limit() - limit() // RESERVE_PART

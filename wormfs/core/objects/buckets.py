@@ -12,6 +12,7 @@ from wormfs.core.events import EntryRemoved, InodesMarked, XattrRemoved, XattrSe
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.inode_flags import check_changeable
 from wormfs.core.model.records import Share
+from wormfs.core.model.retention import Rule
 from wormfs.core.namespace.changes import check_removable, decide_make_node, decide_remove_dir, existing_inode
 from wormfs.core.objects.draft import Draft
 from wormfs.core.objects.editor import BucketEditor
@@ -24,7 +25,6 @@ from wormfs.core.objects.records import (
     pack_record,
 )
 from wormfs.core.objects.tree import entries
-from wormfs.core.retention.model import Rule
 from wormfs.core.retention.rules import decide_set_rule, own_rule
 from wormfs.core.shares.membership import decide_make_share, decide_remove_share
 from wormfs.core.shares.share_access import decide_grant, revoked_with

@@ -12,6 +12,7 @@ from wormfs.core.errors import ConditionError, InvalidError, S3Error, StaleError
 from wormfs.core.limits import INLINE_MAX_BYTES
 from wormfs.core.model.inode_flags import check_changeable
 from wormfs.core.model.records import Extent, Inode
+from wormfs.core.model.retention import Lock, Mode
 from wormfs.core.namespace.changes import decide_link, decide_set_attr, existing_inode
 from wormfs.core.objects.editor import IMPLICIT, BucketEditor
 from wormfs.core.objects.keys import Names, escaped_file, escaped_path, split_key
@@ -25,7 +26,6 @@ from wormfs.core.objects.records import (
     version_id_at,
 )
 from wormfs.core.objects.tree import UPLOADS, VERSIONS, BucketTree, Stored, entries
-from wormfs.core.retention.model import Lock, Mode
 from wormfs.core.retention.rules import (
     decide_seal,
     decide_set_hold,

@@ -25,7 +25,7 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
-from wormfs.core.state import At, Decision
+from wormfs.core.state import Decision
 from wormfs.hosting.sign_up import RateLimit, check_free, check_new_name, decide_sign_up
 from wormfs.master.speculative_replies import confirming
 from wormfs.metadata.operations import names
@@ -129,9 +129,7 @@ class SignUpService:
         def decide(state: SqliteState) -> Decision:
             self._made.check(host, trio.current_time())  # again: other requests may have come first
             parent = resolve(machine, os.fsencode(self._config.folder))
-            return decide_sign_up(
-                state, At(machine.sequence + 1, machine.now_ns()), account, parent, self._config
-            )
+            return decide_sign_up(state, machine.next_place(), account, parent, self._config)
 
         made = await master.share_keys.make_share(decide)
         self._made.add(host, trio.current_time())

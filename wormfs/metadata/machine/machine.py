@@ -19,7 +19,7 @@ from wormfs.core.errors import InvalidError, NoSpaceError, SessionExpiredError, 
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.jobs import Job
 from wormfs.core.model.records import Counts, Stripe
-from wormfs.core.state import Decision, Touch
+from wormfs.core.state import At, Decision, Touch
 from wormfs.metadata.database import connect
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log.embedded import SEGMENT_BYTES, EmbeddedLog
@@ -146,6 +146,10 @@ class Machine:
     def sequence(self) -> int:
         """The last entry applied."""
         return self.keeper.state.head.applied
+
+    def next_place(self) -> At:
+        """Place and time of the next entry."""
+        return self._sequencer.next_place()
 
     def read(self, question: Callable[[SqliteState], T]) -> T:
         """Call `question` with the state; see StateKeeper.read."""

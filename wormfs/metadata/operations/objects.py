@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias, cast
 from wormfs.core.auth.access import Permission
 from wormfs.core.auth.permissions import READ, WRITE, User
 from wormfs.core.errors import BucketChangedError, InvalidError, UnavailableError, WormError
+from wormfs.core.model.retention import Lock, Rule
 from wormfs.core.objects import changes
 from wormfs.core.objects.buckets import Configuration, configure_bucket
 from wormfs.core.objects.documents import checked_tags
@@ -24,7 +25,6 @@ from wormfs.core.objects.listing import (
 )
 from wormfs.core.objects.records import PARTS_XATTR, pack_record, unpack_record
 from wormfs.core.objects.tree import BucketTree, Stored, entries
-from wormfs.core.retention.model import Lock, Mode, Rule
 from wormfs.core.retention.rules import is_sealed, lock_of
 from wormfs.core.state import At, Decision, StateView
 from wormfs.metadata.operations.record import Operation
@@ -32,6 +32,7 @@ from wormfs.metadata.operations.replies import map_reply
 from wormfs.metadata.state.convert import extent_records, fill_attributes
 from wormfs.rpc import methods as m
 from wormfs.rpc.errors_wire import to_reply
+from wormfs.rpc.retention_messages import mode_record
 from wormfs.rpc.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -93,12 +94,6 @@ def _reaching(visit: Callable[[BucketTree, Any], object]) -> Callable[[StateView
 
 def _precondition(message: pb.ObjectCondition) -> changes.Precondition:
     return changes.Precondition(**{field.name: value for field, value in message.ListFields()})
-
-
-def _mode(number: int) -> Mode:
-    if number > Mode.COMPLIANCE:
-        raise InvalidError(f"there is no retention mode {number}")
-    return Mode(number)
 
 
 # --- queries ------------------------------------------------------------------------------------
@@ -257,7 +252,7 @@ def _put(state: "SqliteState", at: At, request: pb.PutObjectRequest) -> Decision
     else:
         lock = None
         if request.HasField("lock"):
-            lock = Lock(_mode(request.lock.mode), request.lock.until_ns, request.lock.legal_hold)
+            lock = Lock(mode_record(request.lock.mode), request.lock.until_ns, request.lock.legal_hold)
         record, condition = record._replace(upload=request.upload), _precondition(request.condition)
         reply.id = changes.put_object(editor, key, record, content, condition, lock, request.parts).version_id
     return editor.draft.decision(reply)
@@ -320,7 +315,7 @@ def _update(state: "SqliteState", at: At, request: pb.UpdateObjectRequest) -> De
     update = changes.Update(
         checked_tags(request.tags.tags.items()) if which == "tags" else None,
         request.acl if which == "acl" else None,
-        (_mode(retention.mode), retention.until_ns) if which == "retention" else None,
+        (mode_record(retention.mode), retention.until_ns) if which == "retention" else None,
         request.legal_hold if which == "legal_hold" else None,
         request.bypass_governance,
     )
@@ -338,7 +333,7 @@ UPDATE_OBJECT = _command(m.METADATA_UPDATE_OBJECT, _update, _reach_updated)
 
 def _configure(state: "SqliteState", at: At, request: pb.ConfigureBucketRequest) -> Decision:
     editor, lock = _editor(state, at, request), request.object_lock
-    rule = Rule(_mode(lock.mode), lock.period_s) if lock.mode else None
+    rule = Rule(mode_record(lock.mode), lock.period_s) if lock.mode else None
     configure_bucket(
         editor,
         Configuration(dict(request.documents), request.versioning, request.HasField("object_lock"), rule),

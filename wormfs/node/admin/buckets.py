@@ -97,7 +97,7 @@ async def get_bucket(cluster: Cluster, _: Principal, request: pb.BucketRequest) 
 async def _change(cluster: Cluster, decide: Callable[[SqliteState, At], Decision]) -> None:
     machine = cluster.machine
     await cluster.master.admit_to_names()
-    decision = machine.change(lambda state: decide(state, At(state.head.applied + 1, machine.now_ns())))
+    decision = machine.change(lambda state: decide(state, machine.next_place()))
     await cluster.master.recall(decision.touched)
     await machine.log.wait_durable(machine.sequence)
     cluster.access.take(machine.cluster.access)

@@ -18,7 +18,6 @@ from wormfs.core.retention.actions import (
     decide_snapshot_lock,
 )
 from wormfs.core.retention.rules import decide_set_rule, rule_below
-from wormfs.core.state import At
 from wormfs.fs.errors import naming
 from wormfs.master.snapshots.comparing import Pacer
 from wormfs.metadata.machine.machine import Machine
@@ -80,7 +79,7 @@ async def adopt(cluster: Cluster, principal: Principal, request: pb.AdoptRequest
     if request.superseded:
         above, name = posixpath.split(_below(request.path, request.superseded))
         top, parent = (_inode_at(machine, principal, each) for each in (request.path, above))
-        at = At(machine.sequence + 1, machine.now_ns())
+        at = machine.next_place()
         moved = machine.change(partial(decide_set_aside, at=at, top=top, parent=parent, name=name))
         await cluster.master.recall(moved.touched)
     for sent in request.retained:
@@ -116,7 +115,7 @@ def _lock(machine: Machine, subject: int) -> Lock:
 
 
 def _put_rule(machine: Machine, path: bytes, inode: int, rule: Rule | None) -> None:
-    at = At(machine.sequence + 1, machine.now_ns())
+    at = machine.next_place()
     with naming(path):
         machine.change(lambda state: decide_set_rule(state, at, inode=inode, rule=rule))
 

@@ -4,10 +4,11 @@ from collections.abc import Mapping
 
 from wormfs.core.auth.access import Permission
 from wormfs.core.errors import S3Error
+from wormfs.core.model.retention import PERIOD_MAX_S, UNTIL_MAX_NS, Mode
 from wormfs.core.objects.access import Access
 from wormfs.core.objects.changes import check_object_lock
 from wormfs.core.objects.documents import date_ns, integer, malformed, required
-from wormfs.core.retention.model import PERIOD_MAX_S, UNTIL_MAX_NS, Mode
+from wormfs.core.values.amounts import DAY_S
 from wormfs.rpc.v1.objects_pb2 import DefaultRetention, ObjectLock, UpdateObjectRequest
 from wormfs.s3.call import Call
 from wormfs.s3.permit import BYPASS, Permit, allow
@@ -16,8 +17,7 @@ from wormfs.s3.replies import document, element, iso_time
 LOCK_HEADERS = _MODE, _UNTIL, _HOLD = tuple(
     f"x-amz-object-lock-{each}" for each in ("mode", "retain-until-date", "legal-hold")
 )
-_DAY_S = 86_400
-_YEAR_S = 365 * _DAY_S + _DAY_S // 4  # with leap days; so 365 days are not reported as a year
+_YEAR_S = 365 * DAY_S + DAY_S // 4  # with leap days; so 365 days are not reported as a year
 
 
 def _mode(text: str | None, code: str = "MalformedXML") -> Mode:
@@ -84,7 +84,7 @@ async def get_configuration(call: Call) -> None:
     default, rule = bucket.details.default_retention, ""
     if default.mode:
         years, rest_s = divmod(default.period_s, _YEAR_S)
-        period = {"Days": -(-default.period_s // _DAY_S)} if rest_s else {"Years": years}
+        period = {"Days": -(-default.period_s // DAY_S)} if rest_s else {"Years": years}
         rule = element("Rule", element("DefaultRetention", Mode=Mode(default.mode).name, **period))
     await call.respond(document("ObjectLockConfiguration", rule, ObjectLockEnabled="Enabled"))
 
@@ -101,7 +101,7 @@ async def put_configuration(call: Call) -> None:
         if (days is None) == (years is None):
             raise malformed("a default retention has either Days or Years")
         period_s = integer(days or years or "", "the period", 1, "InvalidRetentionPeriod") * (
-            _DAY_S if days else _YEAR_S
+            DAY_S if days else _YEAR_S
         )
         if period_s > PERIOD_MAX_S:
             raise S3Error.of("InvalidRetentionPeriod", "the period is at most 100 years")

@@ -1,7 +1,6 @@
 """Accepts connections, and reads the requests on each in turn."""
 
 import logging
-import resource
 import socket
 import ssl
 from collections import Counter
@@ -17,6 +16,7 @@ from wormfs.rpc.sockets import Listener
 from wormfs.rpc.tls import FIRST_BYTE, TlsSocket, let_leave, receive_some, shake_hands
 from wormfs.s3.http.connection import Buffered, ClientGoneError, Connection
 from wormfs.s3.http.exchange import Exchange
+from wormfs.system import descriptors
 from wormfs.system.retry import retry
 
 CONNECTIONS_MAX = 1000
@@ -44,8 +44,7 @@ class _Client:
 async def serve_http(listener: Listener, tls: TlsContext | None, handle: Handler) -> None:
     """Serve until cancelled."""
     clients: dict[_Client, None] = {}  # the oldest first
-    _, descriptors_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors_max, descriptors_max))
+    descriptors.raise_limit()
 
     async def serve(sock: socket.socket, client: _Client) -> None:
         try:

@@ -6,7 +6,6 @@ and nothing can interrupt its write to a client that does not read.
 
 import logging
 import math
-import resource
 import socket
 from collections import Counter
 from contextlib import suppress
@@ -24,7 +23,7 @@ from anyio.streams.tls import TLSStream
 from wormfs.node.children.certificate import WebCertificate
 from wormfs.rpc.sockets import Listener
 from wormfs.rpc.tls import FIRST_BYTE, let_leave, receive_some
-from wormfs.system import linux
+from wormfs.system import descriptors, linux
 from wormfs.system.retry import retry
 
 CONNECTIONS_MAX = 500
@@ -99,8 +98,7 @@ async def serve_https(app: Any, listener: Listener, certificate: WebCertificate)
     """Serve an ASGI application until cancelled."""
     config, wrapped = _config(), wrap_app(app, 0, "asgi")
     clients: dict[Client, None] = {}  # the oldest first
-    _, descriptors_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors_max, descriptors_max))  # a client takes three
+    descriptors.raise_limit()  # a client takes three
 
     async def serve(client: Client) -> None:
         try:
