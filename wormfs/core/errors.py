@@ -339,11 +339,6 @@ class S3Error(InvalidError):
         """`code`: such as NoSuchKey."""
         return cls(f"{code}: {reason}")
 
-    @property
-    def code(self) -> str:
-        """As in S3's error XML."""
-        return self.message.partition(": ")[0]
-
 
 class BucketChangedError(StaleError):
     """A request was allowed under a bucket's older configuration: fetch that again, and decide anew."""

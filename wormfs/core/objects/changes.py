@@ -2,7 +2,6 @@
 
 import stat
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from itertools import islice
 from typing import NamedTuple
 
@@ -91,7 +90,7 @@ def no_such_key(version_id: str = "") -> S3Error:
     return S3Error.of("NoSuchKey", "the key does not exist")
 
 
-def reach(tree: BucketTree, key: bytes, version_id: str = "", upload_id: str = "") -> None:
+def reach(tree: BucketTree, key: bytes, version_id: str = "") -> None:
     """Visit all that a change of a key may read or change."""
     names = split_key(key)[0]
     tree.version(key, version_id)
@@ -104,9 +103,6 @@ def reach(tree: BucketTree, key: bytes, version_id: str = "", upload_id: str = "
     if tree.bucket.versioning:
         list(islice(tree.history(key), 2))
         tree.noncurrent(key, NULL_VERSION)
-    if upload_id:
-        with suppress(S3Error):
-            tree.upload(key, upload_id)
 
 
 # --- versions -----------------------------------------------------------------------------------

@@ -20,7 +20,7 @@ class _Inodes:
         self._base = base
         self._first_new = self.next_number = base.next_number
         self.rows: dict[int, Inode] = {}
-        self.xattrs: dict[tuple[int, bytes], bytes | None] = {}
+        self.xattrs: dict[tuple[int, bytes], bytes] = {}
 
     def get(self, inode: int) -> Inode | None:
         return self.rows.get(inode) or self._base.get(inode)
@@ -38,9 +38,6 @@ class _Inodes:
 
     def put_xattr(self, inode: int, name: bytes, value: bytes) -> None:
         self.xattrs[inode, name] = value
-
-    def delete_xattr(self, inode: int, name: bytes) -> None:
-        self.xattrs[inode, name] = None
 
     def add_orphan(self, inode: int) -> None:
         """No rule asks for orphans."""
@@ -96,7 +93,7 @@ class Draft:
         return cast("StateView", self)
 
     def add(self, decision: Decision) -> None:
-        """Add a decision about names, attributes or extended attributes."""
+        """Add a decision that changes names or attributes, or sets extended attributes."""
         for event in decision.events:
             apply(self._state, event, self.at)
         self.append(decision.events, decision.touched)

@@ -105,7 +105,7 @@ class BucketEditor(BucketTree):
         if self.user is not None:
             check_remove(self.user, self.row(parent), row)
 
-    def move(self, found: Stored, path: Names) -> Stored:
+    def move(self, found: Stored, path: Names) -> None:
         """Give a file another name, which is free. Its record stays valid."""
         holder, inode, name = self.make_directories(path[:-1]), found.row.inode, found.path[-1]
         if self.child(holder.inode, path[-1]) is not None:
@@ -128,7 +128,6 @@ class BucketEditor(BucketTree):
             )
         self.draft.add(moved)
         self.set_record(inode, found.record)
-        return found._replace(path=path, parent=holder.inode)
 
     def remove(self, found: Stored, *, bypass_governance: bool = False) -> None:
         """Remove a file for good. A directory only ceases to be an object: `prune` removes it."""

@@ -233,7 +233,7 @@ def _reach_put(tree: BucketTree, request: pb.PutObjectRequest) -> None:
     check_key(request.key)
     if request.inode:
         tree.visited.add(request.inode)
-    changes.reach(tree, request.key, "", request.upload)
+    changes.reach(tree, request.key)
     if request.part:
         tree.child(tree.upload(request.key, request.upload).row.inode, part_name(request.part))
     elif request.upload:
