@@ -125,7 +125,7 @@ def _inode_etag(inode: int, change: int) -> str:
 
 
 def etag_and_owner(inode: int, change: int, packed: bytes | None) -> tuple[str, str]:
-    """These two fields of a file's `valid_record`, in a fifth of the time: a listing needs 1,000."""
+    """These two fields of a file's `valid_record`, without building the record: a listing needs 1,000."""
     if packed and (head := _PLAIN_HEAD.match(packed)) and int(head[1]) == change:
         return head[2].decode(), head[3].decode()
     record = unpack_record(packed)

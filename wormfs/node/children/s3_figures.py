@@ -133,8 +133,8 @@ class S3Figures:
         """For the node's /metrics."""
         page.gauge("s3_processes", "S3 processes that run.", self._process_count)
         page.counter("s3_process_exits_total", "S3 processes that have ended.", self._exit_count)
-        page.counter("s3_received_bytes_total", "Bytes in bodies of S3 requests.", self._received_bytes)
-        page.counter("s3_sent_bytes_total", "Bytes in bodies of S3 responses.", self._sent_bytes)
+        page.counter("s3_received_bytes_total", "Bytes of S3 requests, with headers.", self._received_bytes)
+        page.counter("s3_sent_bytes_total", "Bytes of S3 responses, with headers.", self._sent_bytes)
         failures = sum(count for (_, status), count in self._requests.items() if _is_failure(status))
         page.counter("s3_failures_total", "S3 requests answered with a 5xx status other than 501.", failures)
         for (name, status), count in sorted(self._requests.items()):
