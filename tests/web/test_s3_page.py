@@ -53,9 +53,11 @@ def test_an_admin_manages_everything_and_a_user_the_own_keys(browser, short_fold
         expect(tab.card("Your keys")).not_to_contain_text("s3/dev")
         expect(tab.card("Buckets")).to_contain_text("photos")
         expect(tab.card("Buckets").get_by_role("button")).to_have_count(0)
+        aimed_at = tab.button("Revoke anna/viewer").element_handle()
         tab.do("Create an S3 key", {"Name": "restic"})
         tab.close_dialog()
         expect(tab.card("Your keys")).to_contain_text("anna/restic")  # its row moves the other one
+        assert aimed_at.get_attribute("aria-label") == "Revoke anna/viewer"
         tab.do("Revoke anna/viewer")
         picture(tab, "s3-user")
         for foreign in ("s3/dev", s3.key.access_key):

@@ -137,7 +137,8 @@ function Server({ server, hasMetadata }) {
       <div class="disks">${disks.map((disk) => html`<${Disk} key=${disk.number} server=${server} disk=${disk} />`)}</div>
       <footer>
         <${Icon} name=${tone} /><small>${outlook[tone]}</small>
-        <${Button} needs="operate" kind="small" label="${verb} ${name}" onClick=${() => run(name, { node: name })}>
+        <${Button} needs="operate" kind="small" id="action-of-${name}" label="${verb} ${name}"
+          onClick=${() => run(name, { node: name })}>
           ${verb}
         <//>
       </footer>

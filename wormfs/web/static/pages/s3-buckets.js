@@ -44,5 +44,5 @@ export const Buckets = () => html`
   <${ListCard} title="Buckets" hint="Every share is a bucket. The figures include old versions and unfinished uploads."
     add=${["Create a bucket", createBucket]} loaded=${useGet("/buckets")} rows=${(data) => data.buckets}
     columns=${COLUMNS} figures=${["Files", "Size"]} empty="There are no buckets that you may use." actions=${({ name }) => html`
-      <${Remove} key=${name} verb="Delete" of=${name} path="/buckets/${name}"
+      <${Remove} verb="Delete" of=${name} path="/buckets/${name}"
         text="The bucket must be empty. Its folder and its share are removed." />`} />`;

@@ -84,7 +84,7 @@ export function S3({ state }) {
         actions=${html`<${Button} icon="plus" onClick=${createKey}>Create an S3 key<//>`}>
         <${Loaded} of=${loaded}>${({ keys }) => html`
           <${Table} label=${title} rows=${keys} columns=${KEYS} empty="There are no S3 keys." actions=${({ name }) =>
-            html`<${Button} key=${name} kind="small" label="Revoke ${name}" onClick=${() => revokeKey(name)}>Revoke<//>`} />`}
+            html`<${Button} kind="small" label="Revoke ${name}" onClick=${() => revokeKey(name)}>Revoke<//>`} />`}
         <//>
       <//>
     <//>`;

@@ -36,8 +36,10 @@ export function Loaded({ of, children }) {
 /** `needs`: a permission, without which there is no button. `label`: for screen readers and the tooltip. */
 export function Button({ needs, icon, label, kind = "", children, ...rest }) {
   if (needs && !may(needs)) return null;
+  // Without the key, a focused or pressed button would pass to another row when its list changes.
+  // A button that changes its own label needs an id to keep the focus.
   return html`
-    <${rest.href ? "a" : "button"} type=${rest.href ? undefined : "button"}
+    <${rest.href ? "a" : "button"} key=${rest.id ?? label} type=${rest.href ? undefined : "button"}
       class="button ${kind} ${children ? "" : "bare"}" aria-label=${label} title=${label} ...${rest}>
       ${icon && html`<${Icon} name=${icon} />`}${children}
     <//>`;
