@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.test_node import status_of
 from tests.cluster.test_shared_copies import chunk_files
 from tests.cluster.trees import change_tree, describe, make_tree
 from tests.conftest import ClusterFactory
@@ -59,10 +60,8 @@ def test_a_snapshot_outlives_its_files_two_disks_and_a_kill(cluster: ClusterFact
         wanted = held.read()
         for disk in (7, 8):
             one.lose_disk(1, disk)
-        wait_until(
-            lambda: json.loads(one.wormfs("status", "--json"))["health"] != "healthy", "disks are missed"
-        )
-        one.wormfs("repair now")
+        wait_until(lambda: status_of(one).repair.pending_disks == 2, "both disks are missed")
+        one.wormfs("repair now")  # a disk that goes offline after this waits for `repair_after`
         wait_until(lambda: run("fsck", "--cluster", one.addresses).returncode == 0, "all is repaired", 90)
         os.posix_fadvise(held.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         assert os.pread(held.fileno(), len(wanted), 0) == wanted
