@@ -107,6 +107,16 @@ class HostedCluster:
         host.start()
         return host
 
+    def wait_online(self) -> None:
+        """Return when all hosts get chunks. A host with a slow disk is late with its first heartbeat."""
+        for host in self.hosts.values():
+            host.wait()
+
+        def are_heard() -> bool:
+            return all(node["online"] and not node["suspected"] for node in self.json("status")["nodes"])
+
+        wait_until(are_heard, "the master hears all hosts")
+
     def kill_hosts(self) -> None:
         """End all hosted nodes."""
         for host in self.hosts.values():
@@ -142,11 +152,11 @@ def hosted_cluster(
         stack.callback(cluster.kill_hosts)
         for owner in dict.fromkeys(owners):
             cluster.wormfs("user", "add", owner, "--no-password")
-        for owner in owners:
-            cluster.add_host(owner)
         cluster.wormfs("mkdir", "/private")
         cluster.wormfs("share", "create", "/private", "--encrypted")
+        # Before the hosts join: one that learns of the grant later cuts the laptop's link, and is avoided.
         cluster.wormfs("share", "grant", "private", "laptop", "--only")
-        for host in cluster.hosts.values():
-            host.wait()
+        for owner in owners:
+            cluster.add_host(owner)
+        cluster.wait_online()
         yield cluster

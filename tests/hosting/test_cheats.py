@@ -26,7 +26,8 @@ def cluster(short_folder: Callable[[], Path]) -> Iterator[HostedCluster]:
     settings = {"hosting.hour": "1s", "hosting.prove_every": "0.5s"}
     with hosted_cluster(short_folder() / "c", ["anna", "bert", "carl", "dora"], settings=settings) as made:
         made.wormfs("user", "add", "mallory", "--no-password")
-        made.add_host("mallory", PROGRAM).wait()
+        made.add_host("mallory", PROGRAM)
+        made.wait_online()
         yield made
 
 

@@ -19,7 +19,9 @@ CHUNK_BYTES = 64 << 10
 def test_hosts_earn_for_the_chunks_that_a_user_pays_for(short_folder: Callable[[], Path]) -> None:
     folder = short_folder()
     (folder / "file").write_bytes(os.urandom(16 * CHUNK_BYTES))
-    with hosted_cluster(folder / "c", ["anna", "anna", "bert"], settings={"hosting.hour": "0.5s"}) as cluster:
+    # With a host offline the stripes would be narrow, and repair would change their places.
+    settings = {"hosting.hour": "0.5s", "silent_after": "2m"}
+    with hosted_cluster(folder / "c", ["anna", "anna", "bert"], settings=settings) as cluster:
         cluster.wormfs("user", "add", "dora", "--no-password")
         cluster.wormfs("credits", "payer", "private", "dora")
         cluster.wormfs("put", folder / "file", "/private/file")

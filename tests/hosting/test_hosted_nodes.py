@@ -35,7 +35,8 @@ def cluster(short_folder: Callable[[], Path]) -> Iterator[HostedCluster]:
     folder = short_folder()
     (folder / "file").write_bytes(CONTENT)
     owners = ["anna", "anna", "anna", "bert", "bert", "carl"]
-    with hosted_cluster(folder / "c", owners, settings={"repair_after": "2s"}) as made:
+    settings = {"repair_after": "2s", "silent_after": "8s"}  # placement avoids a host after half of that
+    with hosted_cluster(folder / "c", owners, settings=settings) as made:
         made.wormfs("put", folder / "file", "/plain")
         with made.mounted() as point:
             (point / "file").write_bytes(CONTENT)

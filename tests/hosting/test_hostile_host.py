@@ -36,7 +36,8 @@ def cluster(short_folder: Callable[[], Path]) -> Iterator[HostedCluster]:
     (folder / "file").write_bytes(CONTENT)
     with hosted_cluster(folder / "c", [], disks=4, settings={"repair_after": "2s"}) as made:
         made.wormfs("user", "add", "mallory", "--no-password")
-        made.add_host("mallory", PROGRAM).wait()
+        made.add_host("mallory", PROGRAM)
+        made.wait_online()
         made.wormfs("put", folder / "file", "/private/file")
         yield made
 
