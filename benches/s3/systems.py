@@ -22,6 +22,7 @@ from benches.peers.systems import version_in
 from benches.programs import BenchError
 from benches.s3.client import REGION, Access, Client
 from benches.s3.load import BUCKET
+from wormfs.dev.layout import DevFolder, DevSize
 
 OURS = "wormfs"
 _NODES = range(3)
@@ -48,9 +49,12 @@ class System:
 
 
 def _wormfs(host: Host) -> Running:
-    cluster = host.make_folder(fs.TCP_ONLY) / "wormfs"
-    options = ("--nodes=3", "--policy=2+1", "--engine=etcd", "--json")
-    output = host.run(fs.WORMFS, "dev", "up", "--dir", cluster, *options)
+    """As on servers, the gateway reaches its own node by a unix socket, and the other two by TLS."""
+    cluster = DevFolder(host.make_folder(fs.TCP_ONLY) / "wormfs")
+    cluster.make(DevSize(len(_NODES), 1, 2, 1, "etcd", s3_nodes=1))
+    with cluster.node(1).config.open("a", encoding="utf-8") as config:
+        config.write(f"unix_socket: {json.dumps(str(host.folder / 'sock'))}\n")
+    output = host.run(fs.WORMFS, "dev", "up", "--dir", cluster.path, "--json")
     try:
         s3 = json.JSONDecoder().raw_decode(output, output.index("{"))[0]["s3"]  # standard error is mixed in
         access = Access(s3["endpoint"], s3["access_key"], s3["secret_key"])
