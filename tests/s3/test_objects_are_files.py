@@ -5,6 +5,7 @@ import json
 import mmap
 import os
 import re
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta
@@ -17,10 +18,13 @@ from tests.cluster.test_snapshot_streams import piped
 from tests.harness import wait_until
 from tests.monitoring.watched import fetch, metrics_address
 from tests.s3.clusters import s3_cluster
+from tests.s3.raw import Raw, receive
 from tests.s3.sdk import MIB, Upload, connect, etag_of, get, keys, refused
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse]
-inline_and_striped = pytest.mark.parametrize("size_bytes", [1000, 300_000])
+each_layout = pytest.mark.parametrize(
+    "size_bytes", [1000, 300_000, 2_200_000], ids=["inline", "pack", "stripe"]
+)
 
 
 @pytest.fixture(scope="module")
@@ -101,6 +105,7 @@ def test_an_encrypted_share_has_no_plain_bytes_on_disks(s3, boto, bucket, root):
     private.mkdir()
     s3.cluster.wormfs("share create", "/private", "--encrypted")
     objects = {"small": randbytes(1000), "blocks": randbytes(60_000), "large": randbytes(5 * MIB)}
+    objects["pack"] = randbytes(MIB + 1)
     for key, data in objects.items():
         boto.put_object(Bucket="private", Key=key, Body=data)
     Upload(boto, "private", "joined").copy("private/large").send(objects["small"]).complete()
@@ -167,7 +172,7 @@ def test_reads_and_copies_get_whole_objects_while_both_sides_replace_them(boto, 
     assert os.listdir(root) == ["k"]
 
 
-@inline_and_striped
+@each_layout
 @pytest.mark.parametrize("how", ["write", "truncate", "mmap"])
 def test_any_write_voids_the_md5_even_with_the_old_mtime(boto, bucket, root, size_bytes, how):
     data, path, names = b"x" * size_bytes, root / "k", {"Bucket": bucket, "Key": "k"}
@@ -204,7 +209,7 @@ def test_a_quota_counts_an_upload_once_and_a_copy_again(s3, boto, bucket):
     assert keys(boto, bucket) == ["first"]
 
 
-@inline_and_striped
+@each_layout
 def test_the_quota_of_a_subdirectory_holds(s3, boto, bucket, root, size_bytes):
     (root / "d").mkdir()
     s3.cluster.wormfs("quota set", f"/{bucket}/d", "--bytes", str(size_bytes * 3 // 2))
@@ -228,6 +233,44 @@ def test_objects_get_the_policy_of_their_directory(s3, boto, bucket, root):
     for key in "outside", "safe/new/put", "safe/joined", "safe/copy":
         stripes = _json(s3, "locate", f"/{bucket}/{key}")["stripes"]
         assert {len(each["chunks"]) for each in stripes} == {6 if key == "outside" else 5}, key
+
+
+def test_a_policy_that_changes_during_a_put_holds_for_it(s3, boto, bucket, root):
+    data, raw = randbytes(MIB), Raw(s3.endpoint, s3.key)
+    with raw.connect() as sock:
+        sock.sendall(raw.head(f"PUT /{bucket}/key", len(data), expect="100-continue"))
+        assert sock.recv(100) == b"HTTP/1.1 100 Continue\r\n\r\n"  # the gateway has chosen the old policy
+        s3.cluster.wormfs("policy set", f"/{bucket}", "2+3")
+        sock.sendall(data)
+        assert receive(sock).outcome == "ok"
+    assert [len(each["chunks"]) for each in _json(s3, "locate", f"/{bucket}/key")["stripes"]] == [5]
+    assert get(boto, bucket, "key") == (root / "key").read_bytes() == data
+
+
+def test_packs_share_folders_are_compressed_and_go_with_their_objects(s3, boto, bucket, root):
+    s3.cluster.wormfs("settings set", f"/{bucket}", "compression=zstd")
+    objects, chunks = {str(number): randbytes(100) * 10_000 for number in range(8)}, []
+    for key, data in objects.items():
+        boto.put_object(Bucket=bucket, Key=key, Body=data)
+    for key, data in objects.items():
+        (stripe,) = _json(s3, "locate", f"/{bucket}/{key}")["stripes"]
+        chunks += [Path(each["path"]) for each in stripe["chunks"]]
+        assert get(boto, bucket, key) == (root / key).read_bytes() == data
+    assert 1 < len({each.parent.name for each in chunks}) < len(objects)
+    assert sum(each.stat().st_size for each in chunks) < MIB
+    for key in objects:
+        boto.delete_object(Bucket=bucket, Key=key)
+    wait_until(lambda: not any(each.exists() for each in chunks), "the packs are collected", 60)
+
+
+@pytest.mark.parametrize("others", [[], ["0"], ["0", "1", "b"]])
+def test_a_key_that_a_mount_has_shadowed_is_listed_once(boto, bucket, root, others):
+    for key in "a/b", "a", *others:
+        boto.put_object(Bucket=bucket, Key=key, Body=b"old")
+    shutil.rmtree(root / "a")
+    (root / "a").write_bytes(b"new")
+    assert keys(boto, bucket) == sorted(["a", *others])
+    assert get(boto, bucket, "a") == b"new"
 
 
 def test_a_snapshot_brings_objects_back(s3, boto, bucket, root):
@@ -265,7 +308,7 @@ def test_metrics_count_requests_by_operation_and_status(s3, boto, bucket):
     wait_until(lambda: re.search(line, fetch(address)), "the requests are counted")
 
 
-@inline_and_striped
+@each_layout
 def test_the_mount_shows_the_latest_version(boto, bucket, root, size_bytes):
     old, new, names = randbytes(size_bytes), randbytes(size_bytes), {"Bucket": bucket, "Key": "k"}
     (root / "k").write_bytes(old)
@@ -339,7 +382,7 @@ def test_the_retention_command_holds_against_s3(s3, boto, bucket, root, has_vers
     assert not (root / "k").exists()
 
 
-@inline_and_striped
+@each_layout
 def test_an_upload_into_a_directory_with_a_rule_is_sealed(s3, boto, bucket, root, size_bytes):
     (root / "d").mkdir()
     s3.cluster.wormfs("retention set", f"/{bucket}/d", "--for", "1d", "--mode", "compliance", "--yes")

@@ -8,14 +8,17 @@ from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.pieces import Buffer
 from wormfs.client.content.stripe_content import whole_bytes
 from wormfs.client.filesystem import FileSystem, Handle
+from wormfs.client.master.pack_files import PackKind
+from wormfs.core.content.packs import file_max_bytes
 from wormfs.core.errors import BusyError, TooFewChunksError
 from wormfs.core.limits import INLINE_MAX_BYTES
 from wormfs.core.model.patches import PATCH_BYTES, unpack
 from wormfs.core.model.sealing import SEALED_EXTENT_MAX_BYTES
 from wormfs.core.model.stripes import split_range
 from wormfs.fs.backend import released
+from wormfs.metadata.state.convert import policy_record
 from wormfs.rpc.v1.objects_pb2 import FindObjectReply
-from wormfs.rpc.v1.types_pb2 import Attributes, Extent
+from wormfs.rpc.v1.types_pb2 import Attributes, Extent, Stripe
 from wormfs.security.sealing import seal_extent
 
 STEP_BYTES = 1 << 20
@@ -35,6 +38,32 @@ async def inline_extents(client: FileSystem, share: int, data: bytes) -> list[Ex
         sealed = seal_extent(key, start, data[start : start + SEALED_EXTENT_MAX_BYTES])
         extents.append(Extent(offset_bytes=start, data=sealed.sealed, sealed_bytes=len(sealed)))
     return extents
+
+
+def pack_kind(place: FindObjectReply, share: int, size_bytes: int) -> PackKind | None:
+    """How to write a new object as a pack. None: it needs a file."""
+    if not place.HasField("packing"):
+        return None
+    packing, policy = place.packing, policy_record(place.packing.policy)
+    if size_bytes > file_max_bytes(policy.stripe_size_bytes):
+        return None
+    return PackKind(
+        packing.policy_number, share, policy.k, policy.stripe_size_bytes, packing.compress, for_objects=True
+    )
+
+
+@asynccontextmanager
+async def written_pack(
+    client: FileSystem, kind: PackKind, bucket: int, data: bytearray, size_bytes: int
+) -> AsyncIterator[Stripe]:
+    """A durable pack, which becomes garbage if the block fails. `data` has STRIPE_SLACK_BYTES to spare."""
+    key = await client.keys.for_writing(kind.share)
+    stripe = await client.stripe_writer.store_pack(kind, bucket, data, size_bytes, key)
+    try:
+        yield stripe
+    except BaseException:
+        client.stripe_writer.give_up(stripe)
+        raise
 
 
 @asynccontextmanager
@@ -64,7 +93,11 @@ async def read_object(client: FileSystem, found: FindObjectReply, wanted: range,
     before = found.attributes
     async with released(client, await client.open(before.inode, os.O_RDONLY)) as handle:
         for step in split_range(wanted.start, len(wanted), STEP_BYTES):
-            data = await client.read(handle, step.index * STEP_BYTES + step.start_bytes, step.length_bytes)
+            offset_bytes = step.index * STEP_BYTES + step.start_bytes
+            if handle.state.leases.open_count == 1 and offset_bytes >= before.stripe_size_bytes:
+                # The next stripe reuses the buffer of the last one: fresh memory is slow.
+                client.reader.drop(before.inode, offset_bytes // before.stripe_size_bytes - 1)
+            data = await client.read(handle, offset_bytes, step.length_bytes)
             check_unchanged(before, handle.state.attributes)
             await send(data)
 

@@ -341,7 +341,7 @@ class MasterService:
         content.ALLOCATE_STRIPES.check_real(request)
         if not 1 <= request.count <= ALLOCATE_MAX:
             raise InvalidError(f"between 1 and {ALLOCATE_MAX} stripes can be allocated at once")
-        if request.HasField("pack") and context.principal.grants is not None:
+        if request.pack.for_objects or (request.HasField("pack") and context.principal.grants is not None):
             self.formats.require("packs")
         if Permission.SERVE not in context.principal.permissions:  # maintenance goes on in read-only shares
             self._unpaid.check(content.ALLOCATE_STRIPES, request)

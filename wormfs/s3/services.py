@@ -33,13 +33,12 @@ _IDLE_S = 30.0
 _DENY_ALL = b'{"Statement": {"Effect": "Deny", "Principal": "*", "Action": "*", "Resource": "*"}}'
 _OPTIONS = ClientOptions(
     no_master_s=30.0,
-    local_reads=False,
     access_times=False,
     cache_bytes=128 << 20,
     block_cache_bytes=4 << 20,
     ahead_bytes=1 << 20,
     pack_cache_bytes=16 << 20,
-    readahead_stripes=2,
+    readahead_stripes=4,
     write_back_s=60.0,  # nobody sees an upload before its end, so a slow one may fill its stripes
 )
 

@@ -282,6 +282,7 @@ class StripeWriter:
         request.caller.SetInParent()
         if isinstance(purpose, PackKind):
             request.pack.CopyFrom(metadata_pb2.PackKind(policy=purpose.policy, share=purpose.share))
+            request.pack.for_objects = purpose.for_objects
         try:
             reply = await self._session.command(METADATA_ALLOCATE_STRIPES, request)
         except SessionExpiredError:
@@ -296,7 +297,7 @@ class StripeWriter:
         if isinstance(purpose, PackKind):
             ahead.compress = purpose.compress
             for stripe in stripes:
-                stripe.file = inode  # later packs have other files
+                stripe.file = stripe.file or inode  # later packs have other files
         if any(not self._peers.knows_disk(disk) for stripe in stripes for disk in stripe.disks):
             await self._peers.refresh()
         ahead.stripes.extend(stripes[1:])

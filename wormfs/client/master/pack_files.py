@@ -46,6 +46,7 @@ class PackKind(NamedTuple):
     stripe_size_bytes: int
     compress: bool
     has_parity: bool = True
+    for_objects: bool = False  # the master makes their files later
 
 
 @dataclass(slots=True, eq=False)

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.content.writing import WrittenStripe
-from wormfs.core.errors import InvalidError
+from wormfs.core.errors import InvalidError, StaleError
 from wormfs.core.events import Event, FilesPacked, FileWritten, LongFileInlined, NewFormatUsed
 from wormfs.core.layout.file_map import check_inline_data, complete_stripe, plan_write
 from wormfs.core.limits import INLINE_MAX_BYTES, MOUNT_PACKED_MAX_BYTES
@@ -66,6 +66,28 @@ def decide_whole_file(
         events = (LongFileInlined(), event) if size_bytes > INLINE_MAX_BYTES else (event,)
     change = plan_write(view, row, event, at)
     return Decision(events, change.inode, (Touch(inode, (), True, True),), change=change)
+
+
+def decide_own_pack(
+    view: StateView, at: At, row: Inode, session_id: int, stripe: WrittenStripe, size_bytes: int
+) -> Decision:
+    """Give a new file all bytes of a new pack. Raises StaleError if they must be written again."""
+    allocation = view.allocations.get(stripe.stripe_id)
+    if allocation is None or (allocation.session_id, allocation.policy) != (session_id, row.policy):
+        raise StaleError(f"the pack {stripe.stripe_id} was written in another session, or for another policy")
+    if size_bytes != stripe.valid_bytes:
+        raise InvalidError(f"the pack {stripe.stripe_id} does not have {size_bytes} bytes")
+    return decide_whole_file(
+        view,
+        at,
+        session_id=session_id,
+        inode=row.inode,
+        extents=(),
+        size_bytes=size_bytes,
+        mtime_ns=0,
+        stripe=stripe,
+        offset_bytes=0,
+    )
 
 
 def _pack_for(view: StateView, row: Inode, session_id: int, stripe: WrittenStripe) -> Stripe | None:

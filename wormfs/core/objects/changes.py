@@ -6,7 +6,8 @@ from itertools import islice
 from typing import NamedTuple
 
 from wormfs.core.auth.permissions import WRITE, check_owner
-from wormfs.core.content.writing import decide_commit_write
+from wormfs.core.content.mount_packs import decide_own_pack
+from wormfs.core.content.writing import WrittenStripe, decide_commit_write
 from wormfs.core.errors import ConditionError, InvalidError, S3Error, StaleError
 from wormfs.core.limits import INLINE_MAX_BYTES
 from wormfs.core.model.inode_flags import check_changeable
@@ -69,11 +70,13 @@ class Precondition(NamedTuple):
 
 
 class Content(NamedTuple):
-    """The bytes of a new object or part: an unnamed file, or inline data."""
+    """The bytes of a new object or part: an unnamed file, inline data, or a pack."""
 
     size_bytes: int = 0
     inode: int = 0
     extents: Sequence[Extent] = ()
+    pack: WrittenStripe | None = None
+    session_id: int = 0  # that wrote the pack
 
 
 class Outcome(NamedTuple):
@@ -168,7 +171,11 @@ def _place(
 ) -> int:
     """Give content a free name. Returns the inode."""
     view, at, (mode, uid, gid) = editor.view, editor.at, access
-    size_bytes, inode, extents = content
+    size_bytes, inode, extents, pack, session_id = content
+    if pack is not None:
+        row = editor.make(parent, name, stat.S_IFREG | mode, uid, gid)
+        editor.draft.add_opaque(decide_own_pack(view, at, row, session_id, pack, size_bytes))
+        return row.inode
     if not inode:
         if size_bytes > INLINE_MAX_BYTES:
             raise InvalidError(f"an inline object has at most {INLINE_MAX_BYTES} bytes")

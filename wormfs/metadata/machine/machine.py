@@ -301,10 +301,12 @@ class Machine:
         if remembered is not None:
             return remembered
         at = self._sequencer.next_place(now_ns)
+        # Chunks lie in a folder for each number. A recent one keeps these folders small.
+        file = state.inodes.next_number - 1 if request.pack.for_objects else 0
         decision = decide_allocate(
             state,
             session_id=request.caller.session_id,
-            inode=request.inode,
+            inode=file or request.inode,
             placements=[
                 AllocatedPlacement(stripe.codec, stripe.k, stripe.m, tuple(stripe.disks), stripe.policy)
                 for stripe in placements
@@ -314,6 +316,8 @@ class Machine:
         )
         stripes: tuple[Stripe, ...] = decision.events[-1].stripes  # type: ignore[attr-defined]
         reply = metadata_pb2.AllocateStripesReply(stripes=[stripe_message(stripe) for stripe in stripes])
+        for message in reply.stripes:
+            message.file = file
         self._sequencer.append(decision, at, request.caller, reply)
         return Outcome(reply, self.sequence)
 

@@ -8,6 +8,7 @@ from wormfs.core.auth.access import Permission
 from wormfs.core.auth.permissions import READ, WRITE, User
 from wormfs.core.errors import BucketChangedError, InvalidError, UnavailableError, WormError
 from wormfs.core.model.retention import Lock, Rule
+from wormfs.core.namespace.space_settings import OFF, settings_for
 from wormfs.core.objects import changes
 from wormfs.core.objects.buckets import Configuration, configure_bucket
 from wormfs.core.objects.documents import checked_tags
@@ -25,11 +26,13 @@ from wormfs.core.objects.listing import (
 )
 from wormfs.core.objects.records import PARTS_XATTR, pack_record, unpack_record
 from wormfs.core.objects.tree import BucketTree, Stored, entries
+from wormfs.core.placement.policies import policy_below
 from wormfs.core.retention.rules import is_sealed, lock_of
 from wormfs.core.state import At, Decision, StateView
+from wormfs.metadata.operations.content import written_stripe
 from wormfs.metadata.operations.record import Operation
 from wormfs.metadata.operations.replies import map_reply
-from wormfs.metadata.state.convert import extent_records, fill_attributes
+from wormfs.metadata.state.convert import extent_records, fill_attributes, policy_message
 from wormfs.rpc import methods as m
 from wormfs.rpc.errors_wire import to_reply
 from wormfs.rpc.retention_messages import mode_record
@@ -118,6 +121,10 @@ def _find(state: "SqliteState", request: pb.FindObjectRequest) -> pb.FindObjectR
     if request.to_write:
         holder = tree.nearest_directory(request.key)
         reply.directory, reply.uid = holder.inode, (tree.user or holder).uid
+        settings, number = settings_for(state, holder), policy_below(state, holder)
+        if settings.dedup == OFF:  # dedup skips packs
+            reply.packing.policy_number, reply.packing.compress = number, settings.compression != OFF
+            reply.packing.policy.CopyFrom(policy_message(state.policies.all[number]))
     if found is None:
         return reply
     row = found.row
@@ -245,6 +252,8 @@ def _put(state: "SqliteState", at: At, request: pb.PutObjectRequest) -> Decision
     check_key(key)
     editor, reply = _editor(state, at, request), pb.ObjectOutcome(time_ns=at.time_ns)
     content = changes.Content(request.size_bytes, request.inode, extent_records(request.extents[:]))
+    if request.HasField("pack"):
+        content = content._replace(pack=written_stripe(request.pack), session_id=request.caller.session_id)
     if request.begins_upload:
         reply.id = changes.begin_upload(editor, key, record)
     elif request.part:

@@ -94,7 +94,7 @@ class FindObjectRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., bucket: _Optional[int] = ..., scope: _Optional[_Union[ObjectScope, _Mapping]] = ..., key: _Optional[bytes] = ..., version: _Optional[str] = ..., upload: _Optional[str] = ..., with_content: _Optional[bool] = ..., with_parts: _Optional[bool] = ..., to_write: _Optional[bool] = ..., condition: _Optional[_Union[ObjectCondition, _Mapping]] = ...) -> None: ...
 
 class FindObjectReply(_message.Message):
-    __slots__ = ("attributes", "record", "lock", "parts", "directory", "uid", "has_content", "stripes", "patches", "extents")
+    __slots__ = ("attributes", "record", "lock", "parts", "directory", "uid", "has_content", "stripes", "patches", "extents", "packing")
     ATTRIBUTES_FIELD_NUMBER: _ClassVar[int]
     RECORD_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
@@ -105,6 +105,7 @@ class FindObjectReply(_message.Message):
     STRIPES_FIELD_NUMBER: _ClassVar[int]
     PATCHES_FIELD_NUMBER: _ClassVar[int]
     EXTENTS_FIELD_NUMBER: _ClassVar[int]
+    PACKING_FIELD_NUMBER: _ClassVar[int]
     attributes: _types_pb2.Attributes
     record: bytes
     lock: ObjectLock
@@ -115,7 +116,18 @@ class FindObjectReply(_message.Message):
     stripes: _containers.RepeatedCompositeFieldContainer[_types_pb2.Stripe]
     patches: _containers.RepeatedCompositeFieldContainer[_types_pb2.RangePatches]
     extents: _containers.RepeatedCompositeFieldContainer[_types_pb2.Extent]
-    def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., record: _Optional[bytes] = ..., lock: _Optional[_Union[ObjectLock, _Mapping]] = ..., parts: _Optional[bytes] = ..., directory: _Optional[int] = ..., uid: _Optional[int] = ..., has_content: _Optional[bool] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ...) -> None: ...
+    packing: ObjectPacking
+    def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., record: _Optional[bytes] = ..., lock: _Optional[_Union[ObjectLock, _Mapping]] = ..., parts: _Optional[bytes] = ..., directory: _Optional[int] = ..., uid: _Optional[int] = ..., has_content: _Optional[bool] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., packing: _Optional[_Union[ObjectPacking, _Mapping]] = ...) -> None: ...
+
+class ObjectPacking(_message.Message):
+    __slots__ = ("policy_number", "policy", "compress")
+    POLICY_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    POLICY_FIELD_NUMBER: _ClassVar[int]
+    COMPRESS_FIELD_NUMBER: _ClassVar[int]
+    policy_number: int
+    policy: _types_pb2.Policy
+    compress: bool
+    def __init__(self, policy_number: _Optional[int] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., compress: _Optional[bool] = ...) -> None: ...
 
 class ListObjectsRequest(_message.Message):
     __slots__ = ("caller", "bucket", "scope", "kind", "prefix", "delimiter", "start", "after_id", "limit", "upload")
@@ -164,7 +176,7 @@ class ListObjectsReply(_message.Message):
     def __init__(self, items: _Optional[_Iterable[_Union[ListedObject, _Mapping]]] = ..., prefixes: _Optional[_Iterable[str]] = ..., next_start: _Optional[bytes] = ..., next_after_id: _Optional[str] = ..., keys: _Optional[_Iterable[str]] = ..., sizes_bytes: _Optional[_Iterable[int]] = ..., mtimes_ns: _Optional[_Iterable[int]] = ..., etags: _Optional[_Iterable[str]] = ..., owners: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class PutObjectRequest(_message.Message):
-    __slots__ = ("caller", "bucket", "scope", "key", "record", "inode", "extents", "size_bytes", "condition", "lock", "upload", "part", "parts", "begins_upload")
+    __slots__ = ("caller", "bucket", "scope", "key", "record", "inode", "extents", "size_bytes", "condition", "lock", "upload", "part", "parts", "begins_upload", "pack")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     BUCKET_FIELD_NUMBER: _ClassVar[int]
     SCOPE_FIELD_NUMBER: _ClassVar[int]
@@ -179,6 +191,7 @@ class PutObjectRequest(_message.Message):
     PART_FIELD_NUMBER: _ClassVar[int]
     PARTS_FIELD_NUMBER: _ClassVar[int]
     BEGINS_UPLOAD_FIELD_NUMBER: _ClassVar[int]
+    PACK_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     bucket: int
     scope: ObjectScope
@@ -193,7 +206,8 @@ class PutObjectRequest(_message.Message):
     part: int
     parts: bytes
     begins_upload: bool
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., bucket: _Optional[int] = ..., scope: _Optional[_Union[ObjectScope, _Mapping]] = ..., key: _Optional[bytes] = ..., record: _Optional[bytes] = ..., inode: _Optional[int] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., condition: _Optional[_Union[ObjectCondition, _Mapping]] = ..., lock: _Optional[_Union[ObjectLock, _Mapping]] = ..., upload: _Optional[str] = ..., part: _Optional[int] = ..., parts: _Optional[bytes] = ..., begins_upload: _Optional[bool] = ...) -> None: ...
+    pack: _types_pb2.Stripe
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., bucket: _Optional[int] = ..., scope: _Optional[_Union[ObjectScope, _Mapping]] = ..., key: _Optional[bytes] = ..., record: _Optional[bytes] = ..., inode: _Optional[int] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., condition: _Optional[_Union[ObjectCondition, _Mapping]] = ..., lock: _Optional[_Union[ObjectLock, _Mapping]] = ..., upload: _Optional[str] = ..., part: _Optional[int] = ..., parts: _Optional[bytes] = ..., begins_upload: _Optional[bool] = ..., pack: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ...) -> None: ...
 
 class ObjectOutcome(_message.Message):
     __slots__ = ("id", "is_marker", "time_ns", "error")

@@ -1,14 +1,15 @@
-"""PutObject, and the steps that all writes share: fill an unnamed file, then have the master name it."""
+"""PutObject, and the steps that all writes share: store the bytes, then have the master name them."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 
+from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.filesystem import Handle
-from wormfs.core.errors import NotFoundError, S3Error
-from wormfs.core.limits import INLINE_MAX_BYTES
+from wormfs.core.errors import NotFoundError, NotSupportedError, S3Error, StaleError
+from wormfs.core.limits import INLINE_MAX_BYTES, MOUNT_PACKED_MAX_BYTES
 from wormfs.core.objects.documents import not_implemented
 from wormfs.core.objects.records import ObjectRecord, pack_record
-from wormfs.fs.objects import inline_extents, unnamed_file
+from wormfs.fs.objects import POOL, inline_extents, pack_kind, unnamed_file, written_pack
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import objects_pb2 as pb
 from wormfs.s3.api.acls import has_acl_headers, owner_and_acl
@@ -48,14 +49,18 @@ def new_request(call: Call, permit: Permit) -> pb.PutObjectRequest:
     return pb.PutObjectRequest(key=permit.key.encode(), condition=condition, lock=lock)
 
 
+async def _find_place(permit: Permit, request: pb.PutObjectRequest) -> pb.FindObjectReply:
+    condition = request.condition if request.HasField("condition") else None
+    question = pb.FindObjectRequest(key=request.key, to_write=True, condition=condition)
+    return await permit.ask(m.METADATA_FIND_OBJECT, question)
+
+
 @asynccontextmanager
 async def new_file(permit: Permit, request: pb.PutObjectRequest) -> AsyncIterator[Handle]:
     """An unnamed file as the request's content. Fails early if the request could not succeed."""
-    condition = request.condition if request.HasField("condition") else None
-    question = pb.FindObjectRequest(key=request.key, to_write=True, condition=condition)
     async with AsyncExitStack() as stack:
         while True:
-            place = await permit.ask(m.METADATA_FIND_OBJECT, question)
+            place = await _find_place(permit, request)
             try:
                 handle = await stack.enter_async_context(
                     unnamed_file(permit.client, place.directory, place.uid)
@@ -85,23 +90,53 @@ async def store(
     call: Call, permit: Permit, request: pb.PutObjectRequest, record: ObjectRecord, payload: Payload
 ) -> None:
     """Store a body as an object or a part, and set the headers of the response."""
-    async with AsyncExitStack() as stack:
-        client = permit.client
-        if payload.length_bytes is not None and payload.length_bytes <= INLINE_MAX_BYTES:
-            request.extents.extend(
-                await inline_extents(client, permit.bucket.share, await payload.read_all())
-            )
-        else:
-            handle = await stack.enter_async_context(new_file(permit, request))
-            client = permit.client
-            while piece := await payload.next_piece():
-                await client.write(handle, payload.size_bytes - len(piece), piece)
-                if payload.size_bytes == payload.length_bytes:
-                    await client.flush(handle)  # while the last piece is being hashed
-            await client.flush(handle)
+
+    async def finish() -> None:
+        await payload.read_all()  # nothing is left but its checks
         request.size_bytes = payload.size_bytes
         await commit(call, permit, request, record._replace(etag=payload.etag, checksum=payload.checksum))
+
+    if payload.length_bytes is not None and payload.length_bytes <= INLINE_MAX_BYTES:
+        data = await payload.read_all()
+        request.extents.extend(await inline_extents(permit.client, permit.bucket.share, data))
+        await finish()
+    elif not await _store_packed(permit, request, payload, finish):
+        async with new_file(permit, request) as handle:
+            while piece := await payload.next_piece():
+                await permit.client.write(handle, payload.size_bytes - len(piece), piece)
+                if payload.size_bytes == payload.length_bytes:
+                    await permit.client.flush(handle)  # while the last piece is being hashed
+            await permit.client.flush(handle)
+            await finish()
     call.reply_headers |= {"ETag": f'"{payload.etag}"'} | checksum_headers(payload.checksum)
+
+
+async def _store_packed(
+    permit: Permit, request: pb.PutObjectRequest, payload: Payload, finish: Callable[[], Awaitable[None]]
+) -> bool:
+    """Store an object as a pack, which takes one commit instead of four. False: the body was not read."""
+    size_bytes = payload.length_bytes
+    if request.part or size_bytes is None or size_bytes > MOUNT_PACKED_MAX_BYTES:
+        return False
+    kind = pack_kind(await _find_place(permit, request), permit.bucket.share, size_bytes)
+    if kind is None:
+        return False
+    data = POOL.acquire_at_least(size_bytes + STRIPE_SLACK_BYTES)
+    while payload.size_bytes < size_bytes:
+        piece = await payload.next_piece()
+        memoryview(data)[payload.size_bytes - len(piece) : payload.size_bytes] = piece
+    try:
+        async with written_pack(permit.client, kind, permit.bucket.root, data, size_bytes) as stripe:
+            request.pack.CopyFrom(stripe)
+            await finish()
+    except (StaleError, NotSupportedError):  # the policy or the session has changed, or a mount is too old
+        request.ClearField("pack")
+        async with new_file(permit, request) as handle:
+            await permit.client.write(handle, 0, memoryview(data)[:size_bytes])
+            await permit.client.flush(handle)
+            await finish()
+    POOL.release(data)
+    return True
 
 
 def check_has_length(call: Call) -> None:
