@@ -34,6 +34,7 @@ async def expire(
             continue
         for listing in tables.listings:
             listing.note(inodes, each.names if listing.inode == each.inode else ())
+        tables.acls.expired(inodes)
         entries = zip(each.names, each.inodes, strict=True)
         cached.append((each.inode, [entry for entry in entries if entry[1] in tables.lookups]))
 

@@ -1,7 +1,7 @@
 """The FUSE request handlers: each one converts its arguments, and calls the client's `FileSystem` once.
 
 The kernel checks permissions (`default_permissions`), and caches under the leases that `FileSystem` holds.
-The handlers apply the umask again, because some kernels do not apply it.
+The kernel leaves the umask to the mount, because a directory's default ACL overrides it.
 """
 
 import errno
@@ -26,10 +26,12 @@ from fuse_client.first_pages import FirstPages
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import flags_of_read, flags_of_write, times_set_to_now
 from fuse_client.reads import Reads
-from fuse_client.set_id import mode_after_setattr, take_set_id
+from fuse_client.set_id import mode_after_setattr, mode_with_acl, take_set_id
 from fuse_client.tables import OpenDirectory, OpenFile
+from wormfs.client.requests.inline_xattrs import setattr_fields
 from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.limits import LISTING_PAGE_DEFAULT, ROOT_INODE
+from wormfs.core.model.inline_xattrs import ACCESS_ACL, CAPABILITY, INLINE_FIELDS
 from wormfs.core.times import pack_time
 
 if TYPE_CHECKING:
@@ -39,10 +41,6 @@ _log = logging.getLogger(__name__)
 _PERMISSIONS = 0o7777
 DOTS = (b".", b"..")
 UNKNOWN_INODE = 0xFFFFFFFF  # as libfuse's FUSE_UNKNOWN_INO: nothing looks at the inode of ".."
-# Refused, because they would have no effect: the kernel does not ask a mount for access lists. And file
-# capabilities would cost one more request for each write, because the kernel would look for them each time.
-_REFUSED_XATTRS = frozenset((b"system.posix_acl_access", b"system.posix_acl_default", b"security.capability"))
-CAPABILITY = b"security.capability"
 _STACKTRACE = b"fuse_stacktrace"
 FETCHED_ANEW_MAX = 3
 """How often one request for entries may fetch a page again, because its next entry was changed."""
@@ -53,7 +51,7 @@ class MountOperations(pyfuse3.Operations):
 
     supports_dot_lookup = True
     enable_writeback_cache = False  # the kernel would ignore sizes changed by other mounts
-    enable_acl = False
+    enable_acl = True
 
     def __init__(
         self,
@@ -75,6 +73,7 @@ class MountOperations(pyfuse3.Operations):
         self._listings = tables.listings
         self._directories = tables.directories
         self._pages = tables.pages
+        self._acls = tables.acls
         self._stale_names = tables.stale_names
         self._invalidated = tables.invalidated
         self._last_changed = tables.last_changed
@@ -82,6 +81,7 @@ class MountOperations(pyfuse3.Operations):
             filesystem,
             tables.drop_attributes,
             tables.stale_names.barriers,
+            tables.acls,
             of_directories="nodiratime" not in flags,
         )
         self.entries_at_once = LISTING_PAGE_DEFAULT
@@ -127,6 +127,8 @@ class MountOperations(pyfuse3.Operations):
         gone = self._lookups.subtract(inodes)
         if gone:
             self._invalidated.difference_update(gone)
+            for inode in self._acls.told.keys() & gone:
+                self._acls.dropped(inode)
             for inode in self._last_changed.keys() & gone:
                 del self._last_changed[inode]
             if self._first_pages is not None:
@@ -143,16 +145,18 @@ class MountOperations(pyfuse3.Operations):
         """Make a closed file, a device node, a fifo or a socket."""
         with self._directories.hold(parent_inode), self._changing(parent_inode):
             made = await self._filesystem.make_node(
-                parent_inode, name, mode & ~ctx.umask, ctx.uid, ctx.gid, rdev=rdev
+                parent_inode, name, mode, ctx.uid, ctx.gid, rdev=rdev, umask=ctx.umask
             )
             return await self._named(made)
 
     @answers_errno
     async def mkdir(self, parent_inode: int, name: bytes, mode: int, ctx: RequestContext) -> EntryAttributes:
         """Make a directory."""
-        wanted = stat.S_IFDIR | (mode & _PERMISSIONS & ~ctx.umask)
+        wanted = stat.S_IFDIR | (mode & _PERMISSIONS)
         with self._directories.hold(parent_inode), self._changing(parent_inode):
-            made = await self._filesystem.make_node(parent_inode, name, wanted, ctx.uid, ctx.gid)
+            made = await self._filesystem.make_node(
+                parent_inode, name, wanted, ctx.uid, ctx.gid, umask=ctx.umask
+            )
             return await self._named(made)
 
     @answers_errno
@@ -261,6 +265,7 @@ class MountOperations(pyfuse3.Operations):
             touch=touch,
         )
         self.sizes.attributes_set(inode)
+        self._acls.dropped(inode)
         return self.reads.show(entry)
 
     @answers_errno
@@ -312,10 +317,12 @@ class MountOperations(pyfuse3.Operations):
         self, parent_inode: int, name: bytes, mode: int, flags: int, ctx: RequestContext
     ) -> tuple[FileInfo, EntryAttributes]:
         """Make a regular file and open it."""
-        wanted = mode & _PERMISSIONS & ~ctx.umask
+        wanted = mode & _PERMISSIONS
         named = ((parent_inode, name),)  # it may have been there, and be truncated
         with self._directories.hold(parent_inode), self._changing(parent_inode, names=named):
-            entry, handle = await self._filesystem.create(parent_inode, name, wanted, ctx.uid, ctx.gid, flags)
+            entry, handle = await self._filesystem.create(
+                parent_inode, name, wanted, ctx.uid, ctx.gid, flags, umask=ctx.umask
+            )
             try:
                 await self._sync_names()
             except WormError:
@@ -423,9 +430,9 @@ class MountOperations(pyfuse3.Operations):
                 listing.forget_page()
                 continue
             name = listing.page.names[listing.position]
-            made = self.reads.show(listing.page.entry(listing.position))
-            made.entry_timeout = listing.cache_s(now_s)
-            made.attr_timeout = min(made.attr_timeout, made.entry_timeout)
+            entry = listing.page.entry(listing.position)
+            entry.cache_s = listing.cache_s(now_s)
+            made = self.reads.show(entry)
             if not pyfuse3.readdir_reply(token, name, made, listing.next_offset() + len(DOTS)):
                 return
             self._lookups.add(made.st_ino)
@@ -447,19 +454,45 @@ class MountOperations(pyfuse3.Operations):
     @answers_errno
     async def getxattr(self, inode: int, name: bytes, ctx: RequestContext) -> bytes:
         """One extended attribute."""
-        if name in _REFUSED_XATTRS:
-            raise FUSEError(errno.ENODATA if name == CAPABILITY else errno.EOPNOTSUPP)
-        return await self._filesystem.getxattr(inode, name)
+        if name not in INLINE_FIELDS:
+            return await self._filesystem.getxattr(inode, name)
+        value = self._acls.known_value(self._filesystem, inode, name)
+        if value is None:
+            entry = await self._filesystem.getattr(inode)
+            self._acls.shown(entry)
+            value = self._acls.value(entry, name)
+        if not value:
+            raise FUSEError(errno.ENODATA)
+        return value
 
     @answers_errno
     async def setxattr(self, inode: int, name: bytes, value: bytes, ctx: RequestContext) -> None:
         """Set one; pyfuse3 has checked XATTR_CREATE and XATTR_REPLACE by a getxattr."""
         if name == _STACKTRACE and inode == ROOT_INODE:
             self.stacktrace()
+        elif name in INLINE_FIELDS:
+            await self._set_inline(inode, name, value, ctx)
+        else:
+            await self._filesystem.setxattr(inode, name, value)
+
+    async def _set_inline(self, inode: int, name: bytes, value: bytes, ctx: RequestContext) -> None:
+        found = (await self._filesystem.getattr(inode)).attributes
+        fields = setattr_fields(found, name, value)
+        if name == ACCESS_ACL and (mode := mode_with_acl(found, ctx, value)) is not None:
+            fields["mode"] = fields.get("mode", mode) & ~stat.S_ISGID
+        if not fields:
             return
-        if name in _REFUSED_XATTRS:
-            raise FUSEError(errno.EOPNOTSUPP)
-        await self._filesystem.setxattr(inode, name, value)
+        # The kernel has checked the owner that it cached, even if a chown elsewhere has invalidated that.
+        is_owner = ctx.uid in (0, found.uid) or threads.overrides_owner(ctx.pid, found.uid)
+        if name != CAPABILITY and not is_owner:
+            raise FUSEError(errno.EPERM)
+        if not (value or found.inline_xattrs or found.flags):  # as `cp -p` does for each directory
+            return
+        self._acls.setting(inode)
+        with self._changing(inode):
+            await self._filesystem.setattr(inode, **fields)
+        if name != CAPABILITY:
+            self._acls.dropped(inode)
 
     @answers_errno
     async def listxattr(self, inode: int, ctx: RequestContext) -> Sequence[bytes]:
@@ -469,9 +502,10 @@ class MountOperations(pyfuse3.Operations):
     @answers_errno
     async def removexattr(self, inode: int, name: bytes, ctx: RequestContext) -> None:
         """Remove one."""
-        if name in _REFUSED_XATTRS:
-            raise FUSEError(errno.ENODATA if name == CAPABILITY else errno.EOPNOTSUPP)
-        await self._filesystem.removexattr(inode, name)
+        if name in INLINE_FIELDS:
+            await self._set_inline(inode, name, b"", ctx)
+        else:
+            await self._filesystem.removexattr(inode, name)
 
 
 def _give_dot(token: ReaddirToken, inode: int, number: int) -> bool:

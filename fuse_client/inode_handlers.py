@@ -31,6 +31,7 @@ _STATX_TIME = struct.Struct("=qIi")
 _STATX_DEVICES = struct.Struct("=IIII112x")
 _STATX_BASIC_AND_BIRTH = 0xFFF
 _STATX_BASIC = 0x7FF
+_STATX_FLAGS = IMMUTABLE | APPEND_ONLY | NO_DUMP  # STATX_ATTR_* have the same numbers
 _IOCTL_IN = struct.Struct("=QIIQII")  # fh, flags, command, argument, input size, output size
 _IOCTL_OUT = struct.Struct("=iIII")  # result, flags, 0, 0
 _FLAGS = struct.Struct("=I")
@@ -77,7 +78,7 @@ class InodeHandlers:
         """O_TMPFILE: a file that is open and has no name; link(2) may give it one."""
         flags, mode, umask, _ = _CREATE_IN.unpack_from(request.body)
         entry, handle = await self._filesystem.make_unnamed(
-            request.inode, mode & ~umask, request.uid, request.gid, flags & ~os.O_EXCL
+            request.inode, mode, request.uid, request.gid, flags & ~os.O_EXCL, umask=umask
         )
         self._tables.lookups.add(handle.inode)
         self._filesystem.pages.opened(handle)
@@ -89,7 +90,9 @@ class InodeHandlers:
     async def statx(self, request: RawRequest) -> bytes:
         """The kernel sends STATX instead of GETATTR when a program asks for the birth time."""
         entry = await self._sizes.getattr(request.inode)
-        if request.inode in self._tables.stale_names.barriers:
+        if request.inode in self._tables.stale_names.barriers or self._tables.acls.are_outdated(
+            entry.attributes
+        ):
             entry = replace(entry, cache_s=0.0)
         return _pack_statx(entry, self._filesystem.access_times.of(entry.attributes))
 
@@ -130,7 +133,7 @@ def _pack_statx(entry: "Entry", atime_ns: int) -> bytes:
             _STATX.pack(
                 _STATX_BASIC_AND_BIRTH if has.birth_ns else _STATX_BASIC,
                 io_size_bytes(has.mode),
-                0,
+                has.flags & _STATX_FLAGS,
                 has.nlink,
                 has.uid,
                 has.gid,
@@ -139,7 +142,7 @@ def _pack_statx(entry: "Entry", atime_ns: int) -> bytes:
                 has.inode,
                 has.size_bytes,
                 -(-has.allocated_bytes // ST_BLOCK_BYTES),
-                0,
+                _STATX_FLAGS,
             ),
             *(
                 _STATX_TIME.pack(time_ns // _S_NS, time_ns % _S_NS, 0)

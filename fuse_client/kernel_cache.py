@@ -97,6 +97,7 @@ class MountKernelCache:
         """Mark an inode as stale in open listings. Returns its invalidation, if the kernel needs one."""
         for listing in self._tables.listings:
             listing.note((inode,))
+        self._tables.acls.dropped(inode)
         if self._notifier is None or inode not in self._tables.lookups:
             return None
         self._tables.invalidated.add(inode)

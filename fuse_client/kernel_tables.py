@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
+from fuse_client.kernel_acls import KernelAcls
 from fuse_client.stale_names import StaleNames
 from fuse_client.tables import HeldInodes, LookupCounts, OpenDirectory, OpenFile, OpenTable, RecentLookups
 
@@ -23,6 +24,7 @@ class KernelTables:
         self.invalidated: set[int] = set()
         """Known inodes whose size in the kernel may be old at their next open (file_sizes.py)."""
         self.drop_attributes: Callable[[int], None] = lambda _: None  # from the kernel's cache, at once
+        self.acls = KernelAcls(lambda inode: self.drop_attributes(inode))  # noqa: PLW0108 - it is set later
 
     @contextmanager
     def changing(self, *inodes: int, names: Sequence[tuple[int, bytes]] = ()) -> Iterator[None]:

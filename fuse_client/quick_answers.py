@@ -10,13 +10,14 @@ from typing import TYPE_CHECKING
 
 from fuse_client.attributes import ReplyPacker
 from fuse_client.counters import traffic
-from fuse_client.handlers import CAPABILITY, MountOperations
+from fuse_client.handlers import MountOperations
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import Opcode, answers_at_once, flags_of_write
 from fuse_client.set_id import mode_after_write
 from fuse_client.tables import OpenDirectory, OpenFile
 from fuse_client.turns import others_wait
 from wormfs.core.errors import WormError
+from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 
 if TYPE_CHECKING:
     from wormfs.client.filesystem import FileSystem
@@ -26,7 +27,7 @@ _READ_IN = struct.Struct("=QQI")  # fh, offset, size; more follows
 _WRITE_IN = struct.Struct("=QQ")  # fh, offset; more follows
 _WRITE_IN_BYTES = 40  # struct fuse_write_in; the bytes to write follow
 _WRITE_OUT = struct.Struct("=II")  # number of bytes written, padding
-_GETXATTR_IN_BYTES = 8  # struct fuse_getxattr_in; the name follows
+_XATTR_SIZE = struct.Struct("=I4x")  # struct fuse_getxattr_in, which the name follows, and fuse_getxattr_out
 _OPEN_IN = struct.Struct("=I")  # flags; more follows
 OPEN_OUT = struct.Struct("=QII")  # fh, flags, padding
 _KEEP_CACHE = 2  # FOPEN_KEEP_CACHE
@@ -57,6 +58,7 @@ class QuickAnswers:
         self._files = tables.files
         self._listings = tables.listings
         self._changed = tables.changed
+        self._acls = tables.acls
         self._barriers = tables.stale_names.barriers
 
     @answers_at_once(Opcode.LOOKUP)
@@ -68,7 +70,11 @@ class QuickAnswers:
             entry = self._filesystem.known_entry(inode, body[:-1])
         except WormError as error:
             return error.errno
-        if entry is None or entry.attributes.inode in self._barriers:
+        if (
+            entry is None
+            or entry.attributes.inode in self._barriers
+            or self._acls.are_outdated(entry.attributes)
+        ):
             return None
         self._lookups.add(entry.attributes.inode)
         self._note_lookup(entry.attributes.inode)
@@ -80,7 +86,7 @@ class QuickAnswers:
         entry = self._filesystem.known_attributes(inode)
         if entry is None or inode in self._barriers or not self._is_current(inode):
             return None
-        return self._pack.attributes(entry)
+        return None if self._acls.are_outdated(entry.attributes) else self._pack.attributes(entry)
 
     @answers_at_once(Opcode.OPEN)
     def open(self, inode: int, body: bytes) -> Answer:
@@ -130,8 +136,15 @@ class QuickAnswers:
 
     @answers_at_once(Opcode.GETXATTR)
     def getxattr(self, inode: int, body: bytes) -> Answer:
-        """Answer that a file has no capabilities: the kernel asks for them before each write."""
-        return errno.ENODATA if body[_GETXATTR_IN_BYTES:-1] == CAPABILITY else None
+        """Return an ACL or file capabilities: the kernel asks in permission checks, and before each write."""
+        name = body[_XATTR_SIZE.size : -1]
+        value = self._acls.known_value(self._filesystem, inode, name) if name in INLINE_FIELDS else None
+        if not value:
+            return None if value is None else errno.ENODATA
+        (space_bytes,) = _XATTR_SIZE.unpack_from(body)
+        if not space_bytes:
+            return _XATTR_SIZE.pack(len(value))
+        return value if len(value) <= space_bytes else errno.ERANGE
 
     @answers_at_once(Opcode.RELEASE)
     def release(self, inode: int, body: bytes) -> Answer:

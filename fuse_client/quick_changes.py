@@ -91,7 +91,7 @@ class QuickChanges:
         """Make a regular file and open it."""
         flags, mode, umask = _CREATE_IN.unpack_from(body)
         _, uid, gid = native.requests.asker()
-        handle = self._own.create(inode, body[_CREATE_IN.size : -1], mode & ~umask, uid, gid, flags)
+        handle = self._own.create(inode, body[_CREATE_IN.size : -1], mode, uid, gid, flags, umask)
         if handle is None:
             return None
         opened = OpenFile(handle, take_set_id=uid != 0)
@@ -99,16 +99,18 @@ class QuickChanges:
         row = self._filesystem.caches.holdings.row(handle.inode)
         return self._named(inode, row, self._tables.files.add(opened))
 
-    def _make(self, parent: int, name: bytes, mode: int, target: bytes = b"") -> Answer:
+    def _make(self, parent: int, name: bytes, mode: int, target: bytes = b"", umask: int = 0) -> Answer:
         _, uid, gid = native.requests.asker()
-        row = self._own.make_node(parent=parent, name=name, mode=mode, uid=uid, gid=gid, target=target)
+        row = self._own.make_node(
+            parent=parent, name=name, mode=mode, uid=uid, gid=gid, target=target, umask=umask
+        )
         return self._named(parent, row)
 
     @answers_at_once(Opcode.MKDIR)
     def mkdir(self, inode: int, body: bytes) -> Answer:
         """Make a directory."""
         mode, umask = _MKDIR_IN.unpack_from(body)
-        return self._make(inode, body[_MKDIR_IN.size : -1], stat.S_IFDIR | stat.S_IMODE(mode & ~umask))
+        return self._make(inode, body[_MKDIR_IN.size : -1], stat.S_IFDIR | stat.S_IMODE(mode), umask=umask)
 
     @answers_at_once(Opcode.SYMLINK)
     def symlink(self, inode: int, body: bytes) -> Answer:
@@ -169,6 +171,7 @@ class QuickChanges:
             return None
         self._tables.changed((inode,))
         self._operations.sizes.attributes_set(inode)
+        self._tables.acls.dropped(inode)
         return self._when_sent(self._pack.attributes(self._own.entry(row, self._cache_s())))
 
     @answers_at_once(Opcode.FLUSH)

@@ -35,6 +35,7 @@ class QuickListings:
         self._reads = operations.reads
         self._listings = tables.listings
         self._lookups = tables.lookups
+        self._acls = tables.acls
         self._barriers = tables.stale_names.barriers
         operations.entries_at_once = _THROUGH_PYFUSE3
 
@@ -50,6 +51,9 @@ class QuickListings:
             return None
         count = listing.count_fresh(left_bytes // _ENTRY_MIN_BYTES)
         if not count and not listing.used_up:
+            return None
+        following = listing.page.attributes[listing.position : listing.position + count]
+        if self._acls.told and any(map(self._acls.are_outdated, following)):
             return None
         if offset == 0:
             self._reads.note_listing(inode)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from pyfuse3 import EntryAttributes
 
 from fuse_client.attributes import to_kernel
+from fuse_client.kernel_acls import KernelAcls
 from fuse_client.tables import OpenFile
 
 if TYPE_CHECKING:
@@ -21,6 +22,7 @@ class Reads:
         filesystem: "FileSystem",
         drop_attributes: Callable[[int], None],
         uncached: Container[int],
+        acls: KernelAcls,
         *,
         of_directories: bool = True,
     ) -> None:
@@ -30,13 +32,17 @@ class Reads:
         """
         self._of_directories = of_directories
         self._uncached = uncached
+        self._acls = acls
         self._filesystem = filesystem
         self._drop_attributes = drop_attributes
 
     def show(self, entry: "Entry") -> EntryAttributes:
         """Convert an entry for the kernel. The access time includes reads not reported to the master yet."""
         shown = to_kernel(entry, self._filesystem.access_times.of(entry.attributes))
-        if entry.attributes.inode in self._uncached:
+        self._acls.shown(entry)
+        if self._acls.are_outdated(entry.attributes):
+            shown.attr_timeout = shown.entry_timeout = 0
+        elif entry.attributes.inode in self._uncached:
             shown.attr_timeout = 0
         return shown
 

@@ -63,6 +63,11 @@ def mode_after_setattr(
     return None
 
 
+def mode_with_acl(found: Owned, caller: Caller, access_acl: bytes) -> int | None:
+    """The permission bits to set together with an access ACL; None if set-gid stays as it is."""
+    return permissions.mode_with_acl(_user(caller), found, access_acl) if found.mode & stat.S_ISGID else None
+
+
 def _may_change(user: User, found: Owned) -> bool:
     """Anybody can cause an empty SETATTR with chown(-1, -1), so it counts only for owners and writers."""
     with suppress(AccessDeniedError):

@@ -13,6 +13,7 @@ _READING_CALLS, _OPENAT = {
 }.get(os.uname().machine, (frozenset(), None))
 # read, pread64, readv, preadv
 _READS = {"x86_64": (0, 17, 19, 295), "aarch64": (63, 67, 65, 69)}.get(os.uname().machine, ())
+_CAP_FOWNER = 1 << 3
 _MAPS_S = 1.0  # a page fault that waits for the mount can block the list of mappings
 
 
@@ -75,3 +76,16 @@ def groups(thread: int) -> list[int]:
     except OSError:
         return []
     return [int(word) for word in status.partition(b"\nGroups:")[2].partition(b"\n")[0].split()]
+
+
+def overrides_owner(thread: int, uid: int) -> bool:
+    """Whether a thread may act as this owner: it has CAP_FOWNER, in a user namespace that has the uid."""
+    try:
+        status = Path(f"/proc/{thread}/status").read_bytes()
+        ranges = [
+            map(int, line.split()) for line in Path(f"/proc/{thread}/uid_map").read_bytes().splitlines()
+        ]
+    except OSError:
+        return False
+    effective = int(status.partition(b"\nCapEff:")[2].split()[0], 16)
+    return bool(effective & _CAP_FOWNER) and any(first <= uid < first + count for _, first, count in ranges)

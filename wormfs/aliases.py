@@ -244,8 +244,8 @@ NAMES: dict[str, dict[str, str]] = {
         "OWN_CREDIT_BYTES": "NEW_FILE_RESERVATION_BYTES",
     },
     "wormfs.core.namespace": {
-        "XATTR_CREATE": "wormfs.core.namespace.changes:XATTR_CREATE",
-        "XATTR_REPLACE": "wormfs.core.namespace.changes:XATTR_REPLACE",
+        "XATTR_CREATE": "wormfs.core.namespace.xattrs:XATTR_CREATE",
+        "XATTR_REPLACE": "wormfs.core.namespace.xattrs:XATTR_REPLACE",
         "Granted": "wormfs.core.namespace.changes:Granted",
         "check_name": "wormfs.core.namespace.changes:check_name",
         "existing_inode": "wormfs.core.namespace.changes:existing_inode",

@@ -149,6 +149,14 @@ groups:
           summary: "The last metadata backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old"
           description: "Run `wormfs metadata backup FILE`."
 
+      - alert: WormFSOldClients
+        expr: max by (job) (wormfs_sessions_without_acls) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Clients of {{ $labels.job }} are too old for its ACLs"
+          description: "`wormfs status` names their machines. Upgrade WormFS there, and mount again."
+
       - alert: WormFSBackupStale
         expr: max by (job) (wormfs_metadata_backup_stale) > 0
         for: 1m

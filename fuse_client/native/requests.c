@@ -225,6 +225,7 @@ static void init(void *userdata, struct fuse_conn_info *connection)
         init_of_pyfuse3(userdata, connection);
     if (connection->max_write > WRITE_MAX)
         connection->max_write = WRITE_MAX;
+    connection->want |= connection->capable & FUSE_CAP_DONT_MASK; /* a default ACL overrides the umask */
     /* Without a handler the kernel manages locks itself, for this machine alone. */
     if (taken[FUSE_SETLK])
         connection->want |= connection->capable & (FUSE_CAP_POSIX_LOCKS | FUSE_CAP_FLOCK_LOCKS);

@@ -47,6 +47,16 @@ tests:
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 75s, exp_samples: [{labels: "{}", value: 1}]}
       - {expr: ALERTS, eval_time: 6m, exp_samples: []}
 
+  - name: clients without ACLs are an alert until they are gone
+    interval: 15s
+    input_series:
+      - {series: 'wormfs_sessions_without_acls{job="wormfs", instance="a"}', values: 2x5 0x5}
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 1m
+        exp_samples: [{labels: '{alertname="WormFSOldClients"}', value: 1}]
+      - {expr: ALERTS, eval_time: 2m, exp_samples: []}
+
   - name: an old catalog is an alert until it is current again
     interval: 15s
     input_series:

@@ -1,6 +1,8 @@
 """A cluster of the last release is upgraded and downgraded node by node, under mounts of both versions."""
 
 import json
+import os
+import stat
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
@@ -9,6 +11,7 @@ from urllib.parse import urlsplit
 import pytest
 import yaml
 
+from tests.acls import ACCESS, ANNA, BERT, DEFAULT, FOR_ANNA, STAFF, TEAM, acl, may_read
 from tests.cluster.files import scatter
 from tests.harness import Cluster
 from tests.release.installed import NEW, OLD, Release, cluster_in, logged_in
@@ -146,6 +149,38 @@ def test_overlays_wait_for_the_last_older_program(short_folder: Callable[[], Pat
         with pytest.raises(OSError, match="not supported"):
             (OLD.mount(cluster, "old") / "table").read_bytes()
         assert (NEW.mount(cluster, "new") / "table").read_bytes() == content
+
+
+@pytest.mark.skipif(OLD.version != "0.4.0", reason="later releases know ACLs")
+def test_the_last_release_gains_no_access_by_ignoring_acls(short_folder: Callable[[], Path]) -> None:
+    with cluster_in(short_folder()) as cluster:
+        size = ("--nodes", "2", "--disks", "1", "--policy", "1+1", "--no-admin")
+        OLD.run("wormfs", "dev", "up", "--dir", cluster.folder, *size)
+        old, new = OLD.mount(cluster, "old"), NEW.mount(cluster, "new")
+        (new / "file").touch()
+        os.chown(new / "file", 0, STAFF)
+        for node in (1, 2):  # first the master is old, then only the other node
+            os.setxattr(new / "file", ACCESS, acl("u::rw,g::r,o::"))  # as `cp -p` sets a mode
+            with pytest.raises(OSError, match="not supported"):
+                os.setxattr(new / "file", ACCESS, FOR_ANNA)
+            assert stat.S_IMODE((old / "file").stat().st_mode) == 0o640
+            cluster.stop(node)
+            NEW.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", str(node))
+            NEW.ask(cluster, "node", "ready", "--wait", "60")
+        assert may_read(old / "file", BERT, [STAFF])
+        for value in (FOR_ANNA, acl(f"u::rw,u:{BERT}:,g::r,m::r,o::r")):
+            os.setxattr(new / "file", ACCESS, value)
+            assert may_read(new / "file", ANNA)
+            assert not may_read(old / "file", BERT, [STAFF])
+            assert not may_read(old / "file", BERT)
+        (old / "team").mkdir()
+        os.setxattr(new / "team", DEFAULT, TEAM)
+        for number in range(20):  # it would get an exclusive lease by now
+            (old / f"team/{number}").touch()
+            assert stat.S_IMODE((old / f"team/{number}").stat().st_mode) == 0o600
+        assert {stat.S_IMODE(each.stat().st_mode) for each in (old / "team").iterdir()} == {0o600}
+        assert may_read(new / "team/19", BERT)
+        assert "OldClients" in [each["alert"] for each in NEW.status(cluster)["problems"]]
 
 
 def test_totals_are_right_after_the_last_release_had_the_state(short_folder: Callable[[], Path]) -> None:

@@ -41,7 +41,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         "-r",
         "--recursive",
         action="store_true",
-        help="whole directories, with modes and times; as root with owners",
+        help="whole directories, with modes, ACLs and times; as root with owners",
     )
     add_cluster_options(put)
     get = command(
@@ -56,7 +56,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         "-r",
         "--recursive",
         action="store_true",
-        help="whole directories, with modes and times; as root with owners",
+        help="whole directories, with modes, ACLs and times; as root with owners",
     )
     add_cluster_options(get)
 
@@ -75,7 +75,7 @@ def _put(arguments: argparse.Namespace) -> int:
             place = place_of_copy(tree, target, name, recursive=arguments.recursive)
             holder = ClusterDirectory.above(tree, place)
             if source == "-":
-                copier.write(_standard_input(observer), 0o666 & ~current_umask(), holder, place.name)
+                copier.write(_standard_input(observer), holder, place.name, current_umask())
             else:
                 copier.copy(*local_source(source), holder, place.name)
         tree.sync()

@@ -6,10 +6,12 @@ directories that may be searched. Requests for other inodes raise AccessDeniedEr
 
 import os
 import stat
+from typing import Any
 
 from wormfs.client.content.entries import DirPage, Entry, Handle
 from wormfs.client.content.pieces import Buffer
 from wormfs.client.filesystem import FileSystem
+from wormfs.client.requests.inline_xattrs import setattr_fields
 from wormfs.client.requests.names import resolve_entry
 from wormfs.core.auth import permissions as rules
 from wormfs.core.auth.permissions import READ, SEARCH, WRITE, User
@@ -24,6 +26,7 @@ from wormfs.core.errors import (
 )
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.lru import LruDict
+from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.namespace.conditions import Condition
 from wormfs.core.namespace.renaming import RENAME_EXCHANGE
 from wormfs.rpc.changes import drop_hidden_side
@@ -110,7 +113,16 @@ class UserFileSystem:
         return page
 
     async def make_node(
-        self, parent: int, name: bytes, mode: int, uid: int, gid: int, *, rdev: int = 0, target: bytes = b""
+        self,
+        parent: int,
+        name: bytes,
+        mode: int,
+        uid: int,
+        gid: int,
+        *,
+        rdev: int = 0,
+        target: bytes = b"",
+        umask: int = 0,
     ) -> Entry:
         """As FileSystem. The inode belongs to the user, whatever `uid` and `gid` say."""
         del uid, gid
@@ -126,6 +138,7 @@ class UserFileSystem:
             self._user.gid,
             rdev=rdev,
             target=target,
+            umask=umask,
         )
         return self._shown(made)
 
@@ -248,10 +261,14 @@ class UserFileSystem:
         size_bytes: int | None = None,
         flags: int | None = None,
         touch: bool = False,
-        **times_ns: int,
+        **more: Any,
     ) -> Entry:
-        """As FileSystem."""
+        """As FileSystem. `more`: times, ACLs and file capabilities."""
         user, found = self._user, await self._row(inode)
+        times_ns = more.keys() - INLINE_FIELDS.values()
+        inline = {field: more[field] for field in INLINE_FIELDS.values() if more.get(field) is not None}
+        if inline:
+            rules.check_new_inline(user, found, inline)
         if size_bytes is not None:
             if stat.S_ISDIR(found.mode):
                 raise IsADirectoryWormError(f"inode {inode} is a directory")
@@ -267,6 +284,8 @@ class UserFileSystem:
             rule = rules.mode_after_write if uid is None and gid is None else rules.mode_after_chown
             changed = rule(user, found)
             mode = stat.S_IMODE(changed) if changed != found.mode else None
+        if mode is None and "access_acl" in inline:
+            mode = rules.mode_with_acl(user, found, inline["access_acl"])
         if "ctime_ns" in times_ns:
             raise NotPermittedError(f"inode {inode}: only root sets the time of the last change")
         if times_ns and not (touch and found.uid != user.uid):
@@ -274,7 +293,7 @@ class UserFileSystem:
         elif times_ns:
             rules.check_access(user, found, WRITE)
         return await self._all.setattr(
-            inode, mode=mode, uid=uid, gid=gid, size_bytes=size_bytes, flags=flags, touch=touch, **times_ns
+            inode, mode=mode, uid=uid, gid=gid, size_bytes=size_bytes, flags=flags, touch=touch, **more
         )
 
     async def getxattr(self, inode: int, name: bytes) -> bytes:
@@ -290,18 +309,25 @@ class UserFileSystem:
 
     async def setxattr(self, inode: int, name: bytes, value: bytes, flags: int = 0) -> None:
         """As FileSystem."""
-        rules.check_xattr(self._user, await self._row(inode), name, write=True)
-        await self._all.setxattr(inode, name, value, flags)
+        found = await self._row(inode)
+        if name not in INLINE_FIELDS:
+            rules.check_xattr(self._user, found, name, write=True)
+            await self._all.setxattr(inode, name, value, flags)
+        elif fields := setattr_fields(found, name, value, flags):
+            await self.setattr(inode, **fields)
 
     async def removexattr(self, inode: int, name: bytes) -> None:
         """As FileSystem."""
+        if name in INLINE_FIELDS:
+            await self.setxattr(inode, name, b"")
+            return
         rules.check_xattr(self._user, await self._row(inode), name, write=True)
         await self._all.removexattr(inode, name)
 
     # --- opening ----------------------------------------------------------------------------------
 
     async def create(
-        self, parent: int, name: bytes, mode: int, uid: int, gid: int, flags: int
+        self, parent: int, name: bytes, mode: int, uid: int, gid: int, flags: int, *, umask: int = 0
     ) -> tuple[Entry, Handle]:
         """As FileSystem. A new file belongs to the user, whatever `uid` and `gid` say."""
         del uid, gid
@@ -318,7 +344,9 @@ class UserFileSystem:
             wanted = self._new_mode(directory, stat.S_IFREG | stat.S_IMODE(mode))
             owner = (self._user.uid, self._user.gid)
             try:
-                entry, handle = await self._all.create(parent, name, wanted, *owner, flags | os.O_EXCL)
+                entry, handle = await self._all.create(
+                    parent, name, wanted, *owner, flags | os.O_EXCL, umask=umask
+                )
             except ExistsError:  # somebody made it since the lookup
                 continue
             return self._shown(entry), handle

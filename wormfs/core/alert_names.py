@@ -23,6 +23,7 @@ AlertName = Literal[
     "NoMaster",
     "NoRedundancy",
     "NodeOffline",
+    "OldClients",
     "RepairStuck",
     "ReplicaBehind",
     "S3Failing",

@@ -228,6 +228,11 @@ def _attributes_set(state: State, event: ev.AttributesSet, at: At) -> None:
     state.inodes.put(attributes_set(_inode(state, event.inode), event, at))
 
 
+@_applies(ev.InlineXattrsUsed)
+def _inline_xattrs_used(state: State, _event: ev.InlineXattrsUsed, _at: At) -> None:
+    state.inodes.use_inline_xattrs()
+
+
 @_applies(ev.FlagsSet)
 def _flags_set(state: State, event: ev.FlagsSet, at: At) -> None:
     state.inodes.put(flags_set(_inode(state, event.inode), event.flags, at))

@@ -139,6 +139,7 @@ class InodeMade(Event):
     stripe_size_bytes: int
     policy_number: int = 0
     share: int = 0
+    inline_xattrs: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,6 +154,7 @@ class UnnamedMade(Event):
     stripe_size_bytes: int
     policy_number: int = 0
     share: int = 0
+    inline_xattrs: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,6 +199,12 @@ class AttributesSet(Event):
     atime_ns: int | None
     mtime_ns: int | None
     ctime_ns: int
+    inline_xattrs: bytes | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class InlineXattrsUsed(Event):
+    """Precedes the first ACL or file capability. Release 0.4.0 stops here, and refuses the state after it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,10 @@ XATTRS_MAX_BYTES = 256 * 1024
 """Names and values of all extended attributes of one inode."""
 XATTR_LIST_MAX_BYTES = 64 * 1024
 """Their names, each with a NUL: listxattr(2) returns no more."""
+ACL_ENTRIES_MAX = 511
+"""The kernel gives a mount one page for an ACL."""
+PAGE_ACLS_MAX_BYTES = 1 << 20
+"""A page of a listing ends early when its inodes have so many bytes of ACLs."""
 LINK_MAX = 65_000
 FILE_SIZE_MAX_BYTES = 1 << 53
 NUMBER_MAX = (1 << 63) - 1

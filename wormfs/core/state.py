@@ -59,6 +59,10 @@ class InodesView(Protocol):
     def next_number(self) -> int:
         """The number the next inode gets; never one that was used."""
 
+    @property
+    def inline_xattrs_used(self) -> bool:
+        """Whether an inode ever had an ACL or file capabilities."""
+
     def get(self, inode: int) -> Inode | None:
         """The inode's row, None when it does not exist (any more)."""
 
@@ -83,6 +87,9 @@ class Inodes(InodesView, Protocol):
 
     def delete(self, inode: int) -> None:
         """Remove the row."""
+
+    def use_inline_xattrs(self) -> None:
+        """The first inode gets an ACL or file capabilities."""
 
     def put_xattr(self, inode: int, name: bytes, value: bytes) -> None:
         """Make or replace."""

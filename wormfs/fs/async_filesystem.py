@@ -104,11 +104,13 @@ class AsyncFileSystem:
 
     async def _create(self, parent: int, name: bytes, path: str, flags: int, permissions: int) -> AsyncFile:
         owner = self.namespace.uid, self.namespace.gid
-        entry, handle = await self._backend.create(parent, name, self._new_mode(permissions), *owner, flags)
+        entry, handle = await self._backend.create(
+            parent, name, self._new_mode(permissions), *owner, flags, umask=self._umask
+        )
         return self._opened(handle, entry.attributes.inode, path, flags)
 
     def _new_mode(self, mode: int) -> int:
-        return _within(mode, 0o7777, "a mode") & ~self._umask
+        return _within(mode, 0o7777, "a mode")
 
     async def open_inode(self, inode: int, name: str, flags: int) -> AsyncFile:
         """Open a file that was found before, whatever its name is now. Raises WormError."""
@@ -137,7 +139,7 @@ class AsyncFileSystem:
     ) -> AsyncIterator[AsyncFile]:
         """A new file that gets the path, atomically and durably, if the block ends without an error.
 
-        It inherits mode and owner from the file that it replaces. `if_match`: raise FileChangedError unless
+        It gets mode, ACL and owner of the file that it replaces. `if_match`: raise FileChangedError unless
         that file still has this `version`. `overwrite=False`: raise FileExistsError if there is one. Of
         several writers with the same condition, exactly one succeeds.
         """
@@ -280,13 +282,15 @@ class AsyncFileSystem:
             at = await self.namespace.locate(encoded_path(path), follow=False, to_write=True)
             if at.attributes is not None:
                 raise errors.ExistsError
-            await self.namespace.make(at, stat.S_IFDIR | self._new_mode(mode))
+            await self.namespace.make(at, stat.S_IFDIR | self._new_mode(mode), umask=self._umask)
 
     async def makedirs(self, path: PathLike, mode: int = 0o777, exist_ok: bool = False) -> None:
         """Make a directory, and those above it."""
         with os_errors(os.fsdecode(path)):
-            modes = self._new_mode(mode), self._new_mode(0o777)
-            if not await self.namespace.make_directories(encoded_path(path), *modes) and not exist_ok:
+            is_new = await self.namespace.make_directories(
+                encoded_path(path), self._new_mode(mode), 0o777, umask=self._umask
+            )
+            if not is_new and not exist_ok:
                 raise errors.ExistsError
 
     async def symlink(self, target: PathLike, path: PathLike) -> None:
@@ -381,12 +385,12 @@ class AsyncFileSystem:
     async def setxattr(self, path: PathLike, name: str, value: bytes, flags: int = 0) -> None:
         """Set an extended attribute. `flags`: os.XATTR_CREATE or os.XATTR_REPLACE."""
         with os_errors(os.fsdecode(path)):
-            await self._backend.setxattr((await self._resolve(path)).inode, os.fsencode(name), value, flags)
+            await self.namespace.set_xattr((await self._resolve(path)).inode, os.fsencode(name), value, flags)
 
     async def removexattr(self, path: PathLike, name: str) -> None:
         """Remove an extended attribute."""
         with os_errors(os.fsdecode(path)):
-            await self._backend.removexattr((await self._resolve(path)).inode, os.fsencode(name))
+            await self.namespace.set_xattr((await self._resolve(path)).inode, os.fsencode(name), None)
 
 
 class Replacement:

@@ -191,15 +191,27 @@ class Namespace:
         with self._changing(inode):
             await self.backend.setattr(inode, **fields)
 
+    async def set_xattr(self, inode: int, name: bytes, value: bytes | None, flags: int = 0) -> None:
+        """Set an extended attribute, which may be a directory's ACL. None removes it."""
+        with self._changing(inode):
+            if value is None:
+                await self.backend.removexattr(inode, name)
+            else:
+                await self.backend.setxattr(inode, name, value, flags)
+
     # --- changing names -------------------------------------------------------------------------
 
-    async def make(self, at: Location, mode: int, target: bytes = b"") -> Attributes:
+    async def make(self, at: Location, mode: int, target: bytes = b"", *, umask: int = 0) -> Attributes:
         """Make a directory, a symlink or an empty file."""
         with naming(at.path):
-            made = await self.backend.make_node(at.parent, at.name, mode, self.uid, self.gid, target=target)
+            made = await self.backend.make_node(
+                at.parent, at.name, mode, self.uid, self.gid, target=target, umask=umask
+            )
         return made.attributes
 
-    async def make_directories(self, path: bytes, mode: int, mode_above: int | None = None) -> bool:
+    async def make_directories(
+        self, path: bytes, mode: int, mode_above: int | None = None, *, umask: int = 0
+    ) -> bool:
         """As `mkdir -p`; True if the last directory is new. `mode_above`: for those above it, else `mode`."""
         names, is_new = split_path(path), False
         with suppress(errors.NotFoundError, errors.NotDirectoryError):
@@ -211,7 +223,7 @@ class Namespace:
             if at.attributes is None:
                 wanted = mode if mode_above is None or count == len(names) else mode_above
                 with suppress(errors.ExistsError):  # somebody else was faster
-                    await self.make(at, stat.S_IFDIR | wanted)
+                    await self.make(at, stat.S_IFDIR | wanted, umask=umask)
                     is_new = True
                     continue
                 at = await self.locate(built)

@@ -14,6 +14,8 @@ from wormfs.client.calls import SEARCH_S
 from wormfs.client.content.entries import DirPage, Entry
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
+from wormfs.client.requests.inline_xattrs import check_stored
+from wormfs.core.auth.acls import under_umask
 from wormfs.core.errors import NotSupportedError, WormError
 from wormfs.core.namespace.conditions import Condition
 from wormfs.rpc import methods as m
@@ -84,10 +86,16 @@ class RemoteBackend:
         return await self.call(m.FILESYSTEM_READ_CHANGES, pb.ReadChangesRequest(inode=inode, cursor=cursor))
 
     async def make_node(
-        self, parent: int, name: bytes, mode: int, uid: int, gid: int, *, target: bytes = b""
+        self, parent: int, name: bytes, mode: int, uid: int, gid: int, *, target: bytes = b"", umask: int = 0
     ) -> Entry:
         request = pb.MakeNodeRequest(
-            parent=parent, name=name, mode=mode, uid=uid, gid=gid, target=target, exclusive=True
+            parent=parent,
+            name=name,
+            **under_umask(mode, umask),
+            uid=uid,
+            gid=gid,
+            target=target,
+            exclusive=True,
         )
         return await self._entry(m.FILESYSTEM_MAKE_NODE, request)
 
@@ -120,7 +128,9 @@ class RemoteBackend:
 
     async def setattr(self, inode: int, **fields: Any) -> Entry:
         request = pb.SetAttrRequest(inode=inode, **fields)
-        return await self._entry(m.FILESYSTEM_SET_ATTR, request, DATA_TIMEOUT_S)
+        entry = await self._entry(m.FILESYSTEM_SET_ATTR, request, DATA_TIMEOUT_S)
+        check_stored(request, entry.attributes)
+        return entry
 
     async def getxattr(self, inode: int, name: bytes) -> bytes:
         return (await self.call(m.FILESYSTEM_GET_XATTR, pb.GetXattrRequest(inode=inode, name=name))).value
@@ -138,9 +148,11 @@ class RemoteBackend:
     # --- open files -----------------------------------------------------------------------------
 
     async def create(
-        self, parent: int, name: bytes, mode: int, uid: int, gid: int, flags: int
+        self, parent: int, name: bytes, mode: int, uid: int, gid: int, flags: int, *, umask: int = 0
     ) -> tuple[Entry, int]:
-        request = pb.CreateRequest(parent=parent, name=name, mode=mode, uid=uid, gid=gid, flags=flags)
+        request = pb.CreateRequest(
+            parent=parent, name=name, **under_umask(mode, umask), uid=uid, gid=gid, flags=flags
+        )
         reply = await self.call(m.FILESYSTEM_CREATE, request)
         self._handles.add(reply.handle)
         return Entry(reply.attributes, 0.0), reply.handle

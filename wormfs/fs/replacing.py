@@ -6,6 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from wormfs.core import errors
+from wormfs.core.auth.acls import acl_of_replacement, mode_without_acl
 from wormfs.core.namespace.conditions import Condition, check_condition
 from wormfs.core.namespace.own_names import PUT_PREFIX
 from wormfs.fs.backend import Backend, Handle
@@ -49,13 +50,16 @@ async def publish(
     overwrite: bool,
     condition: Condition | None,
 ) -> Attributes:
-    """Move a finished file to its name. It gets the mode and the owner of the file that it replaces."""
-    inode = (await backend.lookup(*source)).attributes.inode
+    """Move a finished file to its name. It gets the mode, ACL and owner of the file that it replaces."""
+    new = (await backend.lookup(*source)).attributes
+    inode = new.inode
     old = await check_replaceable(backend, *target, overwrite=overwrite, condition=condition)
     if old is not None and stat.S_ISREG(old.mode):
-        await backend.setattr(inode, mode=old.mode & 0o707)  # the rights of a group only with the group
+        mode = mode_without_acl(old) & 0o777
+        # The rights of a group come only with the group.
+        await backend.setattr(inode, mode=mode & 0o707, access_acl=acl_of_replacement(old, new.gid))
         with suppress(errors.NotPermittedError):
-            await backend.setattr(inode, gid=old.gid, mode=old.mode & 0o777)
+            await backend.setattr(inode, gid=old.gid, mode=mode, access_acl=acl_of_replacement(old, old.gid))
             await backend.setattr(inode, uid=old.uid)
     made = (await backend.getattr(inode)).attributes
     flags = rename_flags(overwrite=overwrite, condition=condition)

@@ -3,7 +3,7 @@
 import os
 import posixpath
 import stat
-from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -13,6 +13,7 @@ from wormfs.client.calls import Target
 from wormfs.client.content.entries import DirPage
 from wormfs.core.errors import ExistsError, InvalidError, NoDataError, NotDirectoryError, WormError
 from wormfs.core.limits import LISTING_PAGE_DEFAULT
+from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.namespace.paths import split_path
 from wormfs.core.times import pack_time
 from wormfs.fs.backend import Handle
@@ -123,9 +124,11 @@ class Tree:
         mode: int | None = None,
         owner: tuple[int, int] | None = None,
         times_ns: tuple[int, int] | None = None,
+        acls: Mapping[bytes, bytes] | None = None,
     ) -> None:
-        """Change permission bits, (uid, gid) and (atime, mtime), those given."""
+        """Change permission bits, (uid, gid), (atime, mtime) and ACLs by their names, those given."""
         fields: dict[str, Any] = {"mode": mode}
+        fields |= {INLINE_FIELDS[name]: value for name, value in (acls or {}).items()}
         if times_ns is not None:
             fields["atime_ns"], fields["mtime_ns"] = map(pack_time, times_ns)
         if owner is not None:

@@ -29,6 +29,7 @@ from pydantic import BaseModel, Field, ValidationError
 
 from wormfs.client.filesystem import FileSystem, Handle
 from wormfs.core import errors
+from wormfs.core.auth.acls import access_of_copy
 from wormfs.core.escaping import name_bytes
 from wormfs.core.leases.locks import LAST_BYTE, Lock, LockOwner
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES
@@ -41,6 +42,8 @@ from wormfs.fs.spools import Spool, step_bytes, store
 from wormfs.rpc.v1.types_pb2 import Attributes
 
 PREFIX = UPLOAD_PREFIX
+UMASK = 0o022
+"""For what people make through a server."""
 PART_DEFAULT_BYTES = 8 << 20
 PART_MAX_BYTES = 64 << 20
 PARTS_PAGE = 4096
@@ -93,7 +96,7 @@ class UploadDirectory:
 
     async def make(self, parent: int, name: bytes, mode: int) -> Attributes:
         """Make a directory or an empty file. The owner is the account's user, else root."""
-        return (await self.backend.make_node(parent, name, mode, 0, 0)).attributes
+        return (await self.backend.make_node(parent, name, mode, 0, 0, umask=UMASK)).attributes
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,9 +135,12 @@ class Upload:
             )
         key = secrets.token_hex(12)
         async with _removed_on_failure(directory, key):
-            inode = (await directory.make(parent, PREFIX + key.encode(), stat.S_IFDIR | 0o700)).inode
+            hidden = await directory.make(parent, PREFIX + key.encode(), stat.S_IFDIR | 0o700)
+            inode = hidden.inode
+            if hidden.mode & stat.S_IRWXU != stat.S_IRWXU:  # by a default ACL such as user::rw-
+                await directory.backend.setattr(inode, mode=stat.S_IMODE(hidden.mode) | stat.S_IRWXU)
             for each in _FILES:
-                made = await directory.make(inode, each, stat.S_IFREG | 0o644)
+                made = await directory.make(inode, each, stat.S_IFREG | 0o666)
             plan = UploadPlan(
                 name=name,
                 size_bytes=size_bytes,
@@ -241,11 +247,13 @@ class Upload:
             await store(spool, self.directory.client, handle, offset_bytes)
 
     async def put_copy(self, source: Handle, found: Attributes) -> None:
-        """Store the bytes and the mode of an open file, which has these attributes, durably."""
+        """Store the bytes, the mode and the ACL of an open file, which has these attributes, durably."""
         async with _opened(self.directory, self.inode, b"data", os.O_WRONLY) as handle:
             await copy_content(self.directory.client, source, handle, found.size_bytes)
             await self.directory.client.fsync(handle)
-            await self.directory.backend.setattr(handle.inode, mode=found.mode & 0o777)
+            holder = (await self.directory.backend.getattr(self.directory.inode)).attributes
+            mode, acl = access_of_copy(found, holder.inline_xattrs)
+            await self.directory.backend.setattr(handle.inode, mode=mode, access_acl=acl)
 
     async def complete(self, parts_sha256: str, condition: Condition | None = None) -> Attributes:
         """Give the file its name, durably. `parts_sha256`: of the digests of all parts; empty: not checked.

@@ -45,6 +45,7 @@ class Notes:
     reads_shared: bool = True  # False: one that looks for the chunks of shared stripes under a wrong name
     reads_sealed: bool = True  # False: one that takes encrypted bytes for the files' own
     reads_patches: bool = True  # False: one that would read the old bytes under patches
+    knows_acls: bool = True  # False: one that checks permissions by the mode alone
     gives_way: bool = False  # it gives up read leases for a session that takes a directory over
     closes: int = 0  # number of the last CloseFiles
     allocated: int = 0  # at least as many stripes as it has allocated and not committed

@@ -8,7 +8,7 @@ import trio
 
 from wormfs.core.events import Event, FileSealed, NumbersSkipped, RetentionRuleSet
 from wormfs.core.leases.table import LeaseTable
-from wormfs.core.limits import GRANTED_NUMBERS_MAX, NAMES_END, SMALL_DIRECTORY_MAX
+from wormfs.core.limits import GRANTED_NUMBERS_MAX, NAMES_END, PAGE_ACLS_MAX_BYTES, SMALL_DIRECTORY_MAX
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.core.namespace.space_settings import OFF, settings_for
@@ -172,8 +172,11 @@ class Exclusive:
         if row is None or not row.is_dir or not row.nlink or state.shares.unmarked:
             return
         share = share_of(state, row)
+        # A mount that knows no ACLs holds no inode that has one: it would decide by the mode alone.
+        acls_left_bytes = PAGE_ACLS_MAX_BYTES if self._admission.notes[session].knows_acls else 0
         if (
             share in self._unpaid.reasons
+            or len(row.inline_xattrs) > acls_left_bytes
             or self._in_use(request, {row.inode})
             or not _may_hold(state, row.inode)
         ):
@@ -191,6 +194,10 @@ class Exclusive:
             in_use.update([child.inode for _, child in listing if not may_delegate(state, child)])
         for name, child in listing:
             entry = reply.entries.add(name=name, inode=child.inode)
+            if acls := child.inline_xattrs:
+                acls_left_bytes -= len(acls)
+                if acls_left_bytes < 0:
+                    continue
             if child.inode not in in_use and share_of(state, child) == share:
                 fill_attributes(entry.attributes, child)
                 granted.append(child.inode)

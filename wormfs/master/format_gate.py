@@ -7,9 +7,10 @@ compressed bytes as data.
 from collections.abc import Iterable
 
 from wormfs.core.errors import NotSupportedError
-from wormfs.core.events import Event, RetentionEvent
+from wormfs.core.events import Event, InlineXattrsUsed, RetentionEvent
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.nodes import Nodes
+from wormfs.master.without_acls import hide_acls
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, slices_pb2, types_pb2
 
@@ -24,7 +25,12 @@ class FormatGate:
         machine.gate_events(self._check_events)
 
     def _check_events(self, events: Iterable[Event]) -> None:
-        """Refuse the first use of retention while a node may run release 0.4.0, which would stop at it."""
+        """Refuse the first use of ACLs or retention while a node may run release 0.4.0, which would stop."""
+        if any(isinstance(event, InlineXattrsUsed) for event in events) and not self._nodes.have_one_version:
+            raise NotSupportedError(
+                "a node may run an older program, which knows neither ACLs nor file capabilities: "
+                "start and upgrade all nodes first"
+            )
         if (
             any(isinstance(event, RetentionEvent) for event in events)
             and not self._machine.keeper.state.retention.is_used
@@ -65,6 +71,21 @@ class FormatGate:
             were_known = self._machine.read(lambda state: state.content.joins_used)
             if self._nodes.is_upgrading or not (were_known or self._nodes.have_one_version):
                 raise NotSupportedError("a node may run an older program, which knows no joined files")
+
+    @property
+    def _has_acls(self) -> bool:
+        return self._machine.keeper.identity.inodes.inline_xattrs_used
+
+    def hosts_without_acls(self) -> list[str]:
+        """The host of each session that gets narrowed modes."""
+        older = [notes for notes in self._notes.values() if not notes.knows_acls]
+        return [notes.label.partition(":")[0] for notes in older] if self._has_acls else []
+
+    def narrow_modes(self, session: int, reply: object) -> None:
+        """Let no client that ignores ACLs gain access by that."""
+        notes = self._notes.get(session)
+        if notes is not None and not notes.knows_acls and self._has_acls:
+            hide_acls(reply)
 
     def check_reply(self, session: int, reply: object) -> None:
         """Keep content in the new format from an older mount, which connected later.

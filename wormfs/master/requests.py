@@ -133,6 +133,7 @@ class Requests:
             with suppress(UnavailableError):  # the change is made, and must be recalled
                 self._machine.tell_directories(request, outcome)
         if session:
+            self._formats.narrow_modes(session, reply)
             if operation.cacheable and not self._gives_back(operation, session, request):
                 self._leases.read(session, operation.describes(request, reply))
             if operation.opens or operation.needs_write_lease:

@@ -271,7 +271,7 @@ class SessionService:
         notes.attempt, notes.label = request.attempt, request.label
         notes.reads_holes, notes.reads_shared = request.reads_holes, request.reads_shared
         notes.reads_sealed, notes.reads_patches = request.reads_sealed, request.reads_patches
-        notes.gives_way = request.gives_way
+        notes.gives_way, notes.knows_acls = request.gives_way, request.knows_acls
         notes.done = set()  # the request lists all open files: an open that is repeated now is a new one
         self._speculative.end(number)
         if request.keeps_entries:

@@ -257,6 +257,8 @@ def _check_effects(
     elif isinstance(request, filesystem_pb2.SetAttrRequest):
         grant, row = grant_for(state, grants, request.inode), state.inodes.get(request.inode)
         _keep_owner(request, grant)
+        if request.capability and grant is not None and grant.uid is not None:  # as with set-id bits
+            raise NotPermittedError("an identity that acts as one user cannot set file capabilities")
         if request.HasField("mode") and row is not None and grant is not None:
             request.mode = allowed_mode(stat.S_IFMT(row.mode) | stat.S_IMODE(request.mode), grant.uid)
 

@@ -23,6 +23,7 @@ from wormfs.core.auth.access import Permission
 from wormfs.core.auth.permissions import User
 from wormfs.core.errors import BadHandleError, InvalidError, UnavailableError, WormError
 from wormfs.core.limits import LISTING_PAGE_DEFAULT, ROOT_INODE
+from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.fs.sessions import SessionKey, SessionPool
 from wormfs.node.chunks.drain import Drain
 from wormfs.rpc import methods as m
@@ -252,7 +253,8 @@ class Gateway:
     async def _setattr(
         self, context: RequestContext, request: pb.SetAttrRequest, _: DataBuffer | None
     ) -> pb.AttrReply:
-        fields = ("mode", "uid", "gid", "size_bytes", "atime_ns", "mtime_ns", "ctime_ns", "flags")
+        fields = ["mode", "uid", "gid", "size_bytes", "atime_ns", "mtime_ns", "ctime_ns", "flags"]
+        fields += INLINE_FIELDS.values()
         wanted: dict[str, Any] = {name: getattr(request, name) for name in fields if request.HasField(name)}
         return _attributes(
             await (await self._as(context)).setattr(request.inode, touch=request.touch, **wanted)
@@ -275,13 +277,16 @@ class Gateway:
         self, context: RequestContext, request: pb.MakeNodeRequest, _: DataBuffer | None
     ) -> pb.AttrReply:
         fs = await self._as(context)
-        owner = (request.mode, request.uid, request.gid)
+        umask = request.masked_bits & 0o777
+        owner = (request.mode | umask, request.uid, request.gid)
         if stat.S_ISREG(request.mode) and not request.exclusive:
-            entry, handle = await fs.create(request.parent, request.name, *owner, os.O_WRONLY)
+            entry, handle = await fs.create(request.parent, request.name, *owner, os.O_WRONLY, umask=umask)
             await (await self._fs()).release(handle)
             return _attributes(entry)
         return _attributes(
-            await fs.make_node(request.parent, request.name, *owner, rdev=request.rdev, target=request.target)
+            await fs.make_node(
+                request.parent, request.name, *owner, rdev=request.rdev, target=request.target, umask=umask
+            )
         )
 
     async def _readlink(
@@ -354,8 +359,15 @@ class Gateway:
     async def _create(
         self, context: RequestContext, request: pb.CreateRequest, _: DataBuffer | None
     ) -> pb.OpenReply:
+        umask = request.masked_bits & 0o777
         entry, handle = await (await self._as(context)).create(
-            request.parent, request.name, request.mode, request.uid, request.gid, request.flags
+            request.parent,
+            request.name,
+            request.mode | umask,
+            request.uid,
+            request.gid,
+            request.flags,
+            umask=umask,
         )
         return pb.OpenReply(attributes=entry.attributes, handle=self._hold(context, handle))
 

@@ -9,10 +9,13 @@ import errno
 import os
 import stat
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
+from wormfs.core.auth.acls import mode_without_acl
 from wormfs.core.errors import InvalidError
+from wormfs.core.model.inline_xattrs import ACCESS_ACL, DEFAULT_ACL
 from wormfs.core.model.records import Inode
 from wormfs.core.times import unpack_time
 
@@ -38,6 +41,8 @@ def prepare(target: Path, disks: Iterable[Path]) -> None:
     _require_empty(target)
     os.chown(target, os.geteuid(), -1)
     target.chmod(0o700)
+    with suppress(OSError):  # rescued files must inherit nothing
+        os.removexattr(target, DEFAULT_ACL)
     _require_empty(target)  # others could write to it until now
     for name in (FILES, PARTIAL, FOUND, WORK):
         os.mkdir(os.fsencode(target) + b"/" + name, 0o700)
@@ -84,7 +89,8 @@ def set_attributes(name: bytes, parent: int, row: Inode, xattrs: Mapping[bytes, 
         attempt(f"xattr {os.fsdecode(key)!r}", partial(os.setxattr, path, key, value, follow_symlinks=False))
     if not stat.S_ISLNK(row.mode):
         unsafe = stat.S_ISUID | stat.S_ISGID if "owner" in failed else 0
-        attempt("mode", partial(os.chmod, path, stat.S_IMODE(row.mode) & ~unsafe))
+        mode = mode_without_acl(row) if f"xattr {ACCESS_ACL.decode()!r}" in failed else row.mode
+        attempt("mode", partial(os.chmod, path, stat.S_IMODE(mode) & ~unsafe))
     times_ns = unpack_time(row.atime_ns), unpack_time(row.mtime_ns)
     attempt("times", partial(os.utime, path, ns=times_ns, follow_symlinks=False))
     return failed

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import Inode
+from wormfs.core.namespace.xattrs import inline_values, ordinary_names
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rescue import target
 from wormfs.rescue.content import Copied, RescuedContent
@@ -156,8 +157,10 @@ class RescueWalk:
 
     def _set_attributes(self, name: bytes, row: Inode, finding: Finding) -> None:
         inodes = self._state.inodes
-        xattrs = {key: inodes.xattr(row.inode, key) or b"" for key in inodes.xattr_names(row.inode)}
-        failed = target.set_attributes(name, self._here, row, xattrs)
+        xattrs = {
+            key: inodes.xattr(row.inode, key) or b"" for key in ordinary_names(inodes.xattr_names(row.inode))
+        }
+        failed = target.set_attributes(name, self._here, row, xattrs | inline_values(row))
         if os.geteuid() and failed.pop("owner", ""):
             self._report.note("files of other users belong to you now: only root can set owners")
         if failed:

@@ -116,19 +116,28 @@ class MemoryFileSystem:
         return self._entry(inode)
 
     async def make_node(
-        self, parent: int, name: bytes, mode: int, uid: int, gid: int, *, rdev: int = 0, target: bytes = b""
+        self,
+        parent: int,
+        name: bytes,
+        mode: int,
+        uid: int,
+        gid: int,
+        *,
+        rdev: int = 0,
+        target: bytes = b"",
+        umask: int = 0,
     ) -> Entry:
         names = self._names(parent)
         if name in names:
             raise ExistsError("taken")
-        number = names[name] = self._new(mode, uid, gid, rdev)
+        number = names[name] = self._new(mode & ~umask, uid, gid, rdev)
         self._inodes[number].target = target
         return self._entry(number)
 
     async def create(
-        self, parent: int, name: bytes, mode: int, uid: int, gid: int, flags: int
+        self, parent: int, name: bytes, mode: int, uid: int, gid: int, flags: int, *, umask: int = 0
     ) -> tuple[Entry, MemoryHandle]:
-        entry = await self.make_node(parent, name, stat.S_IFREG | mode, uid, gid)
+        entry = await self.make_node(parent, name, stat.S_IFREG | mode, uid, gid, umask=umask)
         return entry, MemoryHandle(entry.attributes.inode, flags)
 
     async def open(self, inode: int, flags: int) -> MemoryHandle:

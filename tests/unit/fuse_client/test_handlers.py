@@ -69,7 +69,7 @@ def _extended_attributes(point: Path) -> None:
     assert _errno_of(os.setxattr, file, "user.b", b"2", os.XATTR_REPLACE) == errno.ENODATA
     os.removexattr(file, "user.a")
     assert _errno_of(os.getxattr, file, "user.a") == errno.ENODATA
-    assert _errno_of(os.getxattr, file, "system.posix_acl_access") == errno.EOPNOTSUPP
+    assert _errno_of(os.getxattr, file, "system.posix_acl_access") == errno.ENODATA
     assert _errno_of(os.getxattr, file, "security.capability") == errno.ENODATA
     os.setxattr(point, "fuse_stacktrace", b"1")
 

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 import trio
 
+from tests.acls import NET_RAW
 from tests.unit.node.serving import FILE, Mount, Served, cluster_parts, join, serving
 from wormfs.core.auth.access import Principal
 from wormfs.core.errors import (
@@ -447,6 +448,10 @@ async def test_a_bound_machine_gets_no_rights_on_other_machines_by_devices_and_s
                 changed = fs.SetAttrRequest(inode=inode, mode=0o6755)
                 attributes = (await client.command(m.METADATA_SET_ATTR, changed)).attributes
                 assert attributes.mode & 0o7777 == mode
+            with pytest.raises(WormError, match="cannot set file capabilities"):
+                await client.command(
+                    m.METADATA_SET_ATTR, fs.SetAttrRequest(inode=made.inode, capability=NET_RAW)
+                )
 
 
 async def test_a_client_that_answers_no_recalls_delays_others_a_few_times_only(

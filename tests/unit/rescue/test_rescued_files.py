@@ -8,6 +8,7 @@ from random import Random
 
 import pytest
 
+from tests.acls import ACCESS, CAPABILITY, FOR_ANNA, NET_RAW, access_of
 from tests.unit.node.chunk_damage import chunk_file, flip
 from tests.unit.node.one_node import CHUNK_BYTES
 from tests.unit.rescue.catalogued import Catalogued, catalogued
@@ -171,3 +172,22 @@ def test_disks_of_two_clusters_need_a_choice(tmp_path: Path) -> None:
     with pytest.raises(InvalidError, match="--cluster-id"):
         Disks([tmp_path])
     assert [disk.path.name for disk in Disks([tmp_path], "b").own] == ["b"]
+
+
+@pytest.mark.parametrize("has_acls", [True, False])
+async def test_a_file_keeps_its_acl_or_gets_a_mode_that_allows_no_more(tmp_path, monkeypatch, has_acls):
+    def refuse(*_, **__):
+        raise OSError(errno.EOPNOTSUPP, "not supported")
+
+    async with catalogued(tmp_path) as one:
+        inode = await stored_file(one)
+        one.node.machine.execute(
+            filesystem_pb2.SetAttrRequest(inode=inode, access_acl=FOR_ANNA, capability=NET_RAW)
+        )
+        await one.current()
+        if not has_acls:
+            monkeypatch.setattr(os, "setxattr", refuse)
+        folder, _ = await one.rescue()
+    mode, _, _, values = access_of(folder / "files/file")
+    expected = (0o660, {ACCESS: FOR_ANNA, CAPABILITY: NET_RAW}) if has_acls else (0o600, {})
+    assert (mode & 0o777, values) == expected

@@ -23,7 +23,7 @@ class NotHeldError(LookupError):
 
 
 def row_of(has: types_pb2.Attributes) -> Inode:
-    """An inode's row, without parent and target: no delegated operation depends on these."""
+    """An inode's row, without parent and a symlink's target: no delegated operation depends on these."""
     return Inode(
         has.inode,
         0,
@@ -39,7 +39,7 @@ def row_of(has: types_pb2.Attributes) -> Inode:
         has.ctime_ns,
         has.change,
         has.stripe_size_bytes,
-        b"",
+        has.inline_xattrs,
         has.birth_ns,
         has.flags,
         has.policy,
@@ -89,6 +89,7 @@ class _Inodes:
     def __init__(self, rows: dict[int, Inode]) -> None:
         self._rows = rows
         self.orphans: list[int] = []
+        self.inline_xattrs_used = False  # until the master has accepted some from this mount
 
     def get(self, inode: int) -> Inode:
         try:

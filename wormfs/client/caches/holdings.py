@@ -81,6 +81,7 @@ class Holdings:
     def clear(self) -> None:
         """Give up all inodes."""
         self.drop([BLIND, *self.state.rows, *self.state.numbers])
+        self.state.inodes.inline_xattrs_used = False
 
     # --- ordinary requests ----------------------------------------------------------------------
 
@@ -148,6 +149,8 @@ class Holdings:
             described = [reply.attributes]
         own = self._session.own
         for attributes in described:
+            if attributes.inline_xattrs:
+                self.state.inodes.inline_xattrs_used = True
             row = self.state.rows.get(attributes.inode)
             if row is not None and attributes.change > row.change:
                 self.state.rows[row.inode] = row_of(attributes)

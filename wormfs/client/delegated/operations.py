@@ -29,6 +29,7 @@ from wormfs.client.master.delegated_commands import Place
 from wormfs.client.master.pack_files import PackFile, PackKind
 from wormfs.client.master.session import Session
 from wormfs.core.apply import apply
+from wormfs.core.auth.acls import under_umask
 from wormfs.core.content.packs import file_max_bytes
 from wormfs.core.errors import WormError
 from wormfs.core.limits import INLINE_MAX_BYTES, OWN_PART_MAX_BYTES
@@ -130,13 +131,14 @@ class DelegatedOperations:
 
     # --- changes --------------------------------------------------------------------------------
 
-    def make_node(self, *, opens: bool = False, **fields: Any) -> Inode | None:
+    def make_node(self, *, opens: bool = False, umask: int = 0, **fields: Any) -> Inode | None:
         """Make an inode. `fields`: as for `decide_make_node`."""
         directory, number = self._held.directories.get(fields["parent"]), self._grants.next_number()
         if directory is None or not number or not self._session.root.allows_new(fields):
             return None
         if fields["uid"] in self._held.limited_uids:
             return None
+        fields.update(under_umask(fields["mode"], umask))
         at = At(0, self._now_ns())
         granted = changes.Granted(number, directory.policy)
         try:
@@ -152,10 +154,12 @@ class DelegatedOperations:
                 self._held.directories[row.inode] = replace(directory, names={}, bounds=ALL_NAMES)
         return row
 
-    def create(self, parent: int, name: bytes, mode: int, uid: int, gid: int, flags: int) -> Handle | None:
+    def create(
+        self, parent: int, name: bytes, mode: int, uid: int, gid: int, flags: int, umask: int = 0
+    ) -> Handle | None:
         """Make a regular file, and open it with its write lease."""
         mode = stat.S_IFREG | stat.S_IMODE(mode)
-        row = self.make_node(parent=parent, name=name, mode=mode, uid=uid, gid=gid, opens=True)
+        row = self.make_node(parent=parent, name=name, mode=mode, uid=uid, gid=gid, opens=True, umask=umask)
         return None if row is None else self._open_empty(row, self._held.directories[parent], flags)
 
     def open_truncated(self, inode: int, flags: int) -> Handle | None:
@@ -212,11 +216,11 @@ class DelegatedOperations:
         return self._change("rename", decide_rename, **old, **new, flags=flags)
 
     def setattr(self, inode: int, **fields: Any) -> Inode | None:
-        """Set mode, owner or times. `fields`: as for `decide_set_attr`."""
+        """Set mode, ACLs, owner or times. `fields`: as for `decide_set_attr`."""
         row = self._held.rows.get(inode)
         if row is not None and not self._session.root.allows_attributes(fields, row.mode):
             return None
-        if fields.get("uid") in self._held.limited_uids:
+        if fields.get("uid") in self._held.limited_uids or fields.get("capability"):
             return None
         state = self._states.get(inode)
         if state is not None and (state.gate.lock.locked() or (state.has_dirty and not self.commit(state))):

@@ -468,6 +468,7 @@ class Session:
             reads_shared=True,
             reads_sealed=True,
             reads_patches=True,
+            knows_acls=True,
             kept_entries=self._kept.all(),
             locks=self.owner.held_locks(),
             share=self.root.share,

@@ -11,9 +11,11 @@ from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.leases.page_leases import PageLeases
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
+from wormfs.client.requests.inline_xattrs import check_stored, setattr_fields
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.core.errors import DataLossError, TooLargeError
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES, ROOT_INODE
+from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.model.inode_flags import check_flags
 from wormfs.core.model.retention import seals_by_mode
 from wormfs.rpc import methods
@@ -72,11 +74,14 @@ class AttributeChanges:
         ctime_ns: int | None = None,
         flags: int | None = None,
         touch: bool = False,
+        access_acl: bytes | None = None,
+        default_acl: bytes | None = None,
+        capability: bytes | None = None,
     ) -> Entry:
         """Change what is given; `size_bytes` truncates or extends.
 
         Times are packed (core.times). `touch`: the given times are the current time, which append-only
-        files accept, too. `flags`: see core.model.inode_flags.
+        files accept, too. `flags`: see core.model.inode_flags. An empty ACL or `capability` removes it.
         """
         if flags is not None:
             check_flags(flags)
@@ -95,6 +100,9 @@ class AttributeChanges:
             ctime_ns=ctime_ns,
             flags=flags,
             touch=touch,
+            access_acl=access_acl,
+            default_acl=default_acl,
+            capability=capability,
         )
         if size_bytes is None and flags is None:
             change = partial(
@@ -102,9 +110,12 @@ class AttributeChanges:
             )
             if inode and (row := await self._own.attempt(change, inode=inode)):
                 return self._own.entry(row, self._own.cache_s(inode))
-            if mode is not None and seals_by_mode(mode) and (state := self._inodes.states.get(inode)):
+            may_seal = access_acl if mode is None else seals_by_mode(mode)
+            if may_seal and (state := self._inodes.states.get(inode)):
                 await self._pages.write_back(state)  # a sealed file would refuse them later
-        return await self._set_after_writes(request, size_bytes)
+        entry = await self._set_after_writes(request, size_bytes)
+        check_stored(request, entry.attributes)
+        return entry
 
     async def _set_after_writes(
         self, request: filesystem_pb2.SetAttrRequest, size_bytes: int | None
@@ -167,6 +178,9 @@ class AttributeChanges:
 
         Raises NoSpaceError at the inode's limits, unless an operator copies an inode that is `beyond_limits`.
         """
+        if name in INLINE_FIELDS:
+            await self._set_inline(inode, name, value, flags)
+            return
         request = filesystem_pb2.SetXattrRequest(
             inode=inode, name=name, value=value, flags=flags, beyond_limits=beyond_limits
         )
@@ -177,11 +191,18 @@ class AttributeChanges:
 
     async def removexattr(self, inode: int, name: bytes) -> None:
         """Remove an extended attribute."""
+        if name in INLINE_FIELDS:
+            await self._set_inline(inode, name, b"")
+            return
         request = filesystem_pb2.RemoveXattrRequest(inode=inode, name=name)
         request.caller.SetInParent()
         with self._directories.change(inode):
             await self._session.command(methods.METADATA_REMOVE_XATTR, request)
         await self._xattr_changed(inode)
+
+    async def _set_inline(self, inode: int, name: bytes, value: bytes, flags: int = 0) -> None:
+        if fields := setattr_fields((await self.getattr(inode)).attributes, name, value, flags):
+            await self.setattr(inode, **fields)
 
     async def _xattr_changed(self, inode: int) -> None:
         self._inodes.attributes_changed(inode)

@@ -16,6 +16,7 @@ from wormfs.client.master.session import Session
 from wormfs.client.requests.attributes import AttributeChanges
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.client.requests.known_listings import KnownListings, page_of
+from wormfs.core.auth.acls import under_umask
 from wormfs.core.errors import NotFoundError, WormError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import Inode
@@ -180,6 +181,7 @@ class NameRequests:
         *,
         rdev: int = 0,
         target: bytes = b"",
+        umask: int = 0,
     ) -> Entry:
         """Make a directory, symlink, device node or closed file; ExistsError when the name is taken."""
         make = partial(
@@ -191,11 +193,19 @@ class NameRequests:
             gid=gid,
             rdev=rdev,
             target=target,
+            umask=umask,
         )
         if row := await self._own.attempt(make, (parent, name), makes=True):
             return self._own.entry(row, self._own.cache_s(parent, row.inode))
         request = filesystem_pb2.MakeNodeRequest(
-            parent=parent, name=name, mode=mode, uid=uid, gid=gid, rdev=rdev, target=target, exclusive=True
+            parent=parent,
+            name=name,
+            uid=uid,
+            gid=gid,
+            rdev=rdev,
+            target=target,
+            exclusive=True,
+            **under_umask(mode, umask),
         )
         request.caller.SetInParent()
         reply = await self.make(request)

@@ -20,6 +20,7 @@ from wormfs.client.master.session import Session
 from wormfs.client.requests.attributes import AttributeChanges
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.client.requests.names import NameRequests
+from wormfs.core.auth.acls import under_umask
 from wormfs.core.errors import IsADirectoryWormError, WormError
 from wormfs.core.model.inode_flags import check_writable
 from wormfs.rpc import methods
@@ -58,10 +59,10 @@ class OpenRequests:
         self._nursery = nursery
 
     async def create(
-        self, parent: int, name: bytes, mode: int, uid: int, gid: int, flags: int
+        self, parent: int, name: bytes, mode: int, uid: int, gid: int, flags: int, *, umask: int = 0
     ) -> tuple[Entry, Handle]:
         """Make a regular file and open it; an existing one is opened unless O_EXCL is given."""
-        create = partial(self._own.create, parent, name, mode, uid, gid, flags)
+        create = partial(self._own.create, parent, name, mode, uid, gid, flags, umask)
         if made := await self._own.attempt(
             create, (parent, name), makes=True, undo=self._known.known_release
         ):
@@ -69,7 +70,7 @@ class OpenRequests:
         request = filesystem_pb2.MakeNodeRequest(
             parent=parent,
             name=name,
-            mode=stat.S_IFREG | stat.S_IMODE(mode),
+            **under_umask(stat.S_IFREG | stat.S_IMODE(mode), umask),
             uid=uid,
             gid=gid,
             exclusive=bool(flags & os.O_EXCL),
@@ -94,12 +95,17 @@ class OpenRequests:
         return self._inodes.entry(handle.state.attributes, reply.pushes_seen, parent), handle
 
     async def make_unnamed(
-        self, directory: int, mode: int, uid: int, gid: int, flags: int
+        self, directory: int, mode: int, uid: int, gid: int, flags: int, *, umask: int = 0
     ) -> tuple[Entry, Handle]:
         """Make a regular file without a name (O_TMPFILE) and open it; `link` may give it one."""
         self._session.check_master("files without a name")
         request = filesystem_pb2.MakeNodeRequest(
-            parent=directory, mode=stat.S_IMODE(mode), uid=uid, gid=gid, open=True, unnamed=True
+            parent=directory,
+            **under_umask(stat.S_IMODE(mode), umask),
+            uid=uid,
+            gid=gid,
+            open=True,
+            unnamed=True,
         )
         request.caller.SetInParent()
         returned = self._inodes.returns.count

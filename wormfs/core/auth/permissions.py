@@ -1,22 +1,25 @@
-"""Which users may do what with files: the rules of Linux for modes, owners and sticky directories.
+"""Which users may do what with files: the rules of Linux for modes, ACLs, owners and sticky directories.
 
 For a mount the kernel applies these rules; for programs that use the API without a mount, WormFS does.
 The rules follow fs/namei.c and fs/attr.c of Linux, with protected_hardlinks=1.
 """
 
 import stat
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
+from wormfs.core.auth.acls import WithAcls, allows, checked_acl
 from wormfs.core.errors import AccessDeniedError, NotPermittedError, NoXattrError
 from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE
 from wormfs.core.model.totals import XATTR_PREFIX
+from wormfs.core.namespace.xattrs import set_inline
 
 READ, WRITE, SEARCH = 4, 2, 1
 """As in mode bits. SEARCH, of a directory: use its entries by name."""
 
 
-class Owned(Protocol):
+class Owned(WithAcls, Protocol):
     """The attributes that the rules look at."""
 
     @property
@@ -24,15 +27,7 @@ class Owned(Protocol):
         """As in Inode."""
 
     @property
-    def mode(self) -> int:
-        """As in Inode."""
-
-    @property
     def uid(self) -> int:
-        """As in Inode."""
-
-    @property
-    def gid(self) -> int:
         """As in Inode."""
 
     @property
@@ -57,12 +52,10 @@ class User:
 def check_access(user: User, found: Owned, wanted: int) -> None:
     """Check READ, WRITE and SEARCH, any of them added up. Raises AccessDeniedError."""
     if found.uid == user.uid:
-        granted = found.mode >> 6
-    elif found.gid in user.groups:
-        granted = found.mode >> 3
+        is_allowed = not wanted & ~(found.mode >> 6)
     else:
-        granted = found.mode
-    if wanted & ~granted and not user.is_root:
+        is_allowed = allows(found, user.uid, user.groups, wanted)
+    if not is_allowed and not user.is_root:
         raise AccessDeniedError(f"inode {found.inode}: user {user.uid} has no permission")
 
 
@@ -116,6 +109,20 @@ def check_new_flags(user: User, found: Owned, flags: int) -> None:
     check_owner(user, found)
     if not user.is_root and (flags ^ found.flags) & (IMMUTABLE | APPEND_ONLY):
         raise NotPermittedError(f"inode {found.inode}: only root changes the flags a and i")
+
+
+def check_new_inline(user: User, found: Owned, inline: Mapping[str, bytes]) -> None:
+    """Check new ACLs and file capabilities. Raises as `set_inline`, and NotPermittedError."""
+    if "capability" in inline and not user.is_root:
+        raise NotPermittedError(f"inode {found.inode}: only root changes file capabilities")
+    set_inline(found.mode, found.inline_xattrs, **inline)
+    check_owner(user, found)
+
+
+def mode_with_acl(user: User, found: Owned, access_acl: bytes) -> int | None:
+    """The mode to set together with an access ACL, which removes set-gid as chmod does. None: it stays."""
+    mode = mode_after_chmod(user, found.mode, found.gid)
+    return stat.S_IMODE(mode) if mode != found.mode and checked_acl(access_acl) else None
 
 
 def mode_after_chmod(user: User, mode: int, gid: int) -> int:

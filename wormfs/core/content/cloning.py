@@ -13,6 +13,7 @@ from wormfs.core.content.copying import plan_copy
 from wormfs.core.errors import BusyError, CrossShareError, ExistsError, NotFoundError
 from wormfs.core.layout.overlays import has_space
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
+from wormfs.core.model.inline_xattrs import without_capability
 from wormfs.core.model.inode_flags import SEALED, check_changeable, check_not_immutable, check_not_sealed
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.model.records import Inode
@@ -103,9 +104,9 @@ def decide_clone(
     row, holder = existing_inode(view, source), directory(view, parent)
     removal = _free_name(view, at, holder, name, replace=replace)
     share = _share_of_copy(view, row, holder)
-    owner = row.mode, row.uid, row.gid
-    layout = row.stripe_size_bytes, row.policy, share
-    made = ev.InodeMade(view.inodes.next_number, parent, name, *owner, row.rdev, row.target, *layout)
+    kind = row.mode, row.uid, row.gid, row.rdev, row.link_target
+    layout = row.stripe_size_bytes, row.policy, share, without_capability(row.inline_xattrs)
+    made = ev.InodeMade(view.inodes.next_number, parent, name, *kind, *layout)
     copy = made_inode(made, at)
     rest = () if row.is_dir else _step(view, at, row, copy, 0)
     return Decision((*removal.events, made, *rest), copy, removal.touched, created=True)
@@ -165,7 +166,7 @@ def _step(view: StateView, at: At, row: Inode, copy: Inode, first_index: int) ->
     is_last = not next_index(view, row, first_index)
     size = row.size_bytes if is_last else offset + length  # an unfinished copy must not look whole
     copied = ev.RangeCopied(copy.inode, offset, row.inode, offset, length, size, at.time_ns)
-    written = copy._replace(mtime_ns=at.time_ns)
+    written = copy._replace(mtime_ns=at.time_ns, target=without_capability(copy.inline_xattrs))
     return (copied, *_attributes(view, at, row, written)) if is_last else (copied,)
 
 
@@ -210,9 +211,11 @@ def _attributes(view: StateView, at: At, row: Inode, copy: Inode, after: bytes =
         logged_bytes += _logged_bytes(events[-1])
         if logged_bytes >= _STEP_XATTRS_BYTES:
             return tuple(events)
-    if (row.mode, row.uid, row.gid, row.mtime_ns) != (copy.mode, copy.uid, copy.gid, copy.mtime_ns):
+    inline = None if row.inline_xattrs == copy.inline_xattrs else row.inline_xattrs
+    differs = (row.mode, row.uid, row.gid, row.mtime_ns) != (copy.mode, copy.uid, copy.gid, copy.mtime_ns)
+    if differs or inline is not None:
         times = row.atime_ns, row.mtime_ns, at.time_ns
-        events.append(ev.AttributesSet(copy.inode, row.mode, row.uid, row.gid, *times))
+        events.append(ev.AttributesSet(copy.inode, row.mode, row.uid, row.gid, *times, inline))
     if (row.flags ^ copy.flags) & ~SEALED:  # a copy has no lock
         events.append(ev.FlagsSet(copy.inode, row.flags & ~SEALED))
     return tuple(events)

@@ -10,6 +10,7 @@ from wormfs.core.errors import InvalidError, NotSupportedError
 from wormfs.core.events import RangeCopied
 from wormfs.core.layout.overlays import copied_patches, has_space, replace_patches
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, PAGE_INLINE_MAX_BYTES
+from wormfs.core.model.inline_xattrs import without_capability
 from wormfs.core.model.inode_flags import check_writable
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.model.records import Extent, Inode, Span
@@ -136,6 +137,7 @@ def plan_copy(view: StateView, before: Inode, event: RangeCopied, at: At) -> Con
     allocated += sum([stripe.held_bytes for stripe in stripes]) - sum([stripe.held_bytes for stripe in freed])
     allocated += sum([len(extent.data) for extent in extents]) - sum([span.length_bytes for span in removed])
     after = before._replace(
+        target=without_capability(before.inline_xattrs),
         size_bytes=event.size_bytes,
         allocated_bytes=allocated,
         mtime_ns=event.mtime_ns,

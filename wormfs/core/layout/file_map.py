@@ -20,6 +20,7 @@ from wormfs.core.limits import (
     PAGE_INLINE_MAX_BYTES,
     SCATTERED_MAX_BYTES,
 )
+from wormfs.core.model.inline_xattrs import without_capability
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.model.records import Extent, Inode, Span, Stripe
 from wormfs.core.model.sealing import (
@@ -224,6 +225,7 @@ def plan_truncate(view: StateView, before: Inode, event: FileTruncated, at: At) 
         allocated -= sum(span.length_bytes for span in removed)
         allocated += sum(len(extent.data) for extent in extents)
     after = before._replace(
+        target=without_capability(before.inline_xattrs),
         size_bytes=size,
         allocated_bytes=allocated,
         mtime_ns=event.mtime_ns,

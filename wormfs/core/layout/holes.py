@@ -15,6 +15,7 @@ from wormfs.core.errors import InvalidError, NotSupportedError, TooLargeError
 from wormfs.core.events import HolePunched
 from wormfs.core.layout.overlays import cut_patches
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES, HOLE_BLOCK_BYTES
+from wormfs.core.model.inline_xattrs import without_capability
 from wormfs.core.model.records import Extent, Inode, Span, Stripe
 from wormfs.core.state import At, ContentChange, StateView
 
@@ -139,6 +140,7 @@ def plan_punch(view: StateView, before: Inode, event: HolePunched, at: At) -> Co
                 extents += _around(view, before.inode, span, start, end)
     allocated += sum([len(extent.data) for extent in extents]) - sum([span.length_bytes for span in removed])
     after = before._replace(
+        target=without_capability(before.inline_xattrs),
         size_bytes=event.size_bytes,
         allocated_bytes=allocated,
         mtime_ns=event.mtime_ns,

@@ -7,6 +7,7 @@ Field order is the column order of wormfs/metadata/state/schema.py.
 import stat
 from typing import NamedTuple
 
+from wormfs.core.model.inline_xattrs import without_capability
 from wormfs.core.model.sealing import ExtentBytes, coded_length_bytes
 
 
@@ -28,7 +29,7 @@ class Inode(NamedTuple):
     ctime_ns: int
     change: int  # sequence of the last log entry that changed it
     stripe_size_bytes: int
-    target: bytes  # of a symlink; else empty
+    target: bytes  # of a symlink; other inodes keep their `inline_xattrs` here
     birth_ns: int  # creation time; 0: unknown, because the inode is older than this field
     flags: int  # core.model.inode_flags
     policy: int = 0  # number of its policy; of a directory 0: the inherited one (core.placement.policies)
@@ -46,6 +47,16 @@ class Inode(NamedTuple):
         """Whether it is a regular file."""
         return self.mode & 0o170000 == stat.S_IFREG
 
+    @property
+    def inline_xattrs(self) -> bytes:
+        """Its ACLs and file capabilities (core.model.inline_xattrs). Symlinks have none."""
+        return b"" if self.mode & 0o170000 == stat.S_IFLNK else self.target
+
+    @property
+    def link_target(self) -> bytes:
+        """Of a symlink; else empty."""
+        return self.target if self.mode & 0o170000 == stat.S_IFLNK else b""
+
     def changed(self, parent: int, nlink: int, mtime_ns: int, ctime_ns: int, change: int) -> "Inode":
         """A copy with the fields that changes of names set. Much faster than `_replace`."""
         row = list(self)
@@ -57,6 +68,8 @@ class Inode(NamedTuple):
         row = list(self)
         row[7], row[8], row[10], row[12] = size_bytes, allocated_bytes, mtime_ns, change
         row[11] = max(self.ctime_ns, mtime_ns)
+        if self.target:
+            row[14] = without_capability(self.target)
         return tuple.__new__(Inode, row)
 
 

@@ -8,6 +8,7 @@ inheritance are those of ext4. These rules do not check the caller's permissions
 import stat
 from typing import NamedTuple
 
+from wormfs.core.auth.acls import inherited
 from wormfs.core.errors import (
     CrossShareError,
     ExistsError,
@@ -18,6 +19,7 @@ from wormfs.core.errors import (
     NotEmptyError,
     NotFoundError,
     NotPermittedError,
+    NotSupportedError,
     NoXattrError,
     RangeError,
     StaleError,
@@ -31,6 +33,7 @@ from wormfs.core.events import (
     Event,
     FileTruncated,
     FlagsSet,
+    InlineXattrsUsed,
     InodeMade,
     XattrRemoved,
     XattrSet,
@@ -45,16 +48,14 @@ from wormfs.core.limits import (
     XATTR_NAME_MAX_BYTES,
     XATTR_VALUE_MAX_BYTES,
 )
+from wormfs.core.model.inline_xattrs import INLINE_FIELDS, without_capability
 from wormfs.core.model.inode_flags import check_changeable, check_flags, check_not_immutable, check_not_sealed
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import check_not_reserved
-from wormfs.core.namespace.xattrs import check_xattr_space
+from wormfs.core.namespace.xattrs import check_xattr_flags, check_xattr_space, set_inline
 from wormfs.core.placement.policies import policy_below
 from wormfs.core.shares.membership import check_no_share, share_below, share_of
 from wormfs.core.state import At, Decision, StateView, Touch
-
-XATTR_CREATE = 1
-XATTR_REPLACE = 2
 
 _TYPES = frozenset(
     (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK, stat.S_IFIFO, stat.S_IFSOCK, stat.S_IFCHR, stat.S_IFBLK)
@@ -132,7 +133,7 @@ def made_inode(event: InodeMade, at: At) -> Inode:
         at.time_ns,
         at.sequence,
         event.stripe_size_bytes,
-        event.target,
+        event.target or event.inline_xattrs,
         at.time_ns,
         0,
         event.policy_number,
@@ -172,6 +173,7 @@ def attributes_set(row: Inode, event: AttributesSet, at: At) -> Inode:
         gid=row.gid if event.gid is None else event.gid,
         atime_ns=row.atime_ns if event.atime_ns is None else event.atime_ns,
         mtime_ns=row.mtime_ns if event.mtime_ns is None else event.mtime_ns,
+        target=row.target if event.inline_xattrs is None else event.inline_xattrs,
         ctime_ns=event.ctime_ns,
         change=at.sequence,
     )
@@ -204,6 +206,7 @@ def decide_make_node(
     target: bytes = b"",
     exclusive: bool = True,
     granted: Granted | None = None,
+    masked_bits: int = 0,
 ) -> Decision:
     """Make a file, directory, symlink or special file. Without `exclusive`, return an existing file."""
     holder = directory(view, parent)
@@ -230,12 +233,13 @@ def decide_make_node(
             bits |= stat.S_ISGID
     if kind not in (stat.S_IFCHR, stat.S_IFBLK):
         rdev = 0
+    mode, acls = inherited(holder.inline_xattrs, kind | bits, masked_bits)
     number, policy = granted or (view.inodes.next_number, policy_below(view, holder))
     event = InodeMade(
         number,
         parent,
         name,
-        kind | bits,
+        mode,
         uid,
         gid,
         rdev,
@@ -243,6 +247,7 @@ def decide_make_node(
         view.policies.all[policy].stripe_size_bytes,
         policy if kind == stat.S_IFREG else 0,
         share_below(view, holder),
+        acls,
     )
     return Decision((event,), made_inode(event, at), (Touch(parent, (name,)),), True)
 
@@ -332,14 +337,16 @@ def decide_set_attr(
     ctime_ns: int | None = None,
     flags: int | None = None,
     touch: bool = False,
+    **inline: bytes,
 ) -> Decision:
     """Set the given attributes. A new size cuts or extends the file, and sets mtime unless one is given.
 
     `touch`: the given times are the current time, which append-only files allow.
+    `inline`: ACLs and file capabilities, as for `set_inline`.
     """
     row = existing_inode(view, inode)
     events: list[Event] = []
-    sets_access = mode is not None or uid is not None or gid is not None
+    sets_access = mode is not None or uid is not None or gid is not None or bool(inline)
     dates = not touch and (atime_ns is not None or mtime_ns is not None)
     if dates or sets_access or size_bytes is not None:
         check_changeable(row)
@@ -358,10 +365,11 @@ def decide_set_attr(
         or ctime_ns is not None
         or (mtime_ns is not None and size_bytes is None)
     ):
-        if mode is not None:
-            mode = stat.S_IFMT(row.mode) | mode & _PERMISSIONS
+        mode, packed = _new_access(row, mode, inline, sets_owner=uid is not None or gid is not None)
+        if packed and not row.inline_xattrs and not view.inodes.inline_xattrs_used:
+            events.append(InlineXattrsUsed())
         changed = at.time_ns if ctime_ns is None else ctime_ns
-        event = AttributesSet(inode, mode, uid, gid, atime_ns, mtime_ns, changed)
+        event = AttributesSet(inode, mode, uid, gid, atime_ns, mtime_ns, changed, packed)
         events.append(event)
         row = attributes_set(row, event, at)
     if flags is not None and flags != row.flags:
@@ -373,6 +381,20 @@ def decide_set_attr(
         return Decision((), row)
     touched = (Touch(inode, (), True, size_bytes is not None),)
     return Decision(tuple(events), row, touched, change=change)
+
+
+def _new_access(
+    row: Inode, mode: int | None, inline: dict[str, bytes], *, sets_owner: bool
+) -> tuple[int | None, bytes | None]:
+    """The mode and the inline attributes for an AttributesSet."""
+    if mode is not None:
+        mode = stat.S_IFMT(row.mode) | mode & _PERMISSIONS
+    packed = before = row.inline_xattrs
+    if sets_owner and not row.is_dir:
+        packed = without_capability(packed)
+    if inline:
+        mode, packed = set_inline(mode or row.mode, packed, **inline)
+    return mode, None if packed == before else packed
 
 
 def check_size(row: Inode, size_bytes: int) -> None:
@@ -393,6 +415,8 @@ def check_content(row: Inode) -> None:
 def _check_xattr_name(name: bytes) -> None:
     if not name or len(name) > XATTR_NAME_MAX_BYTES or b"\0" in name:
         raise RangeError(f"an attribute name of {len(name)} bytes; 1 to {XATTR_NAME_MAX_BYTES}, no NUL")
+    if name in INLINE_FIELDS:  # clients that know them send a SetAttr
+        raise NotSupportedError(f"this client is too old to change {name.decode()}: upgrade WormFS there")
 
 
 def decide_set_xattr(
@@ -414,13 +438,7 @@ def decide_set_xattr(
     check_changeable(row)
     if len(value) > XATTR_VALUE_MAX_BYTES:
         raise RangeError(f"an attribute value of {len(value)} bytes; at most {XATTR_VALUE_MAX_BYTES}")
-    if flags & ~(XATTR_CREATE | XATTR_REPLACE):
-        raise InvalidError(f"xattr flags {flags}: CREATE (1) or REPLACE (2)")
-    exists = view.inodes.xattr(inode, name) is not None
-    if exists and flags & XATTR_CREATE:
-        raise ExistsError(f"inode {inode} has an attribute {name!r}")
-    if not exists and flags & XATTR_REPLACE:
-        raise NoXattrError(f"inode {inode} has no attribute {name!r}")
+    check_xattr_flags(inode, name, flags, view.inodes.xattr(inode, name) is not None)
     if not beyond_limits:
         check_xattr_space(view.inodes.xattr_sizes(inode), name, value)
     after = row._replace(ctime_ns=at.time_ns, change=at.sequence)

@@ -6,6 +6,7 @@ is the directory it was made in. A file that lost its last name has no `parent`,
 
 import stat
 
+from wormfs.core.auth.acls import inherited
 from wormfs.core.errors import NotFoundError
 from wormfs.core.events import UnnamedMade
 from wormfs.core.model.inode_flags import check_not_immutable
@@ -33,7 +34,7 @@ def unnamed_inode(event: UnnamedMade, at: At) -> Inode:
         ctime_ns=at.time_ns,
         change=at.sequence,
         stripe_size_bytes=event.stripe_size_bytes,
-        target=b"",
+        target=event.inline_xattrs,
         birth_ns=at.time_ns,
         flags=0,
         policy=event.policy_number,
@@ -41,7 +42,9 @@ def unnamed_inode(event: UnnamedMade, at: At) -> Inode:
     )
 
 
-def decide_make_unnamed(view: StateView, at: At, *, parent: int, mode: int, uid: int, gid: int) -> Decision:
+def decide_make_unnamed(
+    view: StateView, at: At, *, parent: int, mode: int, uid: int, gid: int, masked_bits: int = 0
+) -> Decision:
     """Make a regular file without a name. Its directory does not change."""
     holder = directory(view, parent)
     if not holder.nlink:
@@ -49,9 +52,9 @@ def decide_make_unnamed(view: StateView, at: At, *, parent: int, mode: int, uid:
     check_not_immutable(holder)
     if holder.mode & stat.S_ISGID:
         gid = holder.gid
-    mode = stat.S_IFREG | stat.S_IMODE(mode)
+    mode, acls = inherited(holder.inline_xattrs, stat.S_IFREG | stat.S_IMODE(mode), masked_bits)
     policy = policy_below(view, holder)
     stripe_size = view.policies.all[policy].stripe_size_bytes
     share = share_below(view, holder)
-    event = UnnamedMade(view.inodes.next_number, parent, mode, uid, gid, stripe_size, policy, share)
+    event = UnnamedMade(view.inodes.next_number, parent, mode, uid, gid, stripe_size, policy, share, acls)
     return Decision((event,), unnamed_inode(event, at), created=True)

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple
 
+from wormfs.core.auth.acls import acl_of_replacement, inherited, joined_acl, mode_without_acl
 from wormfs.core.auth.permissions import WRITE, check_owner
 from wormfs.core.content.mount_packs import decide_own_pack
 from wormfs.core.content.writing import WrittenStripe, decide_commit_write
@@ -156,30 +157,56 @@ def _supersede(editor: BucketEditor, key: bytes, current: Stored | None) -> str:
 # --- writing ------------------------------------------------------------------------------------
 
 
-def _new_mode(editor: BucketEditor, holder: Inode, old: Stored | None) -> tuple[int, int, int]:
-    """The mode, uid and gid of a new file: those of the one that it replaces, else its directory's."""
+class _Access(NamedTuple):
+    """Who may use a new file."""
+
+    mode: int
+    uid: int
+    gid: int
+    acl: bytes = b""
+
+
+def _new_access(editor: BucketEditor, holder: Inode, old: Stored | None) -> _Access:
+    """That of the file that a new one replaces; else by its directory's default ACL, or mode."""
     if old is None or old.row.is_dir:
-        return holder.mode & 0o664 | 0o600, *editor.owner_in(holder)
-    mode, user = old.row.mode & 0o777 | 0o600, editor.user
-    if user is None or user.uid == old.row.uid:
-        return mode, old.row.uid, old.row.gid
-    return (mode, user.uid, old.row.gid) if old.row.gid in user.groups else (mode & 0o707, user.uid, user.gid)
+        mode, acls = inherited(holder.inline_xattrs, mode_without_acl(holder) & 0o664 | 0o600, 0o666)
+        return _Access(mode, *editor.owner_in(holder), joined_acl(mode, acls))
+    row, user = old.row._replace(mode=old.row.mode & 0o777 | 0o600), editor.user
+    uid, gid = row.uid, row.gid
+    if user is not None and user.uid != uid:
+        uid, gid = user.uid, gid if gid in user.groups else user.gid
+    return _Access(row.mode if gid == row.gid else row.mode & 0o707, uid, gid, acl_of_replacement(row, gid))
 
 
-def _place(
-    editor: BucketEditor, parent: int, name: bytes, content: Content, access: tuple[int, int, int]
-) -> int:
+def _give(editor: BucketEditor, inode: int, access: _Access) -> Inode:
+    """Set a new file's access, whatever it has inherited."""
+    view, at, (mode, uid, gid, acl) = editor.view, editor.at, access
+    editor.draft.add(
+        decide_set_attr(
+            view, at, inode=inode, mode=mode, uid=uid, gid=gid, mtime_ns=at.time_ns, access_acl=acl
+        )
+    )
+    return existing_inode(view, inode)
+
+
+def _make_file(editor: BucketEditor, parent: int, name: bytes, access: _Access) -> Inode:
+    row = editor.make(parent, name, stat.S_IFREG | access.mode, access.uid, access.gid)
+    made = _Access(stat.S_IMODE(row.mode), row.uid, row.gid, joined_acl(row.mode, row.inline_xattrs))
+    return row if made == access else _give(editor, row.inode, access)
+
+
+def _place(editor: BucketEditor, parent: int, name: bytes, content: Content, access: _Access) -> int:
     """Give content a free name. Returns the inode."""
-    view, at, (mode, uid, gid) = editor.view, editor.at, access
+    view, at = editor.view, editor.at
     size_bytes, inode, extents, pack, session_id = content
     if pack is not None:
-        row = editor.make(parent, name, stat.S_IFREG | mode, uid, gid)
+        row = _make_file(editor, parent, name, access)
         editor.draft.add_opaque(decide_own_pack(view, at, row, session_id, pack, size_bytes))
         return row.inode
     if not inode:
         if size_bytes > INLINE_MAX_BYTES:
             raise InvalidError(f"an inline object has at most {INLINE_MAX_BYTES} bytes")
-        inode = editor.make(parent, name, stat.S_IFREG | mode, uid, gid).inode
+        inode = _make_file(editor, parent, name, access).inode
         if size_bytes:
             editor.draft.add_opaque(
                 decide_commit_write(
@@ -190,7 +217,7 @@ def _place(
     row = existing_inode(view, inode)
     if row.nlink or row.size_bytes != size_bytes:
         raise StaleError(f"inode {inode} is not the unnamed file that was written")
-    editor.draft.add(decide_set_attr(view, at, inode=inode, mode=mode, uid=uid, gid=gid, mtime_ns=at.time_ns))
+    _give(editor, inode, access)
     editor.draft.add(decide_link(view, at, inode=inode, parent=parent, name=name))
     return inode
 
@@ -240,7 +267,7 @@ def put_object(
     version = _supersede(editor, key, current)
     path = editor.free_path(key)
     holder = editor.make_directories(path[:-1])
-    inode = _place(editor, holder.inode, path[-1], content, _new_mode(editor, holder, current))
+    inode = _place(editor, holder.inode, path[-1], content, _new_access(editor, holder, current))
     editor.set_record(
         inode, record._replace(version=version, has_object_lock=_is_object_lock(editor, path, lock))
     )
@@ -277,7 +304,7 @@ def put_part(
     upload, name = _changeable_upload(editor, key, upload_id), part_name(number)
     if (old := editor.file((*upload.path, name))) is not None:
         editor.remove(old)
-    editor.set_record(_place(editor, upload.row.inode, name, content, (0o600, *owner)), record)
+    editor.set_record(_place(editor, upload.row.inode, name, content, _Access(0o600, *owner)), record)
 
 
 def abort_upload(editor: BucketEditor, key: bytes, upload_id: str) -> None:
@@ -322,7 +349,9 @@ def _add_marker(editor: BucketEditor, key: bytes, current: Stored | None) -> Out
     version = _supersede(editor, key, current)
     name = version or _next_version(editor, key, version_id_at(editor.at.time_ns))
     path = _history_path(editor, key, name, is_null=not version)
-    inode = _place(editor, editor.make_directories(path[:-1]).inode, path[-1], Content(), (0o644, *owner))
+    inode = _place(
+        editor, editor.make_directories(path[:-1]).inode, path[-1], Content(), _Access(0o644, *owner)
+    )
     editor.set_record(inode, ObjectRecord(version=version, is_marker=True))
     return Outcome(version or NULL_VERSION, is_marker=True)
 

@@ -19,6 +19,7 @@ class _Inodes:
     def __init__(self, base: InodesView) -> None:
         self._base = base
         self._first_new = self.next_number = base.next_number
+        self.inline_xattrs_used = base.inline_xattrs_used
         self.rows: dict[int, Inode] = {}
         self.xattrs: dict[tuple[int, bytes], bytes] = {}
 

@@ -2,10 +2,12 @@
 
 import stat
 
+from wormfs.core.auth.acls import mode_without_acl
 from wormfs.core.auth.permissions import WRITE, User, check_remove
 from wormfs.core.errors import S3Error
 from wormfs.core.events import EntryRemoved, EntryRenamed, XattrSet
 from wormfs.core.limits import XATTR_VALUE_MAX_BYTES
+from wormfs.core.model.inline_xattrs import unpack_inline
 from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE, check_changeable, check_not_immutable
 from wormfs.core.model.records import Inode
 from wormfs.core.namespace.changes import decide_make_node, decide_remove_dir, decide_unlink
@@ -18,6 +20,12 @@ from wormfs.core.retention.rules import decide_release, is_sealed, own_rule
 from wormfs.core.state import At, Decision, StateView, Touch
 
 IMPLICIT = ObjectRecord(is_implicit=True)
+
+
+def _mode_below(holder: Inode) -> int:
+    """The mode that S3 asks for in a directory: the directory's own, unless a default ACL decides."""
+    has_default = unpack_inline(holder.inline_xattrs).default_acl
+    return holder.mode | 0o777 if has_default else mode_without_acl(holder) | 0o700
 
 
 class BucketEditor(BucketTree):
@@ -61,7 +69,7 @@ class BucketEditor(BucketTree):
             if path[0] == HIDDEN:  # versions of private files must not become readable through a mount
                 holder = self.make(holder.inode, name, stat.S_IFDIR | 0o700, self.root.uid, self.root.gid)
             else:
-                holder = self.make(holder.inode, name, holder.mode | 0o700, *self.owner_in(holder))
+                holder = self.make(holder.inode, name, _mode_below(holder), *self.owner_in(holder))
             self.set_record(holder.inode, IMPLICIT)
         return holder
 
@@ -180,6 +188,7 @@ class BucketEditor(BucketTree):
     def _guards_versions(self, path: Names, row: Inode, holder: Inode) -> bool:
         """Whether old versions below a directory would get other readers or writers without it."""
         differs = (row.mode, row.uid, row.gid) != (holder.mode, holder.uid, holder.gid)
+        differs |= row.inline_xattrs != holder.inline_xattrs
         return differs and self.directory(VERSIONS + path) is not None
 
     def _has_settings(self, row: Inode) -> bool:

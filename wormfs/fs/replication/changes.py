@@ -73,9 +73,9 @@ def lines_of(changes: Iterable[pb.PathChange]) -> Iterator[Line]:
                 yield Line("modified", path, is_directory)
 
 
-def visible_attributes(has: types_pb2.Attributes) -> tuple[int, ...]:
+def visible_attributes(has: types_pb2.Attributes) -> tuple[int | bytes, ...]:
     """What a rename and a restore keep. Equal values prove no equal content: programs set times."""
-    return has.mode, has.uid, has.gid, has.size_bytes, has.mtime_ns
+    return has.mode, has.uid, has.gid, has.size_bytes, has.mtime_ns, has.inline_xattrs
 
 
 def has_old_content(tree: Tree, change: pb.PathChange) -> bool:

@@ -12,6 +12,7 @@ from wormfs.client.calls import Target
 from wormfs.client.filesystem import FileSystem, Handle, open_filesystem
 from wormfs.client.gateway import GrpcConnection
 from wormfs.core.errors import DataLossError, NotDirectoryError, NotFoundError
+from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.fs.replication.changes import changes_between
 from wormfs.fs.replication.retention import RetentionSpool
@@ -152,7 +153,9 @@ class SnapshotSender:
     ) -> None:
         """For an inode with more extended attributes than a record holds. Each record has its own place."""
         inode, end_bytes = change.new.inode, change.new.size_bytes
-        names = [name for name in await filesystem.listxattrs(inode) if name != OWN_XATTR]
+        names = [
+            name for name in await filesystem.listxattrs(inode) if name not in (OWN_XATTR, *INLINE_FIELDS)
+        ]
         places = [StreamPlace(change=place.change, offset_bytes=end_bytes + 1 + n) for n in range(len(names))]
         places.append(StreamPlace(change=place.change + 1))
         await self._add(StreamRecord(after=places[0], finish=_for_stream(change)))

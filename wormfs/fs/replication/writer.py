@@ -8,6 +8,7 @@ import os
 import stat
 from collections.abc import Callable
 from contextlib import suppress
+from typing import Any
 
 import trio
 
@@ -23,9 +24,11 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
+from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.model.inode_flags import SEALED
 from wormfs.core.namespace.changes import check_name
 from wormfs.core.namespace.own_names import SUPERSEDED_NAME
+from wormfs.core.namespace.xattrs import inline_values
 from wormfs.fs.namespace import DirectoryReader
 from wormfs.fs.replication.stream import OWN_XATTR
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamChange, StreamRecord
@@ -183,17 +186,22 @@ class TreeWriter:
         inode = found.attributes.inode
         if stat.S_ISREG(new.mode) and found.attributes.size_bytes != new.size_bytes:
             await fs.setattr(inode, size_bytes=new.size_bytes)
+        sent = {each.name: each.value for each in change.xattrs}
         if not is_new:
-            for name in {*await fs.listxattrs(inode)} - {OWN_XATTR, *[each.name for each in change.xattrs]}:
+            for name in {*await fs.listxattrs(inode)} - {OWN_XATTR, *INLINE_FIELDS, *sent}:
                 await fs.removexattr(inode, name)
         for each in change.xattrs:
             await self._set_xattr(inode, each)
+        # This also removes inherited ACLs that the original lacks.
+        names = INLINE_FIELDS.keys() & {*sent, *inline_values(found.attributes)}
+        access: dict[str, Any] = {INLINE_FIELDS[name]: sent.get(name, b"") for name in names}
         # A needless chmod would seal a read-only file below a retention rule of this cluster.
-        mode = None if stat.S_ISLNK(new.mode) or found.attributes.mode == new.mode else stat.S_IMODE(new.mode)
+        if not stat.S_ISLNK(new.mode) and found.attributes.mode != new.mode:
+            access["mode"] = stat.S_IMODE(new.mode)
         await fs.setattr(
-            inode, mode=mode, uid=new.uid, gid=new.gid, atime_ns=new.atime_ns, mtime_ns=new.mtime_ns
+            inode, uid=new.uid, gid=new.gid, atime_ns=new.atime_ns, mtime_ns=new.mtime_ns, **access
         )
 
     async def _set_xattr(self, inode: int, xattr: Xattr) -> None:
-        if xattr.name != OWN_XATTR:
+        if xattr.name not in (OWN_XATTR, *INLINE_FIELDS):
             await self._fs.setxattr(inode, xattr.name, xattr.value, beyond_limits=True)

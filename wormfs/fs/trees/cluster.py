@@ -2,7 +2,7 @@
 
 import posixpath
 import stat
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -23,7 +23,9 @@ def entry_of(name: bytes, has: types_pb2.Attributes) -> TreeEntry:
     """An entry with the attributes that the cluster has sent."""
     sizes = has.size_bytes, has.allocated_bytes
     times_ns = unpack_time(has.atime_ns), unpack_time(has.mtime_ns), unpack_time(has.ctime_ns)
-    return TreeEntry(name, has.inode, has.mode, has.uid, has.gid, *sizes, *times_ns, has.share)
+    return TreeEntry(
+        name, has.inode, has.mode, has.uid, has.gid, *sizes, *times_ns, has.share, has.inline_xattrs
+    )
 
 
 class ClusterDirectory(Directory):
@@ -57,6 +59,11 @@ class ClusterDirectory(Directory):
         reader = self._tree.namespace.pages(self.inode)
         while not reader.has_ended:
             yield from self.call(b"", partial(self._tree.run, reader.next_page))
+
+    def inline_xattrs(self) -> bytes:
+        """As Directory."""
+        ask = partial(self._tree.run, self._tree.backend.getattr, self.inode)
+        return self.call(b"", ask).attributes.inline_xattrs
 
     def entries(self) -> Iterator[TreeEntry]:
         """As Directory."""
@@ -167,8 +174,10 @@ class _Numbered:
             return False
         return True
 
-    def set_mode_and_times(self, mode: int | None, times_of: TreeEntry | None) -> None:
+    def set_mode_and_times(
+        self, mode: int | None, times_of: TreeEntry | None, acls: Mapping[bytes, bytes]
+    ) -> None:
         times_ns = None if times_of is None else (times_of.atime_ns, times_of.mtime_ns)
         self.holder.call(
-            self.name, lambda: self.tree.set_attributes(self.inode, mode=mode, times_ns=times_ns)
+            self.name, lambda: self.tree.set_attributes(self.inode, mode=mode, times_ns=times_ns, acls=acls)
         )

@@ -5,6 +5,7 @@ import stat
 from contextlib import suppress
 from typing import Protocol
 
+from wormfs.core.auth.acls import access_of_copy, acl_of_replacement, inherited, joined_acl, mode_without_acl
 from wormfs.core.errors import (
     ExistsError,
     InvalidError,
@@ -12,6 +13,8 @@ from wormfs.core.errors import (
     NotDirectoryError,
     NotPermittedError,
 )
+from wormfs.core.model.inline_xattrs import ACCESS_ACL, DEFAULT_ACL
+from wormfs.core.namespace.xattrs import inline_values
 from wormfs.fs.trees.directory import Directory, FileContent, TreeEntry, TreeInode
 from wormfs.fs.trees.walk import Visit, walk
 
@@ -35,7 +38,7 @@ class TreeCopier:
     """Copies with the caller's permissions, and stops at the first error: a WormError or an OSError."""
 
     def __init__(self, observer: Observer, *, recursive: bool, for_other: bool = False) -> None:
-        """`recursive`: also directories, and all with its modes, times and owners, as `cp -rp`.
+        """`recursive`: also directories, and all with its modes, ACLs, times and owners, as `cp -rp`.
 
         `for_other`: the caller is not this process's user, so only the target knows which owners it may set.
         """
@@ -58,8 +61,8 @@ class TreeCopier:
         else:
             self._copy_file(source, entry, target, name)
 
-    def write(self, content: FileContent, mode: int, target: Directory, name: bytes) -> None:
-        """Make or replace a file, in one step. `mode`: for a new file whose attributes are not preserved."""
+    def write(self, content: FileContent, target: Directory, name: bytes, umask: int = 0) -> None:
+        """Make or replace a file, in one step. `umask`: for a new file from a stream."""
         there = target.lookup(name)
         if there is not None and there.is_directory:
             raise IsADirectoryWormError(f"{target.shown(name)}: is a directory")
@@ -70,13 +73,17 @@ class TreeCopier:
                 _preserve(made, content.entry, self._sets_owners)
             elif there is not None and stat.S_ISREG(there.mode):
                 _inherit(made, there)
+            elif content.entry is not None:
+                mode, acl = access_of_copy(content.entry, target.inline_xattrs())
+                made.set_mode_and_times(mode, None, {ACCESS_ACL: acl})
             else:
-                made.set_mode_and_times(mode & 0o777, None)
+                mode, acls = inherited(target.inline_xattrs(), 0o666 & ~umask, 0o666)
+                made.set_mode_and_times(mode, None, {ACCESS_ACL: joined_acl(mode, acls)})
 
     def _copy_file(self, source: Directory, entry: TreeEntry, target: Directory, name: bytes) -> None:
         self._observer.begin_file(name, entry.size_bytes)
         with source.reading(entry, self._observer.advance) as content:
-            self.write(content, (content.entry or entry).mode, target, name)
+            self.write(content, target, name)
 
     def _copy_symlink(self, source: Directory, entry: TreeEntry, target: Directory, name: bytes) -> None:
         target.lookup(name)  # refuses a name that no file may have
@@ -113,15 +120,13 @@ class TreeCopier:
 
 
 def _writable_directory(target: Directory, name: bytes) -> TreeEntry:
-    there = target.lookup(name)
-    if there is None:
-        return target.make_directory(name)
+    there = target.lookup(name) or target.make_directory(name)
     if not there.is_directory:
         what = "a symlink, which a copy does not follow" if stat.S_ISLNK(there.mode) else "no directory"
         raise NotDirectoryError(f"{target.shown(name)}: is there already and {what}: remove it first")
-    if there.mode & stat.S_IRWXU != stat.S_IRWXU:  # as an earlier copy has left it
+    if there.mode & stat.S_IRWXU != stat.S_IRWXU:  # by an earlier copy, or by a default ACL
         with suppress(NotPermittedError, PermissionError), target.changing(there) as directory:
-            directory.set_mode_and_times(stat.S_IMODE(there.mode) | stat.S_IRWXU, None)
+            directory.set_mode_and_times(stat.S_IMODE(there.mode) | stat.S_IRWXU, None, {})
     return there
 
 
@@ -141,18 +146,25 @@ def _preserve(made: TreeInode, source: TreeEntry, sets_owners: bool) -> None:
         uid = source.uid
     if sets_owners or source.gid in (os.getegid(), *os.getgroups()):
         gid = source.gid
-    mode = stat.S_IMODE(source.mode)
+    mode = stat.S_IMODE(mode_without_acl(source))
     if _give(made, uid, gid) != (source.uid, source.gid) and not source.is_directory:
         mode &= 0o777
-    made.set_mode_and_times(None if stat.S_ISLNK(source.mode) else mode, source)
+    if stat.S_ISLNK(source.mode):
+        made.set_mode_and_times(None, source, {})
+    else:
+        names, has = (
+            (ACCESS_ACL, DEFAULT_ACL) if source.is_directory else (ACCESS_ACL,),
+            inline_values(source),
+        )
+        made.set_mode_and_times(mode, source, {name: has.get(name, b"") for name in names})
 
 
 def _inherit(made: TreeInode, replaced: TreeEntry) -> None:
     """Make the new file look as if the old one had been overwritten; nobody gains a right by it."""
     uid, gid = _give(made, replaced.uid, replaced.gid)
-    mode = stat.S_IMODE(replaced.mode)
+    mode = stat.S_IMODE(mode_without_acl(replaced))
     if os.geteuid() != 0 or (uid, gid) != (replaced.uid, replaced.gid):
         mode &= ~_SET_ID  # as a write by an ordinary user does
     if gid != replaced.gid:
         mode &= ~stat.S_IRWXG | (mode & stat.S_IRWXO) << 3  # the new group's members were "others"
-    made.set_mode_and_times(mode, None)
+    made.set_mode_and_times(mode, None, {ACCESS_ACL: acl_of_replacement(replaced, gid)})

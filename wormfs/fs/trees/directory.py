@@ -7,7 +7,7 @@ and the length of a path does not matter. Paths appear only in errors.
 import posixpath
 import stat
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from typing import Protocol, Self
@@ -31,6 +31,7 @@ class TreeEntry:
     mtime_ns: int
     ctime_ns: int
     share: int = 0
+    inline_xattrs: bytes = b""  # its ACLs (core.model.inline_xattrs)
 
     @property
     def is_directory(self) -> bool:
@@ -48,8 +49,13 @@ class TreeInode(Protocol):
     def set_owner(self, uid: int, gid: int) -> bool:
         """Change the owner and the group. False: an ordinary user may not, and nothing has changed."""
 
-    def set_mode_and_times(self, mode: int | None, times_of: TreeEntry | None) -> None:
-        """Change the permission bits, and the times of access and modification; those that are given."""
+    def set_mode_and_times(
+        self, mode: int | None, times_of: TreeEntry | None, acls: Mapping[bytes, bytes]
+    ) -> None:
+        """Change the permission bits, and the times of access and modification; those that are given.
+
+        `acls`: by their names; an empty one is removed. An access ACL overrides the permissions in `mode`.
+        """
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +99,10 @@ class Directory(ABC):
             if "path" not in vars(error):
                 vars(error)["path"] = error.filename = self.shown(name)
             raise
+
+    @abstractmethod
+    def inline_xattrs(self) -> bytes:
+        """The ACLs of the directory itself."""
 
     @abstractmethod
     def entries(self) -> Iterator[TreeEntry]:

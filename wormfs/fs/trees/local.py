@@ -4,12 +4,14 @@ import errno
 import os
 import secrets
 import stat
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Self
 
-from wormfs.core.errors import InvalidError, WormError
+from wormfs.core.errors import InvalidError, NotSupportedError, WormError
+from wormfs.core.model.inline_xattrs import ACCESS_ACL, DEFAULT_ACL
+from wormfs.core.namespace.xattrs import set_inline
 from wormfs.fs.tree import PIECE_BYTES, Hole, Piece
 from wormfs.fs.trees.directory import Directory, FileContent, TreeEntry, TreeInode
 
@@ -55,7 +57,20 @@ class LocalDirectory(Directory):
             os.close(descriptor)
 
     def _stat(self, name: bytes) -> TreeEntry:
-        return _entry(name, os.stat(name, dir_fd=self._descriptor, follow_symlinks=self._follows))
+        found = os.stat(name, dir_fd=self._descriptor, follow_symlinks=self._follows)
+        # getxattr(2) takes no directory, and to open the entry would need permissions.
+        path = name if self._descriptor is None else b"/proc/self/fd/%d/%s" % (self._descriptor, name)
+        try:
+            return _entry(name, found, _read_acls(path, found.st_mode, follows=self._follows))
+        except FileNotFoundError:
+            if not os.path.isdir("/proc/self/fd"):  # the entry must not be left out as a removed one
+                raise NotSupportedError("its ACLs cannot be read: mount /proc") from None
+            raise
+
+    def inline_xattrs(self) -> bytes:
+        """As Directory."""
+        with self.naming():
+            return self._stat(b".").inline_xattrs
 
     def entries(self) -> Iterator[TreeEntry]:
         """As Directory. An entry that is removed meanwhile is left out."""
@@ -128,7 +143,8 @@ class LocalDirectory(Directory):
             descriptor = self._open(entry.name, os.O_RDONLY | os.O_NOCTTY | waits)
         try:
             with self.naming(entry.name):
-                opened = _entry(entry.name, os.fstat(descriptor))
+                found = os.fstat(descriptor)
+                opened = _entry(entry.name, found, _read_acls(descriptor, found.st_mode))
                 if stat.S_IFMT(opened.mode) != stat.S_IFMT(entry.mode):
                     raise WormError("it was replaced during the copy; copy it again")
                 os.set_blocking(descriptor, True)
@@ -188,9 +204,17 @@ class _Opened:
     def set_owner(self, uid: int, gid: int) -> bool:
         return _is_permitted(lambda: os.chown(self.descriptor, uid, gid))
 
-    def set_mode_and_times(self, mode: int | None, times_of: TreeEntry | None) -> None:
+    def set_mode_and_times(
+        self, mode: int | None, times_of: TreeEntry | None, acls: Mapping[bytes, bytes]
+    ) -> None:
+        for name in acls:  # first, or the mode would open the mask of an inherited ACL
+            with _unless_without_acls():
+                os.removexattr(self.descriptor, name)
         if mode is not None:
             os.chmod(self.descriptor, mode)
+        for name, value in acls.items():
+            if value:
+                _write_acl(self.descriptor, name, value)
         if times_of is not None:
             os.utime(self.descriptor, ns=(times_of.atime_ns, times_of.mtime_ns))
 
@@ -210,10 +234,46 @@ class _Symlink:
         name = self.entry.name
         return _is_permitted(lambda: os.chown(name, uid, gid, dir_fd=self.holder, follow_symlinks=False))
 
-    def set_mode_and_times(self, mode: int | None, times_of: TreeEntry | None) -> None:
+    def set_mode_and_times(
+        self, mode: int | None, times_of: TreeEntry | None, acls: Mapping[bytes, bytes]
+    ) -> None:
         if times_of is not None:
             times_ns = times_of.atime_ns, times_of.mtime_ns
             os.utime(self.entry.name, ns=times_ns, dir_fd=self.holder, follow_symlinks=False)
+
+
+@contextmanager
+def _unless_without_acls() -> Iterator[None]:
+    """Ignore the errors for a file without an ACL, and for a file system without any."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in (errno.ENODATA, errno.EOPNOTSUPP):
+            raise
+
+
+def _read_acls(file: bytes | int, mode: int, *, follows: bool = True) -> bytes:
+    """A file's ACLs, as inline attributes."""
+
+    def read(name: bytes) -> bytes:
+        with _unless_without_acls():
+            return os.getxattr(file, name, follow_symlinks=follows)
+        return b""
+
+    if not (stat.S_ISREG(mode) or stat.S_ISDIR(mode)):
+        return b""
+    return set_inline(mode, b"", read(ACCESS_ACL), read(DEFAULT_ACL) if stat.S_ISDIR(mode) else b"")[1]
+
+
+def _write_acl(descriptor: int, name: bytes, value: bytes) -> None:
+    try:
+        os.setxattr(descriptor, name, value)
+    except OSError as error:
+        if error.errno != errno.EOPNOTSUPP:
+            raise
+        raise NotSupportedError(
+            "it has an ACL, and this file system has none: choose another target"
+        ) from None
 
 
 def _is_permitted(chown: Callable[[], None]) -> bool:
@@ -231,10 +291,12 @@ def _identity(descriptor: int) -> tuple[int, int]:
     return found.st_dev, found.st_ino
 
 
-def _entry(name: bytes, found: os.stat_result) -> TreeEntry:
+def _entry(name: bytes, found: os.stat_result, acls: bytes) -> TreeEntry:
     sizes = found.st_size, found.st_blocks * 512
     times_ns = found.st_atime_ns, found.st_mtime_ns, found.st_ctime_ns
-    return TreeEntry(name, found.st_ino, found.st_mode, found.st_uid, found.st_gid, *sizes, *times_ns)
+    return TreeEntry(
+        name, found.st_ino, found.st_mode, found.st_uid, found.st_gid, *sizes, *times_ns, 0, acls
+    )
 
 
 def read_to_end(descriptor: int) -> Iterator[bytes]:

@@ -119,6 +119,8 @@ def _tell_attributes(event: event_pb2.AttributesSet, places: PastPaths) -> dict[
         parts.append(f"owner {event.uid}")
     if event.HasField("gid"):
         parts.append(f"group {event.gid}")
+    if event.HasField("inline_xattrs"):
+        parts.append("ACLs or capabilities")
     what = f"set {', '.join(parts) or 'times'} of"
     return {"what": what, "path": _text(places.path(event.inode))}
 

@@ -12,8 +12,8 @@ from wormfs.rpc.v1 import audit_pb2, event_pb2
 LEFT_OUT: dict[str, tuple[str, ...]] = {
     "session_opened": (),
     "session_closed": (),
-    "inode_made": (),
-    "unnamed_made": (),
+    "inode_made": ("inline_xattrs",),
+    "unnamed_made": ("inline_xattrs",),
     "entry_linked": (),
     "entry_removed": (),
     "entry_renamed": (),

@@ -4,6 +4,7 @@ from typing import TYPE_CHECKING, Any
 
 from wormfs.core.auth.access import Permission
 from wormfs.core.errors import InvalidError, NoXattrError
+from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.namespace.access_times import decide_access_times
 from wormfs.core.namespace.changes import (
     decide_remove_xattr,
@@ -11,6 +12,7 @@ from wormfs.core.namespace.changes import (
     decide_set_xattr,
     existing_inode,
 )
+from wormfs.core.namespace.xattrs import inline_values, ordinary_names
 from wormfs.core.retention.triggers import sealed_by_chmod
 from wormfs.core.state import At, Decision
 from wormfs.metadata.operations.record import Operation
@@ -38,7 +40,8 @@ def _set_attr(state: "SqliteState", at: At, request: fs.SetAttrRequest) -> Decis
         field.name: value for field, value in request.ListFields() if field.name not in ("caller", "inode")
     }
     decision = decide_set_attr(state, at, inode=request.inode, **wanted)
-    return sealed_by_chmod(state, at, decision) if state.retention.rules and "mode" in wanted else decision
+    sets_mode = "mode" in wanted or request.access_acl
+    return sealed_by_chmod(state, at, decision) if state.retention.rules and sets_mode else decision
 
 
 SET_ATTR = Operation(
@@ -68,7 +71,7 @@ TELL_READS = Operation(
 
 def _read_link(state: "SqliteState", request: fs.ReadLinkRequest) -> fs.ReadLinkReply:
     row = existing_inode(state, request.inode)
-    if not row.target:
+    if not row.link_target:
         raise InvalidError(f"inode {request.inode} is not a symlink")
     return fs.ReadLinkReply(target=row.target)
 
@@ -85,8 +88,8 @@ READ_LINK = Operation(
 
 
 def _get_xattr(state: "SqliteState", request: fs.GetXattrRequest) -> fs.GetXattrReply:
-    existing_inode(state, request.inode)
-    value = state.inodes.xattr(request.inode, request.name)
+    row, name = existing_inode(state, request.inode), request.name
+    value = inline_values(row).get(name) if name in INLINE_FIELDS else state.inodes.xattr(row.inode, name)
     if value is None:
         raise NoXattrError(f"inode {request.inode} has no attribute {request.name!r}")
     return fs.GetXattrReply(value=value)
@@ -105,8 +108,9 @@ GET_XATTR = Operation(
 
 
 def _list_xattrs(state: "SqliteState", request: fs.ListXattrsRequest) -> fs.ListXattrsReply:
-    existing_inode(state, request.inode)
-    return fs.ListXattrsReply(names=state.inodes.xattr_names(request.inode))
+    row = existing_inode(state, request.inode)
+    names = ordinary_names(state.inodes.xattr_names(row.inode))
+    return fs.ListXattrsReply(names=sorted([*names, *inline_values(row)]))
 
 
 LIST_XATTRS = Operation(

@@ -156,7 +156,13 @@ def make_node(
     """Decide a MakeNode request."""
     if request.unnamed:
         return decide_make_unnamed(
-            state, at, parent=request.parent, mode=request.mode, uid=request.uid, gid=request.gid
+            state,
+            at,
+            parent=request.parent,
+            mode=request.mode,
+            uid=request.uid,
+            gid=request.gid,
+            masked_bits=request.masked_bits,
         )
     return decide_make_node(
         state,
@@ -170,6 +176,7 @@ def make_node(
         target=request.target,
         exclusive=request.exclusive,
         granted=granted,
+        masked_bits=request.masked_bits,
     )
 
 

@@ -48,6 +48,8 @@ def fill_attributes(message: types_pb2.Attributes, row: Inode) -> None:
         message.size_bytes, message.allocated_bytes = row.size_bytes, row.allocated_bytes
     if row.rdev or row.flags or row.share:
         message.rdev, message.flags, message.share = row.rdev, row.flags and shown_flags(row.flags), row.share
+    if row.target:
+        message.inline_xattrs = row.inline_xattrs
 
 
 def hole_messages(holes: Iterable[Span]) -> list[types_pb2.Hole]:
@@ -218,7 +220,7 @@ _TO_RECORD: dict[str, Callable[[Any], Any]] = {
     "offsets_bytes": tuple,
     "atimes_ns": tuple,
 }
-_OPTIONAL = {ev.AttributesSet: ("mode", "uid", "gid", "atime_ns", "mtime_ns")}
+_OPTIONAL = {ev.AttributesSet: ("mode", "uid", "gid", "atime_ns", "mtime_ns", "inline_xattrs")}
 
 
 class _Shape(NamedTuple):

@@ -30,6 +30,7 @@ _NEWER = frozenset(
         "packs",
         "fingerprints",
         "joins_used",
+        "inline_xattrs_used",
         "new_format_used",
         "access_version",
         "access_enforced",
@@ -66,6 +67,7 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "compressed_to_bytes": 0,
     "compression_saved_bytes": 0,  # their difference, with parity
     "joins_used": 0,  # 1 from the first SlicesAppended on
+    "inline_xattrs_used": 0,  # 1 from the first ACL or file capability on
     "packs": 0,  # rows of the tables with these names
     "fingerprints": 0,
     "retention_clock_ns": 0,  # this and the next four: see retention.py

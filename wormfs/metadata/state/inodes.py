@@ -9,6 +9,7 @@ from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.metadata.state.head import StateHead
+from wormfs.metadata.state.schema import INLINE_XATTRS_VERSION
 from wormfs.metadata.state.shown_inodes import shown_row
 from wormfs.metadata.state.undo_records import SqliteUndoRecords
 from wormfs.metadata.state.undo_tables import XATTRS
@@ -109,6 +110,16 @@ class SqliteInodes:
         self._head.count("inodes", -1)
 
     # --- extended attributes ------------------------------------------------------------------
+
+    @property
+    def inline_xattrs_used(self) -> bool:
+        """Whether an inode ever had an ACL or file capabilities."""
+        return bool(self._head.numbers["inline_xattrs_used"])
+
+    def use_inline_xattrs(self) -> None:
+        """From now on release 0.4.0 refuses the state."""
+        self._execute("INSERT OR IGNORE INTO migrations VALUES (?)", (INLINE_XATTRS_VERSION,))
+        self._head.set_number("inline_xattrs_used", 1)
 
     def xattr(self, inode: int, name: bytes) -> bytes | None:
         """An extended attribute's value."""

@@ -1,11 +1,13 @@
 """Pages of directory entries, with attributes and the content of small files."""
 
+from bisect import bisect_right
 from collections.abc import Sequence
+from itertools import accumulate
 from typing import TYPE_CHECKING
 
 from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.errors import NotDirectoryError
-from wormfs.core.limits import LISTING_PAGE_DEFAULT, NUMBER_MAX
+from wormfs.core.limits import LISTING_PAGE_DEFAULT, NUMBER_MAX, PAGE_ACLS_MAX_BYTES
 from wormfs.core.model.records import Inode
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.metadata.state.convert import extent_messages, fill_attributes, stripe_message
@@ -25,6 +27,17 @@ def page_limit(request: fs.ReadDirRequest) -> int:
     return min(request.limit or LISTING_PAGE_DEFAULT, LISTING_PAGE_MAX)
 
 
+def _acl_bytes(state: "SqliteState", page: Sequence[tuple[bytes, Inode]]) -> list[int]:
+    """The running total over a page; empty in a cluster without ACLs."""
+    is_used = state.inodes.inline_xattrs_used
+    return list(accumulate([len(row.inline_xattrs) for _, row in page])) if is_used else []
+
+
+def _fitting(totals: list[int], limit: int) -> int:
+    """How many entries a page with these `_acl_bytes` may have."""
+    return min(limit, bisect_right(totals, PAGE_ACLS_MAX_BYTES)) if totals else limit
+
+
 def read_dir(state: "SqliteState", request: fs.ReadDirRequest) -> fs.ReadDirReply:
     """A page of a directory."""
     if not existing_inode(state, request.inode).is_dir:
@@ -34,6 +47,7 @@ def read_dir(state: "SqliteState", request: fs.ReadDirRequest) -> fs.ReadDirRepl
     page = state.names.listing(request.inode, request.after, limit + 1)
     reply.end = len(page) <= limit
     if request.want_attributes:
+        limit = _fitting(_acl_bytes(state, page), limit)
         _add_entries(state, reply, page[:limit], request.content_bytes, stop=request.ahead)
         reply.end = reply.end and len(reply.entries) == len(page)
     else:
@@ -51,18 +65,22 @@ def read_tree(state: "SqliteState", request: md.ReadTreeRequest) -> md.ReadTreeR
     left = min(request.limit, LISTING_PAGE_MAX)
     content_bytes = request.content_bytes
     wants_content = content_bytes > 0
-    waiting = list(reversed(request.inodes))
+    waiting, acl_bytes = list(reversed(request.inodes)), 0
     while waiting and left > 0 and (content_bytes > 0 or not wants_content):
         inode = waiting.pop()
         page = state.names.listing(inode, b"", left + 1)
-        if len(page) > left and reply.listings:
+        totals = [acl_bytes + each for each in _acl_bytes(state, page)]
+        count, acl_bytes = _fitting(totals, left), max(totals, default=acl_bytes)
+        if len(page) > count and reply.listings:
             break
         row = state.inodes.get(inode)
         if row is None or not row.is_dir:
             continue
         listing = reply.listings.add(inode=inode)
-        listing.page.end = len(page) <= left
-        content_bytes -= _add_entries(state, listing.page, page[:left], content_bytes + request.content_bytes)
+        listing.page.end = len(page) <= count
+        content_bytes -= _add_entries(
+            state, listing.page, page[:count], content_bytes + request.content_bytes
+        )
         waiting += [child.inode for _, child in reversed(page) if child.is_dir]
         left -= len(page) + 1
     return reply

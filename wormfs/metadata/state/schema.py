@@ -556,6 +556,8 @@ Only the event NewFormatUsed records the step. Until then release 0.3.0 can use 
 NEW_FORMAT_VERSION = len(MIGRATIONS) + 1
 RETENTION_VERSION = NEW_FORMAT_VERSION + 1
 """SCHEMA_RETENTION runs at each start. Release 0.4.0 can use the state until the first RetentionEvent."""
+INLINE_XATTRS_VERSION = RETENTION_VERSION + 1
+"""After InlineXattrsUsed, `inodes.target` also holds ACLs and file capabilities (core/model/records.py)."""
 DERIVED: tuple[str, ...] = (SCHEMA_STRIPE_INDEX,)
 """Tables that belong to no version, because they can be computed from the others. These run at each start."""
 
@@ -655,9 +657,9 @@ def migrate(connection: sqlite3.Connection) -> None:
     )
     row = connection.execute("SELECT coalesce(max(version), 0) FROM migrations").fetchone()
     version = int(row[0])
-    if version > RETENTION_VERSION:
+    if version > INLINE_XATTRS_VERSION:
         raise NewerProgramError(
-            f"metadata schema {version} is newer than this program's {RETENTION_VERSION}: upgrade WormFS"
+            f"metadata schema {version} is newer than this program's {INLINE_XATTRS_VERSION}: upgrade WormFS"
         )
     for step in range(version, len(MIGRATIONS)):
         connection.executescript(

@@ -9,6 +9,7 @@ from wormfs.core.auth.access import Permission, Principal, authorize
 from wormfs.core.errors import ExistsError, InvalidError, NotDirectoryError, NotFoundError, RefusedError
 from wormfs.core.events import NewFormatUsed, ScheduleSet
 from wormfs.core.limits import ROOT_INODE
+from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.retention import NO_LOCK, Lock
 from wormfs.core.model.snapshot_inodes import MADE_UP, Shown, parts_of, real_inode, slot_of
@@ -16,12 +17,13 @@ from wormfs.core.namespace.changes import check_content, directory, existing_ino
 from wormfs.core.namespace.retained import snapshot_lock
 from wormfs.core.namespace.snapshot_schedule import stored_schedule, time_name
 from wormfs.core.namespace.snapshots import TEMPORARY, snapshot_named
-from wormfs.core.namespace.xattrs import xattrs_bytes
+from wormfs.core.namespace.xattrs import inline_values, xattrs_bytes
 from wormfs.core.retention.actions import check_confirmed
 from wormfs.core.shares.membership import share_with
 from wormfs.core.state import Decision
 from wormfs.master.snapshots.comparing import Pacer, PathPair, changed_ranges, has_same_content, pairs
 from wormfs.master.snapshots.tree_copy import TreeCopy
+from wormfs.master.without_acls import hide_acls
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import fill_attributes
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -270,11 +272,14 @@ def _change(state: SqliteState, pair: PathPair, request: pb.DiffRequest) -> pb.P
     if pair.new is not None:
         fill_attributes(change.new, pair.new)
         if request.details:
-            change.target = existing_inode(state, pair.new.inode).target
+            change.target = existing_inode(state, pair.new.inode).link_target
             sizes = state.inodes.xattr_sizes(pair.new.inode)
             change.xattrs_left_out = request.may_leave_out_xattrs and xattrs_bytes(sizes) > _XATTRS_BYTES
-            for name in () if change.xattrs_left_out else sorted(sizes):
+            for name in () if change.xattrs_left_out else sorted(sizes.keys() - INLINE_FIELDS):
                 change.xattrs.add(name=name, value=state.inodes.xattr(pair.new.inode, name))
+            for name, value in inline_values(pair.new).items():
+                change.xattrs.add(name=name, value=value)
+            hide_acls(change)  # the receiver may know none; else the ACL brings back the mode
     return change
 
 

@@ -17,6 +17,7 @@ from wormfs.metadata.state.convert import policy_message
 from wormfs.node.admin.disk_care import add_disk_care
 from wormfs.node.admin.jobs import job_reports
 from wormfs.node.admin.log_members import LogMembers
+from wormfs.node.admin.old_clients import add_old_clients
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.paths import hide_job_paths
 from wormfs.node.admin.problems import Grade, Problem, find_problems, judge
@@ -93,6 +94,7 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str) -> None:
     problems += _without_keys(cluster, reply)
     problems += gateway_problems(reply.s3_gateways)
     problems += running_out(cluster, reply)
+    problems += add_old_clients(cluster, reply)
     problems = sorted([*problems, *add_disk_care(cluster, reply)], key=lambda problem: problem.grade)
     for problem in problems:
         reply.problems.add(

@@ -50,7 +50,7 @@ class OperationDone(_message.Message):
     def __init__(self, session_id: _Optional[int] = ..., operation: _Optional[int] = ..., acknowledged: _Optional[int] = ..., reply: _Optional[bytes] = ...) -> None: ...
 
 class Event(_message.Message):
-    __slots__ = ("cluster_formed", "policy_set", "node_registered", "disk_registered", "session_opened", "session_closed", "inode_made", "entry_linked", "entry_removed", "entry_renamed", "attributes_set", "xattr_set", "xattr_removed", "stripes_allocated", "stripes_abandoned", "file_written", "file_truncated", "orphan_freed", "chunks_collected", "master_elected", "stripe_replaced", "disk_forgotten", "numbers_skipped", "hole_punched", "unnamed_made", "flags_set", "access_times_set", "newer_program_needed", "policy_made", "policy_given", "settings_given", "job_set", "job_removed", "copies_begun", "chunks_moved", "range_copied", "access_enforced", "rights_set", "snapshot_taken", "snapshot_deleted", "snapshot_purged", "schedule_set", "retention_rule_set", "file_sealed", "file_unsealed", "governance_bypassed", "snapshot_lock_set", "retention_clock_set", "files_watched", "directory_scanned", "file_unwatched", "share_made", "inodes_marked", "share_removed", "token_set", "token_removed", "certificate_issued", "authorities_set", "capability_key_made", "share_key_set", "account_set", "account_removed", "api_key_set", "api_key_removed", "login_begun", "logins_ended", "files_packed", "long_file_inlined", "stripe_hashed", "stripes_merged", "slices_appended", "proofs_counted", "host_pardoned", "quota_set", "new_format_used", "patches_folded", "payer_set", "hour_begun", "hour_settled", "payment_booked")
+    __slots__ = ("cluster_formed", "policy_set", "node_registered", "disk_registered", "session_opened", "session_closed", "inode_made", "entry_linked", "entry_removed", "entry_renamed", "attributes_set", "xattr_set", "xattr_removed", "stripes_allocated", "stripes_abandoned", "file_written", "file_truncated", "orphan_freed", "chunks_collected", "master_elected", "stripe_replaced", "disk_forgotten", "numbers_skipped", "hole_punched", "unnamed_made", "flags_set", "access_times_set", "newer_program_needed", "policy_made", "policy_given", "settings_given", "job_set", "job_removed", "copies_begun", "chunks_moved", "range_copied", "access_enforced", "rights_set", "snapshot_taken", "snapshot_deleted", "snapshot_purged", "schedule_set", "retention_rule_set", "file_sealed", "file_unsealed", "governance_bypassed", "snapshot_lock_set", "retention_clock_set", "files_watched", "directory_scanned", "file_unwatched", "share_made", "inodes_marked", "share_removed", "token_set", "token_removed", "certificate_issued", "authorities_set", "capability_key_made", "share_key_set", "account_set", "account_removed", "api_key_set", "api_key_removed", "login_begun", "logins_ended", "files_packed", "long_file_inlined", "inline_xattrs_used", "stripe_hashed", "stripes_merged", "slices_appended", "proofs_counted", "host_pardoned", "quota_set", "new_format_used", "patches_folded", "payer_set", "hour_begun", "hour_settled", "payment_booked")
     CLUSTER_FORMED_FIELD_NUMBER: _ClassVar[int]
     POLICY_SET_FIELD_NUMBER: _ClassVar[int]
     NODE_REGISTERED_FIELD_NUMBER: _ClassVar[int]
@@ -119,6 +119,7 @@ class Event(_message.Message):
     LOGINS_ENDED_FIELD_NUMBER: _ClassVar[int]
     FILES_PACKED_FIELD_NUMBER: _ClassVar[int]
     LONG_FILE_INLINED_FIELD_NUMBER: _ClassVar[int]
+    INLINE_XATTRS_USED_FIELD_NUMBER: _ClassVar[int]
     STRIPE_HASHED_FIELD_NUMBER: _ClassVar[int]
     STRIPES_MERGED_FIELD_NUMBER: _ClassVar[int]
     SLICES_APPENDED_FIELD_NUMBER: _ClassVar[int]
@@ -199,6 +200,7 @@ class Event(_message.Message):
     logins_ended: LoginsEnded
     files_packed: FilesPacked
     long_file_inlined: LongFileInlined
+    inline_xattrs_used: InlineXattrsUsed
     stripe_hashed: StripeHashed
     stripes_merged: StripesMerged
     slices_appended: _slices_pb2.SlicesAppended
@@ -211,7 +213,7 @@ class Event(_message.Message):
     hour_begun: HourBegun
     hour_settled: HourSettled
     payment_booked: PaymentBooked
-    def __init__(self, cluster_formed: _Optional[_Union[ClusterFormed, _Mapping]] = ..., policy_set: _Optional[_Union[PolicySet, _Mapping]] = ..., node_registered: _Optional[_Union[NodeRegistered, _Mapping]] = ..., disk_registered: _Optional[_Union[DiskRegistered, _Mapping]] = ..., session_opened: _Optional[_Union[SessionOpened, _Mapping]] = ..., session_closed: _Optional[_Union[SessionClosed, _Mapping]] = ..., inode_made: _Optional[_Union[InodeMade, _Mapping]] = ..., entry_linked: _Optional[_Union[EntryLinked, _Mapping]] = ..., entry_removed: _Optional[_Union[EntryRemoved, _Mapping]] = ..., entry_renamed: _Optional[_Union[EntryRenamed, _Mapping]] = ..., attributes_set: _Optional[_Union[AttributesSet, _Mapping]] = ..., xattr_set: _Optional[_Union[XattrSet, _Mapping]] = ..., xattr_removed: _Optional[_Union[XattrRemoved, _Mapping]] = ..., stripes_allocated: _Optional[_Union[StripesAllocated, _Mapping]] = ..., stripes_abandoned: _Optional[_Union[StripesAbandoned, _Mapping]] = ..., file_written: _Optional[_Union[FileWritten, _Mapping]] = ..., file_truncated: _Optional[_Union[FileTruncated, _Mapping]] = ..., orphan_freed: _Optional[_Union[OrphanFreed, _Mapping]] = ..., chunks_collected: _Optional[_Union[ChunksCollected, _Mapping]] = ..., master_elected: _Optional[_Union[MasterElected, _Mapping]] = ..., stripe_replaced: _Optional[_Union[StripeReplaced, _Mapping]] = ..., disk_forgotten: _Optional[_Union[DiskForgotten, _Mapping]] = ..., numbers_skipped: _Optional[_Union[NumbersSkipped, _Mapping]] = ..., hole_punched: _Optional[_Union[HolePunched, _Mapping]] = ..., unnamed_made: _Optional[_Union[UnnamedMade, _Mapping]] = ..., flags_set: _Optional[_Union[FlagsSet, _Mapping]] = ..., access_times_set: _Optional[_Union[AccessTimesSet, _Mapping]] = ..., newer_program_needed: _Optional[_Union[NewerProgramNeeded, _Mapping]] = ..., policy_made: _Optional[_Union[PolicyMade, _Mapping]] = ..., policy_given: _Optional[_Union[PolicyGiven, _Mapping]] = ..., settings_given: _Optional[_Union[SettingsGiven, _Mapping]] = ..., job_set: _Optional[_Union[JobSet, _Mapping]] = ..., job_removed: _Optional[_Union[JobRemoved, _Mapping]] = ..., copies_begun: _Optional[_Union[CopiesBegun, _Mapping]] = ..., chunks_moved: _Optional[_Union[ChunksMoved, _Mapping]] = ..., range_copied: _Optional[_Union[RangeCopied, _Mapping]] = ..., access_enforced: _Optional[_Union[AccessEnforced, _Mapping]] = ..., rights_set: _Optional[_Union[RightsSet, _Mapping]] = ..., snapshot_taken: _Optional[_Union[SnapshotTaken, _Mapping]] = ..., snapshot_deleted: _Optional[_Union[SnapshotDeleted, _Mapping]] = ..., snapshot_purged: _Optional[_Union[SnapshotPurged, _Mapping]] = ..., schedule_set: _Optional[_Union[ScheduleSet, _Mapping]] = ..., retention_rule_set: _Optional[_Union[RetentionRuleSet, _Mapping]] = ..., file_sealed: _Optional[_Union[FileSealed, _Mapping]] = ..., file_unsealed: _Optional[_Union[FileUnsealed, _Mapping]] = ..., governance_bypassed: _Optional[_Union[GovernanceBypassed, _Mapping]] = ..., snapshot_lock_set: _Optional[_Union[SnapshotLockSet, _Mapping]] = ..., retention_clock_set: _Optional[_Union[RetentionClockSet, _Mapping]] = ..., files_watched: _Optional[_Union[FilesWatched, _Mapping]] = ..., directory_scanned: _Optional[_Union[DirectoryScanned, _Mapping]] = ..., file_unwatched: _Optional[_Union[FileUnwatched, _Mapping]] = ..., share_made: _Optional[_Union[ShareMade, _Mapping]] = ..., inodes_marked: _Optional[_Union[InodesMarked, _Mapping]] = ..., share_removed: _Optional[_Union[ShareRemoved, _Mapping]] = ..., token_set: _Optional[_Union[TokenSet, _Mapping]] = ..., token_removed: _Optional[_Union[TokenRemoved, _Mapping]] = ..., certificate_issued: _Optional[_Union[CertificateIssued, _Mapping]] = ..., authorities_set: _Optional[_Union[AuthoritiesSet, _Mapping]] = ..., capability_key_made: _Optional[_Union[CapabilityKeyMade, _Mapping]] = ..., share_key_set: _Optional[_Union[ShareKeySet, _Mapping]] = ..., account_set: _Optional[_Union[AccountSet, _Mapping]] = ..., account_removed: _Optional[_Union[AccountRemoved, _Mapping]] = ..., api_key_set: _Optional[_Union[ApiKeySet, _Mapping]] = ..., api_key_removed: _Optional[_Union[ApiKeyRemoved, _Mapping]] = ..., login_begun: _Optional[_Union[LoginBegun, _Mapping]] = ..., logins_ended: _Optional[_Union[LoginsEnded, _Mapping]] = ..., files_packed: _Optional[_Union[FilesPacked, _Mapping]] = ..., long_file_inlined: _Optional[_Union[LongFileInlined, _Mapping]] = ..., stripe_hashed: _Optional[_Union[StripeHashed, _Mapping]] = ..., stripes_merged: _Optional[_Union[StripesMerged, _Mapping]] = ..., slices_appended: _Optional[_Union[_slices_pb2.SlicesAppended, _Mapping]] = ..., proofs_counted: _Optional[_Union[ProofsCounted, _Mapping]] = ..., host_pardoned: _Optional[_Union[HostPardoned, _Mapping]] = ..., quota_set: _Optional[_Union[QuotaSet, _Mapping]] = ..., new_format_used: _Optional[_Union[NewFormatUsed, _Mapping]] = ..., patches_folded: _Optional[_Union[PatchesFolded, _Mapping]] = ..., payer_set: _Optional[_Union[PayerSet, _Mapping]] = ..., hour_begun: _Optional[_Union[HourBegun, _Mapping]] = ..., hour_settled: _Optional[_Union[HourSettled, _Mapping]] = ..., payment_booked: _Optional[_Union[PaymentBooked, _Mapping]] = ...) -> None: ...
+    def __init__(self, cluster_formed: _Optional[_Union[ClusterFormed, _Mapping]] = ..., policy_set: _Optional[_Union[PolicySet, _Mapping]] = ..., node_registered: _Optional[_Union[NodeRegistered, _Mapping]] = ..., disk_registered: _Optional[_Union[DiskRegistered, _Mapping]] = ..., session_opened: _Optional[_Union[SessionOpened, _Mapping]] = ..., session_closed: _Optional[_Union[SessionClosed, _Mapping]] = ..., inode_made: _Optional[_Union[InodeMade, _Mapping]] = ..., entry_linked: _Optional[_Union[EntryLinked, _Mapping]] = ..., entry_removed: _Optional[_Union[EntryRemoved, _Mapping]] = ..., entry_renamed: _Optional[_Union[EntryRenamed, _Mapping]] = ..., attributes_set: _Optional[_Union[AttributesSet, _Mapping]] = ..., xattr_set: _Optional[_Union[XattrSet, _Mapping]] = ..., xattr_removed: _Optional[_Union[XattrRemoved, _Mapping]] = ..., stripes_allocated: _Optional[_Union[StripesAllocated, _Mapping]] = ..., stripes_abandoned: _Optional[_Union[StripesAbandoned, _Mapping]] = ..., file_written: _Optional[_Union[FileWritten, _Mapping]] = ..., file_truncated: _Optional[_Union[FileTruncated, _Mapping]] = ..., orphan_freed: _Optional[_Union[OrphanFreed, _Mapping]] = ..., chunks_collected: _Optional[_Union[ChunksCollected, _Mapping]] = ..., master_elected: _Optional[_Union[MasterElected, _Mapping]] = ..., stripe_replaced: _Optional[_Union[StripeReplaced, _Mapping]] = ..., disk_forgotten: _Optional[_Union[DiskForgotten, _Mapping]] = ..., numbers_skipped: _Optional[_Union[NumbersSkipped, _Mapping]] = ..., hole_punched: _Optional[_Union[HolePunched, _Mapping]] = ..., unnamed_made: _Optional[_Union[UnnamedMade, _Mapping]] = ..., flags_set: _Optional[_Union[FlagsSet, _Mapping]] = ..., access_times_set: _Optional[_Union[AccessTimesSet, _Mapping]] = ..., newer_program_needed: _Optional[_Union[NewerProgramNeeded, _Mapping]] = ..., policy_made: _Optional[_Union[PolicyMade, _Mapping]] = ..., policy_given: _Optional[_Union[PolicyGiven, _Mapping]] = ..., settings_given: _Optional[_Union[SettingsGiven, _Mapping]] = ..., job_set: _Optional[_Union[JobSet, _Mapping]] = ..., job_removed: _Optional[_Union[JobRemoved, _Mapping]] = ..., copies_begun: _Optional[_Union[CopiesBegun, _Mapping]] = ..., chunks_moved: _Optional[_Union[ChunksMoved, _Mapping]] = ..., range_copied: _Optional[_Union[RangeCopied, _Mapping]] = ..., access_enforced: _Optional[_Union[AccessEnforced, _Mapping]] = ..., rights_set: _Optional[_Union[RightsSet, _Mapping]] = ..., snapshot_taken: _Optional[_Union[SnapshotTaken, _Mapping]] = ..., snapshot_deleted: _Optional[_Union[SnapshotDeleted, _Mapping]] = ..., snapshot_purged: _Optional[_Union[SnapshotPurged, _Mapping]] = ..., schedule_set: _Optional[_Union[ScheduleSet, _Mapping]] = ..., retention_rule_set: _Optional[_Union[RetentionRuleSet, _Mapping]] = ..., file_sealed: _Optional[_Union[FileSealed, _Mapping]] = ..., file_unsealed: _Optional[_Union[FileUnsealed, _Mapping]] = ..., governance_bypassed: _Optional[_Union[GovernanceBypassed, _Mapping]] = ..., snapshot_lock_set: _Optional[_Union[SnapshotLockSet, _Mapping]] = ..., retention_clock_set: _Optional[_Union[RetentionClockSet, _Mapping]] = ..., files_watched: _Optional[_Union[FilesWatched, _Mapping]] = ..., directory_scanned: _Optional[_Union[DirectoryScanned, _Mapping]] = ..., file_unwatched: _Optional[_Union[FileUnwatched, _Mapping]] = ..., share_made: _Optional[_Union[ShareMade, _Mapping]] = ..., inodes_marked: _Optional[_Union[InodesMarked, _Mapping]] = ..., share_removed: _Optional[_Union[ShareRemoved, _Mapping]] = ..., token_set: _Optional[_Union[TokenSet, _Mapping]] = ..., token_removed: _Optional[_Union[TokenRemoved, _Mapping]] = ..., certificate_issued: _Optional[_Union[CertificateIssued, _Mapping]] = ..., authorities_set: _Optional[_Union[AuthoritiesSet, _Mapping]] = ..., capability_key_made: _Optional[_Union[CapabilityKeyMade, _Mapping]] = ..., share_key_set: _Optional[_Union[ShareKeySet, _Mapping]] = ..., account_set: _Optional[_Union[AccountSet, _Mapping]] = ..., account_removed: _Optional[_Union[AccountRemoved, _Mapping]] = ..., api_key_set: _Optional[_Union[ApiKeySet, _Mapping]] = ..., api_key_removed: _Optional[_Union[ApiKeyRemoved, _Mapping]] = ..., login_begun: _Optional[_Union[LoginBegun, _Mapping]] = ..., logins_ended: _Optional[_Union[LoginsEnded, _Mapping]] = ..., files_packed: _Optional[_Union[FilesPacked, _Mapping]] = ..., long_file_inlined: _Optional[_Union[LongFileInlined, _Mapping]] = ..., inline_xattrs_used: _Optional[_Union[InlineXattrsUsed, _Mapping]] = ..., stripe_hashed: _Optional[_Union[StripeHashed, _Mapping]] = ..., stripes_merged: _Optional[_Union[StripesMerged, _Mapping]] = ..., slices_appended: _Optional[_Union[_slices_pb2.SlicesAppended, _Mapping]] = ..., proofs_counted: _Optional[_Union[ProofsCounted, _Mapping]] = ..., host_pardoned: _Optional[_Union[HostPardoned, _Mapping]] = ..., quota_set: _Optional[_Union[QuotaSet, _Mapping]] = ..., new_format_used: _Optional[_Union[NewFormatUsed, _Mapping]] = ..., patches_folded: _Optional[_Union[PatchesFolded, _Mapping]] = ..., payer_set: _Optional[_Union[PayerSet, _Mapping]] = ..., hour_begun: _Optional[_Union[HourBegun, _Mapping]] = ..., hour_settled: _Optional[_Union[HourSettled, _Mapping]] = ..., payment_booked: _Optional[_Union[PaymentBooked, _Mapping]] = ...) -> None: ...
 
 class ProofsCounted(_message.Message):
     __slots__ = ("hosted_days", "hours", "inode", "stripe_index")
@@ -412,7 +414,7 @@ class SessionClosed(_message.Message):
     def __init__(self, session_id: _Optional[int] = ...) -> None: ...
 
 class InodeMade(_message.Message):
-    __slots__ = ("inode", "parent", "name", "mode", "uid", "gid", "rdev", "target", "stripe_size_bytes", "policy_number", "share")
+    __slots__ = ("inode", "parent", "name", "mode", "uid", "gid", "rdev", "target", "stripe_size_bytes", "policy_number", "share", "inline_xattrs")
     INODE_FIELD_NUMBER: _ClassVar[int]
     PARENT_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -424,6 +426,7 @@ class InodeMade(_message.Message):
     STRIPE_SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
     POLICY_NUMBER_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
+    INLINE_XATTRS_FIELD_NUMBER: _ClassVar[int]
     inode: int
     parent: int
     name: bytes
@@ -435,10 +438,11 @@ class InodeMade(_message.Message):
     stripe_size_bytes: int
     policy_number: int
     share: int
-    def __init__(self, inode: _Optional[int] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ..., mode: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., rdev: _Optional[int] = ..., target: _Optional[bytes] = ..., stripe_size_bytes: _Optional[int] = ..., policy_number: _Optional[int] = ..., share: _Optional[int] = ...) -> None: ...
+    inline_xattrs: bytes
+    def __init__(self, inode: _Optional[int] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ..., mode: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., rdev: _Optional[int] = ..., target: _Optional[bytes] = ..., stripe_size_bytes: _Optional[int] = ..., policy_number: _Optional[int] = ..., share: _Optional[int] = ..., inline_xattrs: _Optional[bytes] = ...) -> None: ...
 
 class UnnamedMade(_message.Message):
-    __slots__ = ("inode", "parent", "mode", "uid", "gid", "stripe_size_bytes", "policy_number", "share")
+    __slots__ = ("inode", "parent", "mode", "uid", "gid", "stripe_size_bytes", "policy_number", "share", "inline_xattrs")
     INODE_FIELD_NUMBER: _ClassVar[int]
     PARENT_FIELD_NUMBER: _ClassVar[int]
     MODE_FIELD_NUMBER: _ClassVar[int]
@@ -447,6 +451,7 @@ class UnnamedMade(_message.Message):
     STRIPE_SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
     POLICY_NUMBER_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
+    INLINE_XATTRS_FIELD_NUMBER: _ClassVar[int]
     inode: int
     parent: int
     mode: int
@@ -455,7 +460,8 @@ class UnnamedMade(_message.Message):
     stripe_size_bytes: int
     policy_number: int
     share: int
-    def __init__(self, inode: _Optional[int] = ..., parent: _Optional[int] = ..., mode: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., stripe_size_bytes: _Optional[int] = ..., policy_number: _Optional[int] = ..., share: _Optional[int] = ...) -> None: ...
+    inline_xattrs: bytes
+    def __init__(self, inode: _Optional[int] = ..., parent: _Optional[int] = ..., mode: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., stripe_size_bytes: _Optional[int] = ..., policy_number: _Optional[int] = ..., share: _Optional[int] = ..., inline_xattrs: _Optional[bytes] = ...) -> None: ...
 
 class EntryLinked(_message.Message):
     __slots__ = ("inode", "parent", "name")
@@ -496,7 +502,7 @@ class EntryRenamed(_message.Message):
     def __init__(self, parent: _Optional[int] = ..., name: _Optional[bytes] = ..., new_parent: _Optional[int] = ..., new_name: _Optional[bytes] = ..., inode: _Optional[int] = ..., replaced_inode: _Optional[int] = ..., exchange: _Optional[bool] = ...) -> None: ...
 
 class AttributesSet(_message.Message):
-    __slots__ = ("inode", "mode", "uid", "gid", "atime_ns", "mtime_ns", "ctime_ns")
+    __slots__ = ("inode", "mode", "uid", "gid", "atime_ns", "mtime_ns", "ctime_ns", "inline_xattrs")
     INODE_FIELD_NUMBER: _ClassVar[int]
     MODE_FIELD_NUMBER: _ClassVar[int]
     UID_FIELD_NUMBER: _ClassVar[int]
@@ -504,6 +510,7 @@ class AttributesSet(_message.Message):
     ATIME_NS_FIELD_NUMBER: _ClassVar[int]
     MTIME_NS_FIELD_NUMBER: _ClassVar[int]
     CTIME_NS_FIELD_NUMBER: _ClassVar[int]
+    INLINE_XATTRS_FIELD_NUMBER: _ClassVar[int]
     inode: int
     mode: int
     uid: int
@@ -511,7 +518,8 @@ class AttributesSet(_message.Message):
     atime_ns: int
     mtime_ns: int
     ctime_ns: int
-    def __init__(self, inode: _Optional[int] = ..., mode: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., atime_ns: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., ctime_ns: _Optional[int] = ...) -> None: ...
+    inline_xattrs: bytes
+    def __init__(self, inode: _Optional[int] = ..., mode: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., atime_ns: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., ctime_ns: _Optional[int] = ..., inline_xattrs: _Optional[bytes] = ...) -> None: ...
 
 class FlagsSet(_message.Message):
     __slots__ = ("inode", "flags")
@@ -676,6 +684,10 @@ class RangeCopied(_message.Message):
     def __init__(self, inode: _Optional[int] = ..., offset_bytes: _Optional[int] = ..., source: _Optional[int] = ..., source_offset_bytes: _Optional[int] = ..., length_bytes: _Optional[int] = ..., size_bytes: _Optional[int] = ..., mtime_ns: _Optional[int] = ...) -> None: ...
 
 class NewerProgramNeeded(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class InlineXattrsUsed(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 

@@ -46,7 +46,7 @@ class AttrReply(_message.Message):
     def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., sequence: _Optional[int] = ..., synced: _Optional[bool] = ..., page: _Optional[_Union[ReadDirReply, _Mapping]] = ...) -> None: ...
 
 class SetAttrRequest(_message.Message):
-    __slots__ = ("caller", "inode", "mode", "uid", "gid", "size_bytes", "atime_ns", "mtime_ns", "ctime_ns", "flags", "touch")
+    __slots__ = ("caller", "inode", "mode", "uid", "gid", "size_bytes", "atime_ns", "mtime_ns", "ctime_ns", "flags", "touch", "access_acl", "default_acl", "capability")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     MODE_FIELD_NUMBER: _ClassVar[int]
@@ -58,6 +58,9 @@ class SetAttrRequest(_message.Message):
     CTIME_NS_FIELD_NUMBER: _ClassVar[int]
     FLAGS_FIELD_NUMBER: _ClassVar[int]
     TOUCH_FIELD_NUMBER: _ClassVar[int]
+    ACCESS_ACL_FIELD_NUMBER: _ClassVar[int]
+    DEFAULT_ACL_FIELD_NUMBER: _ClassVar[int]
+    CAPABILITY_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     inode: int
     mode: int
@@ -69,10 +72,13 @@ class SetAttrRequest(_message.Message):
     ctime_ns: int
     flags: int
     touch: bool
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., mode: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., size_bytes: _Optional[int] = ..., atime_ns: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., ctime_ns: _Optional[int] = ..., flags: _Optional[int] = ..., touch: _Optional[bool] = ...) -> None: ...
+    access_acl: bytes
+    default_acl: bytes
+    capability: bytes
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., mode: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., size_bytes: _Optional[int] = ..., atime_ns: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., ctime_ns: _Optional[int] = ..., flags: _Optional[int] = ..., touch: _Optional[bool] = ..., access_acl: _Optional[bytes] = ..., default_acl: _Optional[bytes] = ..., capability: _Optional[bytes] = ...) -> None: ...
 
 class MakeNodeRequest(_message.Message):
-    __slots__ = ("caller", "parent", "name", "mode", "uid", "gid", "rdev", "target", "exclusive", "open", "unnamed")
+    __slots__ = ("caller", "parent", "name", "mode", "uid", "gid", "rdev", "target", "exclusive", "open", "unnamed", "masked_bits")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     PARENT_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -84,6 +90,7 @@ class MakeNodeRequest(_message.Message):
     EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
     OPEN_FIELD_NUMBER: _ClassVar[int]
     UNNAMED_FIELD_NUMBER: _ClassVar[int]
+    MASKED_BITS_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     parent: int
     name: bytes
@@ -95,23 +102,26 @@ class MakeNodeRequest(_message.Message):
     exclusive: bool
     open: bool
     unnamed: bool
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ..., mode: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., rdev: _Optional[int] = ..., target: _Optional[bytes] = ..., exclusive: _Optional[bool] = ..., open: _Optional[bool] = ..., unnamed: _Optional[bool] = ...) -> None: ...
+    masked_bits: int
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ..., mode: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., rdev: _Optional[int] = ..., target: _Optional[bytes] = ..., exclusive: _Optional[bool] = ..., open: _Optional[bool] = ..., unnamed: _Optional[bool] = ..., masked_bits: _Optional[int] = ...) -> None: ...
 
 class CreateRequest(_message.Message):
-    __slots__ = ("parent", "name", "mode", "uid", "gid", "flags")
+    __slots__ = ("parent", "name", "mode", "uid", "gid", "flags", "masked_bits")
     PARENT_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     MODE_FIELD_NUMBER: _ClassVar[int]
     UID_FIELD_NUMBER: _ClassVar[int]
     GID_FIELD_NUMBER: _ClassVar[int]
     FLAGS_FIELD_NUMBER: _ClassVar[int]
+    MASKED_BITS_FIELD_NUMBER: _ClassVar[int]
     parent: int
     name: bytes
     mode: int
     uid: int
     gid: int
     flags: int
-    def __init__(self, parent: _Optional[int] = ..., name: _Optional[bytes] = ..., mode: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., flags: _Optional[int] = ...) -> None: ...
+    masked_bits: int
+    def __init__(self, parent: _Optional[int] = ..., name: _Optional[bytes] = ..., mode: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., flags: _Optional[int] = ..., masked_bits: _Optional[int] = ...) -> None: ...
 
 class OpenRequest(_message.Message):
     __slots__ = ("inode", "flags")

@@ -29,7 +29,7 @@ class Policy(_message.Message):
     def __init__(self, k: _Optional[int] = ..., m: _Optional[int] = ..., chunk_size_bytes: _Optional[int] = ..., codec: _Optional[_Union[Codec, str]] = ...) -> None: ...
 
 class Attributes(_message.Message):
-    __slots__ = ("inode", "mode", "nlink", "uid", "gid", "rdev", "size_bytes", "allocated_bytes", "atime_ns", "mtime_ns", "ctime_ns", "change", "stripe_size_bytes", "birth_ns", "share", "flags", "policy")
+    __slots__ = ("inode", "mode", "nlink", "uid", "gid", "rdev", "size_bytes", "allocated_bytes", "atime_ns", "mtime_ns", "ctime_ns", "change", "stripe_size_bytes", "birth_ns", "share", "flags", "policy", "inline_xattrs")
     INODE_FIELD_NUMBER: _ClassVar[int]
     MODE_FIELD_NUMBER: _ClassVar[int]
     NLINK_FIELD_NUMBER: _ClassVar[int]
@@ -47,6 +47,7 @@ class Attributes(_message.Message):
     SHARE_FIELD_NUMBER: _ClassVar[int]
     FLAGS_FIELD_NUMBER: _ClassVar[int]
     POLICY_FIELD_NUMBER: _ClassVar[int]
+    INLINE_XATTRS_FIELD_NUMBER: _ClassVar[int]
     inode: int
     mode: int
     nlink: int
@@ -64,7 +65,8 @@ class Attributes(_message.Message):
     share: int
     flags: int
     policy: int
-    def __init__(self, inode: _Optional[int] = ..., mode: _Optional[int] = ..., nlink: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., rdev: _Optional[int] = ..., size_bytes: _Optional[int] = ..., allocated_bytes: _Optional[int] = ..., atime_ns: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., ctime_ns: _Optional[int] = ..., change: _Optional[int] = ..., stripe_size_bytes: _Optional[int] = ..., birth_ns: _Optional[int] = ..., share: _Optional[int] = ..., flags: _Optional[int] = ..., policy: _Optional[int] = ...) -> None: ...
+    inline_xattrs: bytes
+    def __init__(self, inode: _Optional[int] = ..., mode: _Optional[int] = ..., nlink: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., rdev: _Optional[int] = ..., size_bytes: _Optional[int] = ..., allocated_bytes: _Optional[int] = ..., atime_ns: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., ctime_ns: _Optional[int] = ..., change: _Optional[int] = ..., stripe_size_bytes: _Optional[int] = ..., birth_ns: _Optional[int] = ..., share: _Optional[int] = ..., flags: _Optional[int] = ..., policy: _Optional[int] = ..., inline_xattrs: _Optional[bytes] = ...) -> None: ...
 
 class Stripe(_message.Message):
     __slots__ = ("index", "stripe_id", "codec", "k", "m", "chunk_length_bytes", "length_bytes", "valid_bytes", "disks", "holes", "policy", "file", "capability", "seal", "compressed_bytes")

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from fastapi import APIRouter, Response
 
 from wormfs.core.auth.access import Permission
+from wormfs.core.auth.acls import mode_without_acl
 from wormfs.core.errors import NotDirectoryError, StaleError, UnavailableError, WormError
 from wormfs.core.escaping import name_text
 from wormfs.core.times import unpack_time
@@ -116,7 +117,7 @@ def _cutting_off() -> Iterator[None]:
 
 def _header(path: bytes, found: Attributes, target: bytes = b"") -> bytes:
     member = tarfile.TarInfo(path.decode("utf-8", "surrogateescape"))
-    member.type, member.mode = _TYPES[stat.S_IFMT(found.mode)], found.mode & 0o777
+    member.type, member.mode = _TYPES[stat.S_IFMT(found.mode)], mode_without_acl(found) & 0o777
     member.uid, member.gid, member.mtime = found.uid, found.gid, unpack_time(found.mtime_ns) // 10**9
     member.size = found.size_bytes if member.isreg() else 0
     member.linkname = target.decode("utf-8", "surrogateescape")

@@ -18,7 +18,7 @@ from wormfs.core.model.snapshot_inodes import LIST_NAME
 from wormfs.core.namespace.conditions import Condition
 from wormfs.fs.tree import Tree, clean_path
 from wormfs.fs.trees.transfers import copy_for_other
-from wormfs.fs.uploads import Upload
+from wormfs.fs.uploads import UMASK, Upload
 from wormfs.web.api.callers import Caller, Parts
 from wormfs.web.files.entries import FileEntry, entry_of
 from wormfs.web.files.places import VisitorPath, VisitorPaths, split_path
@@ -108,9 +108,9 @@ async def make_directory(body: NewDirectory, caller: Caller, services: Parts) ->
     person = await caller.admit(Permission.WRITE, "make a directory")
     async with services.places.at(person, body.path) as place:
         if body.parents:
-            await place.files.make_directories(place.path, 0o755)
+            await place.files.make_directories(place.path, 0o777, umask=UMASK)
         else:
-            await place.files.make(await place.entry(), stat.S_IFDIR | 0o755)
+            await place.files.make(await place.entry(), stat.S_IFDIR | 0o777, umask=UMASK)
         await place.sync()
 
 

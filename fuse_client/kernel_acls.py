@@ -1,0 +1,126 @@
+"""Answers the kernel's requests for ACLs and file capabilities, and keeps its cache of ACLs correct.
+
+That cache has no timeout. The kernel drops an inode's ACLs at an invalidation, when it revalidates the name,
+and when a permission check finds the attributes expired. It does not when stat(2) renews the attributes. But
+after a lease has expired, no recall tells of a new ACL. So the mount remembers what it has told the kernel.
+While that is outdated the kernel may not cache the attributes, and each permission check asks again.
+"""
+
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING
+
+import trio
+
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.lru import LruDict
+from wormfs.core.model.inline_xattrs import CAPABILITY
+from wormfs.core.namespace.xattrs import inline_values
+from wormfs.rpc.v1.types_pb2 import Attributes
+
+if TYPE_CHECKING:
+    from wormfs.client.filesystem import Entry, FileSystem
+
+TOLD_MAX = 100_000
+PLAIN_MAX = 4096
+_TAKEN_S = 0.25
+"""An invalidation makes the kernel discard attributes that it has not processed yet, so it waits so long."""
+
+
+def _acls_of(has: Attributes) -> object:
+    return has.inline_xattrs and (has.inline_xattrs, has.mode)
+
+
+class KernelAcls:
+    """What one mount has told its kernel about ACLs."""
+
+    def __init__(self, drop_attributes: Callable[[int], None]) -> None:
+        """`drop_attributes(inode)` drops the inode's ACLs from the kernel, too."""
+        self._drop_attributes = drop_attributes
+        self.told = LruDict[int, object](TOLD_MAX)
+        """The ACLs that the kernel may cache; None: they are outdated, and will be dropped."""
+        # Until when an inode has no inline attributes. The kernel asks right after a lookup, whose reply the
+        # client does not keep. 0: this mount has set some, so a reply that was under way may be old.
+        self._plain_until_s = LruDict[int, float](PLAIN_MAX)
+        self._timers: dict[int, trio.CancelScope] = {}
+
+    def known_value(self, filesystem: "FileSystem", inode: int, name: bytes) -> bytes | None:
+        """An inline attribute for the kernel; empty if there is none. None: the master must be asked."""
+        state = filesystem.inodes.states.get(inode)
+        if state is not None and name == CAPABILITY:
+            # Asked before each write. An old "none" does no harm: the commit removes capabilities, too.
+            has = state.attributes
+            if not has.inline_xattrs or name not in inline_values(has):
+                return b""
+        if (entry := filesystem.known_attributes(inode)) is not None:
+            return self.value(entry, name)
+        left_s = self._plain_until_s.get(inode, 0.0) - trio.current_time()
+        if left_s <= 0:
+            return None
+        if name != CAPABILITY:
+            self._tell(inode, b"", left_s)
+        return b""
+
+    def value(self, entry: "Entry", name: bytes) -> bytes:
+        """As `known_value`, from current attributes."""
+        has = entry.attributes
+        if name != CAPABILITY:
+            self._tell(has.inode, _acls_of(has), entry.cache_s)
+        return has.inline_xattrs and inline_values(has).get(name, b"")
+
+    def shown(self, entry: "Entry") -> None:
+        """The kernel gets attributes that the client may not keep."""
+        has = entry.attributes
+        if not has.inline_xattrs and self._plain_until_s.get(has.inode) != 0:
+            self._plain_until_s.put(has.inode, trio.current_time() + entry.cache_s)
+
+    def are_outdated(self, has: Attributes) -> bool:
+        """Whether the kernel may cache other ACLs than these attributes have."""
+        return has.inode in self.told and self._differs(has.inode, _acls_of(has))
+
+    def setting(self, inode: int) -> None:
+        """This mount sets an inline attribute."""
+        self._plain_until_s.put(inode, 0)
+
+    def expired(self, inodes: Iterable[int]) -> None:
+        """The mount gives up the read leases of these inodes."""
+        for inode in filter(self._plain_until_s.get, inodes):
+            del self._plain_until_s[inode]
+
+    def dropped(self, inode: int) -> None:
+        """The kernel drops an inode's ACLs."""
+        self.told.pop(inode, None)
+        self.expired((inode,))
+        if inode in self._timers:
+            self._timers.pop(inode).cancel()
+
+    def _tell(self, inode: int, acls: object, cache_s: float) -> None:
+        if inode in self.told:
+            self._differs(inode, acls)
+            return
+        if len(self.told) >= TOLD_MAX:
+            self._drop(next(iter(self.told)))
+        self.told[inode] = acls
+        if inode == ROOT_INODE:  # it has no name to revalidate, so getfacl(1) would show the old ACL
+            self._drop_later(inode, max(cache_s, _TAKEN_S))
+
+    def _differs(self, inode: int, acls: object) -> bool:
+        told = self.told[inode]
+        if told is not None and told != acls:
+            self.told[inode] = None
+            self._drop_later(inode, _TAKEN_S)
+        return told != acls
+
+    def _drop(self, inode: int) -> None:
+        self.dropped(inode)
+        self._drop_attributes(inode)
+
+    def _drop_later(self, inode: int, wait_s: float) -> None:
+        async def run() -> None:
+            with scope:
+                await trio.sleep(wait_s)
+                self._drop(inode)
+
+        if inode in self._timers:
+            self._timers[inode].cancel()
+        scope = self._timers[inode] = trio.CancelScope()
+        trio.lowlevel.spawn_system_task(run)

@@ -1,0 +1,44 @@
+"""The kernel caches ACLs without a timeout. A change must count although no recall tells of it."""
+
+import os
+
+import pytest
+
+from tests.acls import ACCESS, ANNA, BERT, TEAM, acl, may_read
+from tests.harness import wait_until
+from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.namespace.xattrs import set_inline
+
+WITHOUT_BERT = acl(f"u::rwx,u:{BERT}:,g::rx,m::rwx,o::rx")
+
+
+@pytest.mark.parametrize("before", [b"", TEAM], ids=["none", "another"])
+async def test_stat_does_not_prolong_an_old_acl(mounting, before):
+    async with mounting(MemoryFileSystem(cache_s=0)) as mounted:  # each lease has expired at once
+        await mounted.call((mounted.point / "d").mkdir)
+        has = (await mounted.filesystem.lookup(ROOT_INODE, b"d")).attributes
+        has.mode, has.inline_xattrs = set_inline(has.mode, b"", before)
+        directory = await mounted.call(os.open, mounted.point / "d", os.O_PATH)
+
+        def readers():
+            os.fstat(directory)
+            return [uid for uid in (BERT, ANNA) if may_read(".", uid, dir_fd=directory)]
+
+        try:
+            assert await mounted.call(readers) == [BERT, ANNA]
+            has.mode, has.inline_xattrs = set_inline(has.mode, b"", WITHOUT_BERT)
+            mounted.filesystem.cache_s = 3600
+            assert await mounted.call(readers) == [ANNA]
+        finally:
+            await mounted.call(os.close, directory)
+
+
+async def test_the_root_has_no_name_to_expire_but_shows_a_new_acl(mounting):
+    async with mounting(MemoryFileSystem(cache_s=0)) as mounted:
+        has = (await mounted.filesystem.getattr(ROOT_INODE)).attributes
+        for value in (TEAM, WITHOUT_BERT):
+            has.mode, has.inline_xattrs = set_inline(has.mode, b"", value)
+            await mounted.call(
+                wait_until, lambda new=value: os.getxattr(mounted.point, ACCESS) == new, "it shows"
+            )
