@@ -29,6 +29,7 @@ help:
 	@echo 'make bench-costs  processor time, syncs, inodes and failover on three servers, beside MooseFS (root)'
 	@echo 'make bench-library  reads through the Python library, beside a mount (root)'
 	@echo 'make bench-page  how soon the web page of 30 nodes can be used (root)'
+	@echo 'make bench-stay  200 upgrades and 200 kills of a mount under PostgreSQL, a build and fsx (root)'
 	@echo 'make bench-heal  how fast a wiped disk heals under load, beside GlusterFS and MooseFS (root)'
 	@echo 'make bench-scale  costs as files, mounts, nodes and threads grow: JSON, tables, plots (root)'
 	@echo 'make bench-etcd  metadata of many servers, beside JuiceFS on the same etcd members (root)'
@@ -96,7 +97,7 @@ sim-year: setup
 sim: setup
 	@$(python) -m wormfs.sim $(SIM)
 
-.PHONY: storm bench-heal bench-costs bench-library
+.PHONY: storm bench-heal bench-stay bench-costs bench-library
 storm: setup
 	@$(python) -m tests.storm $(STORM)
 
@@ -117,6 +118,9 @@ bench-library: setup
 
 bench-heal: setup
 	@$(python) -m benches.heal $(BENCH)
+
+bench-stay: setup
+	@$(python) -m benches.stay $(BENCH)
 
 bench-scale: setup
 	@$(python) -m benches.scale $(BENCH)

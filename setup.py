@@ -37,7 +37,7 @@ requirements, extensions = settings["dependency-groups"]["runtime"], []
 if can_compile():
     extensions.append(Extension("wormfs.rpc.native_records", ["wormfs/rpc/native_records.c"]))
 if can_compile() and (flags := fuse_flags()) is not None:
-    sources = ["fuse_client/native/requests.c", "fuse_client/native/replies.c"]
+    sources = [f"fuse_client/native/{name}.c" for name in ("requests", "replies", "journal")]
     extensions.append(Extension("fuse_client.native.requests", sources, extra_compile_args=flags))
     requirements += settings["project"]["optional-dependencies"]["mount"]
 else:

@@ -12,13 +12,16 @@ import pyfuse3
 
 from fuse_client import libfuse
 from fuse_client.handlers import MountOperations
+from fuse_client.syncfs import block_device
 from wormfs.core.errors import InvalidError
-from wormfs.system.mounts import find_kernel_mount
+from wormfs.system.mounts import connection_folder, find_kernel_mount
 
 _log = logging.getLogger(__name__)
 _READ_AHEAD_KB = 4096
 _MAX_BACKGROUND = 64  # asynchronous requests (readahead, mmap write-back) the kernel keeps in flight
 _CONGESTION = 48
+BLOCK_FLAG = "blkdev"
+"""Makes a mount of the type fuseblk (syncfs.py)."""
 _UNKNOWN_TO_LIBFUSE = {"nodiratime"}  # the mount keeps access times itself: reads.py
 
 
@@ -53,7 +56,10 @@ def attach(
     operations: MountOperations, point: Path, *, source: str, read_only: bool, flags: Collection[str] = ()
 ) -> None:
     """Mount. Raises InvalidError with libfuse's own reason."""
-    with _captured_stderr() as reasons:
+    with (
+        block_device(source) if BLOCK_FLAG in flags else contextlib.nullcontext(),
+        _captured_stderr() as reasons,
+    ):
         try:
             pyfuse3.init(operations, str(point), mount_options(source, read_only=read_only, flags=flags))
         except RuntimeError as error:
@@ -89,8 +95,11 @@ def tune(point: Path) -> None:
     mount = find_kernel_mount(point)
     if mount is None:
         return
-    connection = Path("/sys/fs/fuse/connections", mount.device.partition(":")[2])
-    _set(Path("/sys/class/bdi", mount.device, "read_ahead_kb"), _READ_AHEAD_KB)
+    connection = connection_folder(mount.device)
+    _set(
+        Path("/sys/class/bdi", mount.device + "-fuseblk" * mount.has_block_device, "read_ahead_kb"),
+        _READ_AHEAD_KB,
+    )
     _set(connection / "max_background", _MAX_BACKGROUND)
     _set(connection / "congestion_threshold", _CONGESTION)
 

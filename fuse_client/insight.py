@@ -9,6 +9,7 @@ from typing import NoReturn
 import trio
 
 from fuse_client import counters
+from fuse_client.supervised import Supervised
 from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import ConfigError
 from wormfs.core.repeats import RepeatFilter
@@ -31,7 +32,15 @@ _SETTLED_S = 60.0
 class Insight:
     """Of one mount. `settings`: a dataclass, for bug reports."""
 
-    def __init__(self, filesystem: FileSystem, point: Path, metrics: MetricsConfig, settings: object) -> None:
+    def __init__(
+        self,
+        filesystem: FileSystem,
+        point: Path,
+        metrics: MetricsConfig,
+        settings: object,
+        supervised: Supervised | None = None,
+    ) -> None:
+        self._supervised = supervised
         self._filesystem = filesystem
         self._point = point
         self._config = metrics
@@ -78,6 +87,18 @@ class Insight:
         page.gauge(
             "mount_unsaved_bytes", "Bytes that wait for write-back.", filesystem.write_back.dirty_bytes
         )
+        own = self._supervised
+        page.gauge(
+            "mount_supervised",
+            "1 if another process would take over after a crash.",
+            bool(own and own.is_protected),
+        )
+        for name, text, count in (
+            ("upgrades", "Upgrades of the running mount.", own.history.upgrades if own else 0),
+            ("crashes", "Mount processes that were killed or failed.", own.history.crashes if own else 0),
+            ("lost_files", "Files that lost dirty data in such a crash.", own.lost_files if own else 0),
+        ):
+            page.counter(f"mount_{name}_total", text, count)
         return page.text()
 
     async def _profile(self) -> bytes:

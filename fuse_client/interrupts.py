@@ -15,13 +15,14 @@ kernel discards the handler's reply, so the reply must not count as a lookup or 
 import errno
 import signal
 from collections.abc import Callable
+from contextvars import ContextVar
 from pathlib import Path
 
 import trio
 from pyfuse3 import FUSEError
 
 from fuse_client import native
-from fuse_client.opcodes import CHANGES
+from fuse_client.opcodes import CHANGES, RESENT
 
 END_AFTER_S = 1.0
 _FIRST_LOOK_S = 0.02  # most calls have ended by then
@@ -31,14 +32,22 @@ _ENDING = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM)
 # The request that each pyfuse3 worker handles: `unique`, the caller's thread id, the opcode.
 _running: dict[trio.lowlevel.Task, tuple[int, int, int]] = {}
 _abandoned: set[trio.lowlevel.Task] = set()  # workers whose request was answered with EINTR
+task_request = ContextVar("task_request", default=0)  # `unique` of the request that a task handles
 
 
 def begin() -> trio.lowlevel.Task:
     """Note which request the current worker handles. Call this before the handler's first await."""
     task = trio.lowlevel.current_task()
     if native.requests is not None:
-        _running[task] = native.requests.caller()
+        request = _running[task] = native.requests.caller()
+        if request[0]:  # else pyfuse3 calls a second handler for the same request
+            task_request.set(request[0])
     return task
+
+
+def current_request() -> int:
+    """The number of the request that the caller works for. It stays the same if the request is sent again."""
+    return 0 if native.requests is None else native.requests.offered() or task_request.get() & ~RESENT
 
 
 def end(task: trio.lowlevel.Task) -> None:

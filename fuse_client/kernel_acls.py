@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from wormfs.client.journal.records import Journal, Kind, Marks
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.lru import LruDict
 from wormfs.core.model.inline_xattrs import CAPABILITY
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
 
 TOLD_MAX = 100_000
 PLAIN_MAX = 4096
+_DROPS_AT_ONCE = 256
 _TAKEN_S = 0.25
 """An invalidation makes the kernel discard attributes that it has not processed yet, so it waits so long."""
 
@@ -42,6 +44,18 @@ class KernelAcls:
         # client does not keep. 0: this mount has set some, so a reply that was under way may be old.
         self._plain_until_s = LruDict[int, float](PLAIN_MAX)
         self._timers: dict[int, trio.CancelScope] = {}
+        self._marks = Marks(Kind.ACL)
+
+    def keep_in(self, journal: Journal) -> None:
+        """Use the journal from now on. All that earlier processes have told counts as outdated."""
+        self.told.update(dict.fromkeys(self._marks.keep_in(journal)))
+
+    async def drop_outdated(self) -> None:
+        """After a takeover: have the kernel drop the ACLs of earlier processes."""
+        for count, inode in enumerate([inode for inode, acls in self.told.items() if acls is None]):
+            if count % _DROPS_AT_ONCE == 0:
+                await trio.lowlevel.checkpoint()
+            self._drop(inode)
 
     def known_value(self, filesystem: "FileSystem", inode: int, name: bytes) -> bytes | None:
         """An inline attribute for the kernel; empty if there is none. None: the master must be asked."""
@@ -89,6 +103,7 @@ class KernelAcls:
     def dropped(self, inode: int) -> None:
         """The kernel drops an inode's ACLs."""
         self.told.pop(inode, None)
+        self._marks.discard(inode)
         self.expired((inode,))
         if inode in self._timers:
             self._timers.pop(inode).cancel()
@@ -100,6 +115,7 @@ class KernelAcls:
         if len(self.told) >= TOLD_MAX:
             self._drop(next(iter(self.told)))
         self.told[inode] = acls
+        self._marks.add((inode,))
         if inode == ROOT_INODE:  # it has no name to revalidate, so getfacl(1) would show the old ACL
             self._drop_later(inode, max(cache_s, _TAKEN_S))
 
@@ -111,8 +127,8 @@ class KernelAcls:
         return told != acls
 
     def _drop(self, inode: int) -> None:
-        self.dropped(inode)
         self._drop_attributes(inode)
+        self.dropped(inode)
 
     def _drop_later(self, inode: int, wait_s: float) -> None:
         async def run() -> None:

@@ -75,6 +75,11 @@ class MountKernelCache:
         if before is not None and not any(each.borrowed_tokens for each in limiters):
             before.close()
 
+    def has_inode(self, inode: int) -> bool:
+        """Ask the kernel whether it has an inode. This drops the inode's attributes."""
+        notifier = self._notifier
+        return notifier is not None and _notified(partial(notifier.invalidate_inode, inode, data=False))
+
     def is_heard(self) -> bool:
         """Whether the program whose request the current task handles still waits for the reply."""
         return interrupts.is_heard()

@@ -33,9 +33,14 @@ _NOTHING_CACHED = frozenset(
 )
 
 
+def kernel_version() -> tuple[int, ...]:
+    """The first two numbers of the kernel's release."""
+    return tuple(map(int, re.findall(r"\d+", os.uname().release)[:2]))
+
+
 def can_expire() -> bool:
     """Whether this kernel can mark a name as expired without dropping it."""
-    return tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) >= _EXPIRE_ONLY_FROM
+    return kernel_version() >= _EXPIRE_ONLY_FROM
 
 
 class KernelNotifier:

@@ -2,6 +2,9 @@
 
 from enum import IntEnum
 
+RESENT = 1 << 63
+"""FUSE_UNIQUE_RESEND: the kernel sets this bit in the number of a request that it sends again."""
+
 
 class Opcode(IntEnum):
     """The kernel's requests: enum fuse_opcode in linux/fuse.h."""

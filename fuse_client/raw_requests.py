@@ -209,6 +209,7 @@ class _Receiver:
 
     async def _answer(self, handler: Handler, request: RawRequest, scope: trio.CancelScope) -> None:
         body, error = b"", errno.EINTR
+        interrupts.task_request.set(request.unique)
         trace = counters.profile.begin() if hops.listener else None
         began_s = perf_counter()
         try:

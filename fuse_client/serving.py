@@ -5,7 +5,6 @@ requests, written bytes are committed and made durable within a deadline, the pr
 """
 
 import contextlib
-import ctypes
 import logging
 import math
 import os
@@ -33,6 +32,8 @@ from fuse_client.notify import KernelNotifier, find_fuse_descriptor
 from fuse_client.quick_answers import QuickAnswers
 from fuse_client.quick_changes import QuickChanges
 from fuse_client.quick_listings import QuickListings
+from fuse_client.supervised import Supervised
+from fuse_client.syncfs import SyncHandlers
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.options import ClientOptions
@@ -41,7 +42,8 @@ from wormfs.client.tls_migration import follow_closing
 from wormfs.core.errors import DeadlineError, UnavailableError, WormError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.settings.metrics import MetricsConfig
-from wormfs.system.mounts import find_kernel_mount, unmount
+from wormfs.system.mount_channel import Message, Word
+from wormfs.system.mounts import KernelMount, find_kernel_mount, unmount, write_back_pages
 from wormfs.system.service_manager import tell_stopping
 
 _log = logging.getLogger(__name__)
@@ -73,28 +75,36 @@ class MountSettings:
     """The limit for writing back after the unmount. Then the process ends in any case."""
 
 
-async def serve_mount(settings: MountSettings, on_ready: Callable[[], None]) -> None:
+async def serve_mount(
+    settings: MountSettings, on_ready: Callable[[], None], supervised: Supervised | None = None
+) -> None:
     """Mount, and serve until the mount point is unmounted, or until SIGTERM or SIGINT.
 
     `on_ready` is called when the mount is usable. Raises WormError when it cannot be mounted, or
     when not everything could be written back.
     """
-    device.check_device()
+    successor = supervised if supervised and supervised.takes_over else None
+    if successor is None:
+        device.check_device()
     tables = KernelTables()
     root = ShareRoot(settings.share)
     kernel = MountKernelCache(tables, settings.point)
     label = f"{os.uname().nodename}:{os.getpid()}:{settings.point}"
     phase = f"no node of the cluster {','.join(settings.cluster)} answered within {settings.connect_s:.0f} s"
     with _watchdog(settings.stop_s + _GRACE_S) as stopping, trio.CancelScope() as scope:
-        scope.deadline = trio.current_time() + settings.connect_s
+        scope.deadline = (
+            math.inf if successor else trio.current_time() + settings.connect_s
+        )  # else the supervisor has one
         async with open_filesystem(
             settings.cluster,
             label=label,
             options=settings.options,
             kernel=kernel,
             root=root,
+            prepare=partial(supervised.prepare, tables, kernel) if supervised else None,
         ) as filesystem:
-            await filesystem.getattr(ROOT_INODE)
+            if successor is None:
+                await filesystem.getattr(ROOT_INODE)
             scope.deadline = math.inf
             operations = MountOperations(
                 filesystem,
@@ -105,15 +115,17 @@ async def serve_mount(settings: MountSettings, on_ready: Callable[[], None]) -> 
             )
             device.attach(
                 operations,
-                settings.point,
+                Path(f"/dev/fd/{successor.device}") if successor else settings.point,
                 source=f"wormfs:{settings.cluster[0]}{f'#{root.name}' if root.name else ''}",
                 read_only=settings.read_only or root.read_only,
                 flags=settings.flags,
             )
+            if successor is not None:
+                await successor.resume(filesystem)
             try:
                 handlers = _raw_handlers(filesystem, tables, kernel, operations, settings.options)
-                maintenance = partial(_maintenance, filesystem, settings)
-                await _serve(settings.point, kernel, on_ready, handlers, maintenance)
+                maintenance = partial(_maintenance, filesystem, settings, supervised)
+                await _serve(settings.point, kernel, on_ready, handlers, maintenance, supervised)
                 failure: Exception | None = None
             except Exception as error:  # written bytes are flushed below all the same
                 failure = error
@@ -145,6 +157,7 @@ def _raw_handlers(
         HoleHandlers(filesystem, tables, kernel),
         LockHandlers(filesystem.locks, filesystem.pages, tables),
         InodeHandlers(filesystem, tables, operations.sizes),
+        SyncHandlers(filesystem),
     ]
     if options.request_reader and native.requests is not None:
         handlers += [kind(filesystem, tables, operations) for kind in (QuickAnswers, QuickListings)]
@@ -153,12 +166,16 @@ def _raw_handlers(
     return handlers
 
 
-async def _maintenance(filesystem: FileSystem, settings: MountSettings) -> None:
+async def _maintenance(
+    filesystem: FileSystem, settings: MountSettings, supervised: Supervised | None
+) -> None:
     """Until cancelled: get an identity when the cluster is about to be closed, renew it, serve metrics."""
     peers = filesystem.peers
     async with trio.open_nursery() as nursery:
         nursery.start_soon(follow_closing, peers, settings.identity_folders)
-        nursery.start_soon(Insight(filesystem, settings.point, settings.metrics, settings).run)
+        nursery.start_soon(Insight(filesystem, settings.point, settings.metrics, settings, supervised).run)
+        if supervised is not None:
+            nursery.start_soon(supervised.run, filesystem)
         nursery.start_soon(keep_renewed, peers.addresses)
 
 
@@ -176,13 +193,20 @@ async def _serve(
     on_ready: Callable[[], None],
     raw_handlers: Sequence[object] = (),
     meanwhile: Callable[[], Awaitable[object]] = trio.sleep_forever,
+    supervised: Supervised | None = None,
 ) -> None:
     """Answer the kernel until the mount ends. The mount point is free afterwards, in any case."""
     mount = find_kernel_mount(point)
+    takes_over = supervised is not None and supervised.takes_over
+    if mount is not None and supervised is not None and takes_over and not supervised.serves(mount):
+        mount = None
     try:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(_stop_on_signal, point, nursery.cancel_scope)
-            nursery.start_soon(_announce, point, kernel, on_ready)
+            await nursery.start(_stop_on_signal, mount, nursery.cancel_scope)
+            if takes_over:
+                on_ready()
+            else:
+                nursery.start_soon(_announce, point, kernel, on_ready)
             nursery.start_soon(meanwhile)
             raw_requests.install(raw_handlers, nursery)
             await pyfuse3.main(min_tasks=_WORKERS_IDLE, max_tasks=_WORKERS_MAX)
@@ -193,7 +217,9 @@ async def _serve(
     finally:
         if mount is not None and find_kernel_mount(point) == mount:
             with contextlib.suppress(WormError):
-                unmount(point, lazy=True)
+                unmount(point, lazy=True, force=mount.has_block_device)
+        if supervised is not None:
+            supervised.channel.send(Message(Word.ENDING))
         kernel.attach(None)
         pyfuse3.close(unmount=False)  # requests without a reply get an error now
 
@@ -210,12 +236,16 @@ async def _announce(point: Path, kernel: MountKernelCache, on_ready: Callable[[]
     on_ready()
 
 
-async def _stop_on_signal(point: Path, serving: trio.CancelScope) -> None:
+async def _stop_on_signal(
+    mount: KernelMount | None, serving: trio.CancelScope, *, task_status: trio.TaskStatus[None]
+) -> None:
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
+        task_status.started()
         async for number in signals:
-            _log.info("%s: unmounting %s", signal.Signals(number).name, point)
+            _log.info("%s: unmounting %s", signal.Signals(number).name, mount.point if mount else "it")
             break
-        await _detach(point)
+        if mount is not None and find_kernel_mount(mount.point) == mount:
+            await _detach(mount.point)
         pyfuse3.terminate()  # for programs that still have files open here
         await trio.sleep(_LAST_ANSWERS_S)
         _log.warning("requests that are still without an answer are given up")
@@ -224,7 +254,7 @@ async def _stop_on_signal(point: Path, serving: trio.CancelScope) -> None:
 
 async def _detach(point: Path) -> None:
     """Make the kernel write back pages changed through mmap, then unmount lazily."""
-    for step in (_hand_over_pages, _unmount_lazily):
+    for step in (write_back_pages, _unmount_lazily):
         with trio.move_on_after(_DETACH_S) as waiting:
             try:
                 await trio.to_thread.run_sync(step, point, abandon_on_cancel=True)
@@ -232,14 +262,6 @@ async def _detach(point: Path) -> None:
                 _log.warning("%s: %s", point, error)
         if waiting.cancelled_caught:
             _log.warning("the kernel is not done with %s after %.0f s; going on", point, _DETACH_S)
-
-
-def _hand_over_pages(point: Path) -> None:
-    descriptor = os.open(point, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        ctypes.CDLL(None).syncfs(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def _unmount_lazily(point: Path) -> None:

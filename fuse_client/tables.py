@@ -1,7 +1,7 @@
 """What the kernel holds of one mount: known inodes, open files and directories, locked inodes."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from time import monotonic
 from types import TracebackType
@@ -12,10 +12,12 @@ import trio
 from fuse_client.given_names import GivenNames
 from fuse_client.packed_counts import PackedCounts
 from wormfs.client.content.entries import DirPage, Handle
+from wormfs.client.journal.records import Journal, Kind, Record
 from wormfs.core.errors import BadHandleError
 from wormfs.core.limits import ROOT_INODE
 
-_Open = TypeVar("_Open")
+_Open = TypeVar("_Open", "OpenFile", "OpenDirectory")
+_TAKE_SET_ID = 1 << 32  # in the journal, above the open flags
 LOOSE_COUNTS = 20_000
 """Lookup counts are packed after so many new inodes. A kernel with free memory keeps millions of inodes."""
 RECENT_S = 0.25
@@ -29,9 +31,14 @@ class LookupCounts:
         self._counts: Counter[int] = Counter()
         self._packed = PackedCounts()  # an inode's count is the sum of both
         self._pack_above = LOOSE_COUNTS
+        self.ask_kernel: Callable[[int], bool] | None = None
+        """After a takeover: whether the kernel has an inode. The counts lack earlier lookups."""
+        self._doubtful = RecentLookups()
 
     def __contains__(self, inode: int) -> bool:
-        return inode == ROOT_INODE or inode in self._counts or inode in self._packed
+        if inode == ROOT_INODE or inode in self._counts or inode in self._packed:
+            return True
+        return self.ask_kernel is not None and (self.ask_kernel(inode) or self._doubtful.has_any((inode,)))
 
     def __len__(self) -> int:
         return len(self._packed) + sum(inode not in self._packed for inode in self._counts)
@@ -59,8 +66,10 @@ class LookupCounts:
             known = self._counts.pop(inode, 0) + self._packed.pop(inode)
             if known > count:
                 self._counts[inode] = known - count
-            elif known:
+            elif known or self.ask_kernel is not None:
                 gone.append(inode)
+                if 0 < known < count:  # the kernel may mean older lookups, and not have seen our reply yet
+                    self._doubtful.add(inode)
         return gone
 
 
@@ -90,6 +99,17 @@ class OpenTable(Generic[_Open]):
     def __init__(self) -> None:
         self._open: dict[int, _Open] = {}
         self._next = 1
+        self._journal: Journal | None = None
+
+    def keep_in(self, journal: Journal, left: Iterable[tuple[Record, _Open]]) -> None:
+        """Use the journal from now on. `left`: what earlier processes have opened."""
+        self._journal = journal
+        self._next = journal.first_number + 1
+        self._open.update({record.key: opened for record, opened in left})
+
+    def has(self, number: int) -> bool:
+        """Whether something is open under this number."""
+        return number in self._open
 
     def __iter__(self) -> Iterator[_Open]:
         return iter(self._open.values())
@@ -102,6 +122,8 @@ class OpenTable(Generic[_Open]):
         number = self._next
         self._next += 1
         self._open[number] = opened
+        if self._journal is not None:
+            opened.keep_in(self._journal, number)
         return number
 
     def get(self, number: int) -> _Open:
@@ -115,6 +137,8 @@ class OpenTable(Generic[_Open]):
         """Remove a file or directory that was closed. Raises BadHandleError if it was not open."""
         opened = self.get(number)
         del self._open[number]
+        if self._journal is not None:
+            self._journal.drop(opened.slot, *opened.later_slots)
         return opened
 
 
@@ -132,6 +156,22 @@ class OpenFile:
     was_cached: bool = False  # the kernel had its pages when it was opened
     was_read: bool = False
     sought_bytes: int = -1  # the result of the last SEEK_DATA or SEEK_HOLE; the next one often starts there
+    slot: int = 0  # in the journal
+    later_slots = ()
+
+    def keep_in(self, journal: Journal, number: int) -> None:
+        """Add the file to the journal."""
+        handle = self.handle
+        handle.number = number
+        flags = handle.flags | _TAKE_SET_ID if self.take_set_id else handle.flags
+        attributes = handle.state.attributes.SerializeToString()
+        self.slot = journal.keep(Kind.FILE, number, flags, journal.current_request(), attributes)
+
+    @classmethod
+    def restored(cls, record: Record, handle: Handle) -> "OpenFile":
+        """The open file of an earlier process."""
+        handle.flags &= ~_TAKE_SET_ID
+        return cls(handle, bool(record.value & _TAKE_SET_ID), slot=record.slot)
 
 
 @dataclass(slots=True)
@@ -153,6 +193,29 @@ class OpenDirectory:
     fetching: bool = False  # the page is on its way
     stale_inodes: set[int] = field(default_factory=set)  # changed or recalled since it was asked for
     stale_names: set[bytes] = field(default_factory=set)
+    journal: Journal | None = None
+    number: int = 0
+    slot: int = 0  # in the journal
+    later_slots: list[int] = field(default_factory=list)  # of `names`
+
+    def keep_in(self, journal: Journal, number: int) -> None:
+        """Add the directory to the journal, and from now on the names that it gives."""
+        self.journal, self.number = journal, number
+        self.slot = journal.keep(Kind.DIRECTORY, number, self.inode, journal.current_request(), b"")
+
+    @classmethod
+    def restored(cls, journal: Journal, records: list[Record]) -> list[tuple[Record, "OpenDirectory"]]:
+        """The open directories of earlier processes."""
+        found = {
+            each.key: cls(each.value, journal=journal, number=each.key, slot=each.slot) for each in records
+        }
+        for names in journal.take(Kind.NAMES):
+            if names.key in found:
+                found[names.key].names.extend(names.data.split(b"/"))
+                found[names.key].later_slots.append(names.slot)
+            else:
+                journal.drop(names.slot)
+        return [(each, found[each.key]) for each in records]
 
     def seek(self, offset: int, *, anew: bool = False) -> None:
         """Go to an offset given before; 0 is the start. Drops the page if the offset changes or if `anew`."""
@@ -160,6 +223,9 @@ class OpenDirectory:
             return
         if offset == 0:
             self.names.clear()
+            if self.later_slots and self.journal is not None:
+                self.journal.drop(*self.later_slots)
+                self.later_slots.clear()
         self.offset = min(offset, len(self.names))
         self.cursor = self.names[self.offset - 1] if self.offset else b""
         self.forget_page()
@@ -208,6 +274,8 @@ class OpenDirectory:
         """The entries from `position` on with these names were given."""
         if names:
             self.names.extend(names)
+            if self.journal is not None:
+                self.later_slots.append(self.journal.keep(Kind.NAMES, self.number, 0, 0, b"/".join(names)))
             self.offset = len(self.names)
             self.cursor = names[-1]
             self.position += len(names)

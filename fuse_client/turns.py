@@ -25,6 +25,8 @@ TURN_S = 0.001
 """Requests are read for this long before other tasks run, such as those that send replies."""
 _WAIT_US = 120
 """Most programs send their next request within this time. Waiting here saves a pass of trio's scheduler."""
+repeated: list[bytes] = []
+"""Requests from the journal, which the extension serves before those of the device."""
 
 
 class TurnLock:
@@ -91,7 +93,8 @@ class _Lowlevel:
         if perf_counter() - self._turn_began < TURN_S and self._is_there(descriptor):
             return
         while True:
-            await trio.lowlevel.wait_readable(descriptor)
+            if not repeated:
+                await trio.lowlevel.wait_readable(descriptor)
             self._turn_began = perf_counter()
             # Check again: if the caller was killed, the kernel has removed its request. Then a read(2) of
             # pyfuse3 would block the whole process until another request comes.

@@ -87,7 +87,7 @@ get_test_servers() {
 build_extensions() {
   local requests=(fuse_client/native/requests.*.so) records=(wormfs/rpc/native_records.*.so)
   [ fuse_client/native/requests.c -nt "${requests[0]}" ] || [ fuse_client/native/replies.c -nt "${requests[0]}" ] ||
-    [ wormfs/rpc/native_records.c -nt "${records[0]}" ] || return 0
+    [ fuse_client/native/journal.c -nt "${requests[0]}" ] || [ wormfs/rpc/native_records.c -nt "${records[0]}" ] || return 0
   quietly .venv/bin/python setup.py build_ext --inplace --force
 }
 

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from tests import sampling
 from tests.forked_commands import ForkedCommands
+from wormfs.system.mounts import read_record
 from wormfs.system.processes import find_process
 
 WORMFS = str(Path(sys.executable).parent / "wormfs")
@@ -104,6 +105,14 @@ def mount_pid(point: Path) -> int:
                 if b"fuse_client" in arguments and os.fsencode(point) in arguments:
                     return int(entry.name)
     raise AssertionError(f"no mount process serves {point}")
+
+
+def last_mount_pid(point: Path) -> int:
+    """As `mount_pid`, but kills the supervisor first: the mount dies with this process."""
+    record = read_record(point)
+    if record is not None and record.supervisor_pid:
+        record.supervisor.end(timeout_s=0, kill=True)
+    return mount_pid(point)
 
 
 @dataclass(slots=True)

@@ -54,6 +54,7 @@ class Leftovers:
             self.found.append(f"{file}, of {disk}: start its node with an empty `home`")
             file.unlink(missing_ok=True)
         for file, _ in records_under(self.folders, _MOUNT_RECORDS, "point"):  # of mounts that were killed
+            file.with_suffix(".control").unlink(missing_ok=True)
             file.unlink(missing_ok=True)
 
 

@@ -22,5 +22,7 @@ def enter() -> None:
         raise OSError(number, f"unshare: {os.strerror(number)}")
     subprocess.run(["mount", "--make-rslave", "/"], check=True, timeout=20)
     # A copy of a mount of others would keep their mount process alive until the tests end.
-    subprocess.run(["umount", "--lazy", "--all", "--types", "fuse.wormfs"], check=False, timeout=20)
+    subprocess.run(
+        ["umount", "--lazy", "--all", "--types", "fuse.wormfs,fuseblk.wormfs"], check=False, timeout=20
+    )
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True, timeout=20)

@@ -229,6 +229,30 @@ groups:
           summary: "The mount {{ $labels.instance }} does not reach the master"
           description: "The mount's log says why."
 
+      - alert: WormFSMountCrashed
+        expr: increase(wormfs_mount_crashes_total[15m]) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The mount {{ $labels.instance }} has lost its process, and another has taken over"
+          description: "See the mount's log, and the kernel's for the OOM killer."
+
+      - alert: WormFSMountLostData
+        expr: increase(wormfs_mount_lost_files_total[15m]) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The mount {{ $labels.instance }} has lost dirty data in a crash"
+          description: "The programs that wrote it get EIO. The mount's log names the files' inodes."
+
+      - alert: WormFSMountUnsupervised
+        expr: wormfs_mount_supervised == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The mount {{ $labels.instance }} would not survive a crash of its process"
+          description: "Unmount it, and mount it again without --no-supervisor."
+
       - alert: WormFSMountErrors
         expr: sum by (job, instance) (increase(wormfs_mount_operation_failures_total[5m])) > 0
         for: 1m

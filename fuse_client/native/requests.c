@@ -4,7 +4,7 @@
  * pyfuse3 calls the fuse_* functions below instead of those of libfuse. pyfuse3 does so from one thread
  * only, and holds Python's global lock.
  */
-#include "replies.h"
+#include "journal.h"
 
 #define FUSE_USE_VERSION 35
 #include <fuse_lowlevel.h>
@@ -21,8 +21,7 @@
 #include <time.h>
 
 #define OPCODES 128
-#define WRITE_MAX (1 << 20) /* the largest that libfuse 3.14 asks for; `init` holds later ones to it */
-#define INPUT_BYTES (WRITE_MAX + 4096)
+#define RESENT (1ULL << 63) /* FUSE_UNIQUE_RESEND */
 #define COPIED_MAX_BYTES (64 << 10) /* a handler gets a longer write as a view, and must not keep it */
 #define AT_A_STRETCH 16 /* requests that one call of `read` answers at most: then other Python tasks run */
 #define READ_WEIGHT 2 /* a read counts as so many of them: it copies much, or waits for a node */
@@ -34,7 +33,8 @@ static PyObject *count_answer[OPCODES]; /* called with the seconds that `at_once
 
 static int device = -1;
 /* The request read last. It is copied out of here before the next one is read. */
-static char input[INPUT_BYTES] __attribute__((aligned(4096)));
+static char own_input[INPUT_BYTES] __attribute__((aligned(4096)));
+static char *input = own_input; /* or the buffer of the journal */
 static ssize_t input_size; /* 0: no request; negative: the device failed with this errno */
 static struct fuse_in_header handled; /* the request that pyfuse3 got last, until `caller` returns it */
 static int is_bulk;                   /* the last request was a read or write for pyfuse3: its tasks have work to do */
@@ -42,7 +42,11 @@ static int is_attached; /* pyfuse3 has made its session through this library */
 static int is_passive;  /* libfuse reads the requests itself */
 static int is_prompt; /* the last wait ended with a request: a program sends one after the other */
 
-static const struct fuse_in_header *const header = (void *)input;
+static int is_unanswered; /* the request in `input` has no reply yet, as far as this file knows */
+static int is_offered;    /* Python's handlers are looking at it */
+static PyObject *repeated, *on_repeated; /* see `repeat` */
+
+static const struct fuse_in_header *header = (void *)own_input;
 
 /* A function of the libfuse that pyfuse3 has loaded. Its soname is 3 up to libfuse 3.16, and 4 since 3.17. */
 static void *libfuse(const char *name)
@@ -71,10 +75,10 @@ static long long now_ns(void)
     return now.tv_sec * 1000000000LL + now.tv_nsec;
 }
 
-static void read_input(void)
+static void read_device(void)
 {
     do
-        input_size = read(device, input, sizeof input);
+        input_size = read(device, input, INPUT_BYTES);
     while (input_size < 0 && (errno == ENOENT || errno == EINTR)); /* ENOENT: the request was interrupted */
     if (input_size < 0)
         input_size = errno == EAGAIN ? 0 : -errno;
@@ -88,7 +92,54 @@ static int send_answer(uint64_t unique, int error, const void *body, size_t size
     struct fuse_out_header head = {sizeof head + size, -error, unique};
     struct iovec parts[2] = {{&head, sizeof head}, {(void *)body, size}};
 
+    if (unique == header->unique)
+        is_unanswered = 0;
     return writev(device, parts, size ? 2 : 1) < 0 ? errno : 0;
+}
+
+/* Let Python look at a request that an earlier process has read. Returns whether `input` has one to serve. */
+static int is_served_again(PyObject *request)
+{
+    uint64_t unique = ((const struct fuse_in_header *)PyBytes_AS_STRING(request))->unique;
+    PyObject *returned = PyObject_CallOneArg(on_repeated, request);
+    const char *body = NULL;
+    Py_ssize_t size = 0;
+    int error = EIO;
+
+    input_size = 0;
+    if (returned && PyBytes_Check(returned) && PyBytes_GET_SIZE(returned) <= INPUT_BYTES)
+        memcpy(input, PyBytes_AS_STRING(returned), input_size = PyBytes_GET_SIZE(returned));
+    else {
+        if (!returned || !PyArg_ParseTuple(returned, "iy#", &error, &body, &size))
+            PyErr_WriteUnraisable(NULL);
+        send_answer(unique, error, body, size);
+    }
+    Py_XDECREF(returned);
+    return input_size > 0;
+}
+
+static void read_input(void)
+{
+    PyObject *request;
+    int is_there;
+
+    if (is_unanswered)
+        journal_keep_request(device, header);
+    do {
+        if (repeated && PyList_GET_SIZE(repeated))
+            request = PyObject_CallMethod(repeated, "pop", "i", 0);
+        else {
+            read_device();
+            if (input_size <= 0 || !(header->unique & RESENT) || header->opcode == FUSE_INTERRUPT || !on_repeated)
+                break;
+            request = PyBytes_FromStringAndSize(input, input_size);
+        }
+        if (!request)
+            Py_FatalError("no memory for a request");
+        is_there = is_served_again(request);
+        Py_DECREF(request);
+    } while (!is_there);
+    is_unanswered = input_size > 0;
 }
 
 /* Send the reply that Python returned: a body or an errno. Python returns True if the request needs no reply,
@@ -205,7 +256,10 @@ static PyObject *read_requests(PyObject *module, PyObject *const *arguments, Py_
         }
         if (!input_size)
             Py_RETURN_FALSE;
-        if (input_size < 0 || !is_taken())
+        is_offered = 1;
+        ready = input_size < 0 || !is_taken();
+        is_offered = 0;
+        if (ready)
             Py_RETURN_TRUE;
         input_size = is_bulk = 0;
         if (header->opcode == FUSE_READ && left > READ_WEIGHT)
@@ -238,6 +292,8 @@ static void init(void *userdata, struct fuse_conn_info *connection)
 static size_t begin_session(const struct fuse_lowlevel_ops *given, size_t size)
 {
     is_attached = 1;
+    input = journal_input() ? journal_input() : own_input;
+    header = (void *)input;
     device = -1;
     input_size = 0;
     if (size > sizeof operations)
@@ -300,6 +356,8 @@ void fuse_session_process_buf(struct fuse_session *session, const struct fuse_bu
     }
     input_size = 0;
     handled = *header;
+    if (header->opcode == FUSE_INIT)
+        journal_keep_init(header);
     is_bulk = header->opcode == FUSE_READ || header->opcode == FUSE_WRITE;
     next(session, &ours);
 }
@@ -395,6 +453,30 @@ static PyObject *asker(PyObject *module, PyObject *nothing)
     return Py_BuildValue("(KII)", (unsigned long long)header->unique, header->uid, header->gid);
 }
 
+PyDoc_STRVAR(offered_doc, "offered()\n\n"
+                          "Return `unique` of the request that is being answered at once, as the kernel first sent it.\n"
+                          "0 for any other caller.");
+
+static PyObject *offered(PyObject *module, PyObject *nothing)
+{
+    return PyLong_FromUnsignedLongLong(is_offered ? header->unique & ~RESENT : 0);
+}
+
+PyDoc_STRVAR(repeat_doc, "repeat(requests, receiver)\n\n"
+                         "Take requests out of this list before reading the device. Call receiver(request) for them, and\n"
+                         "for those that the kernel sends again. It returns the request to serve, or (errno, reply).");
+
+static PyObject *repeat(PyObject *module, PyObject *arguments)
+{
+    PyObject *requests, *given;
+
+    if (!PyArg_ParseTuple(arguments, "O!O", &PyList_Type, &requests, &given))
+        return NULL;
+    Py_XSETREF(repeated, Py_NewRef(requests));
+    Py_XSETREF(on_repeated, Py_NewRef(given));
+    Py_RETURN_NONE;
+}
+
 PyDoc_STRVAR(flags_of_write_doc, "flags_of_write()\n\n"
                                  "Return the open flags that count for the write that pyfuse3 got last.\n"
                                  "0 if the kernel writes back cached pages (mmap).");
@@ -455,6 +537,8 @@ static PyMethodDef functions[] = {
     {"answer", answer, METH_VARARGS, answer_doc},
     {"caller", caller, METH_NOARGS, caller_doc},
     {"asker", asker, METH_NOARGS, asker_doc},
+    {"offered", offered, METH_NOARGS, offered_doc},
+    {"repeat", repeat, METH_VARARGS, repeat_doc},
     {"flags_of_write", flags_of_write, METH_NOARGS, flags_of_write_doc},
     {"times_set_to_now", times_set_to_now, METH_NOARGS, times_set_to_now_doc},
     {"is_queued", is_queued, METH_NOARGS, is_queued_doc},
@@ -472,7 +556,7 @@ PyMODINIT_FUNC PyInit_requests(void)
 {
     PyObject *module = PyModule_Create(&definition);
 
-    if (module && add_reply_functions(module) < 0)
+    if (module && (add_reply_functions(module) < 0 || add_journal_functions(module) < 0))
         Py_CLEAR(module);
     return module;
 }

@@ -41,6 +41,8 @@ add_system_files() {
     sed -n -e 's|/usr/local/bin/|/usr/bin/|' -e '/^\[Unit\]/,$p' -e '/^Description=/aDocumentation=man:wormfs(1)' \
       "$unit" | put "/lib/systemd/system/${unit##*/}"
   done
+  mkdir "$root/lib/systemd/system/multi-user.target.wants"
+  ln -s ../wormfs-flush.service "$root/lib/systemd/system/multi-user.target.wants/"
   put /usr/lib/tmpfiles.d/wormfs.conf <$here/tmpfiles.conf
   mkdir -p "$root/etc/wormfs"
 }

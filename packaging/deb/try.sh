@@ -36,6 +36,8 @@ try_package() {
   [ "$(ps -o user= "$node")" = wormfs ]
   wormfs-container alive
   cp /run/wormfs.deb /mnt/
+  # An upgrade of the package ends with this script. The open file goes on in the new mount process.
+  { /var/lib/dpkg/info/wormfs.postinst configure 0 | grep '^upgraded /mnt ' && cmp /run/wormfs.deb -; } </mnt/wormfs.deb
   (cd /mnt && ! dpkg --remove wormfs >/dev/null 2>&1)  # refused while the mount is in use
   umount /mnt
   kill "$node" && wait "$node"

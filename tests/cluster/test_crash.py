@@ -14,7 +14,7 @@ import pytest
 
 from tests.cluster.files import digest
 from tests.conftest import ClusterFactory
-from tests.harness import Cluster, drop_caches, mount_pid
+from tests.harness import Cluster, drop_caches, last_mount_pid
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(3600)]
 
@@ -82,7 +82,7 @@ def one_round(cluster: Cluster, mount: Path, random: Random, number: int, ledger
     victim = random.randrange(0, 7)
     time.sleep(random.uniform(0.05, 1.2))  # the moment of the crash is what this test varies
     if victim == 0:
-        os.kill(mount_pid(mount), signal.SIGKILL)
+        os.kill(last_mount_pid(mount), signal.SIGKILL)
     else:
         cluster.stop(victim, kill=True)
     time.sleep(random.uniform(0.0, 0.3))  # how long the work goes on without the victim varies, too

@@ -12,7 +12,7 @@ from threading import Event, Thread
 import pytest
 
 from tests.conftest import ClusterFactory
-from tests.harness import Cluster, mount_pid
+from tests.harness import Cluster, last_mount_pid
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(7200)]
 
@@ -103,7 +103,7 @@ class Worker(Thread):
 def kill_in_the_middle(cluster: Cluster, point: Path, name: str, victim: str, random: Random) -> int:
     """One round; returns how many answered steps were lost. The master stands still for the last steps."""
     (point / name).mkdir()
-    master, mount = cluster.master(), mount_pid(point)
+    master, mount = cluster.master(), last_mount_pid(point)
     sync_at = random.randrange(20, 60)
     worker = Worker(point / name, sync_at, ready_at=sync_at + random.randrange(1, 60))
     worker.start()

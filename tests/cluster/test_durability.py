@@ -17,7 +17,7 @@ import pytest
 
 from tests.cluster.files import LONG_BYTES, SHORT_BYTES, SMALL_BYTES, digest
 from tests.conftest import ClusterFactory
-from tests.harness import Cluster, mount_pid, run_well, wait_until
+from tests.harness import Cluster, last_mount_pid, run_well, wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(180)]
 
@@ -108,7 +108,7 @@ def test_what_was_closed_or_renamed_and_never_synced_survives_sigkill(
 ) -> None:
     mount = six.mount("dies")
     folder = mount / f"{mount_dies}-{nodes_die}"
-    dying = [mount_pid(mount)] if mount_dies else []
+    dying = [last_mount_pid(mount)] if mount_dies else []
     expected = write_and_change(folder)
     kill_at_once(six, NODES if nodes_die else (), *dying)
     six.up()
@@ -188,7 +188,7 @@ def test_an_fsync_that_failed_tries_again_until_the_last_close(
         wait_until(lambda: synced(kept), "an fsync brought the bytes to the disks")  # some come too early
         os.pwrite(kept.fileno(), b"after", size)
         os.fsync(kept.fileno())
-        os.kill(mount_pid(mount), signal.SIGKILL)
+        os.kill(last_mount_pid(mount), signal.SIGKILL)
     assert digest(other / f"kept-{size}") == hashlib.sha256(data + b"after").hexdigest()
     assert (other / f"given-up-{size}").read_bytes() == b"before"
     six.unmount(mount)

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ClusterFactory
-from tests.harness import Cluster, mount_pid, wait_until
+from tests.harness import Cluster, last_mount_pid, mount_pid, wait_until
 from tests.lock_program import LockProgram
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(3600)]
@@ -100,7 +100,7 @@ def test_a_killed_mount_frees_its_locks(shared: Cluster, two: tuple[Path, Path])
         assert holder.do("lock x w 0 0") == "done"
         assert holder.do("flock x w") == "done"
         assert other.do("lock x w 0 0") == "EAGAIN"
-        os.kill(mount_pid(doomed), signal.SIGKILL)
+        os.kill(last_mount_pid(doomed), signal.SIGKILL)
         begun_s = time.monotonic()
         assert other.do("wait x w 0 0") == "done"
         assert other.do("flock x w") == "done"

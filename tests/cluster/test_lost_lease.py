@@ -11,7 +11,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.conftest import ClusterFactory
-from tests.harness import mount_pid
+from tests.harness import last_mount_pid, mount_pid
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(180)]
 
@@ -125,7 +125,7 @@ def test_a_killed_mount_holds_nobody_up(cluster: ClusterFactory) -> None:
     first, second = one.mount("one"), one.mount("two")
     fd = os.open(first / "f", os.O_CREAT | os.O_RDWR)
     os.pwrite(fd, b"never saved", 0)
-    os.kill(mount_pid(first), signal.SIGKILL)
+    os.kill(last_mount_pid(first), signal.SIGKILL)
     begun_s = time.monotonic()
     (second / "f").write_bytes(b"new")
     assert time.monotonic() - begun_s < LEASE_S

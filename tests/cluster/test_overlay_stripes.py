@@ -13,7 +13,7 @@ import pytest
 
 from tests.cluster.files import scatter
 from tests.conftest import ClusterFactory
-from tests.harness import Cluster, mount_pid, run, run_well, wait_until
+from tests.harness import Cluster, last_mount_pid, run, run_well, wait_until
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
@@ -57,7 +57,7 @@ def test_overlays_survive_sigkill_and_are_folded_when_cold(cluster: ClusterFacto
     table.scatter(1)  # an extent over the patches
     chunks = [Path(chunk["path"]) for chunk in table.overlays()[0]["chunks"]]
     before = table.path.stat()
-    os.kill(mount_pid(table.mount), signal.SIGKILL)
+    os.kill(last_mount_pid(table.mount), signal.SIGKILL)
     one.stop(1, kill=True)
     subprocess.run(["umount", "--lazy", table.mount], check=True, timeout=20)
     for chunk in chunks[:2]:

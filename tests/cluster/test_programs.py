@@ -19,7 +19,7 @@ from random import Random
 import pytest
 
 from tests.conftest import ClusterFactory
-from tests.harness import Cluster, drop_caches, mount_pid, wait_until
+from tests.harness import Cluster, drop_caches, last_mount_pid, wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(180)]
 
@@ -500,7 +500,7 @@ def test_a_write_with_o_sync_that_returned_survives_the_mount(place: Place, degr
             assert writer.stdout is not None
             for number in range(12):
                 assert writer.stdout.readline() == f"{number}\n"
-            os.kill(mount_pid(brief), signal.SIGKILL)
+            os.kill(last_mount_pid(brief), signal.SIGKILL)
             out, errors = writer.communicate(timeout=PROGRAM_TIMEOUT_S)
         assert "not connected" in errors or "connection abort" in errors
         return 12 + len(out.splitlines())

@@ -11,7 +11,7 @@ from threading import Thread
 import pytest
 
 from tests.conftest import ClusterFactory
-from tests.harness import Cluster, mount_pid, run, wait_until
+from tests.harness import Cluster, last_mount_pid, run, wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(240)]
 STRIPED = bytes(range(256)) * 4000
@@ -140,7 +140,7 @@ def test_nothing_synced_is_lost_with_master_and_mount(etcd_cluster: Cluster) -> 
     with etcd_stopped(etcd_cluster):
         for number in range(4):
             (mount / f"early-{number}").mkdir()
-        kill(mount_pid(mount))
+        kill(last_mount_pid(mount))
         kill(etcd_cluster.pid(master))
     names = {each.name for each in etcd_cluster.remount(mount).iterdir()}
     early = [f"early-{number}" in names for number in range(4)]
@@ -161,7 +161,7 @@ def test_what_another_mount_has_seen_outlives_the_master_and_the_maker(etcd_clus
         thread.start()
         thread.join(1.0)  # on a busy machine only the next master answers
         print(f"seen while etcd stood still: {seen}")
-        kill(mount_pid(mount))
+        kill(last_mount_pid(mount))
         kill(etcd_cluster.pid(master))
     thread.join(60)
     assert seen == [(etcd_cluster.remount(mount) / "early").exists()]

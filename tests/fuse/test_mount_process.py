@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ClusterFactory
-from tests.harness import WORMFS, Cluster, run, wait_until
+from tests.harness import WORMFS, Cluster, last_mount_pid, run, wait_until
 from wormfs.system.mounts import MountRecord, find_kernel_mount, kernel_mounts, read_record
 
 
@@ -35,7 +35,7 @@ def _record(point: Path) -> MountRecord:
 
 
 def _ended(record: MountRecord) -> None:
-    assert record.process.wait_gone(40)
+    assert record.wait_gone(40)
     assert find_kernel_mount(Path(record.point)) is None
 
 
@@ -97,7 +97,7 @@ def test_busy_mount_is_refused_and_stays(point: Path) -> None:
 
 def test_dead_mount_is_cleared_by_umount(point: Path) -> None:
     record = _record(point)
-    record.process.send(signal.SIGKILL)
+    os.kill(last_mount_pid(point), signal.SIGKILL)
     assert record.process.wait_gone(20)
     assert run("umount", point).returncode == 0
     assert find_kernel_mount(point) is None
@@ -105,7 +105,7 @@ def test_dead_mount_is_cleared_by_umount(point: Path) -> None:
 
 def test_dead_mount_is_replaced_by_mount(served: Cluster, point: Path) -> None:
     record = _record(point)
-    record.process.send(signal.SIGKILL)
+    os.kill(last_mount_pid(point), signal.SIGKILL)
     assert record.process.wait_gone(20)
     served.mount()
     assert os.listdir(point) is not None

@@ -2,6 +2,19 @@
 rule_files: [../../docs/monitoring/alerts.yml]
 evaluation_interval: 15s
 tests:
+  - name: a crash of a mount is reported for a while
+    interval: 1m
+    input_series:
+      - {series: 'wormfs_mount_crashes_total{instance="a"}', values: 0x5 1x30}
+      - {series: 'wormfs_mount_lost_files_total{instance="a"}', values: 0x5 2x30}
+      - {series: 'wormfs_mount_supervised{instance="a"}', values: 1x5 0x10 1x20}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname=~"WormFSMount.*", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: "{}", value: 3}]
+      - expr: ALERTS{alertname=~"WormFSMount.*"}
+        eval_time: 30m
+        exp_samples: []
   - name: a failover is silent
     interval: 15s
     input_series:

@@ -166,6 +166,8 @@ NEGLECT = (
     "DiskSuspect DiskFailing BackupStale S3Failing",
     "MetadataProblem CannotWrite JobStuck",
 )
+CRASHES = ("MountCrashed MountLostData MountUnsupervised",)
+"""alerts_test.yml has the rules, and fuse/test_mount_stays.py the faults with their metrics."""
 DEBTS = ("CreditsLow", "CreditsOut")
 OF_RELEASES = ("OldClients",)
 """alerts_test.yml has the rule, and release/test_upgrade.py the fault."""
@@ -175,7 +177,7 @@ TOO_SLOW = ("CatalogOld",)
 
 def test_each_rule_has_a_fault_here() -> None:
     rules = yaml.safe_load((DOCS / "alerts.yml").read_text())["groups"][0]["rules"]
-    tested = " ".join(LOSSES + NEGLECT + DEBTS + OF_RELEASES + TOO_SLOW).split()
+    tested = " ".join(LOSSES + NEGLECT + CRASHES + DEBTS + OF_RELEASES + TOO_SLOW).split()
     assert {rule["alert"].removeprefix("WormFS") for rule in rules} == set(tested)
 
 

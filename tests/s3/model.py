@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from botocore.exceptions import ClientError, ConnectionError, HTTPClientError
 
-from tests.harness import mount_pid, wait_until
+from tests.harness import last_mount_pid, wait_until
 from tests.s3.sdk import MIB, Upload, etag_of, get, refused
 
 KEYS = [directory + name for directory in ("", "a/", "a/b/", "c/") for name in ("a.txt", "ü +")]
@@ -140,7 +140,7 @@ class Model:
     def _kill_mount(self, _):
         for key in KEYS:  # what S3 has seen must survive, even without fsync
             self._check(key)
-        os.kill(mount_pid(self._root.parent), signal.SIGKILL)
+        os.kill(last_mount_pid(self._root.parent), signal.SIGKILL)
         self._s3.cluster.remount(self._root.parent)
 
     def _put_during(self, kill):

@@ -17,6 +17,8 @@ from pathlib import Path
 
 from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.joining import join_cluster
+from wormfs.cli.mount_upkeep import run_upkeep
+from wormfs.cli.output import print_json
 from wormfs.cli.parsing import Subparsers, command, log_level, seconds
 from wormfs.cli.secrets import take_secret
 from wormfs.client.calls import wait_for_master
@@ -65,9 +67,22 @@ def add_parsers(subparsers: Subparsers) -> None:
             "wormfs mount /mnt/wormfs --cluster host1:7400,host2:7400",
             "wormfs mount /mnt/wormfs --cluster host1:7400 --join TOKEN   # the first time on this machine",
             "wormfs mount /mnt/wormfs --join TOKEN   # the same, if a server with hosting is on this network",
+            "wormfs mount --upgrade   # all mounts go on with the installed release; programs only pause",
         ),
     )
-    mounting.add_argument("mountpoint", metavar="MOUNTPOINT", help="a directory")
+    mounting.add_argument("mountpoint", metavar="MOUNTPOINT", nargs="?", help="a directory")
+    upkeep = mounting.add_mutually_exclusive_group()
+    upkeep.add_argument(
+        "--upgrade", action="store_true", help="hand this running mount, or all, to a new process"
+    )
+    upkeep.add_argument(
+        "--flush", action="store_true", help="make the dirty data of this running mount, or all, durable"
+    )
+    mounting.add_argument("--no-supervisor", action="store_true", help="let the mount end with its process")
+    mounting.add_argument(
+        "--syncfs", action="store_true", help="make sync and syncfs wait for this mount (root, Linux 6.18)"
+    )
+    mounting.add_argument("--json", action="store_true", help="print the result as JSON")
     add_cluster_options(mounting)
     mounting.add_argument(
         "--join",
@@ -112,6 +127,10 @@ def add_parsers(subparsers: Subparsers) -> None:
 
 def run_mount(arguments: argparse.Namespace) -> int:
     """Mount. Raises WormError with one line that says why not."""
+    if arguments.upgrade or arguments.flush:
+        return run_upkeep(arguments)
+    if arguments.mountpoint is None:
+        raise InvalidError("MOUNTPOINT is required: wormfs mount /mnt/wormfs")
     arguments.join = take_secret(arguments.join, "join token")
     point = _usable_point(arguments.mountpoint)
     if arguments.join:
@@ -131,7 +150,12 @@ def run_mount(arguments: argparse.Namespace) -> int:
         process, answer = _start(given, log_file)
     if answer != "OK":
         raise _told_error(answer, log_file)
-    print(f"mounted {point} (process {process}, log {log_file})")
+    if record := read_record(point):  # the process that was started has become its supervisor
+        process = record.pid
+    if arguments.json:
+        print_json({"mountpoint": str(point), "pid": process, "log_file": str(log_file)})
+    else:
+        print(f"mounted {point} (process {process}, log {log_file})")
     return 0
 
 
@@ -174,20 +198,20 @@ def _unmount_within(point: Path, limit_s: float) -> None:
 
 
 def _wait_written(point: Path, record: MountRecord, mounted: KernelMount | None) -> None:
-    gone = record.process.wait_gone(_HELD_CHECK_S)
+    gone = record.wait_gone(_HELD_CHECK_S)
     holder = 0 if gone or mounted is None else holder_elsewhere(mounted.device, mounted.source)
     if holder:
         raise DeadlineError(
             f"{point} is unmounted here, but process {holder} in another mount namespace (a container?) "
             f"still has it; the mount process {record.pid} goes on until that lets go"
         )
-    if not gone and not record.process.wait_gone(_WRITTEN_S):
+    if not gone and not record.wait_gone(_WRITTEN_S):
         raise DeadlineError(
             f"{point} is unmounted, but its process {record.pid} is still writing after {_WRITTEN_S:.0f} s; "
             f"see {record.log_file}"
         )
     left = read_record(point)
-    if left is None or left.pid != record.pid:
+    if left is None or left.supervisor != record.supervisor:
         return
     remove_record(point)
     raise DataLossError(f"{point} is unmounted; {left.error or 'its process died'}; see {record.log_file}")
@@ -255,6 +279,10 @@ def _process_command(arguments: argparse.Namespace, point: Path) -> list[str]:
         made += ["--config", str(arguments.config.absolute())]
     if arguments.read_only:
         made.append("--read-only")
+    if arguments.no_supervisor:
+        made.append("--no-supervisor")
+    if arguments.syncfs:
+        made.append("--syncfs")
     if arguments.share:
         made += ["--share", arguments.share]
     if arguments.metrics is not None:

@@ -51,7 +51,7 @@ _EPILOG = f"""\
 options of -o:
   ro, {", ".join(KERNEL_FLAGS)}: as in mount(8)
   wait=SECONDS: how long to wait for a cluster that is not up yet ({WAIT_S})
-  config=FILE, log-file=FILE, log-level=LEVEL, metrics=HOST:PORT: as for `wormfs mount`
+  config=FILE, log-file=FILE, log-level=LEVEL, metrics=HOST:PORT, syncfs, no-supervisor: as for `wormfs mount`
 a line of /etc/fstab:
   10.0.0.1:7400,10.0.0.2:7400 /mnt/wormfs wormfs _netdev,nofail 0 0"""
 
@@ -87,6 +87,8 @@ def mount(arguments: Sequence[str] | None = None) -> int:
         name, _, value = option.partition("=")
         if name == "ro":
             command.append("--read-only")
+        elif name in ("syncfs", "no-supervisor"):
+            command.append(f"--{name}")
         elif name in KERNEL_FLAGS:
             command += ["--flag", name]
         elif name in ("config", "log-file", "log-level", "metrics") and value:

@@ -4,7 +4,7 @@ FileSystem itself only connects its parts, and lists which part does each operat
 """
 
 import logging
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 
 import trio
@@ -110,7 +110,7 @@ class FileSystem:
         self.leases = leases = WriteLeases(session, inodes, maps, writer, commits, kernel, nursery, options)
         self.write_back = WriteBack(writer, nursery, options, leases.ready_to_flush, session.sync)
         self.locks = locks = FileLocks(session, nursery, deadline_s=options.deadline_s)
-        self._losses = losses = LostChanges()
+        self.losses = losses = LostChanges()
         self.pages = pages = PageLeases(leases, locks, kernel, nursery, deadline_s=options.deadline_s)
         recalls = RecallHandler(inodes, pages, caches, reader, locks, kernel)
         self.credits = credits = Reservations(session, inodes, nursery)
@@ -137,7 +137,7 @@ class FileSystem:
     def _offer_names(self, known: KnownAnswers) -> None:
         """Operations on names and attributes; opening and closing."""
         session, inodes, caches, leases = self.session, self.inodes, self.caches, self.leases
-        writer, locks, losses, nursery = self.writer, self.locks, self._losses, self._nursery
+        writer, locks, losses, nursery = self.writer, self.locks, self.losses, self._nursery
         listings = KnownListings(session, inodes.states, caches, known, nursery)
         attributes = AttributeChanges(session, inodes, caches, known, leases, writer, self.own, self.pages)
         names = NameRequests(session, inodes, caches, known, listings, attributes, losses, self.own)
@@ -191,7 +191,7 @@ class FileSystem:
         writing = WriteRequests(
             session, maps, leases, writer, self.write_back, locks, self.credits, self._kernel, options
         )
-        flushing = FlushRequests(session, inodes, leases, locks, self._losses, self.own, options)
+        flushing = FlushRequests(session, inodes, leases, locks, self.losses, self.own, options)
         sparse = SparseFiles(session, inodes, self.caches, leases, writer, writing, locks, options)
         search = DataSearch(session, maps)
         sharing = StripeSharer(session, inodes, leases, sparse, locks)
@@ -213,9 +213,16 @@ class FileSystem:
         self.known_read = known.known_read
         self.known_flush = known.known_flush
 
-    async def run(self, *, task_status: trio.TaskStatus[None]) -> None:
+    async def run(
+        self,
+        prepare: Callable[["FileSystem"], Awaitable[None]] | None = None,
+        *,
+        task_status: trio.TaskStatus[None],
+    ) -> None:
         """Connect, then keep the session and the cluster map fresh until cancelled."""
         await self.peers.refresh()
+        if prepare is not None:
+            await prepare(self)
         await self._nursery.start(self.session.run)
         self._nursery.start_soon(self.inodes.reports.run)
         self._nursery.start_soon(self.access_times.run)
@@ -234,10 +241,12 @@ async def open_filesystem(
     options: ClientOptions | None = None,
     kernel: KernelCache | None = None,
     root: ShareRoot | None = None,
+    prepare: Callable[[FileSystem], Awaitable[None]] | None = None,
 ) -> AsyncIterator[FileSystem]:
     """Connect to a cluster through any of `addresses`; everything is committed at the end of the block.
 
-    `root`: for a share as the root. Raises UnavailableError when the cluster cannot be reached.
+    `root`: for a share as the root. `prepare` runs when a node has answered, before the session is opened.
+    Raises UnavailableError when the cluster cannot be reached.
     """
     chosen = options or ClientOptions()
     failure: Exception | None = None
@@ -246,7 +255,7 @@ async def open_filesystem(
             addresses, nursery, label, chosen, kernel or NoKernelCache(), root or ShareRoot()
         )
         try:
-            await nursery.start(filesystem.run)
+            await nursery.start(filesystem.run, prepare)
             yield filesystem
             await filesystem.access_times.tell()
             await filesystem.sync()

@@ -348,6 +348,9 @@ class MasterService:
         outcome = self._machine.remembered(request)
         if outcome is None:
             self._check_allocated(request.caller.session_id, request.count)
+            if notes := self._admission.notes.get(request.caller.session_id):
+                request.abandoned.extend(notes.left_stripes)
+                notes.left_stripes = []
             number, policy, inode = self._placed_as(request)
             placed = await place(self._nodes, policy, request, self._random, hosted=self._is_hosted(inode))
             for stripe in placed:

@@ -3,6 +3,7 @@
 import logging
 import os
 from collections.abc import Callable
+from contextlib import ExitStack
 from typing import NoReturn
 
 import trio
@@ -26,6 +27,7 @@ from wormfs.rpc.lock_messages import to_held
 from wormfs.rpc.registry import Connection, DataBuffer, RequestContext
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 from wormfs.system import linux
+from wormfs.system.processes import parent_of
 
 log = logging.getLogger(__name__)
 
@@ -35,6 +37,7 @@ CACHE_S = 2.2
 SESSIONS_MAX = 1000
 """Of one client's identity: it must not use up the master's memory."""
 LABEL_MAX = 200
+LEFT_STRIPES_MAX = 1000
 ACTIVITY_MAX_BYTES = 8 << 10
 WATCHED_S = 30.0
 """Mounts report every second for this long after somebody asked for their activity."""
@@ -153,6 +156,7 @@ class SessionService:
             cache_ms=round(CACHE_S * 1000) if self._admission.confirmed else 0,
             disks_expected_ms=round(self._disks_expected_s() * 1000),
             cluster_id=self._machine.cluster.id,
+            outlives_process=request.is_supervised,
             time_ns=self._machine.now_ns(),
         )
         share = self._mount(principal, request, reply)
@@ -184,7 +188,9 @@ class SessionService:
         for recall in self._leases.sessions[number].recalls.values():
             self._recalls.push(recall)
         if self._nursery is not None and not watched:
-            self._nursery.start_soon(self._watch, number, connection, context.principal.pid)
+            self._nursery.start_soon(
+                self._watch, number, connection, context.principal.pid, request.is_supervised
+            )
         return reply
 
     def _mount(
@@ -272,6 +278,9 @@ class SessionService:
         notes.reads_holes, notes.reads_shared = request.reads_holes, request.reads_shared
         notes.reads_sealed, notes.reads_patches = request.reads_sealed, request.reads_patches
         notes.gives_way, notes.knows_acls = request.gives_way, request.knows_acls
+        if request.takes_over:  # its next allocation gives them back: no change may come before kept entries
+            left = self._machine.read(lambda state: state.allocations.of_session(number))
+            notes.left_stripes = [each.stripe_id for each in left][:LEFT_STRIPES_MAX]
         notes.done = set()  # the request lists all open files: an open that is repeated now is a new one
         self._speculative.end(number)
         if request.keeps_entries:
@@ -370,24 +379,26 @@ class SessionService:
         else:
             self._unclosed.discard(session)
 
-    async def _watch(self, session: int, connection: Connection, pid: int) -> None:
+    async def _watch(self, session: int, connection: Connection, pid: int, is_supervised: bool) -> None:
         """End the session at once when its process, on this machine, is gone with its connection.
 
         A process that lives on may serve from its caches until its lease runs out, so a lost
-        connection alone ends nothing. `pid`: see Principal.
+        connection alone ends nothing. A mount's supervisor must be gone, too. `pid`: see Principal.
         """
         if not pid:
             return
-        try:
-            descriptor = linux.pidfd_open(pid)
-        except OSError:
-            return  # gone already, or in a namespace we do not see: the lease runs out
-        try:
+        with ExitStack() as stack:
+            descriptors = []
+            try:
+                for each in (pid, parent_of(pid)) if is_supervised else (pid,):
+                    descriptors.append(linux.pidfd_open(each))
+                    stack.callback(os.close, descriptors[-1])
+            except OSError:
+                return  # gone already, or in a namespace we do not see: the lease runs out
             await connection.closed.wait()
             with trio.move_on_after(self._leases.lease_s):
-                await trio.lowlevel.wait_readable(descriptor)
+                for descriptor in descriptors:
+                    await trio.lowlevel.wait_readable(descriptor)
                 if self._admission.connections.get(session) is connection:
                     log.info("session %d ended: its process %d is gone", session, pid)
                     self.end(session)
-        finally:
-            os.close(descriptor)

@@ -31,6 +31,7 @@ class _File:
 
     def __init__(self, inode: int) -> None:
         self.inode = inode
+        self.number = 0
 
 
 class _Program:

@@ -12,6 +12,7 @@ import hashlib
 import json
 import os
 import re
+import socket
 import subprocess
 import tempfile
 import threading
@@ -23,6 +24,7 @@ from wormfs.system.durable import write_file
 from wormfs.system.processes import Process, command_line, find_process
 
 FILE_SYSTEM_TYPE = "fuse.wormfs"
+_TYPE_WITH_SYNCFS = "fuseblk.wormfs"
 _MOUNT_TABLE = Path("/proc/self/mountinfo")
 _ESCAPE = re.compile(rb"\\([0-7]{3})")
 _MNT_FORCE = 1  # end the requests that nobody will answer
@@ -45,6 +47,17 @@ class KernelMount:
     root: str = "/"
     share: str = ""
 
+    @property
+    def has_block_device(self) -> bool:
+        """Whether it was mounted with --syncfs. Then even a lazy unmount waits for the mount process."""
+        return not self.device.startswith("0:")
+
+
+def connection_folder(device: str) -> Path:
+    """The kernel's controls for the mount with this MAJOR:MINOR."""
+    major, minor = map(int, device.split(":"))
+    return Path("/sys/fs/fuse/connections", str(major << 20 | minor))
+
 
 def kernel_mounts(table: Path = _MOUNT_TABLE) -> list[KernelMount]:
     """Every WormFS mount of a mount namespace, the topmost last (proc(5), mountinfo); ours by default."""
@@ -52,7 +65,7 @@ def kernel_mounts(table: Path = _MOUNT_TABLE) -> list[KernelMount]:
     for line in table.read_bytes().splitlines():
         before, _, after = line.partition(b" - ")
         kind, source = after.split(b" ", 2)[:2]
-        if kind.decode("ascii", "replace") != FILE_SYSTEM_TYPE:
+        if kind.decode("ascii", "replace") not in (FILE_SYSTEM_TYPE, _TYPE_WITH_SYNCFS):
             continue
         fields = before.split(b" ")
         address, _, share = _unescaped(source).removeprefix("wormfs:").partition("#")
@@ -116,6 +129,17 @@ class MountRecord:
     log_file: str
     error: str = ""  # data that could not be written when the mount ended
     lacks: str = ""
+    supervisor_pid: int = 0
+    supervisor_ticks: int = 0
+
+    @property
+    def supervisor(self) -> Process:
+        """The process that starts the next mount process. Without one, the mount process itself."""
+        return Process(self.supervisor_pid, self.supervisor_ticks) if self.supervisor_pid else self.process
+
+    def wait_gone(self, timeout_s: float) -> bool:
+        """Wait until the mount has no process any more; False if it still has one after `timeout_s`."""
+        return self.supervisor.wait_gone(timeout_s) and self.process.wait_gone(timeout_s)
 
     @property
     def process(self) -> Process:
@@ -129,10 +153,13 @@ class MountRecord:
         write_file(path, json.dumps(dataclasses.asdict(self)).encode())
 
 
-def own_record(point: Path, cluster: str, log_file: str) -> MountRecord:
+def own_record(point: Path, cluster: str, log_file: str, *, supervised: bool = False) -> MountRecord:
     """A record that names this very process."""
     own = find_process(os.getpid())
-    return MountRecord(str(point), os.getpid(), own.start_ticks if own else 0, cluster, log_file)
+    record = MountRecord(str(point), os.getpid(), own.start_ticks if own else 0, cluster, log_file)
+    if supervised and (parent := find_process(os.getppid())):
+        return dataclasses.replace(record, supervisor_pid=parent.pid, supervisor_ticks=parent.start_ticks)
+    return record
 
 
 def read_record(point: Path) -> MountRecord | None:
@@ -167,6 +194,21 @@ def remove_record(point: Path) -> None:
     _record_path(point).unlink(missing_ok=True)
     if find_kernel_mount(point) is None:  # a killed process leaves its socket; a new mount may have one
         socket_path(point).unlink(missing_ok=True)
+        remove_control_socket(point)
+
+
+def remove_control_socket(point: Path) -> None:
+    """Remove the socket of a supervisor that has ended. That of a new mount stays."""
+    path = control_path(point)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as probe, contextlib.suppress(OSError):
+        probe.setblocking(False)
+        if probe.connect_ex(str(path)) == errno.ECONNREFUSED:
+            path.unlink()
+
+
+def control_path(point: Path) -> Path:
+    """Where the mount's supervisor takes requests for upgrades."""
+    return _record_path(point).with_suffix(".control")
 
 
 def socket_path(point: Path) -> Path:
@@ -185,6 +227,15 @@ def runtime_folder() -> Path:
 def _record_path(point: Path) -> Path:
     digest = hashlib.sha256(os.fsencode(point)).hexdigest()[:24]
     return runtime_folder() / f"mount-{digest}.json"
+
+
+def write_back_pages(point: Path) -> None:
+    """Make the kernel send the pages that programs have changed through mmap. Raises OSError."""
+    descriptor = os.open(point, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        ctypes.CDLL(None).syncfs(descriptor)
+    finally:
+        os.close(descriptor)
 
 
 def unmount(point: Path, *, lazy: bool, force: bool = False) -> None:
@@ -236,7 +287,7 @@ def clear_dead_mount(point: Path) -> bool:
 def _is_dead(point: Path) -> bool:
     record = read_record(point) or record_of_process(point)
     if record is not None:
-        return not record.process.running
+        return not (record.process.running or record.supervisor.running)
     alive: list[bool] = []
 
     def ask() -> None:

@@ -88,6 +88,22 @@ def find_process(pid: int) -> Process | None:
     return Process(pid, int(fields[19]))
 
 
+def parent_of(pid: int) -> int:
+    """The id of a process's parent; 0 if it is not known."""
+    fields = _stat_fields(pid)
+    return int(fields[1]) if fields else 0
+
+
+def exit_code_of(child: int) -> int | None:
+    """As Popen.poll, but the child is not reaped, and counts as ended when its main thread has."""
+    if ended := os.waitid(os.P_PID, child, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+        return ended.si_status if ended.si_code == os.CLD_EXITED else -ended.si_status
+    fields = _stat_fields(child)
+    if fields is None or int(fields[1]) != os.getpid():  # /proc is that of another PID namespace
+        return None
+    return os.waitstatus_to_exitcode(int(fields[49])) if fields[0] == "Z" else None
+
+
 def command_line(pid: int) -> list[str]:
     """The arguments the process was started with; empty when it is gone."""
     try:

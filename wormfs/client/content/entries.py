@@ -56,7 +56,7 @@ class DirPage:
 class Handle:
     """One open file."""
 
-    __slots__ = ("flags", "keep_cache", "open", "pattern", "state")
+    __slots__ = ("flags", "keep_cache", "number", "open", "pattern", "state")
 
     def __init__(self, state: InodeState, flags: int, *, keep_cache: bool) -> None:
         self.state = state
@@ -64,6 +64,7 @@ class Handle:
         self.keep_cache = keep_cache  # the kernel's cached pages of the inode are still correct
         self.pattern = ReadPattern()
         self.open = True
+        self.number = 0  # in the mount's journal
 
     @property
     def inode(self) -> int:

@@ -16,10 +16,12 @@ from wormfs.client.content.commits import Commits
 from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.inline_space import InlineSpace
 from wormfs.client.content.inode_state import InodeState, StripeInFlight
+from wormfs.client.content.kept_writes import KeptWrites
 from wormfs.client.content.overlay_plan import SCATTERED_SHARE, Scattered, plan_overlays
 from wormfs.client.content.pieces import PIECES_MAX, Buffer, DirtyStripe, Piece, total_bytes
 from wormfs.client.content.stripe_merger import StripeMerger
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
+from wormfs.client.journal.records import Record
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import (
@@ -64,11 +66,14 @@ class FileWriter:
         self._slots = merger.window
         self._held: dict[int, InodeState] = {}  # inodes with dirty bytes, oldest first
         self._writes = 0
+        self.kept: KeptWrites | None = None
         self._overlays_from_s = float("-inf" if options.overlays else "inf")
 
     # --- taking bytes -------------------------------------------------------------------------
 
-    async def write(self, state: InodeState, offset_bytes: int, data: Buffer) -> None:
+    async def write(
+        self, state: InodeState, offset_bytes: int, data: Buffer, *, appends: bool = False
+    ) -> None:
         """Take bytes. The caller holds the lock and the write lease.
 
         Waits while too many stripes are being stored. Raises the error of a full stripe that could not be
@@ -81,11 +86,11 @@ class FileWriter:
         size = state.stripe_size_bytes
         view = memoryview(data)
         position = 0
-        self._begin_write(state)
+        number = self._begin_write(state, offset_bytes, data, appends)
         for part in split_range(offset_bytes, len(view), size):
             piece = view[position : position + part.length_bytes]
             position += part.length_bytes
-            dirty = self._lay(state, part.index, part.start_bytes, piece)
+            dirty = self._lay(state, part.index, part.start_bytes, piece, number)
             if dirty.covers(0, size):
                 await self._seal(state, part.index)
 
@@ -103,21 +108,31 @@ class FileWriter:
         dirty = state.dirty.get(index)
         if dirty is not None and dirty.dirty_bytes + len(data) >= size:  # the stripe may be full now
             return False
-        self._begin_write(state)
-        self._lay(state, index, start_bytes, data)
+        self._lay(state, index, start_bytes, data, self._begin_write(state, offset_bytes, data, False))
         return True
 
-    def _begin_write(self, state: InodeState) -> None:
+    def restore(self, state: InodeState, writes: Sequence[Record]) -> None:
+        """Take the dirty data of the mount's last process."""
+        self._held[state.inode] = state
+        for number, write in enumerate(writes):
+            state.mtime_ns, rest = write.time_ns, memoryview(write.data)
+            for part in split_range(write.value, len(rest), state.stripe_size_bytes):
+                self._lay(state, part.index, part.start_bytes, rest[: part.length_bytes], number)
+                rest = rest[part.length_bytes :]
+
+    def _begin_write(self, state: InodeState, offset_bytes: int, data: Buffer, appends: bool) -> int:
+        """Returns the write's number in the journal."""
         state.mtime_ns = next_written_at(state.local_mtime_ns, self._session.clock.now_ns())
         self._held.setdefault(state.inode, state)
         self._writes += 1
+        return 0 if self.kept is None else self.kept.add(state, offset_bytes, data, appends=appends)
 
-    def _lay(self, state: InodeState, index: int, start_bytes: int, data: Buffer) -> DirtyStripe:
+    def _lay(self, state: InodeState, index: int, start_bytes: int, data: Buffer, number: int) -> DirtyStripe:
         """Put bytes into a stripe's dirty bytes."""
         size = state.stripe_size_bytes
         dirty = state.dirty.get(index)
         if dirty is None:
-            dirty = state.dirty[index] = DirtyStripe(trio.current_time())
+            dirty = state.dirty[index] = DirtyStripe(trio.current_time(), first_kept=number)
         if dirty.wants_buffer(start_bytes, len(data)) and not (
             start_bytes  # a long write into the middle of a file is probably a random one
             and index * size + start_bytes < state.size_bytes
@@ -136,8 +151,9 @@ class FileWriter:
         return list(self._held.values())
 
     def let_go(self, state: InodeState) -> None:
-        """The inode is closed and has no dirty data."""
-        self._held.pop(state.inode, None)
+        """The inode has no dirty data."""
+        if self._held.pop(state.inode, None) is not None and self.kept is not None:
+            self.kept.clean(state.inode)
 
     def truncated(self, state: InodeState, size_bytes: int) -> bool:
         """Drop dirty data past a new, smaller size. True if there were any. No stripe is being stored."""
@@ -397,7 +413,7 @@ class FileWriter:
         state.leases.all_flushed()
         state.turn.error = None
         self._commits.settled(state, *state.unanswered)
-        self._held.pop(state.inode, None)
+        self.let_go(state)
 
     def take_back_failed(self, state: InodeState) -> None:
         """Make stripes dirty again if storing them failed, under the lock. Newer writes stay on top."""

@@ -95,6 +95,7 @@ class DirtyStripe:
     buffer: bytearray | None = None
     ranges: list[tuple[int, int]] = field(default_factory=list)  # of `buffer`
     last_write: int = 0  # the mount's number of the last write to this stripe
+    first_kept: int = 0  # the journal's number of the first write (content/kept_writes.py)
     _piece_bytes: int = 0
     _run_end: int = -1  # where the last write ended
     _run_bytes: int = 0  # bytes written up to `_run_end` without a gap

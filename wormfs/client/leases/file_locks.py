@@ -19,13 +19,16 @@ unlocks, reads and writes fail through each descriptor that was used to take the
 
 import logging
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
 import trio
 from google.protobuf.message import Message
 
+from wormfs.client.journal.damage import DamagedFiles, damage_error
+from wormfs.client.journal.locks import LOSE_ALL, PUT, RELEASE, KeptLocks
+from wormfs.client.journal.records import Journal
 from wormfs.client.leases.lock_reports import LockReports, LockSession
 from wormfs.core.errors import LockCircleError, LockedError, LockLostError, WormError
 from wormfs.core.leases.locks import LAST_BYTE, InodeLocks, Lock, LockOwner
@@ -48,6 +51,8 @@ RIGHTS_MAX = 1_000
 
 class LockableFile(Protocol):
     """An open file description (client/content/entries.py: Handle)."""
+
+    number: int
 
     @property
     def inode(self) -> int:
@@ -85,6 +90,9 @@ class FileLocks:
         self._asking: Counter[int] = Counter()  # lock requests without a reply, by inode
         self._answered = trio.Event()  # set when one of them was answered
         self._tickets = 0
+        self._kept: KeptLocks | None = None
+        self.damaged = DamagedFiles()
+        """Reads and writes of these files fail like those under a lost lock."""
 
     # --- what programs ask
 
@@ -148,7 +156,7 @@ class FileLocks:
             held = self._held.get(inode, InodeLocks())
             if held.covers(lock):
                 if not lock.exclusive and held.excludes(lock.owner, lock.start, lock.end):
-                    held.put(lock)
+                    self._put(inode, lock)
                     self._changed(inode, lock)
                 return True
             if inode not in self._rights:
@@ -175,12 +183,12 @@ class FileLocks:
         if lost is not None and lost.release(owner, start, end) and not lost:
             del self._lost[inode]
         held = self._held.get(inode)
-        if held is None:
-            return
-        if held.release(owner, start, end):
+        if held is not None and held.release(owner, start, end):
             self._changed(inode, Lock(owner, start, end, exclusive=False), unlock=True)
             if not held:
                 del self._held[inode]
+        if self._kept is not None and (held is not None or lost is not None):
+            self._keep(inode, RELEASE, Lock(owner, start, end, exclusive=False))
 
     def has_any(self, inode: int) -> bool:
         """Whether programs here have, had or have lost locks of an inode that a close must free."""
@@ -198,6 +206,8 @@ class FileLocks:
 
     def released(self, file: LockableFile) -> None:
         """The last descriptor of an open file description is closed: its flock and OFD locks are gone."""
+        if file.inode in self.damaged.writers:
+            self.damaged.told(file.inode, file.number)
         used = self._used.get(file.inode)
         if used is not None:
             for owner in [each for each, files in used.items() if file in files]:
@@ -221,7 +231,9 @@ class FileLocks:
         return to_lock(reply.lock, 0) if reply is not None and reply.HasField("lock") else None
 
     def has_lost(self, file: LockableFile) -> bool:
-        """Whether a lock that was taken through this file is lost."""
+        """Whether a lock that was taken through this file is lost, or the file is damaged."""
+        if self.damaged.writers and file.inode in self.damaged.writers:
+            return True
         lost = self._lost.get(file.inode) if self._lost else None
         if lost is None:
             return False
@@ -229,9 +241,9 @@ class FileLocks:
         return any(file in used.get(owner, ()) for owner in lost.owners)
 
     def check(self, file: LockableFile) -> None:
-        """Raise LockLostError if `has_lost`."""
+        """Raise LockLostError or DataLossError if `has_lost`."""
         if self.has_lost(file):
-            raise _lost(file.inode)
+            raise damage_error(file.inode) if file.inode in self.damaged.writers else _lost(file.inode)
 
     def _check_owner(self, inode: int, owner: LockOwner) -> None:
         lost = self._lost.get(inode)
@@ -322,6 +334,7 @@ class FileLocks:
 
     def _put(self, inode: int, lock: Lock) -> None:
         self._held.setdefault(inode, InodeLocks()).put(lock)
+        self._keep(inode, PUT, lock)
 
     # --- lock rights
 
@@ -381,6 +394,51 @@ class FileLocks:
             if held is not None:
                 log.error("inode %d: its locks are lost: this mount was cut off for too long", inode)
                 self._lost[inode] = held
+                self._keep(inode, LOSE_ALL, next(iter(held)))
+
+    # --- the mount's journal
+
+    def keep_in(self, journal: Journal, files: Mapping[int, LockableFile]) -> None:
+        """Use the journal from now on, and take the locks of earlier processes. `files`: by their numbers."""
+        kept = KeptLocks(journal)
+        for inode, step, lock, number in kept.take_left():
+            held = self._held.setdefault(inode, InodeLocks())
+            if step == PUT and (number in files or not number):  # else a close has freed it
+                if not held.has(lock.owner):
+                    self._used.get(inode, {}).pop(lock.owner, None)
+                if number:
+                    self._note_use(files[number], lock.owner)
+                held.put(lock)
+            elif step == RELEASE:
+                for locks in (held, self._lost.get(inode, held)):
+                    locks.release(lock.owner, lock.start, lock.end)
+            elif step == LOSE_ALL:
+                self._lost[inode] = self._held.pop(inode)
+        for table in (self._held, self._lost):
+            for inode in [inode for inode, locks in table.items() if not locks]:
+                del table[inode]
+        for inode, used in self._used.items():  # a later close must not free what its owner locks anew
+            owners = {
+                *self._held.get(inode, InodeLocks()).owners,
+                *self._lost.get(inode, InodeLocks()).owners,
+            }
+            self._used[inode] = {owner: used[owner] for owner in owners & used.keys()}
+        self._kept = kept
+
+    def _keep(self, inode: int, step: int, lock: Lock) -> None:
+        kept = self._kept
+        if kept is None:
+            return
+        if inode not in self._held and inode not in self._lost:
+            kept.replace(inode)
+        elif kept.add(inode, step, lock, self._number(inode, lock)) and inode not in self._lost:
+            kept.replace(inode, [(each, self._number(inode, each)) for each in self._held[inode]])
+
+    def _number(self, inode: int, lock: Lock) -> int:
+        """The number of a file through which the lock's owner has locked; 0: none."""
+        for file in self._used.get(inode, {}).get(lock.owner, ()):
+            return file.number
+        return 0
 
 
 def _lost(inode: int) -> LockLostError:

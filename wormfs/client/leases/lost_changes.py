@@ -2,9 +2,12 @@
 
 from math import inf
 
+from wormfs.client.journal.records import Journal, Kind, Marks
+
 LOST = "changes that were answered before a failure are lost; the mount's log says more"
 LOST_MAX = 10_000
 """Beyond so many inodes, the client remembers instead which ones it has reported."""
+_ANY_INODE, _FOR_DIRECTORIES = 0, (1 << 64) - 1  # in the journal, in the place of inodes
 
 
 class LostChanges:
@@ -17,17 +20,30 @@ class LostChanges:
         self._reported: set[int] | None = None  # if it is not known which inodes lost changes
         self._made: set[int] = set()  # the first inodes that were made after such a loss
         self._new_from = inf  # all inodes from this number on were made after it
+        self._marks = Marks(Kind.LOST_CHANGES)
+
+    def keep_in(self, journal: Journal) -> None:
+        """Use the journal from now on, and take the losses that earlier processes have not reported."""
+        left = frozenset(self._marks.keep_in(journal))
+        if inodes := left - {_FOR_DIRECTORIES}:
+            self.add(None if _ANY_INODE in inodes else inodes)
+        self._any = self._any_for_directories = _FOR_DIRECTORIES in left
+        if not self._any:
+            self._marks.discard(_FOR_DIRECTORIES)
 
     def add(self, inodes: frozenset[int] | None) -> None:
         """Changes of these inodes are lost. None: it is not known of which."""
         self._any = self._any_for_directories = True
+        self._marks.add((_FOR_DIRECTORIES,))
         if inodes is None or len(self._inodes) + len(inodes) > LOST_MAX:
+            self._marks.add((_ANY_INODE,))
             self._reported = set()
             self._inodes.clear()
             self._made.clear()
             self._new_from = inf
         else:
             self._inodes |= inodes
+            self._marks.add(inodes)
 
     def made(self, inode: int) -> None:
         """The inode was made after the losses: its fsync must not report any."""
@@ -43,6 +59,7 @@ class LostChanges:
         """Whether changes of an inode are lost, or may be. True only once: the caller reports it."""
         lost = inode in self._inodes
         self._inodes.discard(inode)
+        self._marks.discard(inode)
         is_new = inode in self._made or inode >= self._new_from
         if self._reported is not None and not is_new and inode not in self._reported:
             lost = True
@@ -54,7 +71,13 @@ class LostChanges:
     def take_for_directory(self, inode: int) -> bool:
         """As `take`. Also true once for all other losses: people sync any directory to flush everything."""
         lost, self._any_for_directories = self._any_for_directories, False
+        self._marks.discard(_FOR_DIRECTORIES)
+        self._marks.discard(_ANY_INODE)  # else each later process would report it for every file
         return self.take(inode) or lost
+
+    def has_any(self) -> bool:
+        """Whether the next fsync of any directory will report a loss."""
+        return self._any_for_directories
 
     def take_any(self) -> bool:
         """Whether any change is lost. True only once: the caller reports it."""

@@ -8,10 +8,12 @@ from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.stripe_writer import StripeWriter
+from wormfs.client.journal.records import Kind, Marks
 from wormfs.client.leases.lease_returns import LeaseReturns
 from wormfs.client.leases.open_reports import OpenReports
 from wormfs.client.leases.resizes import Resizes
 from wormfs.client.master.session import Session
+from wormfs.core.errors import WormError
 from wormfs.core.lru import LruDict
 from wormfs.rpc.stream_client import CallReply
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
@@ -40,6 +42,7 @@ class OpenInodes:
         self._stripe_writer = stripe_writer
         self.states: dict[int, InodeState] = {}
         self.returns = LeaseReturns()
+        self.unreported = Marks(Kind.LOST_BYTES)
         self.reports = OpenReports(session)
         self.resizes = Resizes(self.states, reader)
         self.page_changes = LruDict[int, int](REMEMBERED_CHANGES)
@@ -84,6 +87,16 @@ class OpenInodes:
             if state.leases.can_write:  # so no other mount changed the inode
                 state.attributes.change = max(state.attributes.change, change)
 
+    def note_lost(self, state: InodeState, error: WormError) -> None:
+        """Bytes or changes of a file are lost: its next fsync or close reports it, also after a takeover."""
+        state.lost = error
+        self.unreported.add((state.inode,))
+
+    def doubted(self, state: InodeState) -> None:
+        """A file's write lease is in doubt. The mount's next process would not know that: it gets no data."""
+        if self._writer.kept is not None and state.has_dirty:
+            self._writer.kept.give_up(state.inode)
+
     def closed(self, state: InodeState) -> None:
         """Count the end of one open. The file has no dirty data."""
         self.reports.closed(state)
@@ -107,6 +120,8 @@ class OpenInodes:
         self._writer.let_go(state)
         self._reader.drop(inode)
         del self.states[inode]
+        if state.lost is not None:
+            self.unreported.discard(inode)
 
     def give_back_placements(self, inode: int) -> None:
         """Drop unused placements: the file's policy may have changed since."""

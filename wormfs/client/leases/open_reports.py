@@ -42,6 +42,10 @@ class OpenReports:
         self._reported = trio.Event()
         self._hurry = trio.Event()
 
+    def continue_from(self, number: int) -> None:
+        """Earlier processes of the session have used the numbers up to this one."""
+        self._number = number
+
     def opened(self, state: InodeState) -> None:
         """Note a file that was opened without a request to the master."""
         state.leases.open_unreported()

@@ -115,7 +115,9 @@ class SessionEvents:
             if state is not None and state.has_dirty:
                 state.write_lease_ended()
                 state.leases.void()
-                state.lost = LockLostError(f"inode {inode}: bytes were written under a lock that was lost")
+                self._inodes.doubted(state)
+                error = LockLostError(f"inode {inode}: bytes were written under a lock that was lost")
+                self._inodes.note_lost(state, error)
 
     def on_confirmed(self, inodes: Iterable[int], sequence: int) -> None:
         """As SessionOwner."""
@@ -143,7 +145,7 @@ class SessionEvents:
         self._inodes.page_changes.clear()
         states = [state for inode, state in self._inodes.states.items() if in_log or inode in (inodes or ())]
         for state in states:
-            state.lost = DataLossError(f"inode {state.inode}: {LOST}")
+            self._inodes.note_lost(state, DataLossError(f"inode {state.inode}: {LOST}"))
         self._distrust(frozenset())
         for state in states:
             # Other changes may get the numbers of the lost changes: accept any number from now on.
@@ -165,6 +167,7 @@ class SessionEvents:
             state.pages_recalled()
             if state.inode not in kept_write_leases:
                 state.write_lease_ended()
+                self._inodes.doubted(state)
             state.leases.session_changed(
                 state.attributes.change,
                 keeps_write=state.inode in kept_write_leases,

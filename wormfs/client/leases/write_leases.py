@@ -108,13 +108,13 @@ class WriteLeases:
     def _drop_dirty(self, state: InodeState, why: str) -> DataLossError:
         """Drop a file's dirty data. Returns the error to raise."""
         error = DataLossError(why)
-        self._writer.discard(state, error)
         self.note_lost(state, error)  # the caller may be a recall, not a program
+        self._writer.discard(state, error)
         return error
 
     def note_lost(self, state: InodeState, error: WormError) -> None:
         """Dirty bytes were dropped: the next fsync or close reports it, and the kernel drops its pages."""
-        state.lost = error
+        self._inodes.note_lost(state, error)
         self.drop_pages(state)
 
     def drop_pages(self, state: InodeState) -> None:
@@ -249,4 +249,5 @@ class WriteLeases:
         self._inodes.give_back_placements(state.inode)
         state.write_lease_ended()
         state.leases.read_ended()
+        self._inodes.doubted(state)
         state.gate.lease_returns()

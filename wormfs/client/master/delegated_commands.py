@@ -13,6 +13,8 @@ from typing import NamedTuple, NoReturn, Protocol
 
 import trio
 
+from wormfs.client.journal.commands import KeptDelegated
+from wormfs.client.journal.records import Journal
 from wormfs.client.master.operations import Operations
 from wormfs.client.master.owner import SessionOwner
 from wormfs.client.master.pack_files import Burst, PackFile, due_packs, pack_messages
@@ -101,6 +103,21 @@ class DelegatedCommands:
         self.must_resend = False
         self.grant: metadata_pb2.NumberGrant | None = None
         """The last grant of inode numbers, if the identity is bound to shares."""
+        self._kept: KeptDelegated | None = None
+
+    def keep_in(self, journal: Journal) -> list[int]:
+        """Use the journal from now on. Takes the commands of earlier processes, and returns their numbers."""
+        kept = self._kept = KeptDelegated(journal)
+        self.seen_sequence = kept.seen.left.key if kept.seen.left else 0
+        for each in kept.left:
+            (command,) = metadata_pb2.TellOwnRequest.FromString(each.data).commands
+            inodes = [*command.touched, command.made] if command.made else command.touched[:]
+            self._sent.append(_Sent(each.key, each.data, inodes, trio.current_time(), None, None, None))
+            self._sent_bytes += len(each.data)
+            self.seen_sequence = max(self.seen_sequence, each.value)
+        self.count = len(self._sent)
+        kept.left.clear()
+        return [each.operation for each in self._sent]
 
     @property
     def next_operation(self) -> int:
@@ -166,14 +183,19 @@ class DelegatedCommands:
         payloads = {}
         for request in requests:
             request.session_id, request.acknowledged = self._session.session_id, self._acknowledged
-            operation = request.commands[0].operation = self._operations.begin()
-            self._root.outward_own(request.commands[0])
-            payloads[operation] = request.SerializeToString()
+            command = request.commands[0]
+            operation = command.operation = self._operations.begin()
+            self._root.outward_own(command)
+            payload = payloads[operation] = request.SerializeToString()
+            if self._kept is not None:
+                self._kept.add(command, payload, self.seen_sequence, self.grant)
         try:
             self._connection.notify(METADATA_TELL_OWN, b"".join(payloads.values()))
         except UnavailableError:
             for operation in payloads:
                 self._operations.end(operation)
+                if self._kept is not None:
+                    self._kept.end(operation, was_sent=False)
             return False
         if not self._sent:
             self._due.set()
@@ -229,6 +251,8 @@ class DelegatedCommands:
     def grants(self) -> list[metadata_pb2.NumberGrant]:
         """The grants of inode numbers that the next master must see."""
         used = [*[each.grant for each in self._sent], self.grant]
+        if self._kept is not None and self._sent and self._sent[0].grant is None:
+            used += self._kept.left_grants
         return list({each.first_number: each for each in used if each is not None}.values())
 
     def disconnected(self) -> None:
@@ -276,6 +300,8 @@ class DelegatedCommands:
         if reply is None:
             return
         owner = self._session.owner
+        if self._kept is not None:
+            self._kept.seen.replace(max([self.seen_sequence, *reply.sequences]))
         for sequence in reply.sequences:
             owner.on_confirmed(self._take_first().inodes, sequence)
         self.seen_sequence = max([self.seen_sequence, *reply.sequences])
@@ -301,6 +327,8 @@ class DelegatedCommands:
     def _take_first(self) -> _Sent:
         first = self._sent.popleft()
         self._operations.end(first.operation)
+        if self._kept is not None:
+            self._kept.end(first.operation)
         if first.file is None:
             self._sent_bytes -= len(first.payload)
             return first
@@ -317,10 +345,10 @@ class DelegatedCommands:
             return
         inodes = self.inodes()
         self.log_unconfirmed(why)
+        self._session.owner.on_lost(inodes, in_log=False)
         while self._sent:
             self._take_first()
         self.must_resend = False
-        self._session.owner.on_lost(inodes, in_log=False)
 
     def log_unconfirmed(self, why: str) -> None:
         """Name each unconfirmed command in the log: it will not be sent again."""

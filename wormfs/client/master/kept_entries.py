@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from google.protobuf.message import DecodeError
 
+from wormfs.client.journal.records import Journal, Kind
 from wormfs.rpc.v1 import event_pb2
 
 _INODE_FIELDS = ("inode", "parent", "new_parent", "replaced_inode")
@@ -19,6 +20,21 @@ class KeptEntries:
     def __init__(self) -> None:
         self._first = 1  # sequence of the first entry kept
         self._entries: list[bytes] = []
+        self._journal: Journal | None = None
+        self._slots: list[int] = []
+
+    def keep_in(self, journal: Journal) -> None:
+        """Use the journal from now on, and take the entries of earlier processes."""
+        self._journal = journal
+        if left := journal.take(Kind.ENTRY):
+            self._first = left[0].key
+            self._entries, self._slots = [each.data for each in left], [each.slot for each in left]
+
+    def _drop(self, count: int) -> None:
+        del self._entries[:count]
+        if self._slots and self._journal is not None:
+            self._journal.drop(*self._slots[:count])
+            del self._slots[:count]
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -29,14 +45,18 @@ class KeptEntries:
         behind = self._first + len(self._entries)
         if first_sequence > behind:
             return False
-        self._entries.extend(entries[behind - first_sequence :])
+        new = entries[behind - first_sequence :]
+        self._entries.extend(new)
+        if self._journal is not None:
+            for sequence, entry in enumerate(new, behind):
+                self._slots.append(self._journal.keep(Kind.ENTRY, sequence, 0, 0, entry))
         return True
 
     def settle(self, sequence: int) -> None:
         """Drop the entries up to `sequence`: they are committed."""
         count = sequence - self._first + 1
         if count > 0:
-            del self._entries[:count]
+            self._drop(count)
             self._first = sequence + 1
 
     def inodes(self) -> frozenset[int] | None:
@@ -60,5 +80,5 @@ class KeptEntries:
 
     def clear(self) -> None:
         """Drop all entries. The next ones belong to another mastership, whose numbers start again."""
-        self._entries.clear()
+        self._drop(len(self._entries))
         self._first = 1

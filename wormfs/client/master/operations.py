@@ -12,6 +12,11 @@ class Operations:
         self._under_way: dict[int, None] = {}
         self._unanswered: dict[int, None] = {}  # commits; their owner may still ask whether they were done
 
+    def continue_from(self, last: int, under_way: list[int]) -> None:
+        """Earlier processes of the session have used the numbers up to `last`, and not finished these."""
+        self._last = last
+        self._under_way = dict.fromkeys(sorted(under_way))
+
     def begin(self) -> int:
         """Number a new command."""
         self._last += 1

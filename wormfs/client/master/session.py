@@ -17,6 +17,8 @@ from typing import Any, NoReturn, TypeVar
 import trio
 from google.protobuf.message import Message
 
+from wormfs.client.journal.commands import KeptCommands
+from wormfs.client.journal.records import Journal, Kind, Latest
 from wormfs.client.master.clock import MasterClock
 from wormfs.client.master.delegated_commands import DelegatedCommands
 from wormfs.client.master.kept_entries import KeptEntries
@@ -131,6 +133,34 @@ class Session:
         self._is_watched = False
         self.cluster_id = ""
         self.master_is_older = False  # than the client: see `check_master`
+        self.outlives_process = False  # the master keeps the session for the mount's next process
+        self._commands: KeptCommands | None = None
+        self._record: Latest | None = None
+        self._first_attempt = 0
+        self._left_id = 0  # of an earlier process's session, until its commands are finished
+        self._takes_over = False  # until the master has answered this process
+
+    def keep_in(self, journal: Journal) -> None:
+        """Use the journal, and continue the session of an earlier process. Call this before `run`."""
+        self._commands, self._record = KeptCommands(journal), Latest(journal, Kind.SESSION)
+        self._kept.keep_in(journal)
+        under_way = self.own.keep_in(journal) + [each.key for each in self._commands.left]
+        self._operations.continue_from(journal.first_number, under_way)
+        self._first_attempt = journal.first_number
+        if self._record.left is not None:
+            reply = metadata_pb2.OpenSessionReply.FromString(self._record.left.data)
+            self._session_id = self._left_id = reply.session_id
+            self._incarnation, self._takes_over, self.cluster_id = 1, True, reply.cluster_id
+            self.root.note(reply)
+            self.lease.trusted_until_s = trio.current_time() + (reply.cache_ms or reply.lease_ms) / 1000
+
+    async def finish_left_commands(self) -> None:
+        """Have the commands performed for which an earlier process got no reply."""
+        while self._commands is not None and self._commands.left:
+            record = self._commands.left.pop(0)
+            await self._commands.repeat(record, self.query if self._session_id == self._left_id else None)
+            self._operations.end(record.key)
+        self._left_id = 0
 
     @property
     def session_id(self) -> int:
@@ -188,11 +218,14 @@ class Session:
         operation = self._operations.begin()
         busy = self.owner.command_begins(request)
         message, refused, ended = None, False, trio.Event()
+        slot = 0
         if method is METADATA_MAKE_NODE:
             self._making.add(ended)
         try:
             caller: types_pb2.Caller = request.caller  # type: ignore[attr-defined]
             caller.operation = operation
+            if self._commands is not None:
+                slot = self._commands.begin(method, request)
             reply = await self._call(method, request, caller, self._options.deadline_s)
         except (UnavailableError, CallerGoneError, trio.Cancelled):
             if method is METADATA_COMMIT_WRITE:
@@ -207,6 +240,8 @@ class Session:
             self.owner.on_changed(request, message)
             return reply
         finally:
+            if slot and self._commands is not None:
+                self._commands.end(slot, is_done=message is not None)
             self.owner.command_ended(busy, request, message, refused=refused)
             self._operations.end(operation)
             self._making.discard(ended)
@@ -455,7 +490,9 @@ class Session:
         """All that the session holds. This ends its reservations."""
         return metadata_pb2.OpenSessionRequest(
             session_id=self._session_id,
-            attempt=self._attempt,
+            attempt=self._first_attempt + self._attempt,
+            is_supervised=self._record is not None,
+            takes_over=self._takes_over,
             label=self._label,
             open_inodes=self.owner.open_inodes(),
             write_leases=self.owner.write_leases(),
@@ -519,6 +556,9 @@ class Session:
             self.owner.on_locks_lost(reply.lost_locks)
         self._session_id = reply.session_id
         self.cluster_id = reply.cluster_id
+        self.outlives_process, self._takes_over = reply.outlives_process, False
+        if self._record is not None:
+            self._record.replace(0, reply.SerializeToString())
         self.lease.length_s = reply.lease_ms / 1000
         self.lease.cache_s = reply.cache_ms / 1000 or inf
         self.lease.heard(trio.current_time())
@@ -616,6 +656,8 @@ class Session:
 
     async def close(self) -> None:
         """End the session; what it allocated and did not commit becomes garbage."""
+        if self._left_id:  # this process could not take over, but the next one may
+            return
         link, has_all = self._link, False
         try:
             if link is None or link.connection.closed.is_set():

@@ -8,6 +8,7 @@ import trio
 from wormfs.client.content.entries import Handle, locked_for_writing
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.delegated.operations import DelegatedOperations
+from wormfs.client.journal.damage import damage_error
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.lost_changes import LOST, LostChanges
 from wormfs.client.leases.open_inodes import OpenInodes
@@ -16,13 +17,6 @@ from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import DataLossError, WormError
 from wormfs.core.limits import OWN_PART_MAX_BYTES
-
-
-def _report_loss(state: InodeState) -> None:
-    """Raise the error of lost bytes or changes, once."""
-    error = state.take_loss()
-    if error is not None:
-        raise type(error)(error.message)
 
 
 class FlushRequests:
@@ -60,7 +54,16 @@ class FlushRequests:
         if not self._session.own.is_sent:
             await self._session.send_own()
         await self._locks.wait_reported()
-        _report_loss(state)
+        self._report_loss(state)
+        if handle.number in self._locks.damaged.writers.get(state.inode, ()):
+            raise damage_error(state.inode)
+
+    def _report_loss(self, state: InodeState) -> None:
+        """Raise the error of lost bytes or changes, once."""
+        error = state.take_loss()
+        if error is not None:
+            self._inodes.unreported.discard(state.inode)
+            raise type(error)(error.message)
 
     async def _commit_dirty(self, state: InodeState, *, sync: bool = False) -> bool:
         """Commit dirty data. True if the commit has also done the work of a Sync, as `sync` allows."""
@@ -79,6 +82,7 @@ class FlushRequests:
             except WormError as error:
                 if error is state.lost:  # the bytes are dropped, and this error reports it
                     state.lost = state.failure = None
+                    self._inodes.unreported.discard(state.inode)
                     if sync:  # programs often ignore an error of close: it does not count for lost changes
                         self._losses.take(state.inode)
                 else:
@@ -92,9 +96,13 @@ class FlushRequests:
         handle.state.gate.append_rest.end(handle)
         if not await self._commit_dirty(handle.state, sync=True):
             await self._session.sync()
+        if handle.inode in self._locks.damaged.writers:
+            self._losses.take(handle.inode)
+            self._locks.damaged.told(handle.inode, handle.number)
+            raise damage_error(handle.inode)
         self._locks.check(handle)
         changes = self._losses.take(handle.inode)
-        _report_loss(handle.state)
+        self._report_loss(handle.state)
         if changes:
             raise DataLossError(f"inode {handle.inode}: {LOST}")
 
@@ -109,11 +117,15 @@ class FlushRequests:
         if take_losses():
             raise DataLossError(f"inode {inode}: {LOST}")
 
-    async def sync(self) -> None:
-        """Make everything written and answered so far durable."""
-        await self._flush_all(self._losses.take_any)
+    async def sync(self, *, keeps_losses: bool = False) -> None:
+        """Make everything written and answered so far durable.
+
+        `keeps_losses`: a later call reports lost changes again, because sync(2) shows no error to anybody.
+        """
+        take_losses = self._losses.has_any if keeps_losses else self._losses.take_any
+        await self._flush_all(take_losses)
         await self._session.sync()
-        if self._losses.take_any():
+        if take_losses():
             raise DataLossError(LOST)
 
     async def _flush_all(self, take_losses: Callable[[], bool]) -> None:

@@ -200,6 +200,8 @@ class KnownAnswers:
         state = handle.state
         if state.has_dirty or state.lost is not None or not self._locks.is_reported:
             return False
+        if state.inode in self._locks.damaged.writers:
+            return False
         state.gate.append_rest.end(handle)
         return True
 

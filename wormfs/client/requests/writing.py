@@ -149,7 +149,7 @@ class WriteRequests:
                 self._locks.check(handle)
                 _check_writable(handle, end_bytes)
                 _note_pages(state, written_back=False)
-                await self._take(state, end_bytes, data, synced)
+                await self._take(state, end_bytes, data, synced, appends=True)
                 if end_bytes != kernel_offset_bytes:
                     # The kernel's pages have the bytes at the wrong offset: drop these pages before the
                     # reply. A later invalidation would drop newer attributes, too, and a read would end at
@@ -184,11 +184,13 @@ class WriteRequests:
                     return start
                 await self._reservations.ask(state, start + len(data))
 
-    async def _take(self, state: InodeState, offset_bytes: int, data: Buffer, synced: bool) -> None:
+    async def _take(
+        self, state: InodeState, offset_bytes: int, data: Buffer, synced: bool, *, appends: bool = False
+    ) -> None:
         """Take bytes, and make them durable if `synced`; the lock and the write lease are held."""
         state.taking_bytes = offset_bytes + len(data)
         try:
-            await self._writer.write(state, offset_bytes, data)
+            await self._writer.write(state, offset_bytes, data, appends=appends)
         finally:
             state.taking_bytes = 0
         if synced and not await self._leases.flush_durably(state):

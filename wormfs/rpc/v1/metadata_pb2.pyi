@@ -25,7 +25,7 @@ LOCK_STATE_CIRCLE: LockState
 LOCK_STATE_WAITS: LockState
 
 class OpenSessionRequest(_message.Message):
-    __slots__ = ("session_id", "label", "open_inodes", "write_leases", "cached_ms", "keeps_entries", "kept_entries", "keeps_others", "gives_way", "attempt", "has_kernel", "locks", "reads_holes", "reads_sealed", "reads_patches", "knows_acls", "reads_shared", "share", "identity", "unsaved", "answers_itself", "exclusive_leases", "answers_in_share", "number_grants")
+    __slots__ = ("session_id", "label", "open_inodes", "write_leases", "cached_ms", "keeps_entries", "kept_entries", "keeps_others", "gives_way", "attempt", "has_kernel", "locks", "reads_holes", "reads_sealed", "reads_patches", "knows_acls", "reads_shared", "share", "identity", "unsaved", "answers_itself", "exclusive_leases", "answers_in_share", "number_grants", "is_supervised", "takes_over")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     LABEL_FIELD_NUMBER: _ClassVar[int]
     OPEN_INODES_FIELD_NUMBER: _ClassVar[int]
@@ -50,6 +50,8 @@ class OpenSessionRequest(_message.Message):
     EXCLUSIVE_LEASES_FIELD_NUMBER: _ClassVar[int]
     ANSWERS_IN_SHARE_FIELD_NUMBER: _ClassVar[int]
     NUMBER_GRANTS_FIELD_NUMBER: _ClassVar[int]
+    IS_SUPERVISED_FIELD_NUMBER: _ClassVar[int]
+    TAKES_OVER_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     label: str
     open_inodes: _containers.RepeatedScalarFieldContainer[int]
@@ -74,10 +76,12 @@ class OpenSessionRequest(_message.Message):
     exclusive_leases: _containers.RepeatedScalarFieldContainer[int]
     answers_in_share: bool
     number_grants: _containers.RepeatedCompositeFieldContainer[NumberGrant]
-    def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ..., open_inodes: _Optional[_Iterable[int]] = ..., write_leases: _Optional[_Iterable[int]] = ..., cached_ms: _Optional[int] = ..., keeps_entries: _Optional[bool] = ..., kept_entries: _Optional[_Iterable[bytes]] = ..., keeps_others: _Optional[bool] = ..., gives_way: _Optional[bool] = ..., attempt: _Optional[int] = ..., has_kernel: _Optional[bool] = ..., locks: _Optional[_Iterable[_Union[HeldLocks, _Mapping]]] = ..., reads_holes: _Optional[bool] = ..., reads_sealed: _Optional[bool] = ..., reads_patches: _Optional[bool] = ..., knows_acls: _Optional[bool] = ..., reads_shared: _Optional[bool] = ..., share: _Optional[str] = ..., identity: _Optional[str] = ..., unsaved: _Optional[_Union[Unsaved, _Mapping]] = ..., answers_itself: _Optional[bool] = ..., exclusive_leases: _Optional[_Iterable[int]] = ..., answers_in_share: _Optional[bool] = ..., number_grants: _Optional[_Iterable[_Union[NumberGrant, _Mapping]]] = ...) -> None: ...
+    is_supervised: bool
+    takes_over: bool
+    def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ..., open_inodes: _Optional[_Iterable[int]] = ..., write_leases: _Optional[_Iterable[int]] = ..., cached_ms: _Optional[int] = ..., keeps_entries: _Optional[bool] = ..., kept_entries: _Optional[_Iterable[bytes]] = ..., keeps_others: _Optional[bool] = ..., gives_way: _Optional[bool] = ..., attempt: _Optional[int] = ..., has_kernel: _Optional[bool] = ..., locks: _Optional[_Iterable[_Union[HeldLocks, _Mapping]]] = ..., reads_holes: _Optional[bool] = ..., reads_sealed: _Optional[bool] = ..., reads_patches: _Optional[bool] = ..., knows_acls: _Optional[bool] = ..., reads_shared: _Optional[bool] = ..., share: _Optional[str] = ..., identity: _Optional[str] = ..., unsaved: _Optional[_Union[Unsaved, _Mapping]] = ..., answers_itself: _Optional[bool] = ..., exclusive_leases: _Optional[_Iterable[int]] = ..., answers_in_share: _Optional[bool] = ..., number_grants: _Optional[_Iterable[_Union[NumberGrant, _Mapping]]] = ..., is_supervised: _Optional[bool] = ..., takes_over: _Optional[bool] = ...) -> None: ...
 
 class OpenSessionReply(_message.Message):
-    __slots__ = ("session_id", "lease_ms", "resumed", "granted_write_leases", "cluster_id", "entries_lost", "time_ns", "lost_locks", "share", "has_quotas", "grants_exclusive", "cache_ms", "disks_expected_ms")
+    __slots__ = ("session_id", "lease_ms", "resumed", "granted_write_leases", "cluster_id", "entries_lost", "time_ns", "lost_locks", "share", "has_quotas", "grants_exclusive", "cache_ms", "disks_expected_ms", "outlives_process")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     LEASE_MS_FIELD_NUMBER: _ClassVar[int]
     RESUMED_FIELD_NUMBER: _ClassVar[int]
@@ -91,6 +95,7 @@ class OpenSessionReply(_message.Message):
     GRANTS_EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
     CACHE_MS_FIELD_NUMBER: _ClassVar[int]
     DISKS_EXPECTED_MS_FIELD_NUMBER: _ClassVar[int]
+    OUTLIVES_PROCESS_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     lease_ms: int
     resumed: bool
@@ -104,7 +109,8 @@ class OpenSessionReply(_message.Message):
     grants_exclusive: bool
     cache_ms: int
     disks_expected_ms: int
-    def __init__(self, session_id: _Optional[int] = ..., lease_ms: _Optional[int] = ..., resumed: _Optional[bool] = ..., granted_write_leases: _Optional[_Iterable[int]] = ..., cluster_id: _Optional[str] = ..., entries_lost: _Optional[bool] = ..., time_ns: _Optional[int] = ..., lost_locks: _Optional[_Iterable[int]] = ..., share: _Optional[_Union[MountedShare, _Mapping]] = ..., has_quotas: _Optional[bool] = ..., grants_exclusive: _Optional[bool] = ..., cache_ms: _Optional[int] = ..., disks_expected_ms: _Optional[int] = ...) -> None: ...
+    outlives_process: bool
+    def __init__(self, session_id: _Optional[int] = ..., lease_ms: _Optional[int] = ..., resumed: _Optional[bool] = ..., granted_write_leases: _Optional[_Iterable[int]] = ..., cluster_id: _Optional[str] = ..., entries_lost: _Optional[bool] = ..., time_ns: _Optional[int] = ..., lost_locks: _Optional[_Iterable[int]] = ..., share: _Optional[_Union[MountedShare, _Mapping]] = ..., has_quotas: _Optional[bool] = ..., grants_exclusive: _Optional[bool] = ..., cache_ms: _Optional[int] = ..., disks_expected_ms: _Optional[int] = ..., outlives_process: _Optional[bool] = ...) -> None: ...
 
 class MountedShare(_message.Message):
     __slots__ = ("name", "root", "read_only", "uid", "gid")

@@ -1,0 +1,187 @@
+"""The mount process's side of its supervisor: the journal, a takeover, and leaving for an upgrade.
+
+docs/design/mount-journal.md has the rules, and wormfs/system/mount_supervisor.py the other side.
+"""
+
+import logging
+import os
+import socket
+import struct
+from contextlib import suppress
+
+import trio
+
+from fuse_client import interrupts, native, turns
+from fuse_client.file_sizes import FileSizes
+from fuse_client.kernel_cache import MountKernelCache
+from fuse_client.kernel_tables import KernelTables
+from fuse_client.notify import KernelNotifier, find_fuse_descriptor
+from fuse_client.repeats import Repeats
+from fuse_client.tables import OpenDirectory, OpenFile
+from wormfs.client.content.entries import locked_for_writing
+from wormfs.client.filesystem import FileSystem
+from wormfs.client.journal.records import Journal, Kind, Record
+from wormfs.client.restoring import Restored, restore
+from wormfs.core.errors import DataLossError, DeadlineError, NotSupportedError, UnavailableError, WormError
+from wormfs.system.mount_channel import LEAVE_S, Channel, Message, Word, is_connected, resend_requests
+from wormfs.system.mounts import KernelMount
+
+_log = logging.getLogger(__name__)
+FORMAT = struct.pack("=Q", 1)
+"""The first bytes of a journal."""
+JOURNAL_BYTES = 1 << 30
+"""Only the pages in use take memory."""
+_COPIES_VARIABLE = "FUSE_CLIENT_COPIES_REQUESTS"  # for tests: behave as on a kernel before Linux 6.9
+_FULL = "the mount's journal has overflowed; unmount, and mount again"
+_LOOK_S = 0.05
+
+
+def new_journal() -> int:
+    """The descriptor of an empty journal. Raises OSError."""
+    descriptor = os.memfd_create("wormfs-journal")
+    os.ftruncate(descriptor, JOURNAL_BYTES)
+    os.pwrite(descriptor, FORMAT, 0)
+    return descriptor
+
+
+class Supervised:
+    """Made from descriptors. `device`: the FUSE device if this process takes a mount over, else -1."""
+
+    def __init__(self, channel: int, journal: int, device: int = -1) -> None:
+        self.channel = Channel(socket.socket(fileno=channel))
+        self._descriptor = journal
+        self.device = device
+        self.takes_over = device >= 0
+        self.history = Message(Word.GO)
+        """What the supervisor has told of the mount's earlier processes."""
+        self._has_supervisor = True
+        self._restored: Restored | None = None
+        self._has_copies = False
+        self._repeats: Repeats
+
+    @property
+    def is_protected(self) -> bool:
+        """Whether another process would take over if this one were killed."""
+        return self._has_supervisor and native.requests is not None and not native.requests.has_overflowed()
+
+    @property
+    def lost_files(self) -> int:
+        """How many files have lost dirty data with a process, since the mount began."""
+        return self.history.lost_files + (self._restored.lost_files if self._restored else 0)
+
+    async def prepare(self, tables: KernelTables, kernel: MountKernelCache, filesystem: FileSystem) -> None:
+        """Open the journal, and restore what it has. Call this before the session is opened."""
+        if self.takes_over:
+            await self._wait_for_turn()
+        journal = self._open_journal()
+        files, directories = journal.take(Kind.FILE), journal.take(Kind.DIRECTORY)
+        self._restored = restore(filesystem, journal, files)
+        handles, sizes = self._restored.handles, FileSizes(filesystem, tables, kernel)
+        tables.files.keep_in(journal, [(each, OpenFile.restored(each, handles[each.key])) for each in files])
+        tables.listings.keep_in(journal, OpenDirectory.restored(journal, directories))
+        tables.acls.keep_in(journal)
+        for handle in handles.values():
+            sizes.opened(handle.inode)
+        self._repeats = Repeats(filesystem, tables, journal, files + directories)
+        # The oldest copy is the kernel's: later ones may be rewritten.
+        copies = {each.key: each.data for each in reversed(journal.take(Kind.REQUEST))}
+        turns.repeated += [each.data for each in journal.take(Kind.INIT)]
+        turns.repeated += [copies[unique] for unique in sorted(copies)]
+        if self.takes_over:
+            kernel.attach(KernelNotifier(self.device))  # the master may push recalls at once
+            tables.lookups.ask_kernel = kernel.has_inode
+            filesystem.start_soon(tables.acls.drop_outdated)
+
+    async def _wait_for_turn(self) -> None:
+        if native.requests is None:
+            raise NotSupportedError("the compiled extension is missing: install WormFS again")
+        if os.pread(self._descriptor, len(FORMAT), 0) != FORMAT:
+            raise NotSupportedError("this release cannot read the mount's journal: unmount, and mount again")
+        self.channel.send(Message(Word.PREPARED))
+        told = await self._receive()
+        if told is None:
+            raise UnavailableError("the mount's supervisor has ended")
+        self.history = told
+
+    def _open_journal(self) -> Journal:
+        extension = native.requests
+        generation, rows, done, self._has_copies = extension.open_journal(
+            self._descriptor, self.device, _COPIES_VARIABLE in os.environ
+        )
+        if extension.has_overflowed():
+            raise DataLossError(_FULL)
+        journal = Journal(
+            extension.keep, extension.drop, extension.note_done, interrupts.current_request, generation
+        )
+        journal.done.update(memoryview(done).cast("Q"))
+        for record in map(Record._make, sorted(rows)):
+            journal.left.setdefault(record.kind, []).append(record)
+        return journal
+
+    async def resume(self, filesystem: FileSystem) -> None:
+        """Finish what the last process had begun. The kernel's unanswered requests are read next."""
+        if self._restored is None or not self.takes_over:
+            return
+        await filesystem.session.finish_left_commands()
+        for handle in self._restored.closing:
+            filesystem.start_soon(filesystem.release, handle)
+        native.requests.repeat(turns.repeated, self._repeats.receive)
+        if not self._has_copies:
+            resend_requests(self.device)
+
+    def serves(self, mount: KernelMount) -> bool:
+        """After a takeover: False if the mount point was unmounted meanwhile, and has another mount now."""
+        return mount.device == self.history.text and is_connected(self.device)
+
+    def tell_serving(self) -> None:
+        """The mount is usable. From now on the supervisor keeps the device, if a takeover can work."""
+        gives_device = not self.takes_over and native.requests is not None
+        serving = Message(Word.SERVING, lost_files=self.lost_files)
+        self.channel.send(serving, [find_fuse_descriptor()] if gives_device else [])
+
+    async def run(self, filesystem: FileSystem) -> None:
+        """Leave when the supervisor has another process ready."""
+        while await self._receive() is not None:
+            try:
+                await self._leave(filesystem)
+            except WormError as error:
+                _log.warning("the mount is not upgraded: %s", error.message)
+                self.channel.send(Message.of_error(error))
+        self._has_supervisor = False
+        _log.warning("the mount's supervisor has ended: the mount will end with this process")
+
+    async def _receive(self) -> Message | None:
+        await trio.lowlevel.wait_readable(self.channel.fileno())
+        return self.channel.receive()
+
+    async def _leave(self, filesystem: FileSystem) -> None:
+        """End the process at a moment when the journal has all dirty data. Raises WormError."""
+        assert self._restored is not None  # the supervisor has the device
+        writes, session = self._restored.writes, filesystem.session
+        writes.keeps_all = True
+        try:
+            with trio.move_on_after(LEAVE_S):
+                while writes.unkept.slots or not (session.is_connected and session.lease_left_s() > 0):
+                    await _flush_one(filesystem, list(writes.unkept.slots))
+                if native.requests.has_overflowed():
+                    raise NotSupportedError(_FULL)
+                if not session.outlives_process:
+                    raise NotSupportedError(
+                        "the master runs an older program; upgrade WormFS on the nodes first"
+                    )
+                self.channel.send(Message(Word.LEFT))
+                os._exit(0)
+            raise DeadlineError(f"the cluster took no dirty data within {LEAVE_S:.0f} s; see `wormfs status`")
+        finally:
+            writes.keeps_all = False
+
+
+async def _flush_one(filesystem: FileSystem, inodes: list[int]) -> None:
+    """Flush the first of these files. Without any, only pause."""
+    state = filesystem.inodes.states.get(inodes[0]) if inodes else None
+    if state is None or not state.has_dirty:
+        await trio.sleep(_LOOK_S)
+        return
+    with suppress(DataLossError):  # the file's next fsync or close reports it
+        async with locked_for_writing(state):
+            await filesystem.leases.flush(state)

@@ -1,0 +1,310 @@
+"""A mount outlives its process: upgrades, SIGKILL, and the end of one that cannot come back."""
+
+import ctypes
+import errno
+import fcntl
+import json
+import mmap
+import os
+import shutil
+import signal
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from benches.stay.loads import Appends, Names, RandomWrites
+from fuse_client.notify import kernel_version
+from fuse_client.syncfs import FIRST_KERNEL
+from tests.harness import last_mount_pid, run, run_well, wait_until
+from wormfs.cli.mount_socket import ask_mount
+from wormfs.core.errors import UnavailableError
+from wormfs.system.mounts import find_kernel_mount, read_record
+
+MIB = 1 << 20
+LIBC = ctypes.CDLL(None, use_errno=True)
+OLD_KERNEL = "FUSE_CLIENT_COPIES_REQUESTS"
+
+
+@pytest.fixture(scope="module")
+def served(module_cluster):
+    return module_cluster(nodes=1, disks=3, policy="2+1")
+
+
+@pytest.fixture(scope="module")
+def other(served):
+    return served.mount("other")
+
+
+@pytest.fixture
+def mount(served, monkeypatch):
+    """Mounts with these options. Nothing is written back by time."""
+    monkeypatch.setenv("WORMFS_OPTIONS_WRITE_BACK", "1h")
+    yield partial(served.mount, "mnt")
+    for point in [each for each in served.mounts if each.name.endswith("mnt")]:
+        served.mounts.remove(point)
+        if find_kernel_mount(point):
+            run_well("umount", point)
+
+
+@pytest.fixture
+def faults(tmp_path, monkeypatch):
+    """The folder of held_replies.py, which the next mount uses."""
+    shutil.copy(Path(__file__).with_name("held_replies.py"), tmp_path / "sitecustomize.py")
+    (tmp_path / "held").touch()
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    return tmp_path
+
+
+def kill(point):
+    old = read_record(point)
+    old.process.send(signal.SIGKILL)
+    wait_until(lambda: read_record(point).pid != old.pid, "another process has taken over", 70)
+
+
+def upgrade(point):
+    old = read_record(point)
+    (told,) = json.loads(run_well("mount", "--upgrade", point, "--json"))["mounts"]
+    assert old.pid != told["pid"] == read_record(point).pid
+    assert not old.process.running
+
+
+def wait_for_metrics(point, **wanted):
+    def has_them():
+        with suppress(UnavailableError):
+            lines = ask_mount(point, "/metrics").splitlines()
+            return all(f"wormfs_mount_{name} {value:.1f}" in lines for name, value in wanted.items())
+
+    wait_until(has_them, f"the metrics are {wanted}")
+
+
+@contextmanager
+def fails(*numbers):
+    with pytest.raises(OSError) as caught:  # noqa: PT011
+        yield
+    assert caught.value.errno in numbers
+
+
+def test_programs_keep_all_that_they_have(mount, other, tmp_path):
+    point = mount()
+    here, there = point / "keep", other / "keep"
+    names = [f"{number:03}" + "n" * 240 for number in range(700)]  # more than one reply has
+    (here / "many").mkdir(parents=True)
+    for name in names:
+        os.mknod(here / "many" / name)
+    for name in ("dirty", "mapped", "locked", "unlinked", "cached"):
+        (here / name).write_bytes(b"old" * 2000)
+    run_well("mount", "--flush", point)
+    with ExitStack() as stack:
+
+        def opened(path):
+            return stack.enter_context(path.open("r+b", buffering=0))
+
+        subprocess.run(["mount", "--bind", here, tmp_path], check=True)
+        stack.callback(subprocess.run, ["umount", tmp_path], check=True)
+        command = ["sh", "-c", "read line; head -c 3 cached"]
+        shell = stack.enter_context(
+            subprocess.Popen(command, cwd=here, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        )
+        dirty, locked, unlinked = (opened(here / name) for name in ("dirty", "locked", "unlinked"))
+        mapped = stack.enter_context(mmap.mmap(opened(here / "mapped").fileno(), 0))
+        (here / "unlinked").unlink()
+        fcntl.flock(locked, fcntl.LOCK_EX)
+        fcntl.lockf(locked, fcntl.LOCK_EX, 100)
+        for _ in range(50):  # the journal compacts these steps
+            fcntl.lockf(locked, fcntl.LOCK_EX, 10, 50)
+            fcntl.lockf(locked, fcntl.LOCK_UN, 10, 50)
+        listing = stack.enter_context(os.scandir(here / "many"))
+        listed = [next(listing).name]
+        (here / "many" / listed[0]).unlink()
+        dirty.write(b"new")
+        mapped[:3] = b"new"
+
+        kill(point)
+        mapped.flush()
+        dirty.write(b"NEW")
+        (here / "cached").stat()
+        upgrade(point)
+
+        (there / "cached").write_bytes(b"changed")
+        assert (here / "cached").stat().st_size == 7
+        assert shell.communicate(b"\n")[0] == b"cha"
+        assert (tmp_path / "cached").read_bytes() == b"changed"
+        assert (there / "dirty").read_bytes() == b"newNEW" + b"old" * 1998
+        assert (there / "mapped").read_bytes() == b"new" + b"old" * 1999
+        assert unlinked.read() == b"old" * 2000
+        assert listed + [each.name for each in listing] == names
+        rival = opened(there / "locked")
+        with fails(errno.EAGAIN):
+            fcntl.flock(rival, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        with fails(errno.EAGAIN):
+            fcntl.lockf(rival, fcntl.LOCK_SH | fcntl.LOCK_NB, 1, 99)
+        fcntl.lockf(rival, fcntl.LOCK_EX | fcntl.LOCK_NB, 10, 50)
+        locked.close()
+        fcntl.flock(rival, fcntl.LOCK_EX)
+        fcntl.lockf(rival, fcntl.LOCK_EX)
+    wait_for_metrics(point, supervised=1, upgrades_total=1, crashes_total=1, lost_files_total=0)
+
+
+def test_long_writes_survive_an_upgrade_and_their_loss_is_reported(mount, other):
+    point, data = mount(), os.urandom(MIB // 2)
+    synced, closed = (os.open(point / name, os.O_CREAT | os.O_RDWR) for name in ("synced", "closed"))
+    os.pwrite(synced, data, 4 * MIB)
+    upgrade(point)
+    os.fsync(synced)
+    for descriptor in (synced, closed):
+        os.pwrite(descriptor, bytes(len(data)), 4 * MIB)
+    kill(point)
+    kill(point)  # the loss must not be forgotten
+    for call in (
+        partial(os.pwrite, synced, b"x", 0),
+        partial(os.pread, synced, 1, MIB),
+        (point / "synced").read_bytes,
+        partial(os.fsync, synced),
+        partial(os.close, closed),
+    ):
+        with fails(errno.EIO):
+            call()
+    os.pwrite(synced, b"x", 0)
+    os.fsync(synced)
+    os.close(synced)
+    assert (other / "synced").read_bytes() == b"x" + bytes(4 * MIB - 1) + data
+    wait_for_metrics(point, lost_files_total=2)
+    assert "lost" in run("umount", point).stderr
+
+
+def _exchange(first, second):
+    assert LIBC.renameat2(-100, bytes(first), -100, bytes(second), 2) == 0
+
+
+def _append(path):
+    with path.open("ab") as file:
+        file.write(b"held")
+
+
+_CHANGES = {
+    "mkdir": lambda at, name: (at / f"{name}-new").mkdir(),
+    "mknod": lambda at, name: os.mkfifo(at / f"{name}-new"),
+    "symlink": lambda at, name: (at / f"{name}-new").symlink_to("file"),
+    "link": lambda at, name: os.link(at / "file", at / f"{name}-new"),
+    "create": lambda at, name: (at / f"{name}-new").open("x").close(),
+    "unlink": lambda at, name: (at / name).unlink(),
+    "rmdir": lambda at, name: (at / f"{name}-folder").rmdir(),
+    "rename": lambda at, name: (at / name).rename(at / "moved"),
+    "exchange": lambda at, name: _exchange(at / name, at / "file"),
+    "setxattr": lambda at, name: os.setxattr(at / "file", f"user.{name}-new", b"1", os.XATTR_CREATE),
+    "removexattr": lambda at, name: os.removexattr(at / "file", f"user.{name}"),
+    "append": lambda at, _: _append(at / "file"),
+}
+
+
+@pytest.mark.parametrize("kernel", ["new", "old"])
+def test_changes_without_a_reply_are_made_once(other, mount, faults, monkeypatch, kernel):
+    monkeypatch.setenv("WORMFS_OPTIONS_REQUEST_READER", "false")
+    if kernel == "old":
+        monkeypatch.setenv(OLD_KERNEL, "1")
+    cases = [
+        (f"{kernel}/{kind}-{len(name)}", kind, name) for kind in _CHANGES for name in ("held", "held-early")
+    ]
+    for folder, kind, name in cases:
+        for at in (other / folder, other / f"{folder}-model"):
+            (at / f"{name}-folder").mkdir(parents=True)
+            (at / name).write_text("one")
+            (at / "file").write_text("two")
+            os.setxattr(at / "file", f"user.{name}", b"1")
+        _CHANGES[kind](at, name)
+    point = mount()
+    with ThreadPoolExecutor(len(cases)) as pool:
+        calls = [pool.submit(_CHANGES[kind], point / folder, name) for folder, kind, name in cases]
+        try:
+            wait_until(lambda: (faults / "held").stat().st_size == len(cases), "all changes are made")
+        finally:
+            kill(point)
+    assert [call.exception() for call in calls] == [None] * len(cases)
+
+    def content(at):
+        return {each.name: each.is_file() and (each.read_text(), os.listxattr(each)) for each in at.iterdir()}
+
+    for folder, _, _ in cases:
+        assert content(other / folder) == content(other / f"{folder}-model")
+
+
+def test_busy_programs_see_no_error(mount, other, rounds):
+    point = mount()
+    loads = [kind(point / kind.__name__) for kind in (Appends, Names, RandomWrites)]
+    with ExitStack() as stack:
+        for load in loads:
+            stack.enter_context(load.running())
+        for replace in (kill, upgrade) * rounds(1, 50):
+            for load in loads:
+                load.wait_for_steps(5)
+            replace(point)
+    for load in loads:
+        load.verify(other / load.folder.name)
+
+
+def test_a_mount_that_cannot_come_back_fails(mount, faults):
+    point = mount()
+    record = read_record(point)
+    (faults / "broken").touch()
+    done = run("mount", "--upgrade", point)
+    assert (done.returncode, done.stderr.count("\n")) == (1, 1)
+    assert "exit code 7" in done.stderr
+    (point / "still").mkdir()
+    record.process.send(signal.SIGKILL)
+    assert record.process.wait_gone(30)
+    with fails(errno.ENOTCONN, errno.ECONNABORTED):
+        (point / "never").mkdir()
+    assert record.wait_gone(30)
+    assert "5 mount processes failed in a row" in read_record(point).error
+
+
+def test_sigterm_after_a_kill_flushes_the_journal(mount, other):
+    point = mount()
+    record = read_record(point)
+    descriptor = os.open(point / "at-shutdown", os.O_CREAT | os.O_WRONLY)
+    os.fsync(descriptor)
+    os.write(descriptor, b"dirty")
+    record.process.send(signal.SIGKILL)
+    record.supervisor.send(signal.SIGTERM)
+    assert record.wait_gone(70)
+    with fails(errno.ENOTCONN):
+        os.close(descriptor)
+    assert (other / "at-shutdown").read_bytes() == b"dirty"
+    assert read_record(point) is find_kernel_mount(point) is None
+
+
+@pytest.mark.parametrize("how", ["flush", "syncfs"])
+def test_flushed_data_needs_no_process(mount, other, how):
+    if how == "syncfs" and (kernel_version() < FIRST_KERNEL or not Path("/dev/loop0").exists()):
+        pytest.skip("needs Linux 6.18 and loop devices")
+    point = mount(*["--syncfs"] * (how == "syncfs"))
+    descriptor = os.open(point / how, os.O_CREAT | os.O_WRONLY)
+    os.write(descriptor, b"dirty")
+    if how == "syncfs":
+        assert LIBC.syncfs(descriptor) == 0
+    else:
+        run_well("mount", "--flush", point)
+    os.kill(last_mount_pid(point), signal.SIGKILL)
+    assert read_record(point).wait_gone(30)
+    with fails(errno.ENOTCONN, errno.ECONNABORTED):
+        os.close(descriptor)
+    assert (other / how).read_bytes() == b"dirty"
+
+
+def test_wrong_upgrades_get_one_line(mount, tmp_path):
+    point = mount("--no-supervisor")
+    wait_for_metrics(point, supervised=0)
+    for arguments, text in (
+        (["--upgrade", point], "no supervisor"),
+        (["--upgrade", tmp_path], "not a WormFS mount"),
+        (["--upgrade", point, "--read-only"], "keeps its options"),
+        ([], "MOUNTPOINT is required"),
+    ):
+        done = run("mount", *arguments)
+        assert done.returncode != 0
+        assert text in done.stderr
+        assert done.stderr.count("\n") == 1

@@ -1,0 +1,105 @@
+"""Commands in the journal: those without a reply, and delegated ones without a confirmation.
+
+The next process sends them again under their old numbers, so the master performs each exactly once.
+"""
+
+from collections import deque
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from wormfs.client.journal.records import Journal, Kind, Latest, Record
+from wormfs.core.errors import UnavailableError, WormError
+from wormfs.rpc import methods
+from wormfs.rpc.v1 import metadata_pb2
+
+_NOT_IDEMPOTENT: tuple[methods.Method[Any, Any], ...] = (
+    methods.METADATA_MAKE_NODE,
+    methods.METADATA_LINK,
+    methods.METADATA_UNLINK,
+    methods.METADATA_REMOVE_DIR,
+    methods.METADATA_RENAME,
+    methods.METADATA_SET_XATTR,
+    methods.METADATA_REMOVE_XATTR,
+)
+"""Records have an index into this list. All other commands are repeated with the kernel's request."""
+_INDEXES = {method.name: index for index, method in enumerate(_NOT_IDEMPOTENT)}
+_IDEMPOTENT_DELEGATED = ("commit_write", "set_attr")
+_GRANTS_MAX = 16
+
+
+class KeptCommands:
+    """The ordinary commands of a session that are under way."""
+
+    def __init__(self, journal: Journal) -> None:
+        self._journal = journal
+        self.left = journal.take(Kind.COMMAND)
+
+    def begin(self, method: methods.Method[Any, Any], request: Any) -> int:
+        """Keep a numbered command before it is sent. Returns its slot; 0 if it need not be kept."""
+        journal, index = self._journal, _INDEXES.get(method.name)
+        if index is None:
+            return 0
+        data = request.SerializeToString()
+        return journal.keep(Kind.COMMAND, request.caller.operation, index, journal.current_request(), data)
+
+    def end(self, slot: int, *, is_done: bool) -> None:
+        """The command has ended."""
+        if is_done:
+            self._journal.note_done(self._journal.current_request())
+        self._journal.drop(slot)
+
+    async def repeat(self, record: Record, send: Callable[[Any, Any], Awaitable[object]] | None) -> None:
+        """Finish a command in `left`. `send`: None if its session has ended. Raises UnavailableError."""
+        method = _NOT_IDEMPOTENT[record.value]
+        request = method.request.FromString(record.data)
+        if method is methods.METADATA_MAKE_NODE:
+            request.open = False  # the kernel's repeated request opens the file
+        try:
+            if send is not None:
+                await send(method, request)
+                self._journal.note_done(record.request)
+                self._journal.done.add(record.request)
+        except UnavailableError:
+            raise
+        except WormError:
+            pass  # nothing has changed, so the kernel's repeated request is decided anew
+        self._journal.drop(record.slot)
+
+
+class KeptDelegated:
+    """The unconfirmed delegated commands of a session."""
+
+    def __init__(self, journal: Journal) -> None:
+        self._journal = journal
+        self.left = journal.take(Kind.DELEGATED)
+        self._kept = {each.key: (each.slot, each.request) for each in self.left}
+        journal.done.update(each.request for each in self.left)
+        self.seen = Latest(journal, Kind.SEEN)
+        grants = journal.take(Kind.GRANT)
+        self.left_grants = [metadata_pb2.NumberGrant.FromString(each.data) for each in grants]
+        self._grant_slots = deque(each.slot for each in grants)
+        self._grant: metadata_pb2.NumberGrant | None = None
+
+    def add(
+        self,
+        command: metadata_pb2.OwnCommand,
+        payload: bytes,
+        seen: int,
+        grant: metadata_pb2.NumberGrant | None,
+    ) -> None:
+        """Keep a command before it is sent. `seen`, `grant`: as in DelegatedCommands."""
+        journal, operation = self._journal, command.operation
+        if grant is not self._grant and grant is not None:
+            self._grant = grant
+            self._grant_slots.append(journal.keep(Kind.GRANT, 0, 0, 0, grant.SerializeToString()))
+            if len(self._grant_slots) > _GRANTS_MAX:
+                journal.drop(self._grant_slots.popleft())
+        request = 0 if command.WhichOneof("change") in _IDEMPOTENT_DELEGATED else journal.current_request()
+        self._kept[operation] = journal.keep(Kind.DELEGATED, operation, seen, request, payload), request
+
+    def end(self, operation: int, *, was_sent: bool = True) -> None:
+        """The command is confirmed or lost, or could not be sent."""
+        slot, request = self._kept.pop(operation)
+        if request and was_sent:
+            self._journal.note_done(request)
+        self._journal.drop(slot)

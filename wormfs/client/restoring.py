@@ -1,0 +1,96 @@
+"""Gives a new client the state that the mount's last process has left in the journal.
+
+This needs no request. The client is then in the state of one that has lost its connection: it resumes the
+session, and the usual rules decide which leases and locks it keeps, and which dirty data it may commit.
+"""
+
+import logging
+import os
+from dataclasses import dataclass
+
+from wormfs.client.content.entries import Handle
+from wormfs.client.content.inode_state import InodeState
+from wormfs.client.content.kept_writes import KeptWrites
+from wormfs.client.filesystem import FileSystem
+from wormfs.client.journal.records import Journal, Record
+from wormfs.client.leases.lost_changes import LOST
+from wormfs.core.errors import DataLossError
+from wormfs.rpc.v1.types_pb2 import Attributes
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class Restored:
+    """The result of `restore`."""
+
+    writes: KeptWrites
+    handles: dict[int, Handle]
+    closing: list[Handle]
+    """Of dirty files whose last close was under way. The caller releases them when the session is resumed."""
+    lost_files: int
+
+
+def restore(filesystem: FileSystem, journal: Journal, files: list[Record]) -> Restored:
+    """Make a client use the journal, before its session begins. `files`: the records of open files."""
+    filesystem.session.keep_in(journal)
+    filesystem.inodes.reports.continue_from(journal.first_number)
+    handles = {each.key: _open(filesystem, each.data, each.value, each.key) for each in files}
+    writes = filesystem.writer.kept = KeptWrites(journal)
+    closing = []
+    for file, kept in writes.take_left():
+        if file.key not in filesystem.inodes.states:
+            closing.append(_open(filesystem, file.data, os.O_WRONLY, 0))
+        state = _state(filesystem, file.data)
+        state.leases.write_granted()
+        filesystem.writer.restore(state, kept)
+        writes.adopt(state, file, kept)
+    for state in filesystem.inodes.states.values():
+        state.leases.read_ended()
+    filesystem.locks.keep_in(journal, handles)
+    return Restored(writes, handles, closing, _restore_losses(filesystem, journal, writes, handles))
+
+
+def _state(filesystem: FileSystem, packed: bytes) -> InodeState:
+    """The state of a file, with the newest attributes that the journal has."""
+    attributes = Attributes.FromString(packed)
+    state = filesystem.inodes.states.setdefault(attributes.inode, InodeState(attributes))
+    if attributes.change >= state.attributes.change:
+        state.adopt_attributes(attributes)
+    return state
+
+
+def _open(filesystem: FileSystem, attributes: bytes, flags: int, number: int) -> Handle:
+    handle = Handle(_state(filesystem, attributes), flags, keep_cache=False)
+    handle.number = number
+    handle.state.leases.opened()
+    if flags & os.O_ACCMODE == os.O_RDWR:
+        # The kernel may have dirty pages of a mapping. The master says whether the session has this lease.
+        handle.state.leases.write_granted()
+    filesystem.pages.opened(handle)
+    return handle
+
+
+def _restore_losses(
+    filesystem: FileSystem, journal: Journal, writes: KeptWrites, handles: dict[int, Handle]
+) -> int:
+    """Note the dirty data that is lost now, and earlier unreported losses. Counts the former."""
+    inodes, damaged = filesystem.inodes, filesystem.locks.damaged
+    filesystem.losses.keep_in(journal)
+    for inode in inodes.unreported.keep_in(journal):
+        if inode in inodes.states:
+            inodes.states[inode].lost = DataLossError(f"inode {inode}: {LOST}")
+        else:
+            inodes.unreported.discard(inode)
+    earlier, lost = set(damaged.marks.keep_in(journal)), frozenset(writes.unkept.slots)
+    for number in earlier - handles.keys():
+        damaged.marks.discard(number)
+    for number, handle in handles.items():
+        if number in earlier or (handle.inode in lost and handle.writable):
+            damaged.add(handle.inode, number)
+    if lost:
+        filesystem.losses.add(lost)
+    for inode in lost:
+        log.error("data is lost: inode %d had dirty data when the mount's process was killed", inode)
+        writes.clean(inode)
+    return len(lost)
