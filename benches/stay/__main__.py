@@ -16,6 +16,7 @@ from random import Random
 from benches import fs, programs, results
 from benches.peers import deployed
 from benches.stay.loads import Appends, Build, Fsx, Load, Names, Postgres, Probe, RandomWrites
+from wormfs.cli.mount_upkeep import upgrade
 from wormfs.system.mounts import read_record
 
 PAUSE_GOAL_S = 1.0
@@ -28,10 +29,6 @@ def _kill(point: Path) -> None:
     programs.wait_until(lambda: read_record(point) != old, "the next process")
 
 
-def _upgrade(point: Path) -> None:
-    fs.wormfs("mount", "--upgrade", str(point))
-
-
 def _measure(point: Path, probe: Probe, loads: list[Load], rounds: int) -> dict[str, list[float]]:
     """The longest wait of a call in each upgrade and each kill."""
     pauses: dict[str, list[float]] = {"upgrade": [], "kill": []}
@@ -40,7 +37,7 @@ def _measure(point: Path, probe: Probe, loads: list[Load], rounds: int) -> dict[
         for load in (probe, *loads):
             stack.enter_context(load.running())
         for number in range(rounds):
-            for kind, replace in (("upgrade", _upgrade), ("kill", _kill)):
+            for kind, replace in (("upgrade", upgrade), ("kill", _kill)):
                 time.sleep(random.uniform(0, 0.3))
                 probe.longest_s = 0.0
                 replace(point)

@@ -40,7 +40,7 @@ def run_upkeep(arguments: argparse.Namespace) -> int:
     rows: list[dict[str, object]] = []
     code = 0
     with ThreadPoolExecutor(1 if arguments.upgrade else _FLUSHES_AT_ONCE) as pool:
-        work, done = (_upgrade, "upgraded") if arguments.upgrade else (_flush, "flushed")
+        work, done = (upgrade, "upgraded") if arguments.upgrade else (_flush, "flushed")
         for point, future in [(point, pool.submit(work, point)) for point in points]:
             try:
                 figures = future.result()
@@ -67,7 +67,8 @@ def _points(given: str | None) -> list[Path]:
     return [point]
 
 
-def _upgrade(point: Path) -> dict[str, float]:
+def upgrade(point: Path) -> dict[str, float]:
+    """Hand a mount to a process of this installation. Returns its id and the pause. Raises WormError."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection:
         connection.settimeout(3 * TAKEOVER_S)
         try:

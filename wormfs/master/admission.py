@@ -49,6 +49,7 @@ class Notes:
     gives_way: bool = False  # it gives up read leases for a session that takes a directory over
     closes: int = 0  # number of the last CloseFiles
     allocated: int = 0  # at least as many stripes as it has allocated and not committed
+    expired_writes: dict[int, int] = field(default_factory=dict)  # by inode: `change` when its lease expired
     left_stripes: list[int] = field(default_factory=list)  # allocated to its earlier processes
     done: set[int] = field(default_factory=set)  # operations executed, above `acknowledged`
     changed_by_others: dict[int, set[int]] = field(default_factory=dict)

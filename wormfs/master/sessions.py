@@ -2,8 +2,8 @@
 
 import logging
 import os
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterable
+from contextlib import ExitStack, suppress
 from typing import NoReturn
 
 import trio
@@ -120,6 +120,9 @@ class SessionService:
                     identity = self._admission.notes[session].identity
                     self._ignored.setdefault(identity, []).append(now_s)
                 self._queues.finish(session)
+                if session in self._admission.notes:
+                    writes = self._leases.sessions[session].writes
+                    self._admission.notes[session].expired_writes = self._changes(writes)
                 self._leases.expire(session, now_s)
                 self._locks.table.expire(session)
                 self._locks.wake()
@@ -238,11 +241,34 @@ class SessionService:
             return False
         reply.session_id = number
         reply.resumed = True
-        reply.granted_write_leases.extend(granted)
+        reply.granted_write_leases.extend([*granted, *self._grant_again(request)])
         claims = [to_held(each, number) for each in request.locks]
         reply.lost_locks.extend(self._locks.table.resume(number, claims, known=known))
         self._locks.wake()
         return True
+
+    def _grant_again(self, request: metadata_pb2.OpenSessionRequest) -> list[int]:
+        """After a slow takeover: the expired write leases of files that no other session has used since.
+
+        The new process could not tell its predecessor's last commits from changes of other sessions.
+        """
+        number, leases = request.session_id, self._leases
+        notes = self._admission.notes.get(number, Notes())
+        expired, notes.expired_writes = notes.expired_writes, {}
+        if not request.takes_over:
+            return []
+        claimed = expired.keys() & request.write_leases
+        changes = self._changes(claimed - leases.contested(number, claimed, insists=True))
+        return [
+            each for each in changes if changes[each] == expired[each] and leases.grant_write(number, each)
+        ]
+
+    def _changes(self, inodes: Iterable[int]) -> dict[int, int]:
+        """The `change` of these inodes, as far as it can be read."""
+        with suppress(WormError):
+            rows = self._machine.read(lambda state: [state.inodes.get(each) for each in inodes])
+            return {row.inode: row.change for row in rows if row is not None}
+        return {}
 
     def _begin(
         self, request: metadata_pb2.OpenSessionRequest, reply: metadata_pb2.OpenSessionReply, identity: str

@@ -129,7 +129,7 @@ class SessionEvents:
 
     def on_expiry(self) -> None:
         """As SessionOwner: no lease can be trusted; pages of open files must be read again."""
-        self._distrust(frozenset())
+        self._distrust(frozenset(), is_final=False)
 
     def on_replaced(self) -> None:
         """As SessionOwner."""
@@ -160,14 +160,18 @@ class SessionEvents:
         """As SessionOwner."""
         self._distrust(write_leases)
 
-    def _distrust(self, kept_write_leases: frozenset[int]) -> None:
-        """Trust nothing cached any more, pages of open files included. Only these write leases are left."""
+    def _distrust(self, kept_write_leases: frozenset[int], *, is_final: bool = True) -> None:
+        """Trust nothing cached any more, pages of open files included. Only these write leases are left.
+
+        `is_final`: else the next resume may show that the master has kept more.
+        """
         self._caches.clear()
         for state in self._inodes.states.values():
             state.pages_recalled()
             if state.inode not in kept_write_leases:
                 state.write_lease_ended()
-                self._inodes.doubted(state)
+                if is_final:
+                    self._inodes.doubted(state)
             state.leases.session_changed(
                 state.attributes.change,
                 keeps_write=state.inode in kept_write_leases,

@@ -1,0 +1,158 @@
+"""A new client continues from the journal of a killed one, also after a failover or an expired session."""
+
+import os
+from contextlib import asynccontextmanager
+from itertools import count
+
+import pytest
+import trio
+
+from fuse_client.kernel_acls import KernelAcls
+from fuse_client.tables import OpenFile
+from tests.unit.client.masters import Kernel, masters
+from tests.unit.client.test_delegated_operations import contents, mkdir, write
+from tests.waiting import until
+from wormfs.client.content import kept_writes
+from wormfs.client.content.entries import Entry
+from wormfs.client.filesystem import FileSystem
+from wormfs.client.journal.records import Journal, Kind, Record
+from wormfs.client.master.kept_entries import KeptEntries
+from wormfs.client.master.share_root import ShareRoot
+from wormfs.client.options import ClientOptions
+from wormfs.client.restoring import restore
+from wormfs.core.errors import DataLossError
+from wormfs.core.limits import ROOT_INODE
+from wormfs.rpc.v1.types_pb2 import Attributes
+
+pytestmark = pytest.mark.timeout(90)
+
+
+class Memory:
+    """What the supervisor keeps. The compiled journal can be opened only once in a process."""
+
+    def __init__(self):
+        self.records, self.request = {}, 0
+        self._slots, self._generations = count(1), count()
+
+    def open(self):
+        records = self.records
+
+        def keep(kind, key, value, request, data, time_ns=0):
+            slot = next(self._slots)
+            records[slot] = Record(slot, slot, kind, key, value, request, bytes(data), time_ns)
+            return slot
+
+        def drop(*slots):
+            for slot in slots:
+                del records[slot]
+
+        self.journal = Journal(keep, drop, lambda _: None, lambda: self.request, next(self._generations))
+        for record in records.values():
+            self.journal.left.setdefault(record.kind, []).append(record)
+        return self.journal
+
+    @asynccontextmanager
+    async def process(self, made):
+        """A client and its handles. It is killed at the end of the block."""
+        async with trio.open_nursery() as nursery:
+            fs = FileSystem(
+                made.addresses, nursery, "mount", ClientOptions(write_back_s=3600), Kernel(), ShareRoot()
+            )
+            journal = self.open()
+            handles = restore(fs, journal, journal.take(Kind.FILE)).handles
+            await nursery.start(fs.run)
+            await fs.session.finish_left_commands()
+            yield fs, list(handles.values())
+            self.records = dict(self.records)
+            nursery.cancel_scope.cancel()
+
+    async def create(self, fs, name):
+        _, handle = await fs.create(ROOT_INODE, name, 0o644, 0, 0, os.O_RDWR)
+        await fs.fsync(handle)
+        OpenFile(handle, take_set_id=False).keep_in(self.journal, handle.inode)
+        return handle
+
+
+@pytest.fixture(autouse=True)
+def long_leases(monkeypatch):
+    """Only a test lets a session expire, and no stall of the machine."""
+    monkeypatch.setattr("tests.unit.client.masters.LEASE_S", 60.0)
+
+
+async def test_delegated_changes_that_no_master_got_are_made_by_the_next_process(tmp_path, monkeypatch):
+    monkeypatch.setattr("wormfs.client.master.delegated_commands.UNCONFIRMED_MAX_S", 60.0)
+    memory = Memory()
+    async with masters(tmp_path) as made:
+        async with memory.process(made) as (fs, _):
+            await mkdir(fs, ROOT_INODE, b"first")
+            folder = await mkdir(fs, ROOT_INODE, b"held")
+            await fs.sync()
+            made.cut_off(0)
+            await write(fs, folder, b"new", b"bytes")
+            memory.request = 42
+            await fs.rename(folder, b"new", folder, b"final", 0)
+        await made.lead(1)
+        async with memory.process(made) as (fs, _):
+            assert 42 in memory.journal.done
+            await fs.sync()
+            assert await contents(fs, folder) == {b"final": b"bytes"}
+        assert {each.kind for each in memory.records.values()} == {Kind.SESSION, Kind.SEEN}
+
+
+async def test_a_late_process_commits_only_what_nobody_has_changed(tmp_path):
+    memory = Memory()
+    async with masters(tmp_path) as made:
+        async with memory.process(made) as (fs, _):
+            for name in (b"alone", b"changed"):
+                handle = await memory.create(fs, name)
+                await fs.write(handle, 0, b"dirty")
+                await fs.link(handle.inode, ROOT_INODE, name.upper())  # the journal has an older `change`
+            await fs.session.sync()
+        leases, session = made.service.leases, fs.session.session_id
+        leases.sessions[session].expires_s = -1e9
+        await until(lambda: session in leases.expired_sessions, "the session has expired")
+        async with made.mount("other", own_answers=False) as other:
+            await write(other.fs, ROOT_INODE, b"changed", b"other")
+        async with memory.process(made) as (fs, (alone, changed)):
+            await fs.fsync(alone)
+            with pytest.raises(DataLossError):
+                await fs.fsync(changed)
+            found = await contents(fs, ROOT_INODE)
+            assert (found[b"alone"], found[b"changed"]) == (b"dirty", b"other")
+
+
+async def test_beyond_its_limit_the_journal_gives_up_the_largest_file(tmp_path, monkeypatch):
+    monkeypatch.setattr(kept_writes, "KEPT_MAX_BYTES", 10_000)
+    memory = Memory()
+    async with masters(tmp_path) as made:
+        async with memory.process(made) as (fs, _):
+            small, large = await memory.create(fs, b"small"), await memory.create(fs, b"large")
+            await fs.write(small, 0, b"kept")
+            for number in range(20):
+                await fs.write(large, 1000 * number, bytes(1000))
+        async with memory.process(made) as (fs, (small, large)):
+            await fs.fsync(small)
+            with pytest.raises(DataLossError):
+                await fs.fsync(large)
+            assert await contents(fs, ROOT_INODE) == {b"small": b"kept", b"large": b""}
+
+
+def test_speculative_entries_go_to_the_next_process():
+    memory, first, second = Memory(), KeptEntries(), KeptEntries()
+    first.keep_in(memory.open())
+    first.keep(4, 5, [b"five", b"six"])
+    first.keep(5, 6, [b"six", b"seven"])
+    second.keep_in(memory.open())
+    assert second.all() == [b"six", b"seven"]
+    second.settle(6)
+    assert [each.data for each in memory.records.values()] == [b"seven"]
+
+
+async def test_the_next_process_drops_the_acls_that_the_kernel_has():
+    memory, dropped = Memory(), []
+    first, second = KernelAcls(dropped.append), KernelAcls(dropped.append)
+    first.keep_in(memory.open())
+    first.value(Entry(Attributes(inode=7), 1.0), b"system.posix_acl_access")
+    second.keep_in(memory.open())
+    await second.drop_outdated()
+    assert (dropped, memory.records) == ([7], {})
