@@ -5,7 +5,7 @@ can be forgotten. But programs rarely go far back, and sorted names compress wel
 """
 
 import zlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 BLOCK_NAMES = 4_096
 _SEPARATOR = b"/"  # no name has it
@@ -29,6 +29,11 @@ class GivenNames:
         if block < len(self._blocks):
             return zlib.decompress(self._blocks[block]).split(_SEPARATOR)[place]
         return self._recent[index - BLOCK_NAMES * len(self._blocks)]
+
+    def __iter__(self) -> Iterator[bytes]:
+        for block in self._blocks:
+            yield from zlib.decompress(block).split(_SEPARATOR)
+        yield from self._recent
 
     def extend(self, names: Iterable[bytes]) -> None:
         """Add names at the end."""

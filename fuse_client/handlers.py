@@ -19,6 +19,7 @@ from pyfuse3 import EntryAttributes, FileInfo, FUSEError, ReaddirToken, RequestC
 from fuse_client import interrupts, threads
 from fuse_client.attached_names import leads_to_submount
 from fuse_client.attributes import to_statvfs
+from fuse_client.cookies import FIRST_COOKIE
 from fuse_client.counters import traffic
 from fuse_client.errno_map import answers_errno
 from fuse_client.file_sizes import FileSizes
@@ -71,6 +72,7 @@ class MountOperations(pyfuse3.Operations):
         self._note_lookup = tables.recent_lookups.add
         self._files = tables.files
         self._listings = tables.listings
+        self._cookies = tables.cookies
         self._directories = tables.directories
         self._pages = tables.pages
         self._acls = tables.acls
@@ -383,7 +385,8 @@ class MountOperations(pyfuse3.Operations):
     @answers_errno
     async def opendir(self, inode: int, ctx: RequestContext) -> int:
         """Start a listing; nothing is fetched yet."""
-        return self._listings.add(OpenDirectory(inode))
+        # pyfuse3 does not pass the flags (cookies.py), but an NFS server is root.
+        return self._listings.add(OpenDirectory(inode, gives_cookies=ctx.uid == 0))
 
     @answers_errno
     async def readdir(self, fh: int, start_id: int, token: ReaddirToken) -> None:
@@ -397,7 +400,10 @@ class MountOperations(pyfuse3.Operations):
                     return
             given: list[int] = []
             try:
-                listing.seek(max(0, start_id - len(DOTS)), anew=start_id == 0)
+                if start_id >= FIRST_COOKIE:
+                    listing.seek_name(await self._cookies.find(start_id, listing, self._filesystem))
+                else:
+                    listing.seek(max(0, start_id - len(DOTS)), anew=start_id == 0)
                 await self._give_entries(listing, token, given)
             finally:
                 if not interrupts.is_heard():
@@ -433,7 +439,8 @@ class MountOperations(pyfuse3.Operations):
             entry = listing.page.entry(listing.position)
             entry.cache_s = listing.cache_s(now_s)
             made = self.reads.show(entry)
-            if not pyfuse3.readdir_reply(token, name, made, listing.next_offset() + len(DOTS)):
+            offset = self._cookies.give(name) if listing.gives_cookies else listing.next_offset() + len(DOTS)
+            if not pyfuse3.readdir_reply(token, name, made, offset):
                 return
             self._lookups.add(made.st_ino)
             listing.advance(name)

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
+from fuse_client.cookies import Cookies
 from fuse_client.kernel_acls import KernelAcls
 from fuse_client.stale_names import StaleNames
 from fuse_client.tables import HeldInodes, LookupCounts, OpenDirectory, OpenFile, OpenTable, RecentLookups
@@ -16,6 +17,7 @@ class KernelTables:
         self.recent_lookups = RecentLookups()
         self.files: OpenTable[OpenFile] = OpenTable()
         self.listings: OpenTable[OpenDirectory] = OpenTable()
+        self.cookies = Cookies()
         self.directories = HeldInodes()
         self.pages = HeldInodes()
         self.stale_names = StaleNames(self.directories)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from fuse_client.attributes import ReplyPacker
+from fuse_client.cookies import FIRST_COOKIE, wants_cookies
 from fuse_client.handlers import DOTS, UNKNOWN_INODE, MountOperations
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.raw_requests import Opcode, answers_at_once
@@ -18,7 +19,7 @@ from fuse_client.tables import OpenDirectory
 if TYPE_CHECKING:
     from wormfs.client.filesystem import FileSystem
 
-_READ_IN = struct.Struct("=QQI")  # the beginning of struct fuse_read_in: handle, offset, length
+_READ_IN = struct.Struct("=QQI12xI")  # struct fuse_read_in: handle, offset, length, the flags of open(2)
 _DIRENT = struct.Struct("=QQII")  # struct fuse_dirent; the name follows, and zeros up to a multiple of 8
 _NO_ENTRY = bytes(128)  # a struct fuse_entry_out without an inode
 _ENTRY_MIN_BYTES = len(_NO_ENTRY) + _DIRENT.size + 8
@@ -34,6 +35,7 @@ class QuickListings:
         self._pack = ReplyPacker(filesystem.access_times)
         self._reads = operations.reads
         self._listings = tables.listings
+        self._cookies = tables.cookies
         self._lookups = tables.lookups
         self._acls = tables.acls
         self._barriers = tables.stale_names.barriers
@@ -42,11 +44,17 @@ class QuickListings:
     @answers_at_once(Opcode.READDIRPLUS)
     def readdirplus(self, inode: int, body: bytes) -> bytes | None:
         """Return as many entries with attributes as fit; None if the client must fetch them first."""
+        handle, offset, left_bytes, flags = _READ_IN.unpack_from(body)
+        listing = self._listings.get(handle)
+        listing.gives_cookies = wants_cookies(flags)
         if self._barriers:  # an entry may be a directory whose attributes the kernel must not cache
             return None
-        handle, offset, left_bytes = _READ_IN.unpack_from(body)
-        listing = self._listings.get(handle)
-        listing.seek(max(0, offset - len(DOTS)), anew=offset == 0)
+        if offset < FIRST_COOKIE:
+            listing.seek(max(0, offset - len(DOTS)), anew=offset == 0)
+        elif name := self._cookies.known(offset):
+            listing.seek_name(name)
+        else:
+            return None
         if not self._has_entries(listing):
             return None
         count = listing.count_fresh(left_bytes // _ENTRY_MIN_BYTES)
@@ -75,9 +83,18 @@ class QuickListings:
                 trio.current_time() - listing.loaded_s,
             )
             self._lookups.add_all(inodes)
-            listing.advance(*page.names[first : first + len(inodes)])
-            found.append(packed)
+            names = page.names[first : first + len(inodes)]
+            listing.advance(*names)
+            found.append(self._with_cookies(packed, names) if listing.gives_cookies else packed)
         return b"".join(found)
+
+    def _with_cookies(self, packed: bytes, names: list[bytes]) -> bytes:
+        """Replace the offsets of packed entries."""
+        words, at = memoryview(bytearray(packed)).cast("Q"), len(_NO_ENTRY) // 8 + 1
+        for name in names:
+            words[at] = self._cookies.give(name)
+            at += (_ENTRY_MIN_BYTES + len(name) - 1) // 8
+        return words.tobytes()
 
     def _has_entries(self, listing: OpenDirectory) -> bool:
         """Whether the next entries are in memory, or there are no more."""

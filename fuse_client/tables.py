@@ -1,5 +1,6 @@
 """What the kernel holds of one mount: known inodes, open files and directories, locked inodes."""
 
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -217,8 +218,10 @@ class OpenDirectory:
                 journal.drop(names.slot)
         return [(each, found[each.key]) for each in records]
 
+    gives_cookies: bool = False  # instead of these offsets (cookies.py)
+
     def seek(self, offset: int, *, anew: bool = False) -> None:
-        """Go to an offset given before; 0 is the start. Drops the page if the offset changes or if `anew`."""
+        """Go to an offset given before; 0 is the start. `anew`: drop the page, too."""
         if offset == self.offset and not anew:
             return
         if offset == 0:
@@ -227,8 +230,22 @@ class OpenDirectory:
                 self.journal.drop(*self.later_slots)
                 self.later_slots.clear()
         self.offset = min(offset, len(self.names))
-        self.cursor = self.names[self.offset - 1] if self.offset else b""
-        self.forget_page()
+        self._move(self.names[self.offset - 1] if self.offset else b"")
+
+    def seek_name(self, name: bytes) -> None:
+        """Go on after a name."""
+        if name != self.cursor:
+            self.offset = -1
+            self._move(name)
+
+    def _move(self, name: bytes) -> None:
+        """Keep the page if it has the name: servers step back whenever a reply to their client is full."""
+        self.cursor = name
+        at = bisect_right(self.page.names, name)
+        if at and self.page.names[at - 1] == name and not self.used_up:  # `note` ignores a used-up page
+            self.position = at
+        else:
+            self.forget_page()
 
     def forget_page(self) -> None:
         """Drop the page: the entries after the cursor are fetched again."""
