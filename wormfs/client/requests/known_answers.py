@@ -24,14 +24,14 @@ from wormfs.client.master.session import Session
 from wormfs.core.errors import NotFoundError, WormError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NAME_MAX_BYTES
 from wormfs.core.model.records import Extent
-from wormfs.core.model.snapshot_inodes import LIST_NAME
+from wormfs.core.model.snapshot_inodes import BY_TIME_NAME, LIST_NAME
 from wormfs.core.namespace.changes import check_name
 from wormfs.metadata.state.convert import attributes_message
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 
 DOTS = (b".", b"..")
-_UNLISTED = frozenset((*DOTS, LIST_NAME))
+_UNLISTED = frozenset((*DOTS, LIST_NAME, BY_TIME_NAME))
 PAGE_WAIT_S = 0.25
 """How long to wait for a requested page. The master may delay it until other sessions answer recalls."""
 OPEN_LEFT_S = 1.0

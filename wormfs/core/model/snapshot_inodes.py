@@ -9,18 +9,26 @@ Such a number is made up from the real inode's number, so no table lists them:
 - The *depth* counts a directory's levels below `.snapshots/NAME`. `a/.snapshots/NAME/b` and
   `a/b/.snapshots/NAME` show the same directory, and a kernel allows only one path to a directory. Other
   inodes have depth 0, so that hard links have one number.
+- The depth BY_TIME marks a share's `.snapshots/.by-time` (slot 0), and all directories below it. Shares do
+  not lie in each other, so one value is enough there.
 """
 
+from datetime import UTC, datetime
+from functools import lru_cache
 from typing import NamedTuple
 
 from wormfs.core.errors import InvalidError, ReadOnlyError
 
 LIST_NAME = b".snapshots"
+BY_TIME_NAME = b".by-time"
 MADE_UP = 1 << 62
 """Made-up numbers begin here."""
 REAL_END = 1 << 44
 SLOTS = (1 << 14) - 1
-_DEPTHS = 15
+BY_TIME = 15
+TIME_FORMAT = "@GMT-%Y.%m.%d-%H.%M.%S"
+"""The names in `.by-time`: SMB names a previous version so (MS-SMB 2.2.1.1.1)."""
+_DEPTHS = 14
 
 
 class Shown(NamedTuple):
@@ -36,17 +44,20 @@ class Shown(NamedTuple):
         return MADE_UP | self.depth << 58 | self.slot << 44 | self.inode
 
     def child(self, inode: int, *, is_directory: bool) -> "Shown":
-        """An entry of this directory. Depths repeat after 15 levels, but never as 0."""
-        return Shown(inode, self.slot, self.depth % _DEPTHS + 1 if is_directory else 0)
+        """An entry of this directory. Depths repeat after 14 levels, but never as 0."""
+        depth = BY_TIME if self.depth == BY_TIME else self.depth % _DEPTHS + 1
+        return Shown(inode, self.slot, depth if is_directory else 0)
 
     def parent(self, inode: int) -> "Shown":
         """The directory above this one. `inode`: the real one, which the top of a snapshot does not show."""
+        if self.depth == BY_TIME:
+            return self._replace(inode=inode)
         return Shown(inode, self.slot, self.depth - 1) if self.depth else Shown(self.inode)
 
 
 def parts_of(number: int) -> Shown:
     """The parts of a made-up number. A number past 63 bits gets inode 0, which never exists."""
-    return Shown(number % REAL_END if number >> 63 == 0 else 0, number >> 44 & SLOTS, number >> 58 & _DEPTHS)
+    return Shown(number % REAL_END if number >> 63 == 0 else 0, number >> 44 & SLOTS, number >> 58 & 0xF)
 
 
 def real_inode(number: int) -> int:
@@ -57,6 +68,12 @@ def real_inode(number: int) -> int:
 def slot_of(snapshot: int) -> int:
     """The slot of a snapshot's number. It is used again 16,383 snapshots later."""
     return (snapshot - 1) % SLOTS + 1
+
+
+@lru_cache(maxsize=4096)  # each lookup in `.by-time` asks for all snapshots
+def time_name(taken_ns: int) -> bytes:
+    """The name of a snapshot in `.by-time`."""
+    return datetime.fromtimestamp(taken_ns // 10**9, UTC).strftime(TIME_FORMAT).encode()
 
 
 def check_not_reserved(name: bytes) -> None:

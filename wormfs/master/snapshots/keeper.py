@@ -10,7 +10,7 @@ import trio
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.model.records import Snapshot
 from wormfs.core.model.retention import NO_LOCK, Lock
-from wormfs.core.model.snapshot_inodes import parts_of, slot_of
+from wormfs.core.model.snapshot_inodes import parts_of, slot_of, time_name
 from wormfs.core.namespace.retained import snapshot_lock
 from wormfs.core.namespace.snapshot_schedule import due, parse_schedule
 from wormfs.core.namespace.snapshots import (
@@ -71,11 +71,12 @@ class SnapshotKeeper:
 
         Other leases of the snapshot's inodes expire within seconds, and no path leads to these inodes.
         """
-        sequence, slot, names = self._machine.sequence, slot_of(snapshot.number), (snapshot.name.encode(),)
+        sequence, slot = self._machine.sequence, slot_of(snapshot.number)
         leases, touched = self._master.leases, []
         for inode in leases.shown:
             if not parts_of(inode).slot:
-                touched.append(Touch(inode, names))
+                name = time_name(snapshot.taken_ns) if parts_of(inode).depth else snapshot.name.encode()
+                touched.append(Touch(inode, (name,)))
             elif parts_of(inode).slot == slot and leases.is_open(inode):
                 touched.append(Touch(inode, data=True))
         await self._master.recall(touched)
