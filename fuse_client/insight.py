@@ -13,6 +13,7 @@ from fuse_client.supervised import Supervised
 from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import ConfigError
 from wormfs.core.repeats import RepeatFilter
+from wormfs.exports.watching import export_states
 from wormfs.metrics.endpoint import JSON_TYPE, METRICS_TYPE, Endpoint, EndpointRoute
 from wormfs.metrics.page import new_page
 from wormfs.metrics.process import ProcessFigures
@@ -99,6 +100,9 @@ class Insight:
             ("lost_files", "Files that lost dirty data in such a crash.", own.lost_files if own else 0),
         ):
             page.counter(f"mount_{name}_total", text, count)
+        for export, is_up in await trio.to_thread.run_sync(export_states, self._point):
+            text = "1 if the server of an export of this mount listens on its port."
+            page.gauge("mount_export_up", text, is_up, protocol=export.protocol, share=export.share)
         return page.text()
 
     async def _profile(self) -> bytes:

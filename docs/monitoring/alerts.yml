@@ -221,6 +221,14 @@ groups:
           summary: "{{ $labels.instance }} stands still for more than half of the time"
           description: "Its machine is overloaded or swaps. `wormfs top` shows what the process does."
 
+      - alert: WormFSExportDown
+        expr: wormfs_mount_export_up == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "No {{ $labels.protocol }} server offers the share {{ $labels.share }} on {{ $labels.instance }}"
+          description: "Start smbd or nfs-ganesha there, or end the export with `wormfs export remove`."
+
       - alert: WormFSMountDisconnected
         expr: wormfs_mount_connected == 0
         for: 1m

@@ -52,6 +52,16 @@ tests:
         eval_time: 1m
         exp_samples: [{labels: '{alertname="WormFSNodeOffline", name="c"}', value: 1}]
 
+  - name: an export is down until its server listens
+    interval: 15s
+    input_series:
+      - {series: 'wormfs_mount_export_up{job="wormfs-mounts", instance="m", protocol="smb", share="a"}', values: 0x5 1x5}
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 1m
+        exp_samples: [{labels: '{alertname="WormFSExportDown"}', value: 1}]
+      - {expr: ALERTS, eval_time: 2m, exp_samples: []}
+
   - name: errors of a mount end five minutes after the last one
     interval: 15s
     input_series:

@@ -23,6 +23,7 @@ GROUPS = (
         {
             "mount": ("mount", "mount the file system; returns when it is usable"),
             "umount": ("mount", "unmount; returns when everything is written"),
+            "export": ("export", "serve a share to Windows, macOS and NFS clients, by Samba or NFS-Ganesha"),
         },
     ),
     CommandGroup(

@@ -24,7 +24,7 @@ from wormfs.system.durable import write_file
 from wormfs.system.processes import Process, command_line, find_process
 
 FILE_SYSTEM_TYPE = "fuse.wormfs"
-_TYPE_WITH_SYNCFS = "fuseblk.wormfs"
+FILE_SYSTEM_TYPES = (FILE_SYSTEM_TYPE, "fuseblk.wormfs")  # the second with --syncfs
 _MOUNT_TABLE = Path("/proc/self/mountinfo")
 _ESCAPE = re.compile(rb"\\([0-7]{3})")
 _MNT_FORCE = 1  # end the requests that nobody will answer
@@ -65,7 +65,7 @@ def kernel_mounts(table: Path = _MOUNT_TABLE) -> list[KernelMount]:
     for line in table.read_bytes().splitlines():
         before, _, after = line.partition(b" - ")
         kind, source = after.split(b" ", 2)[:2]
-        if kind.decode("ascii", "replace") not in (FILE_SYSTEM_TYPE, _TYPE_WITH_SYNCFS):
+        if kind.decode("ascii", "replace") not in FILE_SYSTEM_TYPES:
             continue
         fields = before.split(b" ")
         address, _, share = _unescaped(source).removeprefix("wormfs:").partition("#")

@@ -1,0 +1,1 @@
+"""Configurations for Samba and NFS-Ganesha over a mount (docs/deploy/smb-nfs.md)."""
