@@ -13,6 +13,7 @@ import logging
 import os
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from wormfs.system.importing import importing
@@ -79,8 +80,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         lacks = find_missing()
         if lacks:
             _log.warning("%s: %s", point, lacks)
-        if not parsed.take_over or _is_current(record):
-            dataclasses.replace(record, lacks=lacks).write()
+        (_update if parsed.take_over else MountRecord.write)(dataclasses.replace(record, lacks=lacks))
         collect_rarely()
         if supervised is None:
             tell_ready(f"{point} is mounted")
@@ -95,18 +95,23 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if not ready.told:
             return ready.failed(error)
         _log.error("%s: %s", point, error.message)
-        if _is_current(record):
-            dataclasses.replace(record, error=error.message).write()
+        _update(dataclasses.replace(record, error=error.message))
         return error.exit_code
     except BaseException:
         _log.exception("%s: the mount process failed", point)
         failure = WormError(f"internal error; see {parsed.log_file or 'above'}")
-        if ready.told and _is_current(record):
-            dataclasses.replace(record, error=failure.message).write()
+        if ready.told:
+            _update(dataclasses.replace(record, error=failure.message))
         return ready.failed(failure)
     if _is_current(record):
         remove_record(point)
     return 0
+
+
+def _update(record: MountRecord) -> None:
+    with suppress(OSError):  # a full /run must not end the mount
+        if _is_current(record):
+            record.write()
 
 
 def _is_current(record: MountRecord) -> bool:

@@ -26,7 +26,7 @@ from wormfs.system.mounts import socket_path
 _log = logging.getLogger(__name__)
 PROFILE_S = 5.0
 """The mount notes remote calls for this long after each request for /profile."""
-_RETRY_S = 5.0
+_RETRY_S = 1.0
 _SETTLED_S = 60.0
 
 
@@ -120,7 +120,7 @@ class Insight:
 
 
 async def _serve(endpoint: Endpoint, address: str) -> NoReturn:
-    """The mount works without its endpoint. Another mount may have the address for a while."""
+    """The mount works without its endpoint. Another mount, or its last process, may have the address."""
     trouble = RepeatFilter()
     while True:
         try:

@@ -204,7 +204,7 @@ async def _serve(
         async with trio.open_nursery() as nursery:
             await nursery.start(_stop_on_signal, mount, nursery.cancel_scope)
             if takes_over:
-                on_ready()
+                nursery.start_soon(_announce_takeover, on_ready)
             else:
                 nursery.start_soon(_announce, point, kernel, on_ready)
             nursery.start_soon(meanwhile)
@@ -234,6 +234,12 @@ async def _announce(point: Path, kernel: MountKernelCache, on_ready: Callable[[]
         raise UnavailableError(f"{point} is mounted but does not answer: {error}") from error
     await trio.to_thread.run_sync(device.tune, point)
     on_ready()
+
+
+async def _announce_takeover(on_ready: Callable[[], None]) -> None:
+    """Report it, even if the mount ends at once. Programs must not wait until the record is on its disk."""
+    with trio.CancelScope(shield=True):
+        await trio.to_thread.run_sync(on_ready)
 
 
 async def _stop_on_signal(

@@ -25,6 +25,7 @@ from wormfs.client.restoring import Restored, restore
 from wormfs.core.errors import DataLossError, DeadlineError, NotSupportedError, UnavailableError, WormError
 from wormfs.system.mount_channel import LEAVE_S, Channel, Message, Word, is_connected, resend_requests
 from wormfs.system.mounts import KernelMount
+from wormfs.system.retry import retry
 
 _log = logging.getLogger(__name__)
 FORMAT = struct.pack("=Q", 1)
@@ -34,6 +35,7 @@ JOURNAL_BYTES = 1 << 30
 _COPIES_VARIABLE = "FUSE_CLIENT_COPIES_REQUESTS"  # for tests: behave as on a kernel before Linux 6.9
 _FULL = "the mount's journal has overflowed; unmount, and mount again"
 _LOOK_S = 0.05
+_MASTER_S, _MASTER_PAUSE_S = 15.0, 0.2
 
 
 def new_journal() -> int:
@@ -72,6 +74,8 @@ class Supervised:
     async def prepare(self, tables: KernelTables, kernel: MountKernelCache, filesystem: FileSystem) -> None:
         """Open the journal, and restore what it has. Call this before the session is opened."""
         if self.takes_over:
+            # In an upgrade, programs need not wait for the handshakes. An election may be under way.
+            await retry(filesystem.session.connect_ahead, pause_s=_MASTER_PAUSE_S, limit_s=_MASTER_S)
             await self._wait_for_turn()
         journal = self._open_journal()
         files, directories = journal.take(Kind.FILE), journal.take(Kind.DIRECTORY)

@@ -77,8 +77,7 @@ def main() -> int:
         pauses = _measure(client.mount, Probe(client.mount / "Probe"), loads, arguments.rounds)
         for load in loads:
             load.verify(other.mount / load.folder.name)
-        for each in site.clients:
-            fs.wormfs("umount", str(each.mount))
+        fs.wormfs("mount", "--flush", str(client.mount))
         server = site.servers[0]
         server.run(Path(sys.executable).with_name("wormfs"), "fsck", "--config", server.folder / "admin.yaml")
     steps = {load.folder.name: load.steps for load in loads}

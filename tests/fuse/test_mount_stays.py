@@ -158,7 +158,7 @@ def test_long_writes_survive_an_upgrade_and_their_loss_is_reported(mount, other)
     for descriptor in (synced, closed):
         os.pwrite(descriptor, bytes(len(data)), 4 * MIB)
     kill(point)
-    kill(point)  # the loss must not be forgotten
+    upgrade(point)  # the loss must not be forgotten
     for call in (
         partial(os.pwrite, synced, b"x", 0),
         partial(os.pread, synced, 1, MIB),

@@ -225,7 +225,8 @@ class Supervisor:
         else:
             error = old.explain(code)
             _log.error("%s: %s; another process takes over", self._point, error.message)
-            self._history = dataclasses.replace(history, crashes=history.crashes + 1)
+            if old.word in (Word.GO, Word.SERVING):  # else it never had the mount
+                self._history = dataclasses.replace(history, crashes=history.crashes + 1)
             if self._next is None:
                 self._end_upgrade(Message.of_error(error))
             if now_s > old.started_s + STABLE_S:

@@ -52,6 +52,10 @@ class LinkWatch:
         """The call with this number ended."""
         del self._under_way[number]
 
+    async def connect_ahead(self) -> None:
+        """Connect to the master before the session begins. Raises UnavailableError."""
+        self._found = await self._peers.reach_master()
+
     def take_found(self) -> StreamConnection | None:
         """Return a connection to the master if the watch has found one. The caller owns it."""
         found, self._found = self._found, None

@@ -118,6 +118,7 @@ class Session:
         self._outage = Outage(options.no_master_s, options.deadline_s)
         self.pause_for_disks = self._outage.pause_for_disks
         self._watch = LinkWatch(peers)
+        self.connect_ahead = self._watch.connect_ahead
         self.clock = MasterClock()
         self._operations = Operations()
         self._making: set[trio.Event] = set()  # one for each MakeNode without a reply
