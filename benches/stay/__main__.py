@@ -73,7 +73,8 @@ def main() -> int:
             loads += [kind(client.mount / kind.__name__) for kind in (Appends, Names, RandomWrites, Build)]
             if arguments.fsx:
                 loads.append(Fsx(client.mount / "Fsx", arguments.fsx.absolute(), client.make_folder("fsx")))
-            loads.append(Postgres(client.mount / "Postgres", client.make_folder("postgres")))
+            # The first one ends last, so nothing slows down its checks.
+            loads.insert(0, Postgres(client.mount / "Postgres", client.make_folder("postgres")))
         pauses = _measure(client.mount, Probe(client.mount / "Probe"), loads, arguments.rounds)
         for load in loads:
             load.verify(other.mount / load.folder.name)

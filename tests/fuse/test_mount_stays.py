@@ -156,7 +156,7 @@ def test_long_writes_survive_an_upgrade_and_their_loss_is_reported(mount, other)
     upgrade(point)
     os.fsync(synced)
     for descriptor in (synced, closed):
-        os.pwrite(descriptor, bytes(len(data)), 4 * MIB)
+        os.pwrite(descriptor, data[::-1], 4 * MIB)  # the kernel would split a buffer of untouched zeros
     kill(point)
     upgrade(point)  # the loss must not be forgotten
     for call in (
