@@ -23,7 +23,7 @@ _FIRST = ("tests/web/", "tests/storm/", "tests/sim/test_seeds")
 _LAST = ("tests/unit/codec/", "tests/unit/core/", "tests/unit/settings/", "tests/unit/store/")
 """Short tests that never wait: they keep all workers busy to the end."""
 _NOT_TRACED = re.compile(
-    r"tests/((library|rest|web|cluster|storm|fuse|property|unit/(client|etcd|fuse_client|rpc|store))/|sim/test_year)"
+    r"tests/((library|rest|web|cluster|csi|storm|fuse|property|unit/(client|etcd|fuse_client|rpc|store))/|sim/test_year)"
 )
 """These tests do not count for the coverage of core and codec: tracing doubles their processor time."""
 

@@ -21,6 +21,7 @@ MESSAGE_BYTES = 1 << 18
 _SCRIPTS = Path(sys.executable).parent
 _PROGRAMS = (
     ([str(_SCRIPTS / "wormfs")], "wormfs.cli.main"),
+    ([sys.executable, "-P", "-m", "wormfs.cli.main"], "wormfs.cli.main"),
     ([str(_SCRIPTS / "wormfs-node")], "wormfs.cli.node"),
     ([sys.executable, str(_SCRIPTS / "wormfs-node")], "wormfs.cli.node"),
     ([sys.executable, "-P", "-m", "fuse_client"], "fuse_client.__main__"),
@@ -64,6 +65,7 @@ class ForkedProcess:
                 if not waiting.poll(None if timeout is None else timeout * 1000):
                     raise subprocess.TimeoutExpired(self.args, timeout)
                 self.returncode = int(self._replies.recv(MESSAGE_BYTES))
+                self._replies.close()  # in a reference cycle, the socket may be finalised before us, and warn
             return self.returncode
 
     def send_signal(self, number):

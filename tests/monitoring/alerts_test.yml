@@ -1,5 +1,5 @@
 # For `promtool test rules`: timing, and what must stay silent. test_prometheus.py fires each rule by a real fault.
-rule_files: [../../docs/monitoring/alerts.yml]
+rule_files: [../../docs/monitoring/alerts.yml, ../../docs/monitoring/csi-alerts.yml]
 evaluation_interval: 15s
 tests:
   - name: a crash of a mount is reported for a while
@@ -61,6 +61,21 @@ tests:
         eval_time: 1m
         exp_samples: [{labels: '{alertname="WormFSExportDown"}', value: 1}]
       - {expr: ALERTS, eval_time: 2m, exp_samples: []}
+
+  - name: the Kubernetes driver alerts of lasting faults, and not of one failed call
+    interval: 1m
+    input_series:
+      - {series: 'wormfs_csi_call_failures_total{call="CreateVolume"}', values: 0+1x15}
+      - {series: 'wormfs_csi_call_failures_total{call="DeleteVolume"}', values: 0 1x14}
+      - {series: wormfs_csi_mounter_up, values: 1 0x14}
+      - {series: wormfs_csi_broken_mounts, values: 0 2x14}
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="WormFSCsiCallsFail"}', value: 1}
+          - {labels: '{alertname="WormFSCsiMounterDown"}', value: 1}
+          - {labels: '{alertname="WormFSCsiMountBroken"}', value: 1}
 
   - name: errors of a mount end five minutes after the last one
     interval: 15s

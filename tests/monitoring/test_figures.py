@@ -85,6 +85,7 @@ def test_a_secret_in_a_log_stays_out_of_the_archive(secret: str) -> None:
 
 def test_the_docs_have_all_metrics_and_no_others() -> None:
     sources = [*DOCS.parents[1].glob("wormfs/node/monitoring/*.py"), DOCS / "../../fuse_client/insight.py"]
+    sources += DOCS.parents[1].glob("wormfs/csi/*.py")
     sources.append(DOCS / "../../wormfs/hosting/extension.py")
     sources.append(DOCS / "../../wormfs/node/children/s3_figures.py")
     code = "".join(path.read_text() for path in (*sources, DOCS / "../../wormfs/metrics/page.py"))
@@ -96,4 +97,4 @@ def test_the_docs_have_all_metrics_and_no_others() -> None:
         return set(re.findall(r"wormfs_(\w+?)(?:_bucket|_count|_sum)?\b", (DOCS / file).read_text()))
 
     assert named("metrics.md") == made
-    assert named("alerts.yml") | named("dashboard.json") <= made
+    assert named("alerts.yml") | named("csi-alerts.yml") | named("dashboard.json") <= made

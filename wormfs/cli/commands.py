@@ -99,6 +99,7 @@ GROUPS = (
     CommandGroup(
         "more",
         {
+            "csi": ("csi", "run the driver that gives Kubernetes its volumes"),
             "dev": ("dev", "run a whole cluster on this machine, to try it"),
             "completion": ("completion", "print a script that completes commands in bash, zsh or fish"),
         },

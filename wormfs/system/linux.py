@@ -5,6 +5,7 @@ A Python has only what the headers had where it was built, and conda-forge build
 
 import ctypes
 import os
+from pathlib import Path
 
 P_PIDFD = 3
 """For os.waitid (linux/wait.h)."""
@@ -12,6 +13,9 @@ TCP_NOTSENT_LOWAT = 25
 """For setsockopt (linux/tcp.h)."""
 _RWF_NOWAIT = 8  # linux/fs.h
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434  # the same on every architecture but Alpha and MIPS
+_OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
+_AT_FDCWD, _AT_EMPTY_PATH = -100, 0x1000  # linux/fcntl.h
+_OPEN_TREE_CLONE, _MOVE_MOUNT_F_EMPTY_PATH, _MOUNT_ATTR_RDONLY = 1, 4, 1  # linux/mount.h
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -34,8 +38,24 @@ def pread_nowait(descriptor: int, into: bytearray, position: int) -> int:
     return _checked(_libc.preadv64v2(descriptor, vector, 1, ctypes.c_int64(position), _RWF_NOWAIT))
 
 
-def _system_call(*arguments: int) -> int:
-    return _checked(_libc.syscall(*map(ctypes.c_long, arguments)))
+def bind_mount(source: Path, target: Path, *, read_only: bool) -> None:
+    """Make a bind mount in one step (Linux 5.12). Raises OSError.
+
+    mount(2) needs a second call for `read_only`, which does not propagate to other mount namespaces.
+    """
+    tree = _system_call(_OPEN_TREE, _AT_FDCWD, bytes(source), _OPEN_TREE_CLONE | os.O_CLOEXEC)
+    try:
+        if read_only:
+            attributes = bytes((ctypes.c_uint64 * 4)(_MOUNT_ATTR_RDONLY))  # struct mount_attr
+            _system_call(_MOUNT_SETATTR, tree, b"", _AT_EMPTY_PATH, attributes, len(attributes))
+        _system_call(_MOVE_MOUNT, tree, b"", _AT_FDCWD, bytes(target), _MOVE_MOUNT_F_EMPTY_PATH)
+    finally:
+        os.close(tree)
+
+
+def _system_call(*arguments: int | bytes) -> int:
+    words = [each if isinstance(each, bytes) else ctypes.c_long(each) for each in arguments]
+    return _checked(_libc.syscall(*words))
 
 
 def _checked(result: int) -> int:

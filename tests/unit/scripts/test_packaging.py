@@ -20,6 +20,11 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
         ("CHANGELOG.md", r"## \["),
         ("packaging/compose.yaml", "wormfs:"),
         ("packaging/kubernetes/kustomization.yaml", "newTag: "),
+        ("packaging/kubernetes/csi/kustomization.yaml", "newTag: "),
+        ("packaging/helm/wormfs-csi/Chart.yaml", "version: "),
+        ("packaging/helm/wormfs-csi/Chart.yaml", "appVersion: "),
+        ("packaging/helm/wormfs-csi/values.yaml", "wormfs:"),
+        ("docs/deploy/kubernetes.md", "wormfs:"),
         ("docs/deploy/install.md", "wormfs:"),
     ],
 )

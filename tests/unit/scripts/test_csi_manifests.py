@@ -1,0 +1,29 @@
+"""The manifests of the CSI driver fit its chart and its commands."""
+
+from pathlib import Path
+
+import yaml
+
+from wormfs.cli.main import build_parser
+from wormfs.csi.server import DRIVER_NAME
+
+PACKAGING = Path(__file__).parents[3] / "packaging"
+RENDERED = (PACKAGING / "kubernetes/csi/driver.yaml").read_text()
+OBJECTS = {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(RENDERED) if each}
+
+
+def test_the_manifests_have_every_fixed_line_of_the_chart():
+    for template in (PACKAGING / "helm/wormfs-csi/templates").iterdir():
+        fixed = {line for line in template.read_text().splitlines() if "{{" not in line}
+        assert fixed <= set(RENDERED.splitlines()), "run packaging/helm/render.sh"
+
+
+def test_each_pod_runs_a_command_that_exists_and_only_the_controller_has_a_secret():
+    pods = {name: each["spec"] for (kind, name), each in OBJECTS.items() if kind.endswith("Set")}
+    assert len(pods) == 3
+    for name, spec in pods.items():
+        pod = spec["template"]["spec"]
+        assert build_parser().parse_args(pod["containers"][0]["args"]).socket.parent == Path("/csi")
+        assert any("secret" in volume for volume in pod["volumes"]) == name.endswith("controller")
+    assert pods["wormfs-csi-mounter"]["updateStrategy"] == {"type": "OnDelete"}
+    assert OBJECTS["CSIDriver", DRIVER_NAME]["spec"]["attachRequired"]

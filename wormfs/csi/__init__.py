@@ -1,0 +1,1 @@
+"""The CSI driver, which gives Kubernetes its volumes (docs/deploy/kubernetes.md)."""

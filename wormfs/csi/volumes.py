@@ -1,0 +1,271 @@
+"""Volumes as the cluster keeps them. The driver has no state of its own.
+
+A volume is the directory ROOT/ID, with the policy, the settings, and a record in an extended attribute. The
+share is ROOT/ID/files, so no pod can reach the record. The record is written first, and says that the volume
+is ready last. Whatever a crash leaves is therefore not ready, and the repeated call removes it.
+"""
+
+import json
+import logging
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, dataclass, fields, replace
+from functools import partial
+from typing import Any
+
+from wormfs.client.calls import Target, call_master
+from wormfs.client.gateway import open_gateway
+from wormfs.core.errors import (
+    ExistsError,
+    NotDirectoryError,
+    NotEmptyError,
+    NotFoundError,
+    NoXattrError,
+    UnavailableError,
+    WormError,
+)
+from wormfs.core.model.snapshot_inodes import LIST_NAME
+from wormfs.core.namespace.space_settings import CHOICES
+from wormfs.csi.requests import ID, VOLUME_PARAMETERS, parse_parameters
+from wormfs.fs.errors import shown
+from wormfs.fs.replication.changes import REPLY_TIMEOUT_S
+from wormfs.fs.replication.local import copy_from_snapshot
+from wormfs.fs.tree import Tree, open_tree
+from wormfs.rpc import methods as m
+from wormfs.rpc.method import Method, Reply
+from wormfs.rpc.v1 import job_pb2, shares_pb2, snapshots_pb2
+
+log = logging.getLogger(__name__)
+
+_RECORD = b"trusted.wormfs.csi"
+_POLL_S = 0.1
+_STALLED_S = 30.0
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeRecord:
+    """What a volume was asked for with."""
+
+    capacity_bytes: int
+    parameters: dict[str, str]
+    source_volume: str = ""
+    source_snapshot: str = ""  # of `source_volume`; empty: that volume was cloned as it was
+    is_ready: bool = False
+
+    @property
+    def settings(self) -> dict[str, Any]:
+        """The values of the parameters."""
+        return parse_parameters(self.parameters, VOLUME_PARAMETERS)
+
+    @property
+    def is_encrypted(self) -> bool:
+        """Whether the volume's share is."""
+        return bool(self.settings.get("encrypted"))
+
+
+class Volumes:
+    """The volumes below one directory. Methods block, raise WormError, and leave their changes durable."""
+
+    def __init__(self, target: Target, tree: Tree, root: bytes) -> None:
+        self._target = target
+        self._tree = tree
+        self._root = root
+
+    def ask(self, method: Method[Any, Reply], **request: Any) -> Reply:
+        """One admin call, with these fields."""
+        return call_master(self._target, method, method.request(**request))
+
+    def _home(self, volume: str, snapshot: str = "") -> bytes:
+        above = b"/%s/%s" % (LIST_NAME, snapshot.encode()) if snapshot else b""
+        return b"%s%s/%s" % (above, self._root.rstrip(b"/"), volume.encode())
+
+    def _files(self, volume: str, snapshot: str = "") -> bytes:
+        return self._home(volume, snapshot) + b"/files"
+
+    # --- looking --------------------------------------------------------------------------------
+
+    def _read(self, volume: str, snapshot: str = "") -> VolumeRecord | None:
+        if not ID.fullmatch(volume):
+            return None
+        try:
+            home = self._tree.resolve(self._home(volume, snapshot), follow=False)
+            stored = json.loads(self._tree.run(self._tree.backend.getxattr, home.inode, _RECORD))
+        except (NotFoundError, NoXattrError):
+            return None
+        return VolumeRecord(**{field.name: stored[field.name] for field in fields(VolumeRecord)})
+
+    def find(self, volume: str, snapshot: str = "") -> VolumeRecord | None:
+        """The record of a volume that is ready, or was so in a snapshot."""
+        record = self._read(volume, snapshot)
+        return record if record is not None and record.is_ready else None
+
+    def get(self, volume: str, snapshot: str = "") -> VolumeRecord:
+        """As `find`. Raises NotFoundError."""
+        if record := self.find(volume, snapshot):
+            return record
+        what = f"snapshot {snapshot!r} of a volume" if snapshot else f"volume {volume!r}"
+        raise NotFoundError(f"there is no {what} in {shown(self._root)}")
+
+    def shares(self) -> dict[str, shares_pb2.Share]:
+        """The shares of volumes, by id."""
+        listed = self.ask(m.CLUSTER_LIST_SHARES).shares
+        return {each.name: each for each in listed if each.path == self._files(each.name)}
+
+    def share(self, volume: str) -> shares_pb2.Share:
+        """The share of a volume. Raises NotFoundError."""
+        if share := self.shares().get(volume):
+            return share
+        path = shown(self._files(volume))
+        raise NotFoundError(f"the share {volume} was moved or removed: it must be at {path}")
+
+    def free_bytes(self) -> int:
+        """The space that is left for all volumes together."""
+        try:
+            top = self._tree.resolve(self._root)
+        except NotFoundError:
+            top = self._tree.resolve(b"/")
+        return self._tree.run(self._tree.backend.statfs, top.inode).room_bytes
+
+    # --- changing -------------------------------------------------------------------------------
+
+    def _write(self, volume: str, record: VolumeRecord) -> None:
+        home = self._tree.resolve(self._home(volume), follow=False)
+        self._tree.run(self._tree.backend.setxattr, home.inode, _RECORD, json.dumps(asdict(record)).encode())
+        self._tree.sync()
+
+    def _make_directory(self, path: bytes, mode: int) -> bool:
+        return self._tree.run(partial(self._tree.namespace.make_directories, path, mode, 0o700))
+
+    def create(self, volume: str, record: VolumeRecord) -> None:
+        """Make a volume that `find` does not find."""
+        self._remove_unready(volume)
+        if not self._make_directory(self._home(volume), 0o700):
+            raise ExistsError(f"{shown(self._home(volume))} exists, and is no volume: move it away")
+        try:
+            self._write(volume, record)
+            self._build(volume, record)
+        except WormError:
+            self._remove_unready(volume)  # Kubernetes never deletes a volume that it did not get
+            raise
+        self._write(volume, replace(record, is_ready=True))
+
+    def _build(self, volume: str, record: VolumeRecord) -> None:
+        settings, home = record.settings, self._home(volume)
+        if policy := settings.get("policy"):
+            self.ask(m.CLUSTER_SET_POLICY, path=home, policy={"k": policy[0], "m": policy[1]})
+        if space := {name: settings[name] for name in CHOICES if name in settings}:
+            self.ask(m.SPACE_SET_SETTINGS, path=home, **space)
+        if not record.source_volume:
+            self._make_empty(volume, record)
+        elif record.source_snapshot:
+            self._copy(volume, record, record.source_snapshot)
+        else:
+            self._copy(volume, record, self.take_snapshot(_snapshot_for_clone(volume)).name)
+            self.delete_snapshot(_snapshot_for_clone(volume))
+        files_max = settings.get("files")
+        self.ask(m.QUOTAS_SET_QUOTA, share=volume, bytes_max=record.capacity_bytes, files_max=files_max)
+
+    def _make_empty(self, volume: str, record: VolumeRecord) -> None:
+        self._make_directory(self._files(volume), 0o777)  # pods run as any user
+        self._make_share(volume, record)
+
+    def _make_share(self, volume: str, record: VolumeRecord) -> None:
+        path = self._files(volume)
+        share = self.ask(m.CLUSTER_CREATE_SHARE, name=volume, path=path, encrypted=record.is_encrypted)
+        while share.unmarked_directories:
+            if share.problem:
+                raise UnavailableError(f"the share {volume} cannot be prepared now: {share.problem}")
+            time.sleep(_POLL_S)
+            share = self.share(volume)
+
+    def _copy(self, volume: str, record: VolumeRecord, snapshot: str) -> None:
+        source, files = record.source_volume, self._files(volume)
+        if self.get(source, snapshot).is_encrypted or record.is_encrypted:  # each share has its own key
+            self._make_empty(volume, record)
+            copy_from_snapshot(self._target, snapshot, self._files(source), files)
+        else:
+            self._clone(self._files(source, snapshot), files)
+            self._make_share(volume, record)
+            self._repack(files)
+
+    def _clone(self, source: bytes, files: bytes) -> None:
+        request = snapshots_pb2.CloneRequest(source=source, target=files)
+        has_ended = False
+        with open_gateway(self._target) as gateway:
+            for report in gateway.stream(m.SNAPSHOTS_CLONE, request, timeout_s=REPLY_TIMEOUT_S):
+                if report.problems:
+                    raise WormError(f"the clone is not complete: {report.problems[0]}")
+                has_ended = report.end
+        if not has_ended:
+            raise UnavailableError(f"the clone {shown(files)} was interrupted: repeat the call")
+
+    def _repack(self, files: bytes) -> None:
+        """Wait until a clone's small files have left their source's packs, which its nodes may not read.
+
+        The master also repacks them on demand, but a reader waits only seconds for that. This must do if the
+        job stalls, as it does while disks are offline.
+        """
+        job = self.ask(m.CLUSTER_START_JOB, kind=job_pb2.JOB_KIND_PACK, path=files).job
+        moved_s = time.monotonic()
+        while job.state == job_pb2.JOB_STATE_RUNNING:
+            if job.problem or time.monotonic() > moved_s + _STALLED_S:
+                log.warning(
+                    "%s is repacked later: %s", shown(files), job.problem or "the job does not advance"
+                )
+                return
+            time.sleep(_POLL_S)
+            jobs = {each.job.number: each.job for each in self.ask(m.CLUSTER_LIST_JOBS).jobs}
+            before, job = job, jobs.get(job.number, job_pb2.Job())
+            moved_s = moved_s if job == before else time.monotonic()
+
+    def resize(self, volume: str, record: VolumeRecord) -> None:
+        """Give a volume the capacity of this record."""
+        self.ask(m.QUOTAS_SET_QUOTA, path=self._files(volume), bytes_max=record.capacity_bytes)
+        self._write(volume, record)
+
+    def delete(self, volume: str) -> None:
+        """Remove a volume with its files, if there is one. Its snapshots stay."""
+        if record := self.find(volume):
+            self._write(volume, replace(record, is_ready=False))
+        if ID.fullmatch(volume):
+            self._remove_unready(volume)
+
+    def _remove_unready(self, volume: str) -> None:
+        """Without a record a directory is removed only if it is empty: it may be somebody else's."""
+        tree, record = self._tree, self._read(volume)
+        if record is None:
+            with suppress(NotFoundError, NotEmptyError, NotDirectoryError):
+                home = tree.entry(self._home(volume))
+                tree.run(tree.backend.rmdir, home.parent, home.name)
+        elif not record.is_ready:
+            if record.source_volume:
+                self.delete_snapshot(_snapshot_for_clone(volume))
+            if volume in self.shares():
+                self.ask(m.CLUSTER_REMOVE_SHARE, name=volume)
+            tree.run(tree.namespace.remove_tree, tree.entry(self._home(volume)))
+        tree.sync()
+
+    def sync(self) -> None:
+        """Make durable what an interrupted call has changed."""
+        self._tree.sync()
+
+    def take_snapshot(self, name: str) -> snapshots_pb2.Snapshot:
+        """Take a snapshot of the cluster."""
+        return self.ask(m.SNAPSHOTS_CREATE_SNAPSHOT, name=name)
+
+    def delete_snapshot(self, name: str) -> None:
+        """Delete a snapshot of the cluster, if there is one."""
+        with suppress(NotFoundError):
+            self.ask(m.SNAPSHOTS_DELETE_SNAPSHOT, name=name)
+
+
+def _snapshot_for_clone(volume: str) -> str:
+    return f"csi-clone:{volume}"
+
+
+@contextmanager
+def open_volumes(target: Target, root: bytes) -> Iterator[Volumes]:
+    """Connect for one call. It holds no lease, so a killed controller delays nobody."""
+    with open_tree(target) as tree:
+        yield Volumes(target, tree, root)
