@@ -22,7 +22,7 @@ _MAX_BACKGROUND = 64  # asynchronous requests (readahead, mmap write-back) the k
 _CONGESTION = 48
 BLOCK_FLAG = "blkdev"
 """Makes a mount of the type fuseblk (syncfs.py)."""
-_UNKNOWN_TO_LIBFUSE = {"nodiratime"}  # the mount keeps access times itself: reads.py
+_UNKNOWN_TO_LIBFUSE = {"nodiratime", "noacl"}  # the mount follows these itself
 
 
 def mount_options(source: str, *, read_only: bool, flags: Collection[str] = ()) -> set[str]:

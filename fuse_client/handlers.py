@@ -52,7 +52,6 @@ class MountOperations(pyfuse3.Operations):
 
     supports_dot_lookup = True
     enable_writeback_cache = False  # the kernel would ignore sizes changed by other mounts
-    enable_acl = True
 
     def __init__(
         self,
@@ -64,6 +63,7 @@ class MountOperations(pyfuse3.Operations):
     ) -> None:
         """`flags`: the options of mount(8)."""
         self.syncs_names = "dirsync" in flags or "sync" in flags  # the kernel leaves that to the file system
+        self.enable_acl = "noacl" not in flags
         self._filesystem = filesystem
         self.sizes = sizes
         self._first_pages = first_pages
@@ -463,11 +463,13 @@ class MountOperations(pyfuse3.Operations):
         """One extended attribute."""
         if name not in INLINE_FIELDS:
             return await self._filesystem.getxattr(inode, name)
+        if not self.enable_acl:
+            raise FUSEError(errno.ENODATA if name == CAPABILITY else errno.EOPNOTSUPP)
         value = self._acls.known_value(self._filesystem, inode, name)
         if value is None:
             entry = await self._filesystem.getattr(inode)
             self._acls.shown(entry)
-            value = self._acls.value(entry, name)
+            value = self._acls.value(entry.attributes, name, entry.cache_s)
         if not value:
             raise FUSEError(errno.ENODATA)
         return value
@@ -483,6 +485,8 @@ class MountOperations(pyfuse3.Operations):
             await self._filesystem.setxattr(inode, name, value)
 
     async def _set_inline(self, inode: int, name: bytes, value: bytes, ctx: RequestContext) -> None:
+        if not self.enable_acl:
+            raise FUSEError(errno.EOPNOTSUPP)
         found = (await self._filesystem.getattr(inode)).attributes
         fields = setattr_fields(found, name, value)
         if name == ACCESS_ACL and (mode := mode_with_acl(found, ctx, value)) is not None:
@@ -495,11 +499,14 @@ class MountOperations(pyfuse3.Operations):
             raise FUSEError(errno.EPERM)
         if not (value or found.inline_xattrs or found.flags):  # as `cp -p` does for each directory
             return
-        self._acls.setting(inode)
-        with self._changing(inode):
-            await self._filesystem.setattr(inode, **fields)
+        try:
+            with self._changing(inode):
+                entry = await self._filesystem.setattr(inode, **fields)
+        finally:
+            self._acls.expired((inode,))
         if name != CAPABILITY:
             self._acls.dropped(inode)
+        self._acls.shown(entry)
 
     @answers_errno
     async def listxattr(self, inode: int, ctx: RequestContext) -> Sequence[bytes]:

@@ -7,7 +7,7 @@ While that is outdated the kernel may not cache the attributes, and each permiss
 """
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 
@@ -22,13 +22,24 @@ if TYPE_CHECKING:
     from wormfs.client.filesystem import Entry, FileSystem
 
 TOLD_MAX = 100_000
-PLAIN_MAX = 4096
+SHOWN_MAX = 4096
 _DROPS_AT_ONCE = 256
 _TAKEN_S = 0.25
 """An invalidation makes the kernel discard attributes that it has not processed yet, so it waits so long."""
 
 
-def _acls_of(has: Attributes) -> object:
+class _Shown(NamedTuple):
+    """What is needed of attributes. A reference to them would keep their whole reply in memory."""
+
+    inode: int
+    mode: int
+    gid: int
+    inline_xattrs: bytes
+    change: int
+    until_s: float
+
+
+def _acls_of(has: Attributes | _Shown) -> object:
     return has.inline_xattrs and (has.inline_xattrs, has.mode)
 
 
@@ -40,9 +51,9 @@ class KernelAcls:
         self._drop_attributes = drop_attributes
         self.told = LruDict[int, object](TOLD_MAX)
         """The ACLs that the kernel may cache; None: they are outdated, and will be dropped."""
-        # Until when an inode has no inline attributes. The kernel asks right after a lookup, whose reply the
-        # client does not keep. 0: this mount has set some, so a reply that was under way may be old.
-        self._plain_until_s = LruDict[int, float](PLAIN_MAX)
+        # The kernel asks right after a lookup, whose reply the client does not keep. Some kernels also ask
+        # for the root's ACL in each path.
+        self._shown = LruDict[int, _Shown](SHOWN_MAX)
         self._timers: dict[int, trio.CancelScope] = {}
         self._marks = Marks(Kind.ACL)
 
@@ -66,39 +77,35 @@ class KernelAcls:
             if not has.inline_xattrs or name not in inline_values(has):
                 return b""
         if (entry := filesystem.known_attributes(inode)) is not None:
-            return self.value(entry, name)
-        left_s = self._plain_until_s.get(inode, 0.0) - trio.current_time()
-        if left_s <= 0:
+            return self.value(entry.attributes, name, entry.cache_s)
+        shown = self._shown.get(inode)
+        if shown is None or (left_s := shown.until_s - trio.current_time()) <= 0:
             return None
-        if name != CAPABILITY:
-            self._tell(inode, b"", left_s)
-        return b""
+        value = self.value(shown, name, left_s)
+        return None if value and name == CAPABILITY else value  # a write here may have removed them
 
-    def value(self, entry: "Entry", name: bytes) -> bytes:
+    def value(self, has: Attributes | _Shown, name: bytes, cache_s: float) -> bytes:
         """As `known_value`, from current attributes."""
-        has = entry.attributes
         if name != CAPABILITY:
-            self._tell(has.inode, _acls_of(has), entry.cache_s)
+            self._tell(has.inode, _acls_of(has), cache_s)
         return has.inline_xattrs and inline_values(has).get(name, b"")
 
     def shown(self, entry: "Entry") -> None:
-        """The kernel gets attributes that the client may not keep."""
-        has = entry.attributes
-        if not has.inline_xattrs and self._plain_until_s.get(has.inode) != 0:
-            self._plain_until_s.put(has.inode, trio.current_time() + entry.cache_s)
+        """Keep attributes while their lease lasts. The reply to a later change may have overtaken them."""
+        has, now_s = entry.attributes, trio.current_time()
+        old = self._shown.get(has.inode)
+        if old is None or old.change <= has.change or old.until_s < now_s:
+            new = _Shown(has.inode, has.mode, has.gid, has.inline_xattrs, has.change, now_s + entry.cache_s)
+            self._shown.put(has.inode, new)
 
     def are_outdated(self, has: Attributes) -> bool:
         """Whether the kernel may cache other ACLs than these attributes have."""
         return has.inode in self.told and self._differs(has.inode, _acls_of(has))
 
-    def setting(self, inode: int) -> None:
-        """This mount sets an inline attribute."""
-        self._plain_until_s.put(inode, 0)
-
     def expired(self, inodes: Iterable[int]) -> None:
-        """The mount gives up the read leases of these inodes."""
-        for inode in filter(self._plain_until_s.get, inodes):
-            del self._plain_until_s[inode]
+        """Forget the attributes of these inodes: they change, or the mount gives up their leases."""
+        for inode in inodes:
+            self._shown.pop(inode, None)
 
     def dropped(self, inode: int) -> None:
         """The kernel drops an inode's ACLs."""

@@ -17,7 +17,7 @@ from fuse_client.set_id import mode_after_write
 from fuse_client.tables import OpenDirectory, OpenFile
 from fuse_client.turns import others_wait
 from wormfs.core.errors import WormError
-from wormfs.core.model.inline_xattrs import INLINE_FIELDS
+from wormfs.core.model.inline_xattrs import CAPABILITY, INLINE_FIELDS
 
 if TYPE_CHECKING:
     from wormfs.client.filesystem import FileSystem
@@ -59,6 +59,7 @@ class QuickAnswers:
         self._listings = tables.listings
         self._changed = tables.changed
         self._acls = tables.acls
+        self._inline_names = INLINE_FIELDS if operations.enable_acl else (CAPABILITY,)
         self._barriers = tables.stale_names.barriers
 
     @answers_at_once(Opcode.LOOKUP)
@@ -138,7 +139,7 @@ class QuickAnswers:
     def getxattr(self, inode: int, body: bytes) -> Answer:
         """Return an ACL or file capabilities: the kernel asks in permission checks, and before each write."""
         name = body[_XATTR_SIZE.size : -1]
-        value = self._acls.known_value(self._filesystem, inode, name) if name in INLINE_FIELDS else None
+        value = self._acls.known_value(self._filesystem, inode, name) if name in self._inline_names else None
         if not value:
             return None if value is None else errno.ENODATA
         (space_bytes,) = _XATTR_SIZE.unpack_from(body)

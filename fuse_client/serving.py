@@ -87,7 +87,7 @@ async def serve_mount(
     if successor is None:
         device.check_device()
     tables = KernelTables()
-    root = ShareRoot(settings.share)
+    root = ShareRoot(settings.share, checks_acls="noacl" not in settings.flags)
     kernel = MountKernelCache(tables, settings.point)
     label = f"{os.uname().nodename}:{os.getpid()}:{settings.point}"
     phase = f"no node of the cluster {','.join(settings.cluster)} answered within {settings.connect_s:.0f} s"

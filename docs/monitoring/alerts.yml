@@ -154,8 +154,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Clients of {{ $labels.job }} are too old for its ACLs"
-          description: "`wormfs status` names their machines. Upgrade WormFS there, and mount again."
+          summary: "Clients of {{ $labels.job }} deny what only ACLs allow"
+          description: "`wormfs status` names their machines. Upgrade WormFS there, and mount again without `noacl`."
 
       - alert: WormFSBackupStale
         expr: max by (job) (wormfs_metadata_backup_stale) > 0

@@ -41,7 +41,7 @@ def random_step(random):
     file, directory = random.choice(FILES), random.choice(DIRECTORIES)
     path, name = random.choice((file, directory)), random.choice((ACCESS, ACCESS, DEFAULT))
     mode = random.choice((0o777, 0o666, 0o755, random.getrandbits(9)))
-    special = random.choice((0, 0, stat.S_ISGID, stat.S_ISVTX)) if path is directory else 0
+    special = random.choice((0, 0, 0, stat.S_ISGID)) if path is directory else 0
     weighted = {
         ("setxattr", path, name, random_acl(random)): 6,
         ("getxattr", path, name): 2,

@@ -94,6 +94,15 @@ def test_the_former_owner_cannot_set_one_on_another_mount(s3, team):
             os.setxattr(there.fileno(), ACCESS, TEAM)
 
 
+def test_a_mount_with_noacl_gets_narrowed_modes(s3, team):
+    file, point = make_file(team / "f", FOR_ANNA), s3.cluster.mount("c", "--flag", "noacl")
+    assert access_of(point / team.name / "f") == (stat.S_IFREG | 0o600, 0, STAFF, {})
+    with pytest.raises(OSError, match="not supported"):
+        os.setxattr(point / team.name / "f", ACCESS, TEAM)
+    assert os.getxattr(file, ACCESS) == FOR_ANNA
+    s3.cluster.unmount(point)
+
+
 def test_a_file_without_a_name_inherits(team):
     with acting_as(ANNA, umask=0o077), open(os.open(team, os.O_TMPFILE | os.O_RDWR, 0o666)) as file:
         assert os.getxattr(file.fileno(), ACCESS) == TEAM_FILE
@@ -226,7 +235,7 @@ def test_file_capabilities_work_with_suid_until_the_file_changes(s3, team):
             lambda: fs.truncate(f"/{team.name}/cat", 1 << 20),
         ):
             os.setxattr(cat, CAPABILITY, NET_RAW)
-            assert [effective(each / team.name / "cat") for each in s3.cluster.mounts] == [1 << 13, 0]
+            assert [effective(each / team.name / "cat") for each in s3.cluster.mounts[:2]] == [1 << 13, 0]
             change()
             assert effective(cat) == 0
             with pytest.raises(OSError, match=os.strerror(errno.ENODATA)):

@@ -48,7 +48,7 @@ from wormfs.system.mounts import (
     unmount,
 )
 
-KERNEL_FLAGS = ("nosuid", "nodev", "noexec", "noatime", "nodiratime", "sync", "dirsync")
+KERNEL_FLAGS = ("nosuid", "nodev", "noexec", "noatime", "nodiratime", "sync", "dirsync", "noacl")
 _READY_S = 60.0
 _WRITTEN_S = 60.0
 """More than the mount process gives itself for writing back (fuse_client.serving)."""

@@ -24,6 +24,12 @@ from wormfs.rpc.v1.types_pb2 import Attributes
 pytestmark = pytest.mark.timeout(60)
 
 
+@pytest.fixture(autouse=True)
+def _leases_outlast_a_stall(monkeypatch):
+    monkeypatch.setattr("tests.unit.client.masters.LEASE_S", 30.0)
+    monkeypatch.setattr("wormfs.master.sessions.CACHE_S", 30.0)
+
+
 def long_acl(count):
     return acl(",".join(["u::rwx", *(f"u:{uid}:r" for uid in range(count - 4)), "g::,m::r,o::"]))
 

@@ -1,6 +1,7 @@
 """The kernel caches ACLs without a timeout. A change must count although no recall tells of it."""
 
 import os
+import stat
 
 import pytest
 
@@ -42,3 +43,19 @@ async def test_the_root_has_no_name_to_expire_but_shows_a_new_acl(mounting):
             await mounted.call(
                 wait_until, lambda new=value: os.getxattr(mounted.point, ACCESS) == new, "it shows"
             )
+
+
+@pytest.mark.parametrize("value", [b"", TEAM], ids=["none", "some"])
+async def test_the_kernels_questions_cost_no_request_to_the_master(mounting, value):
+    filesystem = MemoryFileSystem(cache_s=3600)
+    made = await filesystem.make_node(ROOT_INODE, b"d", stat.S_IFDIR | 0o755, 0, 0)
+    for has in (made.attributes, (await filesystem.getattr(ROOT_INODE)).attributes):
+        has.mode, has.inline_xattrs = set_inline(has.mode, b"", value)
+    async with mounting(filesystem) as mounted:
+        root = await mounted.call(os.open, mounted.point, os.O_RDONLY)
+        filesystem.getattr = None  # a call would end in EIO
+        try:
+            assert await mounted.call(lambda: may_read("d", BERT, dir_fd=root))
+        finally:
+            del filesystem.getattr
+            await mounted.call(os.close, root)

@@ -506,7 +506,7 @@ class Session:
             reads_shared=True,
             reads_sealed=True,
             reads_patches=True,
-            knows_acls=True,
+            knows_acls=self.root.checks_acls,
             kept_entries=self._kept.all(),
             locks=self.owner.held_locks(),
             share=self.root.share,

@@ -29,13 +29,15 @@ _CHANGED = "this machine may use other files than when it mounted them: mount th
 class ShareRoot:
     """The root of one session."""
 
-    def __init__(self, share: str = "", identity: str = "") -> None:
+    def __init__(self, share: str = "", identity: str = "", *, checks_acls: bool = True) -> None:
         """`share`: the name of the wanted share; empty: the only one, or the cluster's root.
 
         `identity`: the client that a gateway opens the session for; empty: this process itself.
+        `checks_acls=False`: the master is to show narrowed modes in the place of ACLs.
         """
         self.share = share
         self.identity = identity
+        self.checks_acls = checks_acls
         self.mounted: metadata_pb2.MountedShare | None = None
         """What the master let the session have; None: the cluster's root."""
         self._inode = 0  # of the root, once it is known: programs use it, so it stays the same

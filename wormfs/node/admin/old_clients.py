@@ -13,5 +13,6 @@ def add_old_clients(cluster: Cluster, reply: pb.StatusReply) -> list[Problem]:
     hosts = cluster.master.formats.hosts_without_acls()
     reply.sessions_without_acls = len(hosts)
     named = ", ".join(sorted(set(hosts))[:_NAMED_MAX])
-    text = f"ACLs give no access through {counted(len(hosts), 'client')} of an older release, as on {named}"
-    return [Problem(Grade.NOTE, text, "upgrade WormFS there, and mount again", "OldClients")] if hosts else []
+    text = f"ACLs give no access through {counted(len(hosts), 'client')}, as on {named}"
+    remedy = "upgrade WormFS there, and mount again without `noacl`"
+    return [Problem(Grade.NOTE, text, remedy, "OldClients")] if hosts else []

@@ -83,7 +83,7 @@ def _add_retention(page: MetricsPage, status: StatusReply) -> None:
 def _add_health(page: MetricsPage, status: StatusReply) -> None:
     grade = ("healthy", "degraded", "failed").index(status.health)
     page.gauge("cluster_health", "0: healthy, 1: degraded, 2: failed.", grade)
-    page.gauge("sessions_without_acls", "Clients too old for the ACLs in use.", status.sessions_without_acls)
+    page.gauge("sessions_without_acls", "Clients that ignore the ACLs in use.", status.sessions_without_acls)
     alerts = [problem.alert for problem in status.problems if problem.alert]
     for alert in sorted(set(alerts)):
         page.gauge(
