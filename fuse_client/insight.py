@@ -94,12 +94,12 @@ class Insight:
             "1 if another process would take over after a crash.",
             bool(own and own.is_protected),
         )
-        for name, text, count in (
-            ("upgrades", "Upgrades of the running mount.", own.history.upgrades if own else 0),
-            ("crashes", "Mount processes that were killed or failed.", own.history.crashes if own else 0),
-            ("lost_files", "Files that lost dirty data in such a crash.", own.lost_files if own else 0),
-        ):
-            page.counter(f"mount_{name}_total", text, count)
+        upgrades, crashes, lost = (
+            (own.history.upgrades, own.history.crashes, own.lost_files) if own else (0, 0, 0)
+        )
+        page.counter("mount_upgrades_total", "Upgrades of the running mount.", upgrades)
+        page.counter("mount_crashes_total", "Mount processes that were killed or failed.", crashes)
+        page.counter("mount_lost_files_total", "Files that lost dirty data in such a crash.", lost)
         for export, is_up in await trio.to_thread.run_sync(export_states, self._point):
             text = "1 if the server of an export of this mount listens on its port."
             page.gauge("mount_export_up", text, is_up, protocol=export.protocol, share=export.share)
