@@ -13,7 +13,6 @@ from tests.unit.client.masters import Kernel, masters
 from tests.unit.client.test_delegated_operations import contents, mkdir, write
 from tests.waiting import until
 from wormfs.client.content import kept_writes
-from wormfs.client.content.entries import Entry
 from wormfs.client.filesystem import FileSystem
 from wormfs.client.journal.records import Journal, Kind, Record
 from wormfs.client.master.kept_entries import KeptEntries
@@ -152,7 +151,7 @@ async def test_the_next_process_drops_the_acls_that_the_kernel_has():
     memory, dropped = Memory(), []
     first, second = KernelAcls(dropped.append), KernelAcls(dropped.append)
     first.keep_in(memory.open())
-    first.value(Entry(Attributes(inode=7), 1.0), b"system.posix_acl_access")
+    first.value(Attributes(inode=7), b"system.posix_acl_access", 1.0)
     second.keep_in(memory.open())
     await second.drop_outdated()
     assert (dropped, memory.records) == ([7], {})
