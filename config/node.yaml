@@ -159,6 +159,33 @@ admin:
   # false: the node does not start the process; you run `python -m wormfs.web --config node.yaml` yourself.
   start: true
 
+# Logins to the page and REST by OpenID Connect (docs/operate/oidc.md). Give all servers the same settings.
+oidc:
+  # The provider's URL, exactly as its tokens name it. Without it there are only local users.
+  # issuer: https://login.example.org/realms/staff
+  # The client that you registered there. A public client has no secret.
+  # client_id: wormfs
+  # client_secret_file: /etc/wormfs/oidc-secret
+  # The CA of the provider's certificate, PEM. Default: the CAs of this machine.
+  # ca_file: /etc/wormfs/company-ca.pem
+  # REST takes access tokens that were issued for this audience. Without it REST takes none.
+  # audience: https://wormfs.example.org
+  # What the members of each group get: role, shares, read_only_shares, owner, all_files_as. Nobody else gets in.
+  # groups: {storage-admins: {role: admin, all_files_as: "0:0"}, design: {shares: [design]}}
+  # The page's button says "Log in with" and this.
+  label: your company account
+  # What a login asks for. offline_access gives the refresh token with which the master checks users later.
+  scopes: [openid, profile, groups, offline_access]
+  # consent, login, select_account or "". The standard grants offline_access only with consent.
+  prompt: consent
+  # The claims with a new user's name, and with the groups. Write a nested one as realm_access.roles.
+  name_claim: preferred_username
+  groups_claim: groups
+  # How often the master asks the provider about each user.
+  recheck: 5m
+  # A user whom the provider has not confirmed for so long is suspended.
+  suspend_after: 24h
+
 # The S3 gateway (docs/deploy/s3.md): a bucket is a share, and an object is a file. Any number of servers may serve it.
 s3:
   # host:port. Without it there is no gateway.

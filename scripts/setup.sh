@@ -11,8 +11,9 @@ export PYTHONNOUSERSITE=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 
 packages=(build-essential e2fsprogs fuse3 git iproute2 libfuse3-dev make nftables openssl pkg-config procps rsync
           python3 python3-dev python3-venv util-linux xfsprogs)
-option=${1:-}  # --browser: also the browser, the file servers and the S3 clients of `make test`; --all: also what only `make test-all` needs
+option=${1:-}  # --browser: also the browser, the file servers, the login provider and the S3 clients of `make test`; --all: also what only `make test-all` needs
 [ -z "$option" ] || packages+=(chromium-headless-shell curl fonts-inter rclone restic)
+[ -z "$option" ] || command -v npm >/dev/null || packages+=(nodejs npm)
 stamp=.venv/wormfs-setup
 say() { printf 'setup: %s\n' "$*"; }
 fail() { printf 'setup: %s\n' "$*" >&2; exit 1; }
@@ -84,6 +85,17 @@ get_test_servers() {
   rm -rf "$folder"
 }
 
+# The OpenID Connect provider that tests log in at.
+get_test_provider() {
+  local folder=.venv/oidc-provider source=tests/oidc/provider
+  [ -n "$option" ] && ! cmp -s $source/package-lock.json $folder/installed || return 0
+  has npm || { say "the tests of OpenID Connect need Node.js and npm"; return 0; }
+  mkdir -p $folder
+  cp $source/package{,-lock}.json $folder
+  (cd $folder && quietly npm ci --ignore-scripts --no-audit --no-fund)
+  cp $source/package-lock.json $folder/installed
+}
+
 # Build the compiled extensions again, if a source is newer.
 build_extensions() {
   local requests=(fuse_client/native/requests.*.so) records=(wormfs/rpc/native_records.*.so)
@@ -106,6 +118,7 @@ if [ "$(cat $stamp 2>/dev/null)" = "$wanted" ] && .venv/bin/python -c 'import wo
   [ -x .venv/bin/etcd ] || has etcd || get_etcd
   build_extensions
   get_test_servers
+  get_test_provider
   exit 0
 fi
 # A venv of another Python or folder is of no use; one of ours is brought up to date instead.
@@ -128,5 +141,6 @@ rm -f fuse_client/native/requests*.so wormfs/rpc/native_records*.so  # they may 
 quietly .venv/bin/python -m pip install --no-deps --no-build-isolation -e .
 get_etcd
 get_test_servers
+get_test_provider
 printf '%s\n' "$wanted" >$stamp
 say "done"

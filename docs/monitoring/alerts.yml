@@ -197,6 +197,14 @@ groups:
           summary: "An S3 gateway of {{ $labels.job }} does not stay up, or answers with server errors"
           description: "`wormfs status` names the server, and its log has the cause."
 
+      - alert: WormFSOidcFailing
+        expr: max by (job) (wormfs_cluster_problems{problem="OidcFailing"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The master of {{ $labels.job }} cannot use the OpenID Connect provider"
+          description: "`wormfs status` says why. Local users are not affected."
+
       - alert: WormFSReceiverFailing
         expr: max by (job) (wormfs_alert_receivers_failing) > 0
         for: 1m

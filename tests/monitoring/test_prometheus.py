@@ -163,7 +163,7 @@ LOSSES = (
 )
 NEGLECT = (
     "BackupOld SpaceRunsOut CertificateExpires ReceiverFailing DiskFull SpaceLow ProcessStalls "
-    "DiskSuspect DiskFailing BackupStale S3Failing",
+    "DiskSuspect DiskFailing BackupStale S3Failing OidcFailing",
     "MetadataProblem CannotWrite JobStuck",
 )
 CRASHES = ("MountCrashed MountLostData MountUnsupervised",)
@@ -264,6 +264,8 @@ def test_a_neglected_server(programs: Path, short_folder: Callable[[], Path]) ->
 
         with prometheus.expecting(NEGLECT[0], cluster, 1, stall):
             settings_of(cluster, 1, s3={"listen": free_address(), "cert_file": "/gone", "key_file": "/gone"})
+            nobody = f"https://{free_address()}"
+            settings_of(cluster, 1, oidc={"issuer": nobody, "client_id": "wormfs", "groups": {"staff": {}}})
             _age(cluster)
             for disk, free_mib in ((1, 120), (2, 120), (3, 60)):
                 _fill(cluster.disk(1, disk), free_mib * MIB)

@@ -16,7 +16,7 @@ from wormfs.web.http.server import CONNECTIONS_MAX
 pytestmark = pytest.mark.cluster
 UPGRADE = ("Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13")
 KEY = "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ=="
-OPEN = ("/session", "/links/x", "/hosting", "/register")
+OPEN = ("/session", "/session/oidc", "/links/x", "/hosting", "/register")
 VALUES = {"action": "hold", "kind": "scrub", "disk": "1", "number": "0", "upload_id": f"{'0' * 24}.Lw"}
 BODIES = {
     "/users": {"name": "x"},

@@ -48,6 +48,7 @@ FOR_OTHERS = {
     "Proofs": "Prove",
     "Monitoring": "BeginBackup Deliver GetActivity GetMetrics GetReport ListAlerts NoteBackup ShareLedger "
     "SilenceAlert TestAlert",
+    "Oidc": "BeginLogin CheckToken FinishLogin",
     "People": "Admit CallFor LogOut",
     "Buckets": "CreateBucket DeleteBucket GetBucket ListBuckets",
     "S3Gateways": "AddS3Counts NoteS3Refusal",

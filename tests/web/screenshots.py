@@ -13,6 +13,7 @@ from playwright.sync_api import Browser, expect
 from tests.admin_site import PASSWORD, Site, cut_power, ok, put, reconfigure
 from tests.harness import Cluster
 from tests.hosting.hosted_site import hosted_site
+from tests.oidc.company import Company
 from tests.web.tab import Tab, open_tab
 from wormfs.hosting.ledger import CREDIT_UNITS
 
@@ -115,6 +116,16 @@ def test_make_screenshots(browser: Browser, short_folder: Callable[[], Path]) ->
                 while_degraded(tab)
     finally:
         cluster.tear_down()
+
+
+def test_make_screenshot_of_a_company_login(browser, cluster, tmp_path):
+    server = cluster(nodes=1, disks=3, policy="2+1", admin=True)
+    with Company(tmp_path).running() as company:
+        reconfigure(server, 1, oidc=company.settings())
+        with Site(server) as site, open_tab(browser, site) as tab:
+            tab.button("Log out").click()
+            tab.shows("or as a local user")
+            shoot(tab, "login-oidc")
 
 
 @pytest.mark.timeout(900)

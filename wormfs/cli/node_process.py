@@ -102,6 +102,7 @@ def _check(config: NodeConfig) -> None:
     """Check what a node only warns of, and the other files that it reads at its start. Raises ConfigError."""
     if problem := config.alerts.mute_problem():
         raise ConfigError(problem)
+    config.oidc.check_files()
     if config.metadata.engine == "etcd":
         check_options(etcd_options(config))
     found = find_identity([config.security_folder] if config.security_folder else [])

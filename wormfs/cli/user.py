@@ -124,11 +124,16 @@ def _passwd(arguments: argparse.Namespace) -> int:
 
 def _list(arguments: argparse.Namespace) -> int:
     reply = call_master(target_of(arguments), methods.ACCOUNTS_LIST_ACCOUNTS, pb.ListAccountsRequest())
+    users = [(each, each.identity.partition("/")[2] in reply.oidc_users) for each in reply.rights]
     if arguments.json:
-        print_json([rights_plain(each) for each in reply.rights])
+        print_json([rights_plain(each) | {"oidc": is_oidc} for each, is_oidc in users])
         return 0
-    rows = [_row(rights_record(each)) for each in reply.rights]
-    print(table(["USER", "ROLE", "FILES", "ACTS AS"], rows) if rows else "there are no users")
+    heads, rows = ["USER", "ROLE", "FILES", "ACTS AS"], [_row(rights_record(each)) for each in reply.rights]
+    if reply.oidc_users:
+        heads.append("LOGIN")
+        for row, (each, is_oidc) in zip(rows, users, strict=True):
+            row.append("local" if not is_oidc else "oidc, suspended" if each.revoked_s else "oidc")
+    print(table(heads, rows) if rows else "there are no users")
     return 0
 
 

@@ -4,7 +4,7 @@ from wormfs.core.auth.accounts import Account, Login, ended_logins, link_key
 from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.rights import ApiKey, Rights
 from wormfs.core.auth.s3_keys import is_s3_key
-from wormfs.core.errors import ExistsError, NotFoundError
+from wormfs.core.errors import ExistsError, InvalidError, NotFoundError
 from wormfs.core.events import (
     AccountRemoved,
     AccountSet,
@@ -39,6 +39,17 @@ def check_known(view: StateView, identity: str) -> None:
         existing_account(view, name)
 
 
+def check_local(view: StateView, identity: str) -> None:
+    """Raise InvalidError for the account of a provider's user, whose password and rights are not set here."""
+    kind, _, name = identity.partition("/")
+    account = view.accounts.get(name) if kind == Kind.USER else None
+    if account is not None and account.is_oidc:
+        raise InvalidError(
+            f"{name} logs in by OpenID Connect: set password and groups at the provider, "
+            "and rights in oidc.groups"
+        )
+
+
 def decide_add_account(view: StateView, account: Account, rights: Rights) -> Decision:
     """Make an account. Raises ExistsError."""
     if view.accounts.get(account.name) is not None:
@@ -48,6 +59,7 @@ def decide_add_account(view: StateView, account: Account, rights: Rights) -> Dec
 
 def decide_set_password(view: StateView, name: str, password_hash: str) -> Decision:
     """Give an account another password. Whoever knew the old one is logged out. Raises NotFoundError."""
+    check_local(view, f"{Kind.USER}/{name}")
     changed = existing_account(view, name).with_new_mark()._replace(password_hash=password_hash)
     return Decision((AccountSet(changed), *_ended(view.accounts.logins(name) + view.accounts.links(name))))
 

@@ -23,6 +23,7 @@ AlertName = Literal[
     "NoMaster",
     "NoRedundancy",
     "NodeOffline",
+    "OidcFailing",
     "OldClients",
     "RepairStuck",
     "ReplicaBehind",

@@ -252,6 +252,10 @@ class NotMasterError(UnavailableError):
     """The node asked is not the master; ask for the cluster map."""
 
 
+class ProviderError(WormError):
+    """The OpenID Connect provider fails. After an UnavailableError nodes would drop their master instead."""
+
+
 class CallerGoneError(WormError):
     """The calling program was killed, so its request is not started."""
 

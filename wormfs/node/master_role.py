@@ -25,6 +25,7 @@ from wormfs.node.admin.ca_rotation import mind_cas
 from wormfs.node.admin.enrollment import take_over
 from wormfs.node.admin.logins import LoginService
 from wormfs.node.admin.operations import Cluster, register_operations
+from wormfs.node.oidc.service import OidcService
 from wormfs.node.parts import NodeParts
 from wormfs.node.registration import HEARTBEAT_S, disk_info, heartbeat_message, take_number
 from wormfs.node.replica.status import ReplicationStatus
@@ -152,6 +153,8 @@ class MasterRole:
             )
             register_operations(registry, cluster)
             LoginService(cluster).register(registry)
+            oidc = OidcService(cluster, parts.config.oidc, ClusterKeys(parts.config.security_folder))
+            oidc.register(registry)
             nursery.start_soon(witness.run, cluster)
             if cluster.past is not None:
                 master.changes.source = partial(cluster.past.feed, fill=partial(fill_history, cluster))
@@ -159,6 +162,7 @@ class MasterRole:
             await nursery.start(master.run)
             task_status.started()
             self._start_maintenance(cluster, nursery)
+            nursery.start_soon(oidc.run)
 
     def _make_parts(self, nursery: trio.Nursery) -> Cluster:
         parts, machine, nodes = self._parts, self._machine, self.nodes

@@ -29,6 +29,7 @@ _MASTER_SERVICES = (
     "wormfs.v1.Cluster/",
     "wormfs.v1.Enrollment/",
     "wormfs.v1.Accounts/",
+    "wormfs.v1.Oidc/",
 )
 _EVERY_NODES = (CLUSTER_GET_LOG_MEMBERS, ENROLLMENT_GET_TRUSTED, ENROLLMENT_GET_AUTHORITY)
 _MASTER_METHODS = (REPLICATION_FOLLOW.name, REPLICATION_ACKNOWLEDGE.name)

@@ -20,6 +20,7 @@ from wormfs.rpc.account_messages import login_record
 from wormfs.rpc.methods import Method
 from wormfs.rpc.registry import Registry, RequestContext
 from wormfs.rpc.v1 import accounts_pb2 as pb
+from wormfs.rpc.v1.oidc_pb2 import CheckOidcTokenRequest
 from wormfs.system.clocks import wall_time_ns
 
 _REMEMBERED_MAX = 10_000
@@ -58,6 +59,12 @@ class People:
         key = find_key(text, self._access.table, wall_time_ns())
         return self.named(key.name, key.made_ns / 1e9, address)
 
+    async def with_token(self, token: str, address: str) -> Principal:
+        """Who shows an access token of the OpenID Connect provider. Raises RefusedError, UnavailableError."""
+        request = CheckOidcTokenRequest(token=token, address=address)
+        login = await self._remembered(f"token {hash_secret(token)}", m.OIDC_CHECK_TOKEN, request)
+        return self.named(login.account, login.made_ns / 1e9, address)
+
     async def log_out(self, secret: str) -> None:
         """End a login. Nothing happens if it has ended. Raises UnavailableError."""
         try:
@@ -86,20 +93,23 @@ class People:
         return found
 
     async def _find(self, secret_hash: str) -> Login:
-        """The login with this secret: without a request to the master, unless some login has ended since."""
+        request = pb.FindLoginRequest(secret_hash=secret_hash)
+        login = await self._remembered(secret_hash, m.ACCOUNTS_FIND_LOGIN, request)
+        if wall_time_ns() >= login.until_ns:
+            raise RefusedError("this login has ended: log in again")
+        return login
+
+    async def _remembered(self, key: str, method: Method[Request, pb.Login], request: Request) -> Login:
+        """The master's answer: without a request, unless it has expired or the access table has changed."""
         version = self._access.table.version
         if version != self._version:
             self._found.clear()
             self._version = version
-        login = self._found.get(secret_hash)
-        if login is None:
-            login = login_record(
-                await self._ask(m.ACCOUNTS_FIND_LOGIN, pb.FindLoginRequest(secret_hash=secret_hash))
-            )
+        login = self._found.get(key)
+        if login is None or wall_time_ns() >= login.until_ns:
+            login = login_record(await self._ask(method, request))
             if version == self._access.table.version:
-                self._found.put(secret_hash, login)
-        if wall_time_ns() >= login.until_ns:
-            raise RefusedError("this login has ended: log in again")
+                self._found.put(key, login)
         return login
 
     async def _ask(self, method: Method[Request, Reply], request: Request) -> Reply:

@@ -9,6 +9,7 @@ from contextlib import aclosing, contextmanager
 
 from wormfs.audit.records import RecordKind
 from wormfs.core.auth.access import Link, Permission, Principal, authorize
+from wormfs.core.auth.oidc import is_access_token
 from wormfs.core.errors import NotPermittedError, RefusedError, UnavailableError, UnknownCallerError
 from wormfs.node.people import People
 from wormfs.rpc import methods as m
@@ -66,6 +67,8 @@ class PeopleService:
     async def _identified(self, visitor: pb.Visitor) -> Principal:
         """Raises UnknownCallerError, UnavailableError."""
         try:
+            if is_access_token(visitor.api_key):
+                return await self._people.with_token(visitor.api_key, visitor.address)
             if visitor.api_key:
                 return self._people.with_key(visitor.api_key, visitor.address)
             if visitor.link_maker:

@@ -61,6 +61,9 @@ _OF_NODES = (
     m.ACCOUNTS_LOG_IN,
     m.ACCOUNTS_FIND_LOGIN,
     m.ACCOUNTS_SIGN_UP,
+    m.OIDC_BEGIN_LOGIN,
+    m.OIDC_FINISH_LOGIN,
+    m.OIDC_CHECK_TOKEN,
 )
 """Requests of other nodes, which may know only this one. It sends them to the master."""
 _PAUSE_MIN_S = 0.1

@@ -45,6 +45,7 @@ _STATUS_NAMES: dict[type[WormError], str] = {
     errors.ReadOnlyError: "FAILED_PRECONDITION",
     errors.PaymentError: "FAILED_PRECONDITION",
     errors.UnavailableError: "UNAVAILABLE",
+    errors.ProviderError: "UNAVAILABLE",
     errors.DeadlineError: "DEADLINE_EXCEEDED",
     errors.DataLossError: "DATA_LOSS",
     errors.WrongClusterError: "FAILED_PRECONDITION",

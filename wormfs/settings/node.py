@@ -48,6 +48,7 @@ from wormfs.settings.kinds import (
 )
 from wormfs.settings.loader import Override, Short, load, read_secret, section, setting
 from wormfs.settings.metrics import MetricsConfig
+from wormfs.settings.oidc import OidcConfig
 from wormfs.settings.s3 import S3Config
 
 ENVIRONMENT_PREFIX = "WORMFS_NODE_"
@@ -289,6 +290,7 @@ class NodeConfig:
     metrics: MetricsConfig = section(MetricsConfig)  # noqa: RUF009
     alerts: AlertsConfig = section(AlertsConfig)  # noqa: RUF009
     admin: AdminConfig = section(AdminConfig)  # noqa: RUF009
+    oidc: OidcConfig = section(OidcConfig)  # noqa: RUF009
     s3: S3Config = section(S3Config)  # noqa: RUF009
     log: LogConfig = section(LogConfig)  # noqa: RUF009
     audit: AuditConfig = section(AuditConfig)  # noqa: RUF009

@@ -22,6 +22,7 @@ from wormfs.web.api import (
     files,
     folders,
     links,
+    oidc,
     operations,
     people,
     registration,
@@ -35,6 +36,7 @@ from wormfs.web.services import Services
 _MODULES = (
     events,
     people,
+    oidc,
     account,
     registration,
     cluster,

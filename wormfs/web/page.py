@@ -30,6 +30,7 @@ def _files() -> dict[str, bytes]:
     return files
 
 
+@router.get("/oidc/callback")
 @router.api_route("/", methods=["GET", "HEAD"])
 async def index(request: Request) -> Response:
     """The page."""

@@ -14,6 +14,7 @@ from wormfs.core.auth.tokens import hash_secret
 from wormfs.core.errors import InvalidError, RefusedError
 
 _FORMAT = "wormkey"
+OIDC_PREFIX = "~oidc/"
 
 
 class Account(NamedTuple):
@@ -29,6 +30,11 @@ class Account(NamedTuple):
     def identity(self) -> str:
         """As in Rights.identity."""
         return f"{Kind.USER}/{self.name}"
+
+    @property
+    def is_oidc(self) -> bool:
+        """Whether an OpenID Connect provider decides about the account (core/auth/oidc.py)."""
+        return self.password_hash.startswith(OIDC_PREFIX)
 
     @property
     def mark(self) -> str:

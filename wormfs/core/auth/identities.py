@@ -94,9 +94,9 @@ def user_uri(name: str) -> str:
     return str(Identity(_NO_CLUSTER, Kind.USER, name))
 
 
-def proper_name(text: str) -> str:
+def proper_name(text: str, fallback: str = "machine") -> str:
     """A name for a machine that is as close to this text, such as a host's name, as names can be."""
-    return re.sub(r"[^A-Za-z0-9._-]+", "-", text).strip("-._")[:_NAME_MAX] or "machine"
+    return re.sub(r"[^A-Za-z0-9._-]+", "-", text).strip("-._")[:_NAME_MAX] or fallback
 
 
 def client_name(text: str) -> str:

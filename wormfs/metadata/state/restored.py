@@ -123,6 +123,8 @@ def begin_again(state: SqliteState) -> None:
             state.allocations.delete(allocation.stripe_id)
         state.sessions.delete(session.session_id)
     state.accounts.delete_logins([each.number for each in state.accounts.logins() + state.accounts.links()])
+    # Memberships (core/auth/oidc.py) end too: a backup must not bring a group back.
+    state.accounts.delete_logins([each.password_hash for each in state.accounts.all() if each.is_oidc])
     stripe_id = state.allocations.next_id + NUMBERS_STEP
     state.allocations.use_id(stripe_id)
     state.inodes.use_number(state.inodes.next_number + NUMBERS_STEP)

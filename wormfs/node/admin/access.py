@@ -2,7 +2,7 @@
 
 import trio
 
-from wormfs.core.account_changes import check_known, decide_set_rights
+from wormfs.core.account_changes import check_known, check_local, decide_set_rights
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.auth.identities import Kind, parse_short
 from wormfs.core.auth.rights import Rights
@@ -35,6 +35,7 @@ def _shown(cluster: Cluster, rights: Rights) -> pb.Rights:
 async def set_rights(cluster: Cluster, _: Principal, request: pb.SetRightsRequest) -> pb.Rights:
     """Change the rights of an identity."""
     rights = _rights_of(cluster, request.identity)
+    cluster.machine.read(lambda state: check_local(state, rights.identity))
     if request.HasField("role"):
         rights = rights._replace(role=requested_role(request.role))
     if request.HasField("all_files"):

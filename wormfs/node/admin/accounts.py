@@ -74,6 +74,7 @@ async def list_accounts(cluster: Cluster, _: Principal, __: pb.ListAccountsReque
         accounts=map(_shown, accounts),
         rights=map(rights_message, rights),
         marks=[account.mark for account in accounts],
+        oidc_users=[account.name for account in accounts if account.is_oidc],
     )
 
 

@@ -13,6 +13,7 @@ from wormfs.core.auth.identities import user_uri
 from wormfs.core.auth.tokens import hash_secret
 from wormfs.core.errors import NotFoundError, RefusedError, UnavailableError
 from wormfs.master.speculative_replies import confirming
+from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin.operations import Cluster
 from wormfs.rpc import methods as m
 from wormfs.rpc.account_messages import login_message
@@ -28,6 +29,15 @@ _CHECKS_MAX = 2
 """Passwords checked at one time: each takes 19 MiB and a processor."""
 _WAITING_MAX = 16
 _WRONG = "the name or the password is wrong"
+
+
+def begin_login(machine: Machine, account: Account, address: str) -> pb.LogInReply:
+    """Log in somebody whose proof was checked. Raises NotFoundError if the account has changed since."""
+    secret, now_ns = secrets.token_urlsafe(_SECRET_BYTES), machine.now_ns()
+    number = secrets.token_hex(_NUMBER_BYTES)
+    login = Login(number, account.name, hash_secret(secret), now_ns, now_ns + LOGIN_S * 10**9, address)
+    machine.change(lambda state: decide_log_in(state, login, account.password_hash))
+    return pb.LogInReply(secret=secret, login=login_message(login))
 
 
 class LoginService:
@@ -66,24 +76,14 @@ class LoginService:
         """Check the password. The refusal does not say whether the name or the password is wrong."""
         machine, host = self._cluster.machine, request.address.rpartition(":")[0].strip("[]")
         self._attempts.begin(request.name, host, trio.current_time())
-        password_hash = account.password_hash if account is not None else ""
+        password_hash = account.password_hash if account is not None and not account.is_oidc else ""
         if not await self._check(request.password, password_hash) or account is None:
             raise RefusedError(_WRONG)
         self._attempts.succeeded(account.name, host)
-        secret, now_ns = secrets.token_urlsafe(_SECRET_BYTES), machine.now_ns()
-        login = Login(
-            secrets.token_hex(_NUMBER_BYTES),
-            account.name,
-            hash_secret(secret),
-            now_ns,
-            now_ns + LOGIN_S * 10**9,
-            request.address,
-        )
         try:
-            machine.change(lambda state: decide_log_in(state, login, password_hash))
+            return begin_login(machine, account, request.address)
         except NotFoundError:  # the account was removed or changed meanwhile
             raise RefusedError(_WRONG) from None
-        return pb.LogInReply(secret=secret, login=login_message(login))
 
     async def _check(self, password: str, password_hash: str) -> bool:
         if self._checks.statistics().tasks_waiting >= _WAITING_MAX:

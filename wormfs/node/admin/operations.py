@@ -45,6 +45,7 @@ from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.summary import summary_of
 from wormfs.rpc.v1.cluster_pb2 import StatusReply
+from wormfs.rpc.v1.oidc_pb2 import OidcStatus
 from wormfs.system.worker import Worker
 from wormfs.workers.backup_retention import BackupRetention
 from wormfs.workers.catalog import Catalog
@@ -99,6 +100,8 @@ class Cluster:
     """Gives an older cluster a CA, and the master's node an identity. Blocks."""
     resign: Callable[[str], None] | None = None
     """Ends the mastership, for the reason given. None: no other node can be master."""
+    oidc: OidcStatus = field(default_factory=OidcStatus)
+    """Kept up to date by node/oidc."""
     workers: Mapping[str, Worker] = field(default_factory=dict)
 
 

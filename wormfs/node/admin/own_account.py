@@ -24,7 +24,7 @@ def _own_name(principal: Principal, *, keys_too: bool = False) -> str:
     if not principal.account:
         authorize(principal, Permission.ADMINISTER)  # a machine gets the same refusal as for all of Accounts
     if not principal.account or (principal.short != principal.account and not keys_too):
-        raise RefusedError("only a user who has logged in with a password may do this")
+        raise RefusedError("only a user who has logged in may do this")
     return principal.account.partition("/")[2]
 
 

@@ -66,6 +66,7 @@ def find_problems(
         *_etcd_space(replication.etcd_low() if replication else ""),
         *_repair(reply),
         *_open(reply),
+        *_oidc(reply),
     ]
     return sorted(found, key=lambda problem: problem.grade)
 
@@ -76,6 +77,14 @@ def _open(reply: pb.StatusReply) -> Iterator[Problem]:
     if not reply.map.closed and any(host != "::1" and not host.startswith("127.") for host in hosts):
         text = "everybody who reaches this cluster over the network may read, change and delete everything"
         yield Problem(Grade.NOTE, text, "close it while it runs: `wormfs security enforce`")
+
+
+def _oidc(reply: pb.StatusReply) -> Iterator[Problem]:
+    if reply.oidc.problem:
+        yield Problem(Grade.NOTE, f"OpenID Connect fails: {reply.oidc.problem}", alert="OidcFailing")
+    if missing := ", ".join(reply.oidc.missing_shares):
+        text = f"oidc.groups names shares that do not exist ({missing})"
+        yield Problem(Grade.NOTE, text, "correct the names, or run `wormfs share create`")
 
 
 def host_of(node: pb.NodeInfo) -> str:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from wormfs.core.account_changes import check_known
+from wormfs.core.account_changes import check_known, check_local
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.auth.identities import client_name
 from wormfs.core.auth.rights import ShareGrant
@@ -80,6 +80,7 @@ async def grant_share(cluster: Cluster, _: Principal, request: pb.GrantShareRequ
 
     def decide(state: SqliteState) -> Decision:
         check_known(state, identity)
+        check_local(state, identity)
         grant = ShareGrant(
             share_named(state, request.name).number,
             user.read_only,
@@ -97,6 +98,7 @@ async def revoke_share(cluster: Cluster, _: Principal, request: pb.RevokeShareRe
     """Take away an identity's access to a share. Raises NotFoundError, InvalidError."""
     await cluster.master.admit()
     identity = client_name(request.identity)
+    cluster.machine.read(lambda state: check_local(state, identity))
     cluster.machine.change(lambda state: decide_revoke(state, identity, share_named(state, request.name)))
     return await _changed(cluster, request.name)
 

@@ -79,6 +79,7 @@ async def get_status(cluster: Cluster, principal: Principal, _: pb.GetStatusRequ
     crowded = [policy.m for policy in used for part in _new_stripes(cluster, policy)[:1] if not part.servers]
     reply.weak_points.extend(weak_points(reply, danger, min(crowded, default=ANY)))
     reply.s3_gateways.extend(online_gateways(nodes))
+    reply.oidc.CopyFrom(cluster.oidc)
     _add_problems(cluster, reply, full)
     cluster.complete_status(reply)
     return reply

@@ -69,6 +69,15 @@ def add_status(page: MetricsPage, status: StatusReply) -> None:
     _add_metadata(page, status)
     _add_disk_care(page, status)
     _add_retention(page, status)
+    _add_oidc(page, status)
+
+
+def _add_oidc(page: MetricsPage, status: StatusReply) -> None:
+    oidc = status.oidc
+    for state, count in (("active", oidc.active_users), ("suspended", oidc.suspended_users)):
+        page.gauge("oidc_users", "Users of the OpenID Connect provider.", count, state=state)
+    page.counter("oidc_logins_total", "Logins by OpenID Connect at this master.", oidc.logins)
+    page.counter("oidc_refusals_total", "Logins and access tokens that this master refused.", oidc.refusals)
 
 
 def _add_retention(page: MetricsPage, status: StatusReply) -> None:

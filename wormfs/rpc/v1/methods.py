@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, buckets_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, metadata_pb2, monitoring_pb2, objects_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, retention_pb2, s3_gateways_pb2, s3_keys_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, buckets_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, metadata_pb2, monitoring_pb2, objects_pb2, oidc_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, retention_pb2, s3_gateways_pb2, s3_keys_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -59,6 +59,9 @@ BUCKETS_GET_BUCKET = Method("wormfs.v1.Buckets/GetBucket", buckets_pb2.BucketReq
 CATALOG_PUT_CATALOG_CHUNK = Method("wormfs.v1.Catalog/PutCatalogChunk", chunk_pb2.PutChunkRequest, chunk_pb2.PutChunkReply)
 CATALOG_TRIM_CATALOG = Method("wormfs.v1.Catalog/TrimCatalog", disk_care_pb2.TrimCatalogRequest, disk_care_pb2.TrimCatalogReply)
 DISKHEALTH_EXCHANGE_DISK_RECORDS = Method("wormfs.v1.DiskHealth/ExchangeDiskRecords", disk_care_pb2.DiskRecordsRequest, disk_care_pb2.DiskRecordsReply)
+OIDC_BEGIN_LOGIN = Method("wormfs.v1.Oidc/BeginLogin", oidc_pb2.BeginOidcLoginRequest, oidc_pb2.BeginOidcLoginReply)
+OIDC_FINISH_LOGIN = Method("wormfs.v1.Oidc/FinishLogin", oidc_pb2.FinishOidcLoginRequest, accounts_pb2.LogInReply)
+OIDC_CHECK_TOKEN = Method("wormfs.v1.Oidc/CheckToken", oidc_pb2.CheckOidcTokenRequest, accounts_pb2.Login)
 S3GATEWAYS_ADD_S3_COUNTS = Method("wormfs.v1.S3Gateways/AddS3Counts", s3_gateways_pb2.S3Counts, types_pb2.Empty)
 S3GATEWAYS_NOTE_S3_REFUSAL = Method("wormfs.v1.S3Gateways/NoteS3Refusal", s3_gateways_pb2.S3Refusal, types_pb2.Empty)
 RETENTION_SET_RULE = Method("wormfs.v1.Retention/SetRule", retention_pb2.SetRuleRequest, retention_pb2.Retained)

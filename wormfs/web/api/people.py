@@ -79,9 +79,14 @@ async def log_in(body: Credentials, request: Request, response: Response, servic
         raise
     except RefusedError as error:
         raise UnknownCallerError(f"{error.message}: try again, or ask for a new password") from None
+    return await start_session(reply, response, services)
+
+
+async def start_session(reply: pb.LogInReply, response: Response, services: Parts) -> Session:
+    """Give the browser the cookie of a new login."""
     valid_s = (reply.login.until_ns - reply.login.made_ns) // 10**9
     response.set_cookie(COOKIE, reply.secret, valid_s, secure=True, httponly=True, samesite="strict")
-    proof = people_pb2.Visitor(address=asked.address, login_secret=reply.secret)
+    proof = people_pb2.Visitor(address=reply.login.address, login_secret=reply.secret)
     return _session(await Visitor(services.node, proof).admit())
 
 

@@ -1,6 +1,7 @@
 // The frame of the page: login, navigation, and the page that the address names.
 import { api, hosting, loadHosting, may, NOBODY, noAnswer, reloadAll, session } from "./core/api.js";
 import { connect, live } from "./core/live.js";
+import { loadProvider, loadSession } from "./core/oidc.js";
 import { html, render, Store, useEffect, useLayoutEffect } from "./core/view.js";
 import { Access } from "./pages/access.js";
 import { Account } from "./pages/account.js";
@@ -117,6 +118,7 @@ function App() {
 }
 
 document.documentElement.dataset.theme = localStorage.theme ?? "";
-const [visitor] = await Promise.all([api.get("/session").catch((problem) => ({ ...NOBODY, problem })), loadHosting()]);
+const [visitor] = await Promise.all([loadSession().catch((problem) => ({ ...NOBODY, problem })), loadHosting(), loadProvider()]);
+address.set(readAddress());
 session.set(visitor);
 render(html`<${App} />`, document.getElementById("app"));

@@ -45,6 +45,7 @@ export const createKey = (route = "/api-keys") => ask("Create an API key", {
 
 const USERS = {
   Name: (user) => html`<b>${user.name}</b>`,
+  Login: (user) => (user.oidc ? `OpenID Connect${Number(user.revoked_s) ? ", suspended" : ""}` : "local"),
   Role: (user) => user.role,
   Files: filesText,
   Added: (user) => date(user.made_ns),
@@ -63,13 +64,15 @@ const LOGINS = {
 };
 
 const userActions = (user) => html`
-  <${RowButton} verb="Rights" of="of ${user.name}" onClick=${() => changeRights(user)} />
-  <${RowButton} verb="Password" of="of ${user.name}" onClick=${() => setPassword(user.name)} />
+  ${!user.oidc && html`
+    <${RowButton} verb="Rights" of="of ${user.name}" onClick=${() => changeRights(user)} />
+    <${RowButton} verb="Password" of="of ${user.name}" onClick=${() => setPassword(user.name)} />`}
   <${Remove} of=${user.name} path="/users/${user.name}" text="The user's logins, API keys and links end. Files stay." />`;
 
 export const Users = () => html`
   <${ListCard} title="Users" add=${["Add a user", addUser]} loaded=${useGet("/users")} columns=${USERS}
-    rows=${({ accounts, rights }) => accounts.map((account, index) => ({ ...account, ...rights[index] }))}
+    rows=${({ accounts, rights, oidc_users }) =>
+      accounts.map((account, index) => ({ ...account, ...rights[index], oidc: oidc_users.includes(account.name) }))}
     actions=${userActions} />
   <${ListCard} title="API keys" add=${["Create an API key", createKey]} loaded=${useGet("/api-keys")} columns=${KEYS}
     hint=${html`For programs. The <a href="/api/v1/openapi.json">OpenAPI document</a> describes all calls.`}

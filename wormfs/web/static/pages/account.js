@@ -56,7 +56,7 @@ const linkActions = (link) => html`
 
 export const Account = () => html`
   <${Page} title="Account of ${session.value.name}"
-    actions=${html`<${Button} onClick=${changePassword}>Change your password<//>`}>
+    actions=${!useGet("/account/login").data?.oidc && html`<${Button} onClick=${changePassword}>Change your password<//>`}>
     <${Card} title="Your API keys" hint="A program with a key acts for you."
       actions=${html`<${Button} icon="plus" onClick=${() => createKey("/account/api-keys")}>Create an API key<//>`}>
       <${Loaded} of=${useGet("/account/api-keys")}>${({ api_keys }) => html`

@@ -1,8 +1,9 @@
 // The first thing that a visitor sees: the login, and the registration where the cluster allows it.
 import { api, hosting, session } from "../core/api.js";
+import { goToProvider, provider } from "../core/oidc.js";
 import { html, useLayoutEffect, useState } from "../core/view.js";
 import { closeDialogs, Form } from "../ui/dialogs.js";
-import { Brand, Failure, Notice } from "../ui/parts.js";
+import { Brand, Button, Failure, Notice } from "../ui/parts.js";
 
 const NAME = { label: "User", autocomplete: "username", autocapitalize: "none" };
 const PASSWORD = { label: "Password", type: "password", autocomplete: "current-password" };
@@ -23,6 +24,20 @@ function Hint({ registers, setRegisters }) {
     <button class="link" onClick=${() => setRegisters(!registers)}>${registers ? "Go to the login" : "Make an account"}</button>`;
 }
 
+function ProviderLogin() {
+  const { label } = provider.use();
+  const [busy, setBusy] = useState(false);
+  const go = () => {
+    setBusy(true);
+    goToProvider().finally(() => setBusy(false));
+  };
+  return label && html`
+    <div class="provider">
+      <${Button} kind="primary" disabled=${busy} aria-busy=${busy} onClick=${go}>Log in with ${label}<//>
+      <p class="muted">or as a local user</p>
+    </div>`;
+}
+
 export function Login({ ended, problem }) {
   const [registers, setRegisters] = useState(false);
   useLayoutEffect(() => {
@@ -37,6 +52,7 @@ export function Login({ ended, problem }) {
         <h1><${Brand} /></h1>
         ${ended && !registers && html`<${Notice} tone="info" text="Your login has ended. Log in again to go on." />`}
         <${Failure} problem=${problem} />
+        ${!registers && html`<${ProviderLogin} />`}
         ${registers
           ? html`<${Form} key="register" fields=${{ ...NEW_USER, ...invitation }} verb="Register" run=${register}
               text="You get an encrypted share of your own. You pay for it with storage credits." />`

@@ -1,0 +1,77 @@
+"""How accounts follow their groups, the clock and a restore."""
+
+from contextlib import closing
+
+import pytest
+
+from wormfs.core import oidc_changes
+from wormfs.core.auth.oidc import GroupRule, Membership, rights_by_rules, subject_key
+from wormfs.core.auth.rights import Role, ShareGrant
+from wormfs.core.errors import RefusedError
+from wormfs.core.oidc_changes import decide_confirm, decide_rights, find_account, find_membership, new_account
+from wormfs.metadata.state.entries import LogEntry, apply_entry
+from wormfs.metadata.state.restored import begin_again
+from wormfs.metadata.state.sqlite_state import SqliteState
+
+KEY = subject_key("https://login.example.org", "7")
+RULES = [GroupRule("staff", Role.VIEWER)]
+KNOWN = Membership(confirmed_ns=1, until_ns=100, subject="7", groups=("staff",), tokens_after_ns=1)
+
+
+def log(state, decision):
+    apply_entry(state, LogEntry(state.head.applied + 1, 1, 1, decision.events))
+
+
+@pytest.fixture
+def state(tmp_path):
+    with closing(SqliteState.at(tmp_path / "state.db")) as made:
+        log(made, decide_confirm(made, new_account(made, KEY, "anna", 1), KNOWN, RULES, 1))
+        yield made
+
+
+def is_suspended(state, rules, now_ns):
+    asked = (state, find_account(state, KEY), find_membership(state, KEY), rules)
+    log(state, decide_rights(*asked, now_ns))
+    assert not decide_rights(*asked, now_ns).events
+    rights = state.access.table.rights["user/anna"]
+    assert rights.role is (Role.NONE if rights.revoked_s else Role.VIEWER)
+    return rights.revoked_s > 0
+
+
+@pytest.mark.parametrize("rules", [RULES, None])
+def test_a_user_who_is_not_confirmed_in_time_is_suspended(state, rules):
+    assert not is_suspended(state, rules, 99)
+    assert is_suspended(state, rules, 100)
+
+
+def test_access_follows_the_rule_of_the_group(state):
+    assert is_suspended(state, [GroupRule("others", Role.ADMIN)], 2)
+    assert not is_suspended(state, RULES, 3)
+
+
+def test_a_backup_brings_no_group_back(state):
+    assert state.accounts.logins() == state.accounts.links() == []
+    state.commit()
+    begin_again(state)
+    assert is_suspended(state, RULES, 2)
+
+
+def test_the_same_subject_of_another_issuer_is_another_user(state, monkeypatch):
+    other = subject_key("https://other.example.org", "7")
+    assert find_account(state, other) is None
+    made = [new_account(state, other, name, 2).name for name in ("anna", "anna/key", "李")]
+    assert made == [f"anna-{other[-8:]}", "anna-key", "user"]
+    monkeypatch.setattr(oidc_changes, "USERS_MAX", 1)
+    with pytest.raises(RefusedError, match="remove some"):
+        new_account(state, other, "bert", 2)
+
+
+def test_several_groups_add_up():
+    rules = [
+        GroupRule("a", Role.OPERATOR, read_only_shares=("x", "y", "missing")),
+        GroupRule("b", Role.VIEWER, shares=("x",), owner=(5, 6)),
+        GroupRule("c", shares=("x",)),
+    ]
+    rights = rights_by_rules("user/anna", rules, {"x": 1, "y": 2, "z": 3})
+    assert (rights.role, rights.all_files) == (Role.OPERATOR, False)
+    assert rights.shares == (ShareGrant(1, False, 5, 6), ShareGrant(2, True))

@@ -1,0 +1,60 @@
+"""The settings `oidc:`."""
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from wormfs.core.auth.oidc import GroupRule
+from wormfs.core.auth.rights import Role
+from wormfs.core.errors import ConfigError
+from wormfs.metrics.report import plain_settings
+from wormfs.settings.node import load_node_config
+
+MANUAL = Path(__file__).parents[3] / "docs/operate/oidc.md"
+
+
+def example_with(folder, **changes):
+    file = folder / "node.yaml"
+    file.write_text("disks: [/a]\n" + re.findall("```yaml\n(.*?)```", MANUAL.read_text(), re.DOTALL)[0])
+    variables = {f"WORMFS_NODE_OIDC_{name.upper()}": value for name, value in changes.items()}
+    return load_node_config(file, environment=variables).oidc
+
+
+def test_the_example_of_the_manual_loads_and_fits_into_a_bug_report(tmp_path):
+    config = example_with(tmp_path, scopes="openid email", prompt="")
+    assert config.groups[0] == GroupRule("storage-admins", Role.ADMIN, all_files_as=(0, 0))
+    assert (config.scopes, config.prompt) == (("openid", "email"), "")
+    assert "storage-admins" in json.dumps(plain_settings(config))
+
+
+def test_only_a_check_needs_the_files(tmp_path):
+    config = example_with(tmp_path, client_secret_file=str(tmp_path / "gone"))
+    with pytest.raises(ConfigError, match=r"client_secret_file .* cannot be read"):
+        config.check_files()
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "why"),
+    [
+        ("issuer", "http://login.example.org", "issuer is a URL such as https"),
+        ("issuer", "https://example.org/.well-known/openid-configuration", "without /.well-known"),
+        ("client_id", "", "client_id is missing"),
+        ("audience", "wormfs", "must differ"),
+        ("scopes", "profile", "must include openid"),
+        ("suspend_after", "6m", "twice"),
+        ("groups", "[a]", "expected a mapping of up to 1000 groups"),
+        ("groups", "{7: {}}", "put the group 7 in quotes"),
+        ("groups", "{a: admin}", "a: expected a mapping"),
+        ("groups", "{a: {role: admn}}", "a.role: .*did you mean admin"),
+        ("groups", "{a: {share: x}}", "unknown key share"),
+        ("groups", "{a: {owner: 1000:50}}", "in quotes"),
+        ("groups", "{a: {shares: x, all_files_as: '1:1'}}", "gives all files"),
+        ("groups", "{a: {shares: x, read_only_shares: x}}", "x is in both"),
+    ],
+)
+def test_a_mistake_gets_one_line(tmp_path, name, value, why):
+    with pytest.raises(ConfigError, match=why) as caught:
+        example_with(tmp_path, **{name: value})
+    assert "\n" not in caught.value.message

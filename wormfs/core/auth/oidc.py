@@ -1,0 +1,99 @@
+"""Users of an OpenID Connect provider: what the cluster keeps of them, and what their groups give them.
+
+Such a user is known by issuer and subject, never by name. The account has this `subject_key` in place of a
+password's hash, and a Login with the same key stores its Membership. No password or secret has such a hash.
+A table of their own would keep release 0.4.0 from reading the state.
+"""
+
+import json
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import NamedTuple, Self
+
+from wormfs.core.auth.accounts import OIDC_PREFIX, Account, Login
+from wormfs.core.auth.permissions import User
+from wormfs.core.auth.rights import Rights, Role, ShareGrant
+from wormfs.core.auth.tokens import hash_secret
+
+CLOCK_SKEW_S = 60
+"""The clocks of provider and master may differ by this much."""
+TOKEN_MAX_BYTES = 16 << 10
+
+
+@dataclass(frozen=True, slots=True)
+class GroupRule:
+    """What the members of one group get."""
+
+    group: str
+    role: Role = Role.NONE
+    shares: tuple[str, ...] = ()
+    read_only_shares: tuple[str, ...] = ()
+    owner: tuple[int, int] | None = None
+    """The uid and gid that they act as in these shares. None: root."""
+    all_files_as: tuple[int, int] | None = None
+
+
+class Claims(NamedTuple):
+    """What the provider has said about a user."""
+
+    subject: str
+    name: str
+    groups: tuple[str, ...] | None
+    """Only those that have a rule. None: the claim is absent."""
+
+
+class Membership(NamedTuple):
+    """The provider's last answer about a user. Times are nanoseconds since 1970 UTC."""
+
+    confirmed_ns: int
+    until_ns: int
+    """Without a newer answer the user is suspended then."""
+    subject: str
+    groups: tuple[str, ...]
+    tokens_after_ns: int
+    """Access tokens that were issued until then may be older than this answer."""
+    refresh_token: str = ""
+    """Encrypted with a cluster key, hexadecimal. Empty: the master cannot ask again."""
+
+    def record(self, account: Account) -> Login:
+        """The row that stores it."""
+        key = account.password_hash
+        return Login(key, account.name, key, self.confirmed_ns, self.until_ns, json.dumps(self[2:]))
+
+    @classmethod
+    def of(cls, record: Login) -> Self:
+        """The reverse of `record`."""
+        subject, groups, *rest = json.loads(record.address)
+        return cls(record.made_ns, record.until_ns, subject, tuple(groups), *rest)
+
+    def yields_to_token(self, issued_ns: int) -> bool:
+        """Whether an access token's groups replace these. An old token must not bring a group back."""
+        return not self.refresh_token and issued_ns > self.tokens_after_ns
+
+
+def subject_key(issuer: str, subject: str) -> str:
+    """Identifies a user for good: providers let names change, and give them out again."""
+    return OIDC_PREFIX + hash_secret(json.dumps([issuer, subject]))
+
+
+def is_access_token(bearer: str) -> bool:
+    """Whether a bearer credential looks like a JWT, which begins with `{` in base64. No API key does."""
+    return bearer.startswith(("ey", "ew"))
+
+
+def rights_by_rules(identity: str, rules: Iterable[GroupRule], shares: Mapping[str, int]) -> Rights:
+    """The rights of somebody to whom all these rules apply. `shares`: the numbers of those that exist.
+
+    The highest role counts, and write access goes before read access. Otherwise the first rule wins.
+    """
+    role, ids = Role.NONE, None
+    grants: dict[int, ShareGrant] = {}
+    for rule in rules:
+        role, ids = max(role, rule.role), ids or rule.all_files_as
+        for name in shares.keys() & {*rule.shares, *rule.read_only_shares}:
+            grant = ShareGrant(shares[name], name not in rule.shares, *(rule.owner or (None, None)))
+            if grant.share not in grants or grant.read_only < grants[grant.share].read_only:
+                grants[grant.share] = grant
+    if ids is not None:
+        return Rights(identity, role, all_files=True, user=User(*ids, frozenset(ids[1:])))
+    return Rights(identity, role, all_files=False, shares=tuple(sorted(grants.values())))

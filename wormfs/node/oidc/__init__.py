@@ -1,0 +1,1 @@
+"""Logins by OpenID Connect, on the master (docs/operate/oidc.md)."""
