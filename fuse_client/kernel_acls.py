@@ -1,7 +1,7 @@
 """Answers the kernel's requests for ACLs and file capabilities, and keeps its cache of ACLs correct.
 
 That cache has no timeout. The kernel drops an inode's ACLs at an invalidation, when it revalidates the name,
-and when a permission check finds the attributes expired. It does not when stat(2) renews the attributes. But
+and when a permission check finds the attributes expired. Not all kernels do when stat(2) renews them. But
 after a lease has expired, no recall tells of a new ACL. So the mount remembers what it has told the kernel.
 While that is outdated the kernel may not cache the attributes, and each permission check asks again.
 """

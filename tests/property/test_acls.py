@@ -100,7 +100,7 @@ async def by_api(client, uid, umask, call, path, *more):
 async def test_random_steps_end_as_on_a_local_file_system(cluster, short_folder, rounds):
     made, local = cluster(nodes=1, disks=1, policy="1+0"), short_folder()
     mounts = [made.mount("a"), made.mount("b")]
-    steps, random = rounds(1200, 20_000), Random(int(os.environ.get("SEED", "31")))
+    steps, random = max(1200, rounds(1200, 20_000)), Random(int(os.environ.get("SEED", "31")))
     for top in (local, mounts[0]):
         top.chmod(0o777)
     way, results, in_thread = None, Counter(), trio.to_thread.run_sync  # the client must answer recalls

@@ -4,12 +4,15 @@ import os
 import stat
 
 import pytest
+import trio
 
+from fuse_client.kernel_acls import KernelAcls
 from tests.acls import ACCESS, ANNA, BERT, TEAM, acl, may_read
 from tests.harness import wait_until
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace.xattrs import set_inline
+from wormfs.rpc.v1.types_pb2 import Attributes
 
 WITHOUT_BERT = acl(f"u::rwx,u:{BERT}:,g::rx,m::rwx,o::rx")
 
@@ -59,3 +62,14 @@ async def test_the_kernels_questions_cost_no_request_to_the_master(mounting, val
         finally:
             del filesystem.getattr
             await mounted.call(os.close, root)
+
+
+async def test_an_acl_is_outdated_until_the_kernel_has_dropped_it(autojump_clock):
+    """Linux 7.3 drops it by itself at a stat, so a real mount does not always show this."""
+    dropped, old = [], Attributes(inode=2, mode=stat.S_IFDIR | 0o770)
+    acls = KernelAcls(dropped.append)
+    new = Attributes(inode=2, mode=old.mode, inline_xattrs=set_inline(old.mode, b"", TEAM)[1])
+    assert acls.value(old, ACCESS.encode(), 1.0) == b""
+    assert (acls.are_outdated(old), acls.are_outdated(new), dropped) == (False, True, [])
+    await trio.sleep(1)
+    assert (acls.are_outdated(new), dropped) == (False, [2])

@@ -10,7 +10,7 @@ from collections.abc import Container, Iterable
 from functools import lru_cache
 from typing import NamedTuple, Protocol, TypedDict
 
-from wormfs.core.errors import InvalidError
+from wormfs.core.errors import AccessDeniedError, InvalidError
 from wormfs.core.limits import ACL_ENTRIES_MAX
 from wormfs.core.model.inline_xattrs import InlineXattrs, unpack_inline
 
@@ -76,6 +76,12 @@ def checked_acl(value: bytes) -> bytes:
     if any(each.permissions > _RWX or (each.tag in _NAMED and each.id == NO_ID) for each in entries):
         raise InvalidError("an ACL entry has the permissions r, w and x at most, and a valid uid or gid")
     return pack_acl(each if each.tag in _NAMED else each._replace(id=NO_ID) for each in entries)
+
+
+def check_takes_default(mode: int, value: bytes) -> None:
+    """Check that an inode of this type can have a default ACL, valid or not. Raises AccessDeniedError."""
+    if value not in (b"", _VERSION) and not stat.S_ISDIR(mode):
+        raise AccessDeniedError("only a directory has a default ACL")
 
 
 # --- mode and ACL -------------------------------------------------------------------------------

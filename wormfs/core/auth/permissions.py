@@ -9,11 +9,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
-from wormfs.core.auth.acls import WithAcls, allows, checked_acl
+from wormfs.core.auth.acls import WithAcls, allows, check_takes_default, checked_acl
 from wormfs.core.errors import AccessDeniedError, NotPermittedError, NoXattrError
 from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE
 from wormfs.core.model.totals import XATTR_PREFIX
-from wormfs.core.namespace.xattrs import set_inline
 
 READ, WRITE, SEARCH = 4, 2, 1
 """As in mode bits. SEARCH, of a directory: use its entries by name."""
@@ -112,10 +111,10 @@ def check_new_flags(user: User, found: Owned, flags: int) -> None:
 
 
 def check_new_inline(user: User, found: Owned, inline: Mapping[str, bytes]) -> None:
-    """Check new ACLs and file capabilities. Raises as `set_inline`, and NotPermittedError."""
+    """Check new ACLs and file capabilities. Raises NotPermittedError, AccessDeniedError."""
     if "capability" in inline and not user.is_root:
         raise NotPermittedError(f"inode {found.inode}: only root changes file capabilities")
-    set_inline(found.mode, found.inline_xattrs, **inline)
+    check_takes_default(found.mode, inline.get("default_acl", b""))
     check_owner(user, found)
 
 

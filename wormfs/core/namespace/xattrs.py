@@ -6,9 +6,8 @@ Earlier releases had no limits, so an inode may be past them. Everything but gro
 import stat
 from collections.abc import Iterable, Mapping
 
-from wormfs.core.auth.acls import WithAcls, checked_acl, joined_acl, split_acl
+from wormfs.core.auth.acls import WithAcls, check_takes_default, checked_acl, joined_acl, split_acl
 from wormfs.core.errors import (
-    AccessDeniedError,
     ExistsError,
     InvalidError,
     NoSpaceError,
@@ -88,9 +87,8 @@ def set_inline(
         mode, stored = split_acl(mode, checked_acl(access_acl))
         has = has._replace(access_acl=stored)
     if default_acl is not None:
+        check_takes_default(mode, default_acl)
         has = has._replace(default_acl=checked_acl(default_acl))
-        if has.default_acl and not stat.S_ISDIR(mode):
-            raise AccessDeniedError("only a directory has a default ACL")
     if capability is not None:
         if capability and len(capability) != _CAPABILITY_BYTES.get(capability[3:4]):
             raise InvalidError("file capabilities must have the binary format of Linux: set them with setcap")

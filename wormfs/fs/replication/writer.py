@@ -192,9 +192,10 @@ class TreeWriter:
                 await fs.removexattr(inode, name)
         for each in change.xattrs:
             await self._set_xattr(inode, each)
-        # This also removes inherited ACLs that the original lacks.
-        names = INLINE_FIELDS.keys() & {*sent, *inline_values(found.attributes)}
-        access: dict[str, Any] = {INLINE_FIELDS[name]: sent.get(name, b"") for name in names}
+        # Inherited ACLs go. Of the sent values only those count that were in force, unlike any of 0.4.0.
+        inline = dict.fromkeys(inline_values(found.attributes), b"")
+        inline |= {name: sent[name] for name in sent.keys() & INLINE_FIELDS if new.inline_xattrs}
+        access: dict[str, Any] = {INLINE_FIELDS[name]: value for name, value in inline.items()}
         # A needless chmod would seal a read-only file below a retention rule of this cluster.
         if not stat.S_ISLNK(new.mode) and found.attributes.mode != new.mode:
             access["mode"] = stat.S_IMODE(new.mode)

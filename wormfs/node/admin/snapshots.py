@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack, aclosing
 from functools import partial
 
 from wormfs.core.auth.access import Permission, Principal, authorize
+from wormfs.core.auth.acls import mode_without_acl
 from wormfs.core.errors import ExistsError, InvalidError, NotDirectoryError, NotFoundError, RefusedError
 from wormfs.core.events import NewFormatUsed, ScheduleSet
 from wormfs.core.limits import ROOT_INODE
@@ -23,7 +24,6 @@ from wormfs.core.shares.membership import share_with
 from wormfs.core.state import Decision
 from wormfs.master.snapshots.comparing import Pacer, PathPair, changed_ranges, has_same_content, pairs
 from wormfs.master.snapshots.tree_copy import TreeCopy
-from wormfs.master.without_acls import hide_acls
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import fill_attributes
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -279,7 +279,7 @@ def _change(state: SqliteState, pair: PathPair, request: pb.DiffRequest) -> pb.P
                 change.xattrs.add(name=name, value=state.inodes.xattr(pair.new.inode, name))
             for name, value in inline_values(pair.new).items():
                 change.xattrs.add(name=name, value=value)
-            hide_acls(change)  # the receiver may know none; else the ACL brings back the mode
+            change.new.mode = mode_without_acl(pair.new)  # the receiver may know no ACLs
     return change
 
 
