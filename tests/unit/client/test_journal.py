@@ -105,7 +105,8 @@ async def test_a_late_process_commits_only_what_nobody_has_changed(tmp_path):
             for name in (b"alone", b"changed"):
                 handle = await memory.create(fs, name)
                 await fs.write(handle, 0, b"dirty")
-                await fs.link(handle.inode, ROOT_INODE, name.upper())  # the journal has an older `change`
+                await fs.setxattr(handle.inode, b"user.a", b"1")  # the journal has an older `change`
+                assert handle.state.has_dirty
             await fs.session.sync()
         leases, session = made.service.leases, fs.session.session_id
         leases.sessions[session].expires_s = -1e9
