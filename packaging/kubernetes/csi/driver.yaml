@@ -29,8 +29,6 @@ metadata:
 provisioner: csi.wormfs
 allowVolumeExpansion: true
 reclaimPolicy: Delete
-parameters: {}
-mountOptions: []
 ---
 # Source: wormfs-csi/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1

@@ -26,4 +26,5 @@ def test_each_pod_runs_a_command_that_exists_and_only_the_controller_has_a_secre
         assert build_parser().parse_args(pod["containers"][0]["args"]).socket.parent == Path("/csi")
         assert any("secret" in volume for volume in pod["volumes"]) == name.endswith("controller")
     assert pods["wormfs-csi-mounter"]["updateStrategy"] == {"type": "OnDelete"}
+    assert OBJECTS["StorageClass", "wormfs"].get("parameters") != {}  # it would fail every `helm upgrade`
     assert OBJECTS["CSIDriver", DRIVER_NAME]["spec"]["attachRequired"]

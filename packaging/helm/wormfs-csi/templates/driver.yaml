@@ -26,8 +26,12 @@ metadata:
 provisioner: csi.wormfs
 allowVolumeExpansion: true
 reclaimPolicy: {{ $class.reclaimPolicy | default "Delete" }}
-parameters: {{ $class.parameters | default dict | toJson }}
-mountOptions: {{ $class.mountOptions | default list | toJson }}
+{{- with $class.parameters }}{{/* Kubernetes would take an empty map for a change, and refuse each upgrade. */}}
+parameters: {{ toJson . }}
+{{- end }}
+{{- with $class.mountOptions }}
+mountOptions: {{ toJson . }}
+{{- end }}
 {{- end }}
 {{- if .Values.snapshots }}
 ---
