@@ -39,8 +39,11 @@ def test_two_nodes_share_a_volume_whose_quota_can_grow(server, controller, one, 
     controller.twice("ControllerExpandVolume", volume_id="web", capacity_range={"required_bytes": 8 * MIB})
     (there / "b").write_bytes(data[:MIB])
     assert (here / "b").read_bytes() == data[:MIB]
-    usage = [(each.total, each.used, each.available) for each in one.stats("web", here).usage]
-    assert usage == [(8 * MIB, 3 * MIB, 5 * MIB), (50, 2, 48)]
+
+    def usage():
+        return [(each.total, each.used, each.available) for each in one.stats("web", here).usage]
+
+    wait_until(lambda: usage() == [(8 * MIB, 3 * MIB, 5 * MIB), (50, 2, 48)], "the figures are current")
 
     reader = one.publish(one.attach("web"), "reader", readonly=True)
     assert (reader / "a").read_bytes() == data
