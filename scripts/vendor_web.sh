@@ -3,7 +3,7 @@
 # The copies are committed: neither users nor CI need npm. To upgrade, change a version here and run this.
 set -euo pipefail
 packages=(preact@10.29.8 htm@3.1.1 uplot@1.6.32)
-target=$(cd "$(dirname "$0")/.." && pwd)/wormfs/admin/static/vendor
+target=$(cd "$(dirname "$0")/.." && pwd)/wormfs/web/static/vendor
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cd "$work"
