@@ -240,3 +240,14 @@ def test_file_capabilities_work_with_suid_until_the_file_changes(s3, team):
             assert effective(cat) == 0
             with pytest.raises(OSError, match=os.strerror(errno.ENODATA)):
                 os.getxattr(cat, CAPABILITY)
+
+
+def test_s3_keeps_an_empty_directory_that_was_given_an_acl(boto, team):
+    for name in ("closed", "inherited"):
+        boto.put_object(Bucket=team.name, Key=f"{name}/old", Body=b"x")
+    os.setxattr(team / "closed", ACCESS, acl(f"u::rwx,u:{ANNA}:rwx,g::,m::rwx,o::"))
+    for name in ("closed", "inherited"):
+        boto.delete_object(Bucket=team.name, Key=f"{name}/old")
+    boto.put_object(Bucket=team.name, Key="closed/new", Body=b"x")
+    assert [may_read(team / "closed/new", each) for each in (ANNA, BERT)] == [True, False]
+    assert os.listdir(team) == ["closed"]

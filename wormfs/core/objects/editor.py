@@ -2,7 +2,7 @@
 
 import stat
 
-from wormfs.core.auth.acls import mode_without_acl
+from wormfs.core.auth.acls import inherited, mode_without_acl
 from wormfs.core.auth.permissions import WRITE, User, check_remove
 from wormfs.core.errors import S3Error
 from wormfs.core.events import EntryRemoved, EntryRenamed, XattrSet
@@ -26,6 +26,12 @@ def _mode_below(holder: Inode) -> int:
     """The mode that S3 asks for in a directory: the directory's own, unless a default ACL decides."""
     has_default = unpack_inline(holder.inline_xattrs).default_acl
     return holder.mode | 0o777 if has_default else mode_without_acl(holder) | 0o700
+
+
+def _has_own_acls(row: Inode, holder: Inode) -> bool:
+    """Whether a directory would get other ACLs if a later PUT made it again."""
+    mode, acls = inherited(holder.inline_xattrs, _mode_below(holder))
+    return row.inline_xattrs != acls or bool(acls and (row.mode ^ mode) & 0o777)
 
 
 class BucketEditor(BucketTree):
@@ -177,7 +183,9 @@ class BucketEditor(BucketTree):
                 or self._has_settings(row)
             ):
                 return
-            if path[0] != HIDDEN and self._guards_versions(path[:depth], row, holder):
+            if path[0] != HIDDEN and (
+                _has_own_acls(row, holder) or self._guards_versions(path[:depth], row, holder)
+            ):
                 return
             if (row.flags | holder.flags) & (IMMUTABLE | APPEND_ONLY):
                 return
