@@ -58,6 +58,12 @@ def test_ganesha_ignores_acls_as_the_manual_warns(office, client):
     assert NfsClient(office.server, 4102, STAFF).read(client.handle("office/acl")) == b"text"
     with pytest.raises(PermissionError):
         NfsClient(office.server, 4103).read(client.handle("office/acl"))
+    narrowed = office.cluster.mount("narrowed", "--share", "office", "--flag", "noacl")
+    office.export("nfs", "--allow", "127.0.0.1", mount=narrowed)
+    handle = client.handle("office/acl")
+    with pytest.raises(PermissionError):
+        NfsClient(office.server, 4102, STAFF).read(handle)
+    office.export("nfs", "--allow", "127.0.0.1")
 
 
 @pytest.mark.unsampled

@@ -119,7 +119,11 @@ def _export(arguments: argparse.Namespace) -> int:
 
 
 def _warn_of_nfs(export: Export) -> None:
-    print("wormfs: Ganesha ignores ACLs: a file's group gets the rights of the ACL's mask", file=sys.stderr)
+    print(
+        "wormfs: Ganesha ignores ACLs: a file's group gets the rights of the ACL's mask, "
+        "unless the mount has --flag noacl",
+        file=sys.stderr,
+    )
     if export.path != export.mount:
         print(
             f"wormfs: an NFS client that guesses file handles can reach all of {export.mount}; "
