@@ -4,7 +4,6 @@ import contextlib
 import logging
 import os
 import shutil
-import tempfile
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
@@ -71,7 +70,8 @@ def attach(
 @contextlib.contextmanager
 def _captured_stderr() -> Iterator["_DeviceReader"]:
     """Capture what C code prints to standard error: libfuse reports its errors only there."""
-    with tempfile.TemporaryFile() as caught:
+    # In memory, because a takeover must work with a full system disk, too.
+    with os.fdopen(os.memfd_create("libfuse-errors"), "rb") as caught:
         before = os.dup(2)
         os.dup2(caught.fileno(), 2)
         try:

@@ -13,6 +13,8 @@ import re
 import struct
 from collections.abc import Sequence
 
+from wormfs.system.mount_channel import is_connected
+
 _INVAL_INODE = 2
 _INVAL_ENTRY = 3
 _STORE = 4
@@ -109,7 +111,8 @@ class KernelNotifier:
         try:
             os.writev(self._descriptor, (header, body, content))
         except OSError as error:
-            if error.errno in _NOTHING_CACHED:
+            # Newer kernels answer EINVAL when the mount has ended.
+            if error.errno in _NOTHING_CACHED or not is_connected(self._descriptor):
                 return False
             raise
         return True

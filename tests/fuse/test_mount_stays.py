@@ -10,19 +10,19 @@ import shutil
 import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
 import pytest
 
 from benches.stay.loads import Appends, Names, RandomWrites
-from fuse_client.notify import kernel_version
+from fuse_client.notify import KernelNotifier, kernel_version
 from fuse_client.syncfs import FIRST_KERNEL
 from tests.harness import last_mount_pid, run, run_well, wait_until
 from wormfs.cli.mount_socket import ask_mount
 from wormfs.core.errors import UnavailableError
-from wormfs.system.mounts import find_kernel_mount, read_record
+from wormfs.system.mounts import find_kernel_mount, read_record, unmount
 
 MIB = 1 << 20
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -260,6 +260,23 @@ def test_a_mount_that_cannot_come_back_fails(mount, faults):
         (point / "never").mkdir()
     assert record.wait_gone(30)
     assert "5 mount processes failed in a row" in read_record(point).error
+
+
+def test_an_upgrade_needs_no_temporary_folder(mount, faults):
+    point = mount()
+    # As with a full system disk.
+    (faults / "sitecustomize.py").write_text("import tempfile\ntempfile.tempdir = '/nonexistent'\n")
+    upgrade(point)
+    (point / "upgraded").mkdir()
+
+
+def test_an_ended_mount_has_nothing_to_invalidate(tmp_path):
+    with Path("/dev/fuse").open("r+b", buffering=0) as device:
+        options = f"fd={device.fileno()},rootmode=40000,user_id=0,group_id=0".encode()
+        assert LIBC.mount(b"ended", bytes(tmp_path), b"fuse", 0, options) == 0
+        unmount(tmp_path, lazy=True, force=True)
+        with closing(KernelNotifier(device.fileno())) as notifier:
+            assert notifier.invalidate_inode(2, data=True) is False
 
 
 def test_sigterm_after_a_kill_flushes_the_journal(mount, other):
