@@ -92,10 +92,13 @@ def test_a_feature_keeps_every_promise(first, count, seen):
 
 
 def test_entries_that_were_answered_early_are_replayed():
-    """Random faults seldom kill a master at that moment, so a script does."""
-    report = guarded(0, PLANTED["entries are not adopted"].world)
-    assert report.problems == []
-    assert report.adopted > 0
+    """Random faults seldom kill a master at that moment, so a script does. It hits with three seeds of four."""
+    for seed in range(6):
+        report = guarded(seed, PLANTED["entries are not adopted"].world)
+        assert report.problems == []
+        if report.adopted:
+            return
+    pytest.fail("no seed has replayed an entry")
 
 
 def test_fresh_seeds_keep_every_promise() -> None:

@@ -27,11 +27,11 @@ class SlowCreates(MemoryFileSystem):
         self.go_on = trio.Event()
         self.looked_up = []
 
-    async def create(self, parent, name, *rest):
+    async def create(self, parent, name, *rest, **named):
         if name.startswith(b"slow"):
             self.waiting.set()
             await self.go_on.wait()
-        return await super().create(parent, name, *rest)
+        return await super().create(parent, name, *rest, **named)
 
     async def lookup(self, parent, name):
         self.looked_up.append(name)
