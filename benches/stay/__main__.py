@@ -1,6 +1,6 @@
 """Upgrade and kill a mount's process under PostgreSQL, a build and fsx, on three servers with etcd and TLS.
 
-Exits 1 if a program gets an error or a wrong byte, or if the median pause of an upgrade reaches a second.
+Exits 1 if a program gets an error or a wrong byte, or if the pause of an upgrade reaches a second.
 """
 
 import argparse
@@ -89,7 +89,7 @@ def main() -> int:
     print(results.markdown_table(["pause of", "count", "median s", "longest s"], rows))
     print(f"no error and no wrong byte in these steps: {steps}")
     results.write({"pauses_s": pauses, "steps": steps}, prefix="stay")
-    return int(statistics.median(pauses["upgrade"]) >= PAUSE_GOAL_S)
+    return int(max(pauses["upgrade"]) >= PAUSE_GOAL_S)
 
 
 if __name__ == "__main__":
