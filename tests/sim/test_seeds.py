@@ -92,7 +92,7 @@ def test_a_feature_keeps_every_promise(first, count, seen):
 
 
 def test_entries_that_were_answered_early_are_replayed():
-    """Random faults seldom kill a master at that moment, so a script does. It hits with three seeds of four."""
+    """Random faults seldom kill a master at that moment, so a script does, with most seeds."""
     for seed in range(6):
         report = guarded(seed, PLANTED["entries are not adopted"].world)
         assert report.problems == []
