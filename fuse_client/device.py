@@ -13,7 +13,7 @@ from fuse_client import libfuse
 from fuse_client.handlers import MountOperations
 from fuse_client.syncfs import block_device
 from wormfs.core.errors import InvalidError
-from wormfs.system.descriptors import memory_file
+from wormfs.system import linux
 from wormfs.system.mounts import connection_folder, find_kernel_mount
 
 _log = logging.getLogger(__name__)
@@ -72,7 +72,7 @@ def attach(
 def _captured_stderr() -> Iterator["_DeviceReader"]:
     """Capture what C code prints to standard error: libfuse reports its errors only there."""
     # In memory, because a takeover must work with a full system disk, too.
-    with os.fdopen(memory_file("libfuse-errors"), "rb") as caught:
+    with os.fdopen(linux.memfd_create("libfuse-errors"), "rb") as caught:
         before = os.dup(2)
         os.dup2(caught.fileno(), 2)
         try:

@@ -23,7 +23,7 @@ from wormfs.client.filesystem import FileSystem
 from wormfs.client.journal.records import Journal, Kind, Record
 from wormfs.client.restoring import Restored, restore
 from wormfs.core.errors import DataLossError, DeadlineError, NotSupportedError, UnavailableError, WormError
-from wormfs.system.descriptors import memory_file
+from wormfs.system import linux
 from wormfs.system.mount_channel import LEAVE_S, Channel, Message, Word, is_connected, resend_requests
 from wormfs.system.mounts import KernelMount
 from wormfs.system.retry import retry
@@ -41,7 +41,7 @@ _MASTER_S, _MASTER_PAUSE_S = 15.0, 0.2
 
 def new_journal() -> int:
     """The descriptor of an empty journal. Raises OSError."""
-    descriptor = memory_file("wormfs-journal")
+    descriptor = linux.memfd_create("wormfs-journal")
     os.ftruncate(descriptor, JOURNAL_BYTES)
     os.pwrite(descriptor, FORMAT, 0)
     return descriptor

@@ -17,7 +17,7 @@ from fuse_client.notify import kernel_version
 from fuse_client.raw_requests import Opcode, RawRequest, answers
 from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import NotSupportedError
-from wormfs.system.descriptors import memory_file
+from wormfs.system import linux
 
 FIRST_KERNEL = (6, 18)
 _LOOP_CONFIGURE, _LOOP_CTL_GET_FREE, _AUTOCLEAR = 0x4C0A, 0x4C82, 4  # linux/loop.h
@@ -63,7 +63,7 @@ def _new_loop_device(stack: contextlib.ExitStack) -> str:
     """The path of a loop device. It is freed when neither `stack` nor a mount has it open."""
     with (
         open("/dev/loop-control", "rb", 0) as control,
-        open(memory_file("wormfs-syncfs"), "r+b", 0) as content,
+        open(linux.memfd_create("wormfs-syncfs"), "r+b", 0) as content,
     ):
         content.truncate(_DEVICE_BYTES)
         while True:

@@ -1,21 +1,11 @@
 """The file descriptors of this process: their limit, and a reserve that connections leave to the disks."""
 
-import ctypes
 import errno
 import os
 import resource
 
 RESERVE_PART = 8
 """One in so many descriptors is kept free of incoming connections."""
-_MFD_CLOEXEC = 1
-
-
-def memory_file(name: str) -> int:
-    """The descriptor of a new file in memory. Some builds of Python lack this call. Raises OSError."""
-    descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(name.encode(), _MFD_CLOEXEC)
-    if descriptor < 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return descriptor
 
 
 def limit() -> int:

@@ -12,6 +12,7 @@ P_PIDFD = 3
 TCP_NOTSENT_LOWAT = 25
 """For setsockopt (linux/tcp.h)."""
 _RWF_NOWAIT = 8  # linux/fs.h
+_MFD_CLOEXEC = 1  # linux/memfd.h
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434  # the same on every architecture but Alpha and MIPS
 _OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
 _AT_FDCWD, _AT_EMPTY_PATH = -100, 0x1000  # linux/fcntl.h
@@ -27,6 +28,11 @@ def pidfd_open(pid: int) -> int:
 def pidfd_send_signal(descriptor: int, number: int) -> None:
     """As signal.pidfd_send_signal. Raises OSError."""
     _system_call(_PIDFD_SEND_SIGNAL, descriptor, number, 0, 0)
+
+
+def memfd_create(name: str) -> int:
+    """As os.memfd_create: the descriptor of a new file in memory. Raises OSError."""
+    return _checked(_libc.memfd_create(name.encode(), _MFD_CLOEXEC))
 
 
 def pread_nowait(descriptor: int, into: bytearray, position: int) -> int:
