@@ -54,13 +54,21 @@ class NetCluster:
     """Nodes are numbers from 1, clients too: hosts `node-I` (10.99.0.I) and `client-I` (10.99.0.100+I)."""
 
     def __init__(
-        self, folder: Path, *, prefix: str, nodes: int = 5, clients: int = 2, policy: tuple[int, int] = (2, 1)
+        self,
+        folder: Path,
+        *,
+        prefix: str,
+        nodes: int = 5,
+        clients: int = 2,
+        policy: tuple[int, int] = (2, 1),
+        disks: Sequence[int] = (),
     ) -> None:
-        """`prefix` begins the namespaces' names; `policy` is k and m."""
+        """`prefix` begins the namespaces' names; `policy` is k and m; `disks`: how many each node has (1)."""
         self.folder = folder
         self.nodes = tuple(range(1, nodes + 1))
         self.clients = tuple(range(1, clients + 1))
         self._policy = policy
+        self._disk_counts = disks or [1] * nodes
         hosts = {f"node-{number}": f"10.99.0.{number}" for number in self.nodes}
         hosts |= {f"client-{number}": f"10.99.0.{100 + number}" for number in self.clients}
         self.hosts = NetHosts(prefix, hosts, "10.99.0.254")
@@ -314,7 +322,9 @@ class NetCluster:
 
     def _configure(self, number: int) -> None:
         folder = self.folder / f"node-{number}"
-        (folder / "disk").mkdir(parents=True)
+        disks = [folder / f"disk{each or ''}" for each in range(self._disk_counts[number - 1])]
+        for disk in disks:
+            disk.mkdir(parents=True)
         address, (k, m) = self._address(number), self._policy
         metadata: dict[str, object] = {
             "engine": "etcd",
@@ -327,7 +337,7 @@ class NetCluster:
             "name": f"node-{number}",
             "listen": f"{address}:{STREAM_PORT}",
             "grpc_listen": f"{address}:{GRPC_PORT}",
-            "disks": [str(folder / "disk")],
+            "disks": list(map(str, disks)),
             "mounted_disks": False,
             "home": "",
             "link_threads": 2 * (number % 2),  # both kinds of links, whatever cores this machine has
@@ -360,11 +370,11 @@ class NetCluster:
 
 
 @contextlib.contextmanager
-def net_cluster(folder: Path, *, nodes: int = 5, clients: int = 2) -> Iterator[NetCluster]:
+def net_cluster(folder: Path, *, nodes: int = 5, clients: int = 2, **layout: Any) -> Iterator[NetCluster]:
     """A cluster in a new folder, not started yet; nothing of it is left behind."""
     folder.mkdir()
     prefix = run_folder(os.environ[TOKEN_VARIABLE]).name
-    net = NetCluster(folder, prefix=prefix, nodes=nodes, clients=clients)
+    net = NetCluster(folder, prefix=prefix, nodes=nodes, clients=clients, **layout)
     try:
         yield net
     finally:
