@@ -348,6 +348,17 @@ class BucketChangedError(StaleError):
     """A request was allowed under a bucket's older configuration: fetch that again, and decide anew."""
 
 
+class FatalError(Exception):
+    """Going on could damage data, so the node must end. It is no WormError, and no worker contains it."""
+
+
+def leaves(error: BaseException) -> list[BaseException]:
+    """The errors in a group and in its nested groups; any other error by itself."""
+    if isinstance(error, BaseExceptionGroup):
+        return [leaf for each in error.exceptions for leaf in leaves(each)]
+    return [error]
+
+
 def _tree(root: type[WormError]) -> dict[str, type[WormError]]:
     found = {root.__name__: root}
     for child in root.__subclasses__():

@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 
 from google.protobuf.message import Message
 
-from wormfs.core.errors import DataLossError, TooLargeError, UnavailableError, WormError
+from wormfs.core.errors import DataLossError, FatalError, TooLargeError, UnavailableError, WormError
 from wormfs.core.events import Event
 from wormfs.core.leases.ordering import is_independent, is_maintenance
 from wormfs.core.state import At, Decision
@@ -93,8 +93,16 @@ class Sequencer:
         except (sqlite3.Error, DataLossError) as error:
             # The entry is in the log: the state is rebuilt with it.
             self._keeper.rebuild_state(str(error))
+        except Exception as error:
+            self._replace_half_applied(f"log entry {entry.sequence} was applied in part: {error!r}")
         self._uncommitted += 1
         self._commit_if_due()
+
+    def _replace_half_applied(self, problem: str) -> None:
+        try:
+            self._keeper.rebuild_state(problem)
+        except Exception as error:
+            raise FatalError(problem) from error
 
     def _commit_if_due(self) -> None:
         if self._uncommitted >= COMMIT_ENTRIES and self._log.settled_sequence == self.sequence:
