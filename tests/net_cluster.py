@@ -186,7 +186,7 @@ class NetCluster:
             assert not dead, f"nodes {dead} ended:\n" + "\n".join(self.log_tails())
             found = self._status()
             disks = found["disks"] if found is not None else []
-            return [disk["state"] for disk in disks] == ["online"] * len(self.nodes)
+            return [disk["state"] for disk in disks] == ["online"] * sum(self._disk_counts)
 
         wait_until(online, "all nodes are online", START_S)
 
