@@ -6,14 +6,10 @@ dead master's lease its whole time again, plus an election timeout.
 
 import logging
 from collections.abc import Sequence
-from typing import NoReturn
 
-import trio
-
-from wormfs.core.errors import WormError
-from wormfs.core.repeats import RepeatFilter
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdStatus
+from wormfs.system.worker import NodeWorker
 
 LOOK_S = 5.0
 _OTHERS_MIN = 2
@@ -29,19 +25,14 @@ def successor(statuses: Sequence[EtcdStatus], own: str) -> EtcdStatus | None:
     return max(others, key=lambda each: each.revision) if len(others) >= _OTHERS_MIN else None
 
 
-async def keep_leader_away(client: EtcdClient, own: str) -> NoReturn:
+async def keep_leader_away(client: EtcdClient, own: str) -> None:
     """Have the member at the endpoint `own` hand over whenever it leads, until cancelled."""
-    failing = RepeatFilter()
-    while True:
-        await trio.sleep(LOOK_S)
-        if (chosen := successor(await client.status(), own)) is None:
-            continue
-        try:
+
+    async def look() -> None:
+        if (chosen := successor(await client.status(), own)) is not None:
             await client.move_leader(own, chosen.member_id)
-        except WormError as error:
-            if failing.is_news(error.message):
-                log.info("etcd's leader stays on the master's server: %s", error.message)
-        else:
-            failing.ends()
             log.info("etcd's leader is %s now, away from the master's server", chosen.endpoint)
             await client.status()  # appends go straight to the leader that this finds
+
+    failing = "etcd's leader stays on the master's server"
+    await NodeWorker("etcd-leader", "moves etcd's leader", log, failing=failing).run(look, LOOK_S)

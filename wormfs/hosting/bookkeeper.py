@@ -23,7 +23,7 @@ from wormfs.hosting.standing import REMEDY, Outlook, is_read_only, outlooks, utc
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.settings.hosting import HostingConfig
-from wormfs.system.worker import Worker
+from wormfs.system.worker import NodeWorker, Worker
 
 COUNT_WAIT_S = 5.0
 """An hour waits no longer for the count of the shares' bytes. It is then booked with the figures before."""
@@ -146,8 +146,9 @@ class Bookkeeper:
         passed_ns = self._machine.now_ns() - self._machine.keeper.identity.ledger.hour_began_ns
         due_s = trio.current_time() + max(0, self._hour_s - max(0, passed_ns) / 1e9)
         count_s = min(COUNT_WAIT_S, self._hour_s / 2)
-        while True:
-            await trio.sleep_until(due_s)
+
+        async def settle() -> None:
+            nonlocal due_s
             self._begin_count()
             await self._count_until(trio.current_time() + count_s)
             await self._insist(self._decide_hour)
@@ -156,6 +157,9 @@ class Bookkeeper:
             # A late hour puts the next ones off: the dates in warnings count from the last booking.
             due_s = max(due_s, trio.current_time() - count_s) + self._hour_s
             await self._count_until(due_s)
+
+        worker = NodeWorker("usage-hours", "counts each hour's usage for the bookkeeper", log)
+        await worker.run(settle, lambda: max(0.0, due_s - trio.current_time()))
 
     async def _insist(self, decide: Callable[[SqliteState], Decision]) -> None:
         """Log a decision, as soon as the log takes it."""

@@ -9,7 +9,7 @@ import re
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from itertools import pairwise
-from typing import NamedTuple, NoReturn
+from typing import NamedTuple
 
 import trio
 
@@ -27,6 +27,8 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.changes import drop_hidden_side
 from wormfs.rpc.v1 import filesystem_pb2 as pb
 from wormfs.system.worker import Worker
+
+log = logging.getLogger(__name__)
 
 WAIT_S = 0.5
 """A request waits this long for its batch. Then its reply is empty, and the client asks again."""
@@ -55,7 +57,8 @@ class ChangeFeed:
         self.source: Source | None = None
         self._batches: deque[_FeedPage] = deque(maxlen=256)
         self._wanted: dict[int, None] = {}  # the entries after which a batch should begin, in order
-        self._asked, self._arrived = trio.Event(), trio.Event()
+        self._arrived = trio.Event()
+        self._worker = Worker("change-feed", "reads the log for watchers", log)
 
     def _cursor(self, sequence: int) -> str:
         # A restore adds 2^32 to the epoch, and gives the numbers of lost entries out again.
@@ -97,7 +100,7 @@ class ChangeFeed:
         while (batch := self._cached(after)) is None:
             if len(self._wanted) < WANTED_MAX:
                 self._wanted[after] = None
-            self._asked.set()
+            self._worker.wake()
             await self._arrived.wait()
         if batch.error is not None:
             self._batches.remove(batch)
@@ -121,24 +124,25 @@ class ChangeFeed:
         reply.cursor, reply.is_current = self._cursor(through), through >= last
         return reply
 
-    async def run(self) -> NoReturn:
+    async def run(self) -> None:
         """Read the batches that watchers wait for, one at a time and at most half of the time."""
-        worker = Worker("change-feed", "reads the log for watchers", logging.getLogger(__name__))
-        while True:
-            with trio.move_on_after(IDLE_S) as idle:
-                await self._asked.wait()
-            if idle.cancelled_caught:
+        await self._worker.run(self._read_next, IDLE_S, share=0.5)
+
+    async def _read_next(self) -> None:
+        if not self._wanted:
+            if trio.current_time() - (self._worker.ended_s or 0.0) >= IDLE_S / 2:
                 self._batches.clear()
-            self._asked = trio.Event()
-            while self._wanted:
-                after, began_s = next(iter(self._wanted)), trio.current_time()
-                if self._cached(after) is None:
-                    with worker.round():
-                        await self._fetch(after)
-                del self._wanted[after]
-                self._arrived.set()
-                self._arrived = trio.Event()
-                await trio.sleep(trio.current_time() - began_s)
+            return
+        after = next(iter(self._wanted))
+        try:
+            if self._cached(after) is None:
+                await self._fetch(after)
+        finally:
+            del self._wanted[after]
+            self._arrived.set()
+            self._arrived = trio.Event()
+            if self._wanted:
+                self._worker.wake()
 
     async def _fetch(self, after: int) -> None:
         assert self.source is not None

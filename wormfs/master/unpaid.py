@@ -9,17 +9,18 @@ Deleting stays allowed, and so do the changes of modes and flags that must come 
 and an administrator's restores and clones.
 """
 
+import logging
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
 from typing import Any
 
-import trio
-
-from wormfs.core.errors import ReadOnlyError, UnavailableError
+from wormfs.core.errors import ReadOnlyError
 from wormfs.core.shares.membership import share_with
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations import attributes, cloning, content, names, objects
 from wormfs.metadata.operations.record import Operation
+from wormfs.system.worker import NodeWorker
+
+log = logging.getLogger(__name__)
 
 RETRY_S = 1.0
 _ALLOWED = frozenset(
@@ -47,27 +48,25 @@ class UnpaidShares:
         self.reasons: Mapping[int, str] = {}
         """Why each read-only share is so, by its number."""
         self._flushed: set[int] = set()  # those after step 2
-        self._changed = trio.Event()
+        self._worker = NodeWorker("unpaid-shares", "recalls the leases of shares that became read-only", log)
 
     def set(self, reasons: Mapping[int, str]) -> None:
         """Make these shares read-only, and no others."""
         if reasons != self.reasons:
             self.reasons = reasons
             self._flushed &= reasons.keys()
-            self._changed.set()
+            self._worker.wake()
 
     async def run(self, recall_all: Callable[[], Awaitable[None]]) -> None:
         """Take new read-only shares to step 2, until cancelled. `recall_all`: ends the leases of step 1."""
-        while True:
-            await self._changed.wait()
-            self._changed = trio.Event()
-            while self.reasons.keys() - self._flushed and not self._changed.is_set():
-                with suppress(UnavailableError):
-                    await recall_all()
-                    if not self._changed.is_set():
-                        self._flushed = {*self.reasons}
-                    break
-                await trio.sleep(RETRY_S)
+
+        async def flush() -> None:
+            if self.reasons.keys() - self._flushed:
+                await recall_all()
+                if not self._worker.is_woken:
+                    self._flushed = {*self.reasons}
+
+        await self._worker.run(flush, retry_s=RETRY_S)
 
     def check(self, operation: Operation[Any, Any], request: Any, *, is_answered: bool = False) -> None:
         """Raise ReadOnlyError if a client's request would change a read-only share.

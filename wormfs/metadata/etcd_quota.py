@@ -10,12 +10,11 @@ from dataclasses import replace
 
 import trio
 
-from wormfs.core.errors import WormError
-from wormfs.core.repeats import RepeatFilter
 from wormfs.core.wording import human_bytes
 from wormfs.etcd.space import EtcdSpace, MemberSpace
 from wormfs.metadata.etcd_trim import LogTrimmer, TrimLimits
 from wormfs.metadata.log.etcd import BATCH_MAX_BYTES
+from wormfs.system.worker import NodeWorker
 
 # Shares of the quota
 LOW = 0.55
@@ -73,42 +72,36 @@ class QuotaGuard:
         self._written_bytes = 0
         self._compacted_bytes = 0  # the trimmer's count at the last compaction
         self._stuck_at = -1  # the trimmer's count when a batch waited in vain
-        self._wanted = trio.Event()
+        self._worker = NodeWorker(
+            "etcd-space",
+            "measures and reclaims space in etcd",
+            log,
+            level=logging.WARNING,
+            failing="space in etcd is not reclaimed now",
+        )
         self._measured = trio.Event()
         self._measured_s = trio.current_time()
 
     def hurry(self) -> None:
         """Measure now: etcd has refused a write."""
-        self._wanted.set()
+        self._worker.wake()
 
     async def admit(self, size_bytes: int) -> None:
         """Return when etcd has space for a batch, or after WAIT_S."""
         if size_bytes >= SMALL_BATCH_BYTES and trio.current_time() < self._measured_s + UNMEASURED_S:
             with trio.move_on_after(WAIT_S) as waiting:
                 while self._written_bytes >= self._allowance_bytes:
-                    self._wanted.set()
+                    self._worker.wake()
                     await self._measured.wait()
             if waiting.cancelled_caught:
                 self._stuck_at = self._trimmer.trimmed_bytes
         self._written_bytes += size_bytes
         if 2 * self._written_bytes >= self._allowance_bytes:
-            self._wanted.set()
+            self._worker.wake()
 
     async def run(self) -> None:
         """Measure and reclaim until cancelled."""
-        failing = RepeatFilter()
-        while True:
-            self._wanted = trio.Event()
-            try:
-                await self.look()
-                failing.ends()
-            except WormError as error:
-                if failing.is_news(error.message):
-                    log.warning("space in etcd is not reclaimed now: %s", error.message)
-                await trio.sleep(IDLE_S / 2)
-            await trio.sleep(BUSY_S)
-            with trio.move_on_after(IDLE_S):
-                await self._wanted.wait()
+        await self._worker.run(self.look, BUSY_S + IDLE_S, BUSY_S + IDLE_S / 2, at_once=True, rest_s=BUSY_S)
 
     async def look(self) -> None:
         """One round. Raises as EtcdClient says."""

@@ -14,8 +14,7 @@ from dataclasses import dataclass
 
 import trio
 
-from wormfs.core.errors import UnavailableError, WormError
-from wormfs.core.repeats import RepeatFilter
+from wormfs.core.errors import UnavailableError
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import compare_value, delete, prefix_end, put
 from wormfs.metadata.log.etcd import PAGE_BATCHES
@@ -24,6 +23,7 @@ from wormfs.metadata.log.port import LogRecord
 from wormfs.metadata.log.replica_table import ReplicaTable
 from wormfs.metadata.replica import read_floor
 from wormfs.rpc.v1 import replication_pb2
+from wormfs.system.worker import NodeWorker
 
 ROUND_S = 1.0
 COMPACT_S = 30.0
@@ -66,7 +66,13 @@ class LogTrimmer:
         self.limits = limits or TrimLimits()  # may be changed at any time
         self._sizes: dict[int, int] = {}  # of the batches in etcd, by their last sequence
         self._compact_to = 0
-        self._wanted = trio.Event()
+        self._worker = NodeWorker(
+            "etcd-trim",
+            "deletes log entries that all replicas have",
+            log,
+            level=logging.WARNING,
+            failing="the log in etcd is not trimmed now",
+        )
         self.floor = 0
         self.trimmed_bytes = 0  # by this trimmer
 
@@ -81,30 +87,24 @@ class LogTrimmer:
 
     async def run(self) -> None:
         """Trim and compact until cancelled."""
-        loaded = False
-        untrimmed = RepeatFilter()
-        compact_at_s = trio.current_time() + COMPACT_S
-        while True:
-            try:
-                await self.look()
-                if not loaded:
-                    await self.load()
-                    loaded = True
-                await self.trim()
-                if trio.current_time() >= compact_at_s:
-                    compact_at_s = trio.current_time() + COMPACT_S
-                    await self._compact()
-                untrimmed.ends()
-            except WormError as error:
-                if untrimmed.is_news(error.message):
-                    log.warning("the log in etcd is not trimmed now: %s", error.message)
-            with trio.move_on_after(ROUND_S):
-                await self._wanted.wait()
-            self._wanted = trio.Event()
+        loaded, compact_at_s = False, trio.current_time() + COMPACT_S
+
+        async def work() -> None:
+            nonlocal loaded, compact_at_s
+            await self.look()
+            if not loaded:
+                await self.load()
+                loaded = True
+            await self.trim()
+            if trio.current_time() >= compact_at_s:
+                compact_at_s = trio.current_time() + COMPACT_S
+                await self._compact()
+
+        await self._worker.run(work, ROUND_S, at_once=True)
 
     def hurry(self) -> None:
         """Begin the next round now."""
-        self._wanted.set()
+        self._worker.wake()
 
     async def touch(self) -> None:
         """Write to etcd. Its members release the pages that a compaction freed only with later writes."""

@@ -25,7 +25,6 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
-from wormfs.core.repeats import RepeatFilter
 from wormfs.metadata import late_checks
 from wormfs.metadata.database import is_checked_at_start
 from wormfs.metadata.log import spare_disks
@@ -38,6 +37,7 @@ from wormfs.metadata.space_keeper import REMEDY, SpaceKeeper
 from wormfs.metadata.state import files as state_files
 from wormfs.metadata.state.sqlite_state import SqliteState, move_wal, wal_path, wal_reaches
 from wormfs.system import descriptors
+from wormfs.system.worker import NodeWorker
 
 COMMIT_INTERVAL_S = 1.0
 """With etcd, a master holds commands back during each commit, until etcd has all pending entries."""
@@ -435,23 +435,34 @@ class StateKeeper:
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run every duty until cancelled; a duty that fails is logged and tried again."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._every, COMMIT_INTERVAL_S, self.commit_when_settled)
-            nursery.start_soon(self._every, SYNC_INTERVAL_S, self._sync)
-            nursery.start_soon(self._every, CARE_INTERVAL_S, self.care)
-            nursery.start_soon(self._every, CHECK_INTERVAL_S, self.check_large_files)
+            nursery.start_soon(
+                self._every, COMMIT_INTERVAL_S, self.commit_when_settled, "state-commit", "commits the state"
+            )
+            nursery.start_soon(self._every, SYNC_INTERVAL_S, self._sync, "log-sync", "makes the log durable")
+            nursery.start_soon(
+                self._every, CARE_INTERVAL_S, self.care, "checkpoints", "stores checkpoints and copies"
+            )
+            nursery.start_soon(
+                self._every,
+                CHECK_INTERVAL_S,
+                self.check_large_files,
+                "metadata-scrub",
+                "verifies the metadata's files",
+            )
             task_status.started()
 
-    async def _every(self, interval_s: float, duty: Callable[[], Awaitable[None]]) -> None:
-        failing = RepeatFilter()
-        while True:
-            try:
-                await duty()
-            except (OSError, sqlite3.Error, WormError) as error:
-                if failing.is_news(str(error)):
-                    logger.warning("the metadata cannot be looked after now: %s", error)
-            else:
-                failing.ends()
-            await trio.sleep(interval_s)
+    async def _every(
+        self, interval_s: float, duty: Callable[[], Awaitable[None]], name: str, purpose: str
+    ) -> None:
+        worker = NodeWorker(
+            name,
+            purpose,
+            logger,
+            level=logging.WARNING,
+            errors=(OSError, sqlite3.Error, WormError),
+            failing="the metadata cannot be looked after now",
+        )
+        await worker.run(duty, interval_s, at_once=True, backoff_max_s=8 * interval_s)
 
     async def commit_when_settled(self) -> None:
         """Wait until no entry in the state can be taken back, and commit the state. See `commit`."""

@@ -11,7 +11,7 @@ import secrets
 import stat
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Any
 
@@ -30,6 +30,7 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import filesystem_pb2 as pb
 from wormfs.rpc.v1 import types_pb2
+from wormfs.system.worker import NodeWorker
 
 log = logging.getLogger(__name__)
 
@@ -128,12 +129,14 @@ class Gateway:
 
     async def run(self) -> None:
         """Close idle handles, and keep the session open while there are others, until cancelled."""
+
+        async def close_idle() -> None:
+            if self._handles:
+                await self._close_idle_handles(await self._fs())
+
+        worker = NodeWorker("gateway-handles", "closes idle files of gRPC callers", log, level=logging.DEBUG)
         try:
-            while True:
-                await trio.sleep(IDLE_S / 10)
-                if self._handles:
-                    with suppress(WormError):
-                        await self._close_idle_handles(await self._fs())
+            await worker.run(close_idle, IDLE_S / 10)
         finally:
             self._drop_handles()
 

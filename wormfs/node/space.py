@@ -1,10 +1,8 @@
 """A node's own resources: it keeps chunks out of the metadata's space, and reports shortages."""
 
+import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import NoReturn
 from urllib.parse import quote
-
-import trio
 
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.space import NodeFolders
@@ -12,6 +10,9 @@ from wormfs.rpc.v1.cluster_pb2 import Shortage
 from wormfs.settings.node import NodeConfig
 from wormfs.store.disk import Disk
 from wormfs.system import descriptors
+from wormfs.system.worker import NodeWorker
+
+log = logging.getLogger(__name__)
 
 LOOK_S = 0.5
 
@@ -23,14 +24,17 @@ def places_of(config: NodeConfig) -> NodeFolders:
     return NodeFolders(spill, config.metadata.folder if config.metadata.managed else None)
 
 
-async def reserve_for_metadata(keeper: Callable[[], StateKeeper], disks: Sequence[Disk]) -> NoReturn:
+async def reserve_for_metadata(keeper: Callable[[], StateKeeper], disks: Sequence[Disk]) -> None:
     """Tell each disk how much of its file system the metadata need, until cancelled."""
-    while True:
+
+    def reserve() -> None:
         spaces = keeper().space.budget.spaces
         for disk in disks:
             space = spaces.get(disk.status().device)
             disk.metadata_bytes = space.needed_bytes if space is not None else 0
-        await trio.sleep(LOOK_S)
+
+    worker = NodeWorker("metadata-reserve", "reserves disk space for the metadata", log)
+    await worker.run(reserve, LOOK_S, at_once=True)
 
 
 def shortages(disks: Iterable[Disk]) -> Iterator[Shortage]:

@@ -39,6 +39,7 @@ from wormfs.store.chunk_writer import ChunkWriter, Put
 from wormfs.store.disk import Disk, DiskStatus
 from wormfs.store.disk_threads import DiskThreads
 from wormfs.store.write_burst import WriteBurst
+from wormfs.system.worker import NodeWorker
 
 logger = logging.getLogger(__name__)
 
@@ -387,14 +388,14 @@ class ChunkStore:
             each.done.set()
 
     async def _watch_disks(self) -> None:
-        count = 0
-        while True:
-            await trio.sleep(self._options.health_interval_s)  # first, because open() has just checked them
-            count += 1
-            rare = count % self._options.probe_every == 0
+        async def check() -> None:
+            rare = (worker.round_count + 1) % self._options.probe_every == 0
             await self.check_disks(probe=rare)
             if rare:
                 self.pool.trim()
+
+        worker = NodeWorker("disk-checks", "probes the disks", logger, level=logging.WARNING)
+        await worker.run(check, self._options.health_interval_s)  # open() has just checked them
 
     async def _check_disk(self, lane: _Lane, probe: bool) -> None:
         with trio.move_on_after(self._options.disk_timeout_s) as patience:

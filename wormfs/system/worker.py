@@ -14,9 +14,10 @@ only its item if the round marks its items:
 
 import logging
 import sqlite3
-from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
+from inspect import isawaitable
 from math import inf
 from typing import NamedTuple, TypeAlias, TypeVar
 
@@ -29,7 +30,7 @@ from wormfs.core.repeats import RepeatFilter
 BACKOFF_MIN_S = 1.0
 BACKOFF_MAX_S = 60.0
 ALERT_AFTER_S = 600.0
-"""Expected errors raise the alert when they have lasted this long. All others raise it at once."""
+"""Expected errors above the level DEBUG raise the alert when they last this long. Bugs raise it at once."""
 FORGET_ITEM_S = 600.0
 """A failed item that no round has tried for this long is taken to be gone."""
 FAILED_ITEMS_MAX = 1000
@@ -88,7 +89,8 @@ class Worker:
         errors unless they are expected: the state may be damaged then. Any other error counts as a bug.
         """
         self.name, self.purpose, self.progress = name, purpose, progress
-        self._log, self._level, self._errors, self._fatal = log, level, errors, (FatalError, *fatal)
+        self._log, self._level, self._errors = log, level, errors
+        self._fatal: ErrorTypes = (FatalError, *fatal)
         self._failing, self._recovered = failing or f"{name} pauses", recovered
         self._causes = RepeatFilter()
         self._failure = _Failure()
@@ -110,6 +112,11 @@ class Worker:
         return self._failure.times
 
     @property
+    def problem(self) -> str:
+        """Why the last round failed; empty if it did not."""
+        return self._failure.message
+
+    @property
     def skipped_count(self) -> int:
         """How many items failed when they were last tried."""
         return len(self._failed_items)
@@ -118,7 +125,7 @@ class Worker:
     def alert(self) -> str:
         """The error that an admin should hear of; empty if there is none."""
         for each in (self._failure, *self._failed_items.values()):
-            if each.is_bug or each.last_s - each.first_s >= ALERT_AFTER_S:
+            if each.is_bug or (self._level > logging.DEBUG and each.last_s - each.first_s >= ALERT_AFTER_S):
                 return each.message
         return ""
 
@@ -138,7 +145,7 @@ class Worker:
 
     async def run(
         self,
-        work: Callable[[], Awaitable[object] | None],
+        work: Callable[[], object],
         every_s: float | Callable[[], float] = inf,
         retry_s: float = 0.0,
         share: float = 1.0,
@@ -149,9 +156,9 @@ class Worker:
     ) -> None:
         """Pause for `every_s` or until `wake`, and do a round; until cancelled, stopped or no longer master.
 
-        `at_once`: do not pause before the first round. These make a pause longer, in spite of `wake`:
-        `rest_s` is the least after any round, and `retry_s` after a failed one. `share`: work at most this
-        part of the time. After bugs the pause doubles, up to `backoff_max_s`.
+        `work` may be async. `at_once`: no pause before the first round. These hold in spite of `wake`:
+        `rest_s` is the least pause after any round, and `retry_s` after a failed one. `share`: work at most
+        this part of the time. After bugs the pause doubles, up to `backoff_max_s`.
         """
         self._unlist()
         self._listing = _listed.get(self._listing)
@@ -162,7 +169,7 @@ class Worker:
                 while await self._pause(least_s, most_s):
                     before_s = self.busy_s
                     with self.round():
-                        if (working := work()) is not None:
+                        if isawaitable(working := work()):
                             await working
                     least_s = max(_seconds(rest_s), (self.busy_s - before_s) * (1 / share - 1))
                     most_s = _seconds(every_s)

@@ -27,7 +27,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.files import state_path
 from wormfs.rpc.v1.disk_care_pb2 import CatalogStatus
 from wormfs.store.layout import TEMPORARY_NAME
-from wormfs.system.worker import Worker
+from wormfs.system.worker import NodeWorker, Worker
 from wormfs.workers.catalog_stripes import CatalogStripes, Written
 
 log = logging.getLogger(__name__)
@@ -75,7 +75,7 @@ class Catalog:
         self._floor = (0, 0)  # series and number of the oldest stripe that is needed
         self._live = Written()
         self._current_s = trio.current_time()  # the catalog has all changes from before
-        self._problems: dict[str, str] = {}
+        self._workers: dict[str, Worker] = {}
 
     def start(self, nursery: trio.Nursery) -> None:
         """Keep the catalog current in the background, if it is turned on."""
@@ -96,17 +96,14 @@ class Catalog:
                 self._log.tap = None
 
     async def _repeat(self, name: str, what: str, duty: Callable[[], Awaitable[None]]) -> None:
-        worker = Worker(
-            name, f"stores {what} in the catalog", log, errors=(OSError, sqlite3.Error, WormError)
-        )
-        while True:
-            with worker.round():
-                await duty()
-            if worker.failures_in_a_row:
-                self._problems[what] = worker.last_error
-                await trio.sleep(self.every_s)
-            else:
-                self._problems.pop(what, None)
+        errors = (OSError, sqlite3.Error, WormError)
+        purpose = f"stores {what} in the catalog"
+        self._workers[what] = NodeWorker(name, purpose, log, errors=errors, fatal=(NotMasterError,))
+        await self._workers[what].run(duty, 0.0, self.every_s)
+
+    @property
+    def _problems(self) -> dict[str, str]:
+        return {what: worker.problem for what, worker in self._workers.items() if worker.problem}
 
     @property
     def _is_whole(self) -> bool:

@@ -16,7 +16,7 @@ from contextlib import suppress
 
 import trio
 
-from wormfs.core.errors import InvalidError, NotMasterError, WormError
+from wormfs.core.errors import InvalidError, WormError
 from wormfs.core.events import Event, JobRemoved, JobSet
 from wormfs.core.model.jobs import Job, JobKind, JobState
 from wormfs.core.state import Decision
@@ -114,20 +114,20 @@ class Comparison:
         await self._master.wait_kept_entries()
         retry_s, retry_at_s = RETRY_MIN_S, 0.0
         worker = Worker("comparison", "compares restored metadata with the disks", log, level=logging.WARNING)
-        with suppress(NotMasterError):
-            while not self.is_done:
-                with worker.round():
-                    is_due = trio.current_time() >= retry_at_s
-                    left = self._online() - (self._compared if is_due else self._tried)
-                    if left or self._must_count:
-                        await self._pass()
-                        retry_s = (
-                            min(2 * retry_s, RETRY_MAX_S) if self._online() - self._compared else RETRY_MIN_S
-                        )
-                        retry_at_s = trio.current_time() + retry_s
-                    await self._record()
-                with trio.move_on_after(RETRY_MIN_S):
-                    await self._changed.wait()
+        self._nodes.listen(worker.wake)
+
+        async def compare() -> None:
+            nonlocal retry_s, retry_at_s
+            is_due = trio.current_time() >= retry_at_s
+            if self._online() - (self._compared if is_due else self._tried) or self._must_count:
+                await self._pass()
+                retry_s = min(2 * retry_s, RETRY_MAX_S) if self._online() - self._compared else RETRY_MIN_S
+                retry_at_s = trio.current_time() + retry_s
+            await self._record()
+            if self.is_done:
+                worker.stop()
+
+        await worker.run(compare, RETRY_MIN_S, at_once=True)
 
     async def _pass(self) -> None:
         """List all online disks, also those compared before: a stripe's chunks may have changed places."""

@@ -13,7 +13,6 @@ from contextlib import nullcontext
 
 import trio
 
-from wormfs.core.errors import NotMasterError
 from wormfs.core.placement.danger import Danger, danger_from_counts, danger_while_online, total
 from wormfs.core.placement.stripe_counts import server_of
 from wormfs.master.nodes import Nodes
@@ -36,7 +35,8 @@ class Health:
     def __init__(self, machine: Machine, nodes: Nodes) -> None:
         self._machine = machine
         self._nodes = nodes
-        self._changed = trio.Event()
+        self._worker = Worker("health", "counts the stripes that are in danger", log, level=logging.WARNING)
+        self._took_s, self._pause_s = 0.0, AGAIN_S
         self._counted = trio.Event()
         self._urgent_count = trio.CancelScope()  # of the last count that began while a disk was offline
         self.by_policy: Mapping[int, Danger] = {}
@@ -44,7 +44,7 @@ class Health:
 
     def note_change(self) -> None:
         """Count anew: a disk came or went, or stripes moved."""
-        self._changed.set()
+        self._worker.wake()
         if not self._nodes.offline():
             self._urgent_count.cancel()  # as after each start, when the nodes come one by one
         if self._counted.is_set():
@@ -68,28 +68,23 @@ class Health:
 
     async def run(self) -> None:
         """Count whenever something changed, until cancelled."""
-        worker = Worker("health", "counts the stripes that are in danger", log, level=logging.WARNING)
-        while True:
-            self._changed = trio.Event()
-            offline = self._offline()
-            started_s = trio.current_time()
-            self._urgent_count = trio.CancelScope()
-            try:
-                with worker.round(), self._urgent_count if offline else nullcontext():
-                    self.by_policy = await self._count(offline)
-            except NotMasterError:
-                return
-            if worker.failures_in_a_row:
-                with trio.move_on_after(AGAIN_S):
-                    await self._changed.wait()
-                await trio.sleep(PAUSE_S)
-                continue
-            took_s = trio.current_time() - started_s
-            if not self._changed.is_set():
-                self._counted.set()
-            with trio.move_on_after(max(AGAIN_S, 8 * took_s) if offline else max(CALM_S, 80 * took_s)):
-                await self._changed.wait()
-                await trio.sleep(min(20 * took_s, AGAIN_S))  # disks that flap must not keep us counting
+        await self._worker.run(
+            self._round,
+            lambda: self._pause_s,
+            PAUSE_S,
+            at_once=True,
+            rest_s=lambda: min(20 * self._took_s, AGAIN_S),  # disks that flap must not keep us counting
+        )
+
+    async def _round(self) -> None:
+        offline, started_s = self._offline(), trio.current_time()
+        self._urgent_count, self._pause_s = trio.CancelScope(), AGAIN_S
+        with self._urgent_count if offline else nullcontext():
+            self.by_policy = await self._count(offline)
+        took_s = self._took_s = trio.current_time() - started_s
+        if not self._worker.is_woken:
+            self._counted.set()
+        self._pause_s = max(AGAIN_S, 8 * took_s) if offline else max(CALM_S, 80 * took_s)
 
     def _offline(self) -> frozenset[int]:
         return frozenset(

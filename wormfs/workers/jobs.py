@@ -22,7 +22,7 @@ from wormfs.core.wording import counted, human_bytes
 from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
-from wormfs.system.worker import Worker
+from wormfs.system.worker import Worker, item
 from wormfs.workers.planners import JobPlan, Planner, Work, plan_round
 from wormfs.workers.repair import Repair
 from wormfs.workers.scrub import Scrub
@@ -65,7 +65,7 @@ class Jobs:
         self._machine = machine
         self._nodes = nodes
         self._repair = repair
-        self._changed = trio.Event()
+        self._workers: list[Worker] = []
         self._tallies: dict[int, JobTally] = {}
         self._paused: set[int] = set()  # numbers of jobs that cannot go on now
         self._scrub = Scrub(machine, nodes, links, repair)
@@ -75,8 +75,8 @@ class Jobs:
         nodes.listen(self._wake)
 
     def _wake(self) -> None:
-        self._changed.set()
-        self._changed = trio.Event()
+        for worker in self._workers:
+            worker.wake()
 
     # For administrators
 
@@ -167,13 +167,10 @@ class Jobs:
     async def run(self) -> None:
         """Do the jobs until cancelled, or until this node is no longer master."""
         await self._repair.rested()
-        try:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._run, _MOVING, "moving-jobs", "drains, converts and rebalances")
-                nursery.start_soon(self._run, SAVING, "saving-jobs", "packs and deduplicates on request")
-                nursery.start_soon(self._run, SCRUBS, "scrub", "verifies chunks")
-        except* NotMasterError as group:
-            log.info("jobs end: %s", group.exceptions[0])
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._run, _MOVING, "moving-jobs", "drains, converts and rebalances")
+            nursery.start_soon(self._run, SAVING, "saving-jobs", "packs and deduplicates on request")
+            nursery.start_soon(self._run, SCRUBS, "scrub", "verifies chunks")
 
     async def _run(self, kinds: Collection[int], name: str, purpose: str) -> None:
         """Do the jobs of these kinds, the most urgent first."""
@@ -183,21 +180,25 @@ class Jobs:
             left_bytes = sum(job.left_bytes for job in jobs)
             return f"{counted(len(jobs), 'job')}, {human_bytes(left_bytes)} left" if jobs else ""
 
+        async def do_all() -> None:
+            self._drop_drains_of_forgotten_disks()
+            for job in sorted(map(self._current, self._machine.jobs()), key=_urgency):
+                if job.kind not in kinds or not job.runs or worker.skips(key := f"job {job.number}"):
+                    continue
+                self._paused.discard(job.number)
+                can_go_on = False
+                with item(key):
+                    can_go_on = await self._do(job)
+                if not can_go_on:
+                    self._paused.add(job.number)
+                if worker.is_woken:
+                    break  # there may be a more urgent one
+
         worker = Worker(name, purpose, log, progress=progress, level=logging.WARNING)
-        while True:
-            changed = self._changed
-            with worker.round():
-                self._drop_drains_of_forgotten_disks()
-                for job in sorted(map(self._current, self._machine.jobs()), key=_urgency):
-                    if job.kind not in kinds or not job.runs:
-                        continue
-                    self._paused.discard(job.number)
-                    if not await self._do(job):
-                        self._paused.add(job.number)
-                    if changed.is_set():
-                        break  # there may be a more urgent one
-            with trio.move_on_after(RETRY_S if self._paused else AGAIN_S):
-                await changed.wait()
+        self._workers.append(worker)
+        await worker.run(do_all, lambda: RETRY_S if self._paused else AGAIN_S, at_once=True)
+        for other in self._workers:  # the mastership has ended
+            other.stop()
 
     async def _do(self, job: Job) -> bool:
         """Work at a job until it is done, or a more urgent one comes. False: it cannot go on now."""

@@ -5,11 +5,10 @@ when somebody asks and something has changed.
 """
 
 import logging
-from contextlib import suppress
+from math import inf
 
 import trio
 
-from wormfs.core.errors import NotMasterError
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import space_pb2
 from wormfs.system.worker import Worker
@@ -40,8 +39,11 @@ class ClusterSavings:
         self._shared = UsageTally()
         self._counted_ns = 0
         self._counted_sequence = -1
-        self._wanted = trio.Event()
-        self._ended = trio.Event()  # set by the next count, and replaced after the pause behind it
+        self._worker = Worker(
+            "savings", "counts the space that shared stripes save", log, level=logging.DEBUG
+        )
+        self._next_count_s = -inf
+        self._ended = trio.Event()  # set by the next count
 
     async def recent(self) -> space_pb2.ClusterSavings:
         """The newest figures. Those of large clusters may be minutes old."""
@@ -50,8 +52,9 @@ class ClusterSavings:
             self._counted_ns = machine.now_ns()
         elif not machine.read(lambda state: state.content.shared_after(0, 1)):
             self._shared, self._counted_ns = UsageTally(), machine.now_ns()
-        elif not self._wanted.is_set():  # else a count runs, or the pause after it
-            self._wanted.set()
+        elif trio.current_time() >= self._next_count_s:  # else a count runs, or the pause after it
+            self._next_count_s = inf
+            self._worker.wake()
             with trio.move_on_after(PATIENCE_S):
                 await self._ended.wait()
         saved, numbers = savings_message(self._shared), machine.keeper.identity.head.numbers
@@ -64,14 +67,15 @@ class ClusterSavings:
 
     async def run(self) -> None:
         """Count when somebody asks, until cancelled."""
-        worker = Worker("savings", "counts the space that shared stripes save", log, level=logging.DEBUG)
-        while True:
-            await self._wanted.wait()
-            began_s, sequence = trio.current_time(), self._machine.sequence
-            with suppress(NotMasterError), worker.round():
-                self._shared = await UsageCount(self._machine).of_shared_stripes()
-                self._counted_ns, self._counted_sequence = self._machine.now_ns(), sequence
+        await self._worker.run(self._count)
+
+    async def _count(self) -> None:
+        began_s, sequence = trio.current_time(), self._machine.sequence
+        try:
+            self._shared = await UsageCount(self._machine).of_shared_stripes()
+            self._counted_ns, self._counted_sequence = self._machine.now_ns(), sequence
+        finally:
+            took_s = trio.current_time() - began_s
+            self._next_count_s = trio.current_time() + (PAUSE * took_s if took_s > QUICK_S else 0.0)
             self._ended.set()
-            if (took_s := trio.current_time() - began_s) > QUICK_S:
-                await trio.sleep(PAUSE * took_s)
-            self._wanted, self._ended = trio.Event(), trio.Event()
+            self._ended = trio.Event()

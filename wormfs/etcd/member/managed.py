@@ -34,6 +34,7 @@ from wormfs.etcd.member.changes import correct_address, promote
 from wormfs.etcd.member.process import EtcdProcess
 from wormfs.etcd.tls import TlsFiles
 from wormfs.settings.node import MetadataConfig
+from wormfs.system.worker import NodeWorker
 
 log = logging.getLogger(__name__)
 
@@ -297,13 +298,19 @@ class ManagedMember:
             await trio.sleep(_HEALTH_POLL_S)
 
     async def _look_after_files(self) -> None:
-        while True:
-            await trio.sleep(_FILES_CHECK_S)
+        async def look() -> None:
             await trio.to_thread.run_sync(etcd_output.bound, self._log_file)
-            try:
-                await trio.to_thread.run_sync(self._certify)
-            except (WormError, OSError) as error:
-                log.error("the etcd member's certificate cannot be renewed: %s", error)
+            await trio.to_thread.run_sync(self._certify)
+
+        worker = NodeWorker(
+            "etcd-files",
+            "renews the etcd member's certificate, and limits its log file",
+            log,
+            level=logging.ERROR,
+            errors=(WormError, OSError),
+            failing="the etcd member's certificate cannot be renewed",
+        )
+        await worker.run(look, _FILES_CHECK_S)
 
     def _certify(self, *, first: bool = False) -> None:
         now = datetime.datetime.now(datetime.UTC)

@@ -24,6 +24,7 @@ from wormfs.rpc.tls import FIRST_BYTE, receive_some
 from wormfs.rpc.v1 import relay_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
 from wormfs.settings.node import NodeConfig
+from wormfs.system.worker import NodeWorker
 
 log = logging.getLogger(__name__)
 
@@ -92,30 +93,38 @@ class Uplinks:
     async def run(self) -> None:
         """Follow the map until cancelled."""
         kept: dict[TcpAddress, trio.CancelScope] = {}
+
+        def follow() -> None:
+            wanted = set(self._relays())
+            for relay in kept.keys() - wanted:
+                kept.pop(relay).cancel()
+            for relay in wanted - kept.keys():
+                kept[relay] = trio.CancelScope()
+                self._nursery.start_soon(self._keep, relay, kept[relay])
+
         async with trio.open_nursery() as self._nursery:
-            while True:
-                wanted = set(self._relays())
-                for relay in kept.keys() - wanted:
-                    kept.pop(relay).cancel()
-                for relay in wanted - kept.keys():
-                    kept[relay] = trio.CancelScope()
-                    self._nursery.start_soon(self._keep, relay, kept[relay])
-                await trio.sleep(_LOOK_EVERY_S)
+            await NodeWorker("uplinks", "follows the list of relays", log).run(
+                follow, _LOOK_EVERY_S, at_once=True
+            )
 
     async def _keep(self, relay: TcpAddress, scope: trio.CancelScope) -> None:
         lost = RepeatFilter()
         pause_s = _PAUSE_MIN_S
+
+        async def attach() -> None:
+            nonlocal pause_s
+            began_s = trio.current_time()
+            try:
+                await self._stay_attached(relay, lost)
+            except (WormError, OSError) as error:
+                if lost.is_news(str(error)):
+                    log.warning("no stream to the relay %s: %s", relay, error)
+            was_long = trio.current_time() - began_s > _PAUSE_MAX_S
+            pause_s = _PAUSE_MIN_S if was_long else min(2 * pause_s, _PAUSE_MAX_S)
+
         with scope:
-            while True:
-                began_s = trio.current_time()
-                try:
-                    await self._stay_attached(relay, lost)
-                except (WormError, OSError) as error:
-                    if lost.is_news(str(error)):
-                        log.warning("no stream to the relay %s: %s", relay, error)
-                was_long = trio.current_time() - began_s > _PAUSE_MAX_S
-                pause_s = _PAUSE_MIN_S if was_long else min(2 * pause_s, _PAUSE_MAX_S)
-                await trio.sleep(pause_s * (0.5 + random.random()))
+            worker = NodeWorker(f"uplink {relay}", "keeps a stream to this relay", log)
+            await worker.run(attach, lambda: pause_s * (0.5 + random.random()), at_once=True)
 
     async def _stay_attached(self, relay: TcpAddress, lost: RepeatFilter) -> None:
         """Raises WormError or OSError when the stream is lost."""

@@ -11,6 +11,7 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.settings.node import MetadataConfig
+from wormfs.system.worker import NodeWorker
 
 FRESH_S = 3.0
 """The last answers are used again for this long."""
@@ -24,7 +25,7 @@ class LogMembers:
 
     def __init__(self, metadata: MetadataConfig) -> None:
         self.metadata = metadata
-        self._wanted = trio.Event()
+        self._worker = NodeWorker("etcd-members", "asks etcd's members for their state", log)
         self._looked = trio.Event()
         self._looked_s = float("-inf")
         self._found = pb.LogMembersReply()
@@ -41,19 +42,21 @@ class LogMembers:
     async def found(self) -> pb.LogMembersReply:
         """The members' state, at most FRESH_S old; an older or empty one when the answers take too long."""
         if trio.current_time() - self._looked_s > FRESH_S:
-            self._wanted.set()
+            self._worker.wake()
             with trio.move_on_after(PATIENCE_S):
                 await self._looked.wait()
         return self._found
 
     async def run(self) -> None:
         """Ask the members whenever `found` needs their state, until cancelled."""
-        while True:
-            await self._wanted.wait()
+        await self._worker.run(self._refresh)
+
+    async def _refresh(self) -> None:
+        if trio.current_time() - self._looked_s > FRESH_S:
             self._found = await self._look()
             self._looked_s = trio.current_time()
-            self._looked.set()
-            self._wanted, self._looked = trio.Event(), trio.Event()
+        self._looked.set()
+        self._looked = trio.Event()
 
     async def _look(self) -> pb.LogMembersReply:
         try:

@@ -18,7 +18,6 @@ import trio
 
 from wormfs.audit.search import AuditQuery
 from wormfs.core.errors import CursorExpiredError, UnavailableError
-from wormfs.core.repeats import RepeatFilter
 from wormfs.metadata.history import past
 from wormfs.metadata.history.feed import LoggedChange
 from wormfs.metadata.history.history import SEARCH_S, Task
@@ -28,6 +27,7 @@ from wormfs.metadata.log import disks
 from wormfs.metadata.log.spare_disks import free_bytes
 from wormfs.metadata.state.files import state_path
 from wormfs.rpc.v1 import audit_pb2
+from wormfs.system.worker import NodeWorker
 
 LOOK_S = 10.0
 WAITING_MAX = 16
@@ -47,18 +47,19 @@ class PastKeeper:
 
     async def run(self) -> None:
         """Condense segments when the log leaves some, until cancelled."""
-        failing = RepeatFilter()
-        while True:
-            try:
-                waiting = await trio.to_thread.run_sync(_waiting, self._keeper().copy_disks())
-                if waiting:
-                    await self._condense(idle=waiting < WAITING_MAX / 2)
-            except (OSError, UnavailableError) as error:
-                if failing.is_news(str(error)):
-                    log.warning("the history of changes is not kept now: %s", error)
-            else:
-                failing.ends()
-            await trio.sleep(LOOK_S)
+        worker = NodeWorker(
+            "history",
+            "condenses old log entries for the audit",
+            log,
+            level=logging.WARNING,
+            errors=(OSError, UnavailableError),
+            failing="the history of changes is not kept now",
+        )
+        await worker.run(self._condense_waiting, LOOK_S, at_once=True)
+
+    async def _condense_waiting(self) -> None:
+        if waiting := await trio.to_thread.run_sync(_waiting, self._keeper().copy_disks()):
+            await self._condense(idle=waiting < WAITING_MAX / 2)
 
     async def _condense(self, *, idle: bool) -> None:
         async with _program(self._task(idle=idle)) as process:

@@ -11,17 +11,16 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import trio
 from cryptography import x509
 
 from wormfs.client.renewal import is_due
 from wormfs.core.errors import ConfigError, WormError
-from wormfs.core.repeats import RepeatFilter
 from wormfs.security.ca import CertificateAuthority, is_issued_by, key_pem, new_key
 from wormfs.security.credentials import Credentials, find_identity, use
 from wormfs.settings.node import AdminConfig, NodeConfig, host_of
 from wormfs.settings.s3 import S3Config
 from wormfs.system.durable import write_file
+from wormfs.system.worker import NodeWorker
 
 _LOOK_S = 10.0
 log = logging.getLogger(__name__)
@@ -36,15 +35,15 @@ def use_node_identity(config: NodeConfig) -> Credentials | None:
 
 async def keep_refreshing(refresh: Callable[[], object]) -> None:
     """Call a function that reads certificates every few seconds, and log its errors; until cancelled."""
-    failing = RepeatFilter()
-    while True:
-        await trio.sleep(_LOOK_S)
-        try:
-            refresh()
-            failing.ends()
-        except (WormError, OSError) as error:
-            if failing.is_news(str(error)):
-                log.warning("%s", error)
+    worker = NodeWorker(
+        "certificate",
+        "reads renewed certificates",
+        log,
+        level=logging.WARNING,
+        errors=(WormError, OSError),
+        failing="the certificate is not read again",
+    )
+    await worker.run(refresh, _LOOK_S)
 
 
 class WebCertificate:

@@ -27,8 +27,10 @@ async def keep_s3_running(config: NodeConfig, figures: S3Figures) -> None:
     await _wait_for_port(config.s3.listen, figures)
     log.info("S3 is served at %s", config.s3_endpoint)
     async with trio.open_nursery() as nursery:
-        for _ in range(config.s3.process_count):
-            nursery.start_soon(keep_running, "an S3 process", lambda: _run_once(config, figures))
+        for number in range(config.s3.process_count):
+            nursery.start_soon(
+                keep_running, "an S3 process", lambda: _run_once(config, figures), f"s3-process {number + 1}"
+            )
 
 
 async def _wait_for_port(address: str, figures: S3Figures) -> None:

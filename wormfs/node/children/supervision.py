@@ -18,6 +18,7 @@ import trio
 from wormfs.core.errors import ConfigError
 from wormfs.rpc.sockets import Listener
 from wormfs.settings.node import NodeConfig
+from wormfs.system.worker import NodeWorker
 
 _PAUSE_MIN_S = 0.5
 _PAUSE_MAX_S = 60.0
@@ -36,10 +37,14 @@ async def keep_admin_running(config: NodeConfig) -> None:
         await keep_running("the admin process", run_once)
 
 
-async def keep_running(name: str, run_once: Callable[[], Awaitable[int]]) -> None:
+async def keep_running(
+    name: str, run_once: Callable[[], Awaitable[int]], worker: str = "admin-process"
+) -> None:
     """Run a process again whenever it ends, until cancelled. `run_once` returns its exit code."""
     pause_s = _PAUSE_MIN_S
-    while True:
+
+    async def run() -> None:
+        nonlocal pause_s
         began_s, code = trio.current_time(), 0
         try:
             code = await run_once()
@@ -50,7 +55,8 @@ async def keep_running(name: str, run_once: Callable[[], Awaitable[int]]) -> Non
         was_killed = code in (-signal.SIGKILL, -signal.SIGTERM)  # so the next start will probably work
         pause_s = _PAUSE_MIN_S if lasted or was_killed else min(2 * pause_s, _PAUSE_MAX_S)
         log.warning("%s ended (%s); it starts again in %g s", name, why, pause_s)
-        await trio.sleep(pause_s)
+
+    await NodeWorker(worker, f"starts {name} again when it ends", log).run(run, lambda: pause_s, at_once=True)
 
 
 @asynccontextmanager

@@ -1,5 +1,6 @@
 """The DiskHealth service: a node collects the evidence on its disks, and the master judges it."""
 
+import logging
 import os
 from collections import deque
 from collections.abc import Sequence
@@ -18,6 +19,9 @@ from wormfs.store import disk_history
 from wormfs.store.disk import Disk
 from wormfs.store.layout import HEALTH_NAME
 from wormfs.system.clocks import wall_time_ns
+from wormfs.system.worker import NodeWorker
+
+log = logging.getLogger(__name__)
 
 LOOK_S = 2.0
 PROBES_KEPT = 60
@@ -106,12 +110,15 @@ class DiskRecords:
 
     async def _run(self) -> None:
         watched: set[Disk] = set()
+
+        def watch_new() -> None:
+            for disk in set(self._disks) - watched:  # a task for each: a disk may hang
+                watched.add(disk)
+                nursery.start_soon(self._watch, _Record(disk, self._home))
+
         async with trio.open_nursery() as nursery:
-            while True:
-                for disk in set(self._disks) - watched:  # a task for each: a disk may hang
-                    watched.add(disk)
-                    nursery.start_soon(self._watch, _Record(disk, self._home))
-                await trio.sleep(LOOK_S)
+            worker = NodeWorker("disk-records", "begins a health record for each new disk", log)
+            await worker.run(watch_new, LOOK_S, at_once=True)
 
     async def _watch(self, record: _Record) -> None:
         await trio.to_thread.run_sync(record.history.load, record.files, abandon_on_cancel=True)
@@ -119,23 +126,25 @@ class DiskRecords:
         self._records.append(record)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_smart, record)
-            while True:
-                await record.look()
-                await trio.sleep(min(LOOK_S, self._config.every_s))
+            worker = NodeWorker(f"disk-record {record.disk.path}", "records the disk's errors and speed", log)
+            await worker.run(record.look, min(LOOK_S, self._config.every_s), at_once=True)
 
     async def _watch_smart(self, record: _Record) -> None:
         if not self._config.smartctl:
             record.smart = Smart("`disk_health.smartctl` is empty")
             return
-        while True:
-            await trio.sleep(self._config.every_s)  # not during the node's start
+
+        async def ask() -> None:
             smart = await ask_smartctl(self._config.smartctl, record.drive.device)
             if smart.problem:  # a drive that sleeps, or does not answer, has not become better
                 record.smart = record.smart._replace(problem=smart.problem)
             else:
                 record.smart = smart
                 record.history.note_sectors(wall_time_ns() // DAY_NS, smart.bad_sectors)
-            await trio.sleep(self._config.smart_every_s)
+
+        worker = NodeWorker(f"smart {record.disk.path}", "reads the drive's SMART values", log)
+        # The first round does not fall into the node's start.
+        await worker.run(ask, self._config.every_s, rest_s=self._config.smart_every_s)
 
     async def _exchange(
         self, _: RequestContext, request: pb.DiskRecordsRequest, __: DataBuffer | None

@@ -8,7 +8,6 @@ import logging
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import NoReturn
 
 import trio
 
@@ -22,6 +21,7 @@ from wormfs.store.disk import Disk, DiskIdentity, forget_cluster, read_identity
 from wormfs.store.mounting import is_mount_point, refuse_unmounted
 from wormfs.system.retry import retry
 from wormfs.system.service_manager import tell_status
+from wormfs.system.worker import NodeWorker, item
 
 WAIT_S = 30.0
 """How long a node with recorded disks waits for them at its start. Then systemd starts it again."""
@@ -147,23 +147,31 @@ class NodeDisks:
                 f"mount them, or, if they are lost for good, {FORGET}"
             )
 
-    async def watch(self, store: Callable[[], ChunkStore | None]) -> NoReturn:
+    async def watch(self, store: Callable[[], ChunkStore | None]) -> None:
         """Record the disks, and open those that are mounted later, until cancelled.
 
         The node's role registers a new disk, which gives the disk its number. Then `store` serves it.
         """
-        while True:
+
+        async def look() -> None:
+            if worker.round_count:
+                with item("late disks"):
+                    await trio.to_thread.run_sync(self.open_late, abandon_on_cancel=True)
             served = store()
             for disk in self.disks:
-                if disk.number and disk.online:
-                    await trio.to_thread.run_sync(self._home.note, disk, abandon_on_cancel=True)
-                    self._noted.add(disk.uuid)
-                if disk.number and served is not None and not served.serves(disk.number):
-                    served.add_disk(disk)
-                    log.info("disk %d (%s) is served", disk.number, disk.path)
-            unsettled = any(disk.uuid not in self._noted for disk in self.disks)
-            await trio.sleep(SOON_S if unsettled else LOOK_S)
-            await trio.to_thread.run_sync(self.open_late, abandon_on_cancel=True)
+                with item(disk.path):
+                    if disk.number and disk.online:
+                        await trio.to_thread.run_sync(self._home.note, disk, abandon_on_cancel=True)
+                        self._noted.add(disk.uuid)
+                    if disk.number and served is not None and not served.serves(disk.number):
+                        served.add_disk(disk)
+                        log.info("disk %d (%s) is served", disk.number, disk.path)
+
+        def pause_s() -> float:
+            return SOON_S if any(disk.uuid not in self._noted for disk in self.disks) else LOOK_S
+
+        worker = NodeWorker("new-disks", "opens disks that are mounted late", log, level=logging.WARNING)
+        await worker.run(look, pause_s, at_once=True)
 
     def open_late(self) -> None:
         """Open the disks that were mounted since the last look; `missing` says why others are not in use."""

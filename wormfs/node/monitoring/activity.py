@@ -1,10 +1,10 @@
 """Collects the counters of all nodes and mounts. Mounts send theirs to the master when they renew leases."""
 
+import logging
 import math
 import re
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import NoReturn
 
 import trio
 from google.protobuf.message import DecodeError
@@ -16,6 +16,9 @@ from wormfs.node.monitoring.neighbours import Neighbours
 from wormfs.node.monitoring.shared_ledger import SharedLedger
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import monitoring_pb2 as pb
+from wormfs.system.worker import NodeWorker
+
+log = logging.getLogger(__name__)
 
 ASK_S = 1.0
 FRESH_S = 0.3
@@ -62,11 +65,10 @@ class PastActivity:
     def __init__(self) -> None:
         self._samples: dict[tuple[str, str], deque[pb.ActivitySample]] = {}
 
-    async def run(self, sample: Callable[[], pb.ActivityReply]) -> NoReturn:
+    async def run(self, sample: Callable[[], pb.ActivityReply]) -> None:
         """Take samples until cancelled."""
-        while True:
-            self.add(sample())
-            await trio.sleep(PAST_STEP_S)
+        worker = NodeWorker("activity", "samples the node's rates", log)
+        await worker.run(lambda: self.add(sample()), PAST_STEP_S, at_once=True)
 
     def add(self, reply: pb.ActivityReply) -> None:
         """Keep the sums of a sample. A process that is gone is forgotten."""

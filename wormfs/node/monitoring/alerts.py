@@ -6,15 +6,14 @@ all nodes, and does the work itself if none of them has run longer.
 """
 
 import logging
+import sqlite3
 from contextlib import suppress
-from typing import NoReturn
 
 import trio
 
 from wormfs.client.master.no_master import explain_no_master
 from wormfs.core.alert_names import ALERT_NAMES
 from wormfs.core.errors import InvalidError, WormError
-from wormfs.core.repeats import RepeatFilter
 from wormfs.node.monitoring import conditions
 from wormfs.node.monitoring.forecast import sample_of
 from wormfs.node.monitoring.ledger import (
@@ -35,6 +34,7 @@ from wormfs.rpc.v1 import cluster_pb2
 from wormfs.rpc.v1 import monitoring_pb2 as pb
 from wormfs.settings.alerts import AlertsConfig
 from wormfs.system.clocks import wall_time_ns
+from wormfs.system.worker import NodeWorker
 
 log = logging.getLogger(__name__)
 
@@ -55,19 +55,23 @@ class Alerts:
         self._busy: set[str] = set()  # receivers with a message under way, or in the pause after a failure
         self._failures: dict[str, int] = {}  # in a row, by receiver
 
-    async def run(self) -> NoReturn:
+    async def run(self) -> None:
         """Do a round in each interval, until cancelled."""
-        bugs, interval_s = RepeatFilter(), self._config.interval_s
-        while True:
-            await trio.sleep(interval_s)
-            try:
-                if trio.current_time() - self._shared.senior_heard_s > SILENT_ROUNDS * interval_s:
-                    await self._round()
-                else:
-                    self._judge = Judge(self._config.after_s)
-            except Exception as error:  # files are served on
-                if bugs.is_news(repr(error)):
-                    log.exception("alerts are not checked: a bug in WormFS")
+        worker = NodeWorker(
+            "alerts",
+            "checks and sends alerts",
+            log,
+            level=logging.WARNING,
+            errors=(WormError, sqlite3.Error),
+            failing="alerts are not checked",
+        )
+        await worker.run(self._take_turn, self._config.interval_s, backoff_max_s=self._config.interval_s)
+
+    async def _take_turn(self) -> None:
+        if trio.current_time() - self._shared.senior_heard_s > SILENT_ROUNDS * self._config.interval_s:
+            await self._round()
+        else:
+            self._judge = Judge(self._config.after_s)
 
     async def _round(self) -> None:
         shared, config = self._shared, self._config

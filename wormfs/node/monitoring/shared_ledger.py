@@ -4,14 +4,12 @@ import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import NoReturn
 
 import trio
 from google.protobuf.message import DecodeError
 
 from wormfs.client.master.search import trusted_nodes
 from wormfs.core.errors import WormError, WrongClusterError
-from wormfs.core.repeats import RepeatFilter
 from wormfs.node.monitoring.ledger import STALE_NS, merged, with_result
 from wormfs.node.monitoring.neighbours import Neighbours
 from wormfs.rpc import methods as m
@@ -20,7 +18,9 @@ from wormfs.rpc.v1.monitoring_pb2 import BackupRecord, Ledger, LedgerCopy, Recei
 from wormfs.security.credentials import own
 from wormfs.system.clocks import wall_time_ns
 from wormfs.system.durable import write_file
+from wormfs.system.worker import NodeWorker
 
+_RETRY_S = 60.0
 log = logging.getLogger(__name__)
 
 EXCHANGE_S = 3.0
@@ -43,7 +43,15 @@ class SharedLedger:
         self._file = file
         self._cluster_id = cluster_id
         self._started_ns = wall_time_ns()
-        self._changed = trio.Event()
+        self._saver = NodeWorker(
+            "alert-ledger",
+            "saves the state of alerts",
+            log,
+            level=logging.WARNING,
+            errors=(OSError,),
+            failing=f"{self._file} cannot be written",
+        )
+        self._file_content = b""
         self._saved = trio.Event()
         self.ledger = Ledger()
         self.is_exchanged = False
@@ -61,27 +69,21 @@ class SharedLedger:
         except (OSError, DecodeError) as error:
             log.warning("%s cannot be read, so alerts may be sent again: %s", self._file, error)
 
-    async def keep_saved(self) -> NoReturn:
+    async def keep_saved(self) -> None:
         """Write the file after each change, until cancelled. A disk that hangs holds up no alert."""
-        saved, trouble = b"", RepeatFilter()
-        while True:
-            await self._changed.wait()
-            self._changed = trio.Event()
-            tried, self._saved = self._saved, trio.Event()
+        await self._saver.run(self._save, _RETRY_S)
+
+    async def _save(self) -> None:
+        tried, self._saved = self._saved, trio.Event()
+        try:
             kept = Ledger()
             kept.CopyFrom(self.ledger)
             kept.checked_ns -= kept.checked_ns % (STALE_NS // 4)  # a check alone is not worth a write
             content = kept.SerializeToString()
-            if self._file is None or content == saved:
-                tried.set()
-                continue
-            try:
+            if self._file is not None and content != self._file_content:
                 await trio.to_thread.run_sync(_write, self._file, content, abandon_on_cancel=True)
-                saved = content
-                trouble.ends()
-            except OSError as error:
-                if trouble.is_news(str(error)):
-                    log.warning("%s cannot be written: %s", self._file, error.strerror)
+                self._file_content = content
+        finally:
             tried.set()
 
     @property
@@ -94,7 +96,7 @@ class SharedLedger:
         """Replace the record of the newest backup."""
         self.ledger.backup_ns = record.taken_ns
         self.ledger.backup.CopyFrom(record)
-        self._changed.set()
+        self._saver.wake()
 
     async def flush(self) -> None:
         """Exchange copies with all nodes, and wait some seconds at most until the file is written."""
@@ -129,7 +131,7 @@ class SharedLedger:
             self.senior_heard_s = trio.current_time()
         if other.ledger != self.ledger:
             self.ledger = merged(self.ledger, other.ledger, wall_time_ns())
-            self._changed.set()
+            self._saver.wake()
 
     async def find_nodes(self) -> cluster_pb2.ClusterMap | None:
         """Learn the nodes from this node's map, which is returned. Without a map the known nodes stay."""
@@ -146,7 +148,7 @@ class SharedLedger:
 
     async def exchange(self) -> list[LedgerCopy]:
         """Exchange copies with all nodes. Returns the copies of this node and of those that answered."""
-        self._changed.set()
+        self._saver.wake()
         await self.find_nodes()
         neighbours, copies = self._neighbours, [self.own_copy()]
         replies = await neighbours.call_all(

@@ -7,9 +7,6 @@ CA.
 
 import logging
 from collections.abc import Callable
-from typing import NoReturn
-
-import trio
 
 from wormfs.core.errors import WormError
 from wormfs.etcd.client import EtcdClient
@@ -19,6 +16,7 @@ from wormfs.etcd.member.turns import restart_in_turn
 from wormfs.etcd.tls import files_of, plain_mark
 from wormfs.security.credentials import own
 from wormfs.settings.node import NodeConfig
+from wormfs.system.worker import NodeWorker
 
 _PAUSE_S = 3.0
 log = logging.getLogger(__name__)
@@ -26,28 +24,30 @@ log = logging.getLogger(__name__)
 
 async def keep_etcd_trust(
     config: NodeConfig, client: EtcdClient, member: ManagedMember | None, enforced: Callable[[], bool]
-) -> NoReturn:
+) -> None:
     """Do so until cancelled. `client`: the node's own. `enforced`: whether everybody needs an identity."""
     had_identity = own() is not None
-    while True:
-        await trio.sleep(_PAUSE_S)
+
+    async def look() -> None:
+        nonlocal had_identity
         credentials = own()
         if credentials is None or config.metadata.ca_file is not None or config.metadata.plain:
-            continue
+            return
         if not had_identity:  # it came while the node ran
             client.use_tls(files_of(config.metadata))
             had_identity = True
         mark = plain_mark(credentials.folder)
-        try:
-            if mark.exists():
-                if not enforced():
-                    continue
-                if member is not None and member.is_plain:
-                    await restart_in_turn(config.metadata, config.cluster.name, member, with_tls=True)
-                elif not any(map(is_plain, await member_states(config.metadata))):
-                    mark.unlink(missing_ok=True)
-                    log.info("all etcd members talk TLS")
-            elif member is not None and member.is_outdated:
-                await restart_in_turn(config.metadata, config.cluster.name, member)
-        except (WormError, OSError) as error:
-            log.debug("etcd's members stay as they are for now: %s", error)
+        if mark.exists():
+            if not enforced():
+                return
+            if member is not None and member.is_plain:
+                await restart_in_turn(config.metadata, config.cluster.name, member, with_tls=True)
+            elif not any(map(is_plain, await member_states(config.metadata))):
+                mark.unlink(missing_ok=True)
+                log.info("all etcd members talk TLS")
+        elif member is not None and member.is_outdated:
+            await restart_in_turn(config.metadata, config.cluster.name, member)
+
+    purpose = "restarts the etcd member when its trust changes"
+    worker = NodeWorker("etcd-trust", purpose, log, level=logging.DEBUG, errors=(WormError, OSError))
+    await worker.run(look, _PAUSE_S)

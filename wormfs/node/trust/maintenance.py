@@ -6,7 +6,6 @@ import random
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import chain
-from typing import NoReturn
 
 import trio
 
@@ -15,7 +14,6 @@ from wormfs.client.master.search import trusted_nodes, usable_addresses
 from wormfs.client.renewal import CHECK_S, TIMEOUT_S, is_due, renew
 from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import UnavailableError, WormError
-from wormfs.core.repeats import RepeatFilter
 from wormfs.node.trust.file_records import note_certificate
 from wormfs.node.trust.joining import enrollment_addresses
 from wormfs.node.trust.lost_ca import is_newer_than
@@ -27,6 +25,7 @@ from wormfs.security.ca import CertificateAuthority, fingerprint, is_issued_by, 
 from wormfs.security.credentials import Credentials, own
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import NodeConfig
+from wormfs.system.worker import NodeWorker
 
 _PAUSE_S = 1.0
 _RETRY_S = 5.0
@@ -62,30 +61,32 @@ class IdentityMaintenance:
                 waiting.note_failure(str(error))
             await trio.sleep(_PAUSE_S * (0.5 + random.random()))
 
-    async def run(self, trusted: Callable[[], str]) -> NoReturn:
+    async def run(self, trusted: Callable[[], str]) -> None:
         """Renew what is due, until cancelled. `trusted`: the CAs of the node's access table."""
-        failing = RepeatFilter()
         was_valid = True
         handled, until = "", trio.current_time() + CHECK_S * random.random()
-        while True:
-            await trio.sleep(_LOOK_S)
+
+        async def look() -> None:
+            nonlocal was_valid, handled, until
             credentials, wanted = own(), trusted()
             if credentials is None:
-                continue
+                return
             is_valid = _is_valid(credentials)
             has_jumped, was_valid = was_valid and not is_valid, is_valid  # the clock, most likely
-            if wanted == handled and trio.current_time() < until and not has_jumped:
-                continue
-            handled, pause_s = wanted, CHECK_S
-            try:
+            if worker.problem or wanted != handled or trio.current_time() >= until or has_jumped:
                 await self._mend(credentials, wanted)
-                failing.ends()
                 was_valid = _is_valid(credentials)
-            except (WormError, OSError) as error:
-                pause_s = _RETRY_S
-                if failing.is_news(str(error)):
-                    log.warning("the identity of this node cannot be renewed now: %s", error)
-            until = trio.current_time() + pause_s * (0.5 + random.random())
+                handled, until = wanted, trio.current_time() + CHECK_S * (0.5 + random.random())
+
+        worker = NodeWorker(
+            "identity",
+            "renews the node's certificate",
+            log,
+            level=logging.WARNING,
+            errors=(WormError, OSError),
+            failing="the identity of this node cannot be renewed now",
+        )
+        await worker.run(look, lambda: _RETRY_S * (0.5 + random.random()) if worker.problem else _LOOK_S)
 
     def _needs_help(self, credentials: Credentials) -> bool:
         """Whether the node cannot serve: its certificate has expired, or its etcd member cannot get one."""

@@ -4,7 +4,6 @@ import datetime
 import logging
 import random
 from collections.abc import Sequence
-from typing import NoReturn
 
 import trio
 
@@ -13,7 +12,6 @@ from wormfs.client.options import ClientOptions
 from wormfs.client.tls_migration import CHECK_S, get_identity
 from wormfs.core.auth.identities import Identity, Kind, proper_name
 from wormfs.core.errors import ConfigError, UnavailableError, WormError
-from wormfs.core.repeats import RepeatFilter
 from wormfs.etcd.tls import note_plain_etcd
 from wormfs.node.trust.file_records import note_certificate
 from wormfs.node.trust.first_start import note_formed
@@ -24,6 +22,7 @@ from wormfs.security.ca import CertificateAuthority
 from wormfs.security.credentials import note_open, own, use
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import NodeConfig
+from wormfs.system.worker import NodeWorker
 
 _CA_S = 10.0
 log = logging.getLogger(__name__)
@@ -85,20 +84,24 @@ async def _join(config: NodeConfig, seeds: Sequence[str]) -> None:
         raise failure
 
 
-async def follow_closing(config: NodeConfig, access: AccessCopy, seeds: Sequence[str]) -> NoReturn:
+async def follow_closing(config: NodeConfig, access: AccessCopy, seeds: Sequence[str]) -> None:
     """Get an identity when the access table says so. `seeds`: addresses of nodes."""
-    failed = RepeatFilter()
-    while True:
-        await trio.sleep(CHECK_S * (0.5 + random.random()))
+
+    async def look() -> None:
         if not access.table.closing:
-            continue
-        try:
-            if own() is None:
-                await _join(config, seeds)
-            with trio.move_on_after(_CA_S):
-                await IdentityMaintenance(config).wait_usable()
-        except (WormError, OSError) as error:
-            if failed.is_news(str(error)):
-                log.warning("this node gets no identity before the cluster is closed: %s", error)
-        else:
-            renew_plain_connections()
+            return
+        if own() is None:
+            await _join(config, seeds)
+        with trio.move_on_after(_CA_S):
+            await IdentityMaintenance(config).wait_usable()
+        renew_plain_connections()
+
+    worker = NodeWorker(
+        "tls-migration",
+        "gets an identity when the cluster turns TLS on",
+        log,
+        level=logging.WARNING,
+        errors=(WormError, OSError),
+        failing="this node gets no identity before the cluster is closed",
+    )
+    await worker.run(look, lambda: CHECK_S * (0.5 + random.random()))
