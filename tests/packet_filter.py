@@ -20,7 +20,7 @@ _IPV4 = 0x0800
 _TCP = 6
 
 # Instructions (linux/filter.h) and verdicts (linux/pkt_cls.h).
-_LOAD_WORD, _LOAD_HALF, _LOAD_BYTE = 0x20, 0x28, 0x30
+_LOAD_WORD, _LOAD_HALF, _LOAD_BYTE, _LOAD_LENGTH = 0x20, 0x28, 0x30, 0x80
 _JUMP_EQUAL, _JUMP_LESS_NOT, _RETURN = 0x15, 0x35, 0x06
 _RANDOM_AT = 0xFFFFF000 + 56  # SKF_AD_OFF + SKF_AD_RANDOM
 _PASS, _DROP = 0, 2
@@ -31,13 +31,14 @@ _SKIP = -1  # a jump behind the rule, whose length is not known yet
 class Drop:
     """Packets to lose: `share` of those that go this way, to or from `peer`, with this TCP `port` at an end.
 
-    Without `peer` and `port` it is everything, ARP too.
+    Without `peer` and `port` it is everything, ARP too. `longer_than`: only frames of more bytes.
     """
 
     way: Way
     peer: str = ""
     port: int = 0
     share: float = 1.0
+    longer_than: int = 0
 
 
 _Instruction = tuple[int, int, int, int]
@@ -69,6 +70,8 @@ def _rule(drop: Drop) -> Sequence[_Instruction]:
             (_LOAD_HALF, 0, 0, goal_at),
             (_JUMP_EQUAL, 0, _SKIP, drop.port),
         ]
+    if drop.longer_than:
+        code += [(_LOAD_LENGTH, 0, 0, 0), (_JUMP_LESS_NOT, 0, _SKIP, drop.longer_than + 1)]
     if drop.share < 1:
         code += [(_LOAD_WORD, 0, 0, _RANDOM_AT), (_JUMP_LESS_NOT, _SKIP, 0, int(drop.share * 2**32))]
     code.append((_RETURN, 0, 0, _DROP))

@@ -14,7 +14,7 @@ import tempfile
 from pathlib import Path
 
 from tests.leftovers import TOKEN_VARIABLE, run_folder
-from tests.storm.cluster import storm_cluster
+from tests.storm.cluster import StormCluster, running
 from tests.storm.etcd_alarm import shrink_quota
 from tests.storm.model import BrokenPromiseError
 from tests.storm.storm import Storm
@@ -48,7 +48,7 @@ def main() -> int:
     if options.alarm_every:
         shrink_quota(folder / "bin")
     try:
-        with storm_cluster(folder / "c", f"{prefix}-storm") as cluster:
+        with running(StormCluster(folder / "c", f"{prefix}-storm")) as cluster:
             storm = Storm(cluster, options.seed, folder / "faults.log", options.alarm_every)
             figures = storm.run(options.faults)
     except BrokenPromiseError as error:

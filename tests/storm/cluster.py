@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from itertools import chain
 from pathlib import Path
+from typing import TypeVar
 
 import yaml
 
@@ -31,6 +32,7 @@ CHUNK_SIZE_BYTES = 64 << 10
 _IMPATIENT = {"repair_after": "2s", "fold_after": "5s", "dedup_after": "3s", "pack_after": "8s"}
 _MOUNT_OPTIONS = {"local_reads": False, "cache": "8MiB", "overlay_min": "64KiB"}
 _DIALS = struct.Struct("qqq")  # dials.c
+_Cluster = TypeVar("_Cluster", bound="BridgedCluster")
 
 
 class _DialledHosts(NetHosts):
@@ -55,8 +57,41 @@ class _DialledHosts(NetHosts):
         return (*super().within(host), *(() if host == BRIDGE else preload))
 
 
-class StormCluster(NetCluster):
-    """Commands and calls come from the bridge, which no fault touches."""
+class BridgedCluster(NetCluster):
+    """Commands and calls come from the bridge, which no fault touches. See `running`."""
+
+    def loop_disks(self) -> Iterable[LoopDisk]:
+        """Their images are in the folder `images`."""
+        raise NotImplementedError
+
+    def command(self, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
+        """A `wormfs` command with all rights."""
+        return harness.run(*arguments, "--cluster", self.addresses, timeout_s=300)
+
+    def client(self, node: int) -> GrpcClient:
+        """A channel to a node, with all rights."""
+        return GrpcClient(f"{self._address(node)}:{GRPC_PORT}", Credentials(self.identity("admin")))
+
+    def status(self, node: int = 1) -> cluster_pb2.StatusReply:
+        """Raises WormError while there is no master, or this node is down."""
+        with self.client(node) as client:
+            return client.call(methods.CLUSTER_GET_STATUS, cluster_pb2.GetStatusRequest(), timeout_s=10)
+
+    def exit_code(self, node: int) -> int | None:
+        """None while the node runs."""
+        return self._processes[node].poll()
+
+    def logs(self) -> list[Path]:
+        return sorted([*self.folder.glob("node-*/log"), *self.folder.glob("*.log")])
+
+    def _identify(self) -> None:
+        super()._identify()
+        self.identity("admin").parent.mkdir()
+        tool("cp", "-a", self.identity("node-1"), self.identity("admin"))  # node 1 may renew its own
+
+
+class StormCluster(BridgedCluster):
+    """Each node has one disk."""
 
     hosts: _DialledHosts
 
@@ -67,22 +102,12 @@ class StormCluster(NetCluster):
             node: LoopDisk(folder / "images" / str(node), folder / f"node-{node}" / "disk") for node in NODES
         }
 
+    def loop_disks(self) -> Iterable[LoopDisk]:
+        return self.disks.values()
+
     def mount_all(self) -> list[Path]:
         """Mount it on each client."""
         return [self.mount(client, "mnt", **_MOUNT_OPTIONS) for client in self.clients]
-
-    def command(self, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
-        """A `wormfs` command with all rights."""
-        return harness.run(*arguments, "--cluster", self.addresses, timeout_s=300)
-
-    def client(self, node: int) -> GrpcClient:
-        """A channel to a node, with all rights."""
-        return GrpcClient(f"{self._address(node)}:{GRPC_PORT}", Credentials(self.identity("admin")))
-
-    def status(self) -> cluster_pb2.StatusReply:
-        """Raises WormError while there is no master, or node 1 is down."""
-        with self.client(1) as client:
-            return client.call(methods.CLUSTER_GET_STATUS, cluster_pb2.GetStatusRequest(), timeout_s=10)
 
     def stripes_of(self, paths: Iterable[str], master: int) -> set[int]:
         """The ids of the stripes that these files have now; a file that cannot be asked for is left out."""
@@ -118,10 +143,6 @@ class StormCluster(NetCluster):
             return error.message
         return "taken"
 
-    def exit_code(self, node: int) -> int | None:
-        """None while the node runs."""
-        return self._processes[node].poll()
-
     def set_clock(self, host: str, offset_s: int) -> None:
         """The host's wall clock is so far ahead of the true time."""
         self._dial(host, 0, offset_s)
@@ -135,17 +156,9 @@ class StormCluster(NetCluster):
         """Undo `isolate`."""
         self._lose(f"node-{node}", [])
 
-    def logs(self) -> list[Path]:
-        return sorted([*self.folder.glob("node-*/log"), *self.folder.glob("*.log")])
-
     def _dial(self, host: str, place: int, value: int) -> None:
         with self.hosts.dials(host).open("r+b", buffering=0) as dials:
             os.pwrite(dials.fileno(), struct.pack("q", value), 8 * place)
-
-    def _identify(self) -> None:
-        super()._identify()
-        self.identity("admin").parent.mkdir()
-        tool("cp", "-a", self.identity("node-1"), self.identity("admin"))  # node 1 may renew its own
 
     def _configure(self, number: int) -> None:
         super()._configure(number)
@@ -160,15 +173,15 @@ class StormCluster(NetCluster):
 
 
 @contextmanager
-def storm_cluster(folder: Path, prefix: str) -> Iterator[StormCluster]:
-    """A running cluster. Moves this process into the bridge's network, and into a mount table of its own.
+def running(cluster: _Cluster) -> Iterator[_Cluster]:
+    """Run a cluster. Moves this process into the bridge's network, and into a mount table of its own.
 
-    The disks end with the mount table; the logs stay in `folder`.
+    The disks end with the mount table; the logs stay in the cluster's folder.
     """
+    folder = cluster.folder
     own_namespaces.enter()
     (folder / "images").mkdir()
     tool("mount", "-t", "tmpfs", "images", folder / "images")
-    cluster = StormCluster(folder, prefix)
     try:
         cluster.up()
         with Path("/run/netns", cluster.hosts.name(BRIDGE)).open("rb") as network:
@@ -182,5 +195,5 @@ def storm_cluster(folder: Path, prefix: str) -> Iterator[StormCluster]:
         except (AssertionError, subprocess.SubprocessError) as error:  # it must not hide the storm's verdict
             print(f"storm: the cluster did not end cleanly: {error}", file=sys.stderr)
         harness.FORKED.close()
-        for path in (*(disk.path for disk in cluster.disks.values()), folder / "images"):
+        for path in (*(disk.path for disk in cluster.loop_disks()), folder / "images"):
             subprocess.run(["umount", "--lazy", path], check=False, capture_output=True, timeout=60)

@@ -1,4 +1,4 @@
-"""A real disk for each node: ext4 on a loop device, which can be filled, wiped, and lose its power."""
+"""A real disk: ext4 on a loop device, which can be filled, slowed, frozen, or lose its power."""
 
 import errno
 import fcntl
@@ -6,12 +6,14 @@ import os
 import shutil
 import struct
 import subprocess
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 
 SIZE_BYTES = 512 << 20
 _SHUTDOWN, _WITHOUT_FLUSH = 0x8004587D, 2  # EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
 _TOOL_S = 120
+_THROTTLES = Path("/sys/fs/cgroup/blkio")
 
 
 def tool(*command: str | Path) -> None:
@@ -24,7 +26,8 @@ def tool(*command: str | Path) -> None:
 class LoopDisk:
     """The file system of the file `image`, mounted at `path`."""
 
-    def __init__(self, image: Path, path: Path) -> None:
+    def __init__(self, image: Path, path: Path, size_bytes: int = SIZE_BYTES) -> None:
+        self._size_bytes = size_bytes
         self.path = path
         self._image = image
         self._filler = -1
@@ -33,7 +36,7 @@ class LoopDisk:
         """Mount a new, empty file system."""
         self._image.unlink(missing_ok=True)
         with self._image.open("wb") as image:
-            image.truncate(SIZE_BYTES)
+            image.truncate(self._size_bytes)
         tool("mkfs.ext4", "-q", "-m0", "-b4096", "-N8192", "-Elazy_journal_init,nodiscard", self._image)
         self.mount()
 
@@ -52,6 +55,39 @@ class LoopDisk:
         finally:
             os.close(descriptor)
 
+    @contextmanager
+    def frozen(self) -> Iterator[None]:
+        """Every call that would change the file system waits, also a write into the page cache."""
+        try:
+            tool("fsfreeze", "--freeze", self.path)
+            yield
+        finally:
+            tool("fsfreeze", "--unfreeze", self.path)
+
+    def paused(self) -> AbstractContextManager[None]:
+        """The device completes no read and no write. The page cache still works."""
+        return self._throttled("bps", 2)
+
+    def slowed(self, operations_s: int) -> AbstractContextManager[None]:
+        """The device does so many reads, and so many writes, each second."""
+        return self._throttled("iops", operations_s)
+
+    @contextmanager
+    def _throttled(self, unit: str, limit: int) -> Iterator[None]:
+        assert _THROTTLES.is_dir(), f"a slow disk needs the blkio controller of cgroup v1 at {_THROTTLES}"
+        device = self.path.stat().st_dev
+
+        def set_limit(value: int) -> None:
+            for way in ("read", "write"):
+                rule = f"{os.major(device)}:{os.minor(device)} {value}"
+                (_THROTTLES / f"blkio.throttle.{way}_{unit}_device").write_text(rule, encoding="ascii")
+
+        try:
+            set_limit(limit)
+            yield
+        finally:
+            set_limit(0)
+
     def wipe(self) -> None:
         """Delete all files. The node may make new ones meanwhile."""
         for entry in list(self.path.iterdir()):
@@ -63,7 +99,7 @@ class LoopDisk:
     def fill(self, leave_bytes: int = 0) -> None:
         """Take every free block but `leave_bytes`, with a file that has no name."""
         self._filler = os.open(self.path, os.O_TMPFILE | os.O_WRONLY)
-        step_bytes = SIZE_BYTES
+        step_bytes = self._size_bytes
         while step_bytes >= 4096:
             try:
                 os.posix_fallocate(self._filler, os.fstat(self._filler).st_size, step_bytes)

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Callable
 
-from tests.storm.cluster import StormCluster
+from tests.storm.cluster import BridgedCluster, StormCluster
 from tests.storm.damage import Damage
 from tests.storm.model import BrokenPromiseError
 from tests.storm.plan import NODES
@@ -17,11 +17,11 @@ _SCRUB_AGAIN_S = 3.0
 _CALL_S = 20.0
 
 
-def wait_for(cluster: StormCluster, lacking: Callable[[], str]) -> None:
+def wait_for(cluster: BridgedCluster, lacking: Callable[[], str]) -> None:
     """Wait until `lacking` returns nothing. Raises BrokenPromiseError, also if a node has ended."""
     until_s = time.monotonic() + PATIENCE_S
     while True:
-        for node in NODES:
+        for node in cluster.nodes:
             if (code := cluster.exit_code(node)) is not None:
                 raise BrokenPromiseError(f"node-{node} ended by itself, with exit code {code}")
         try:
@@ -96,7 +96,7 @@ class Healing:
         return ""
 
 
-def check_logs(cluster: StormCluster) -> None:
+def check_logs(cluster: BridgedCluster) -> None:
     """No node and no mount met an exception that it did not expect. Raises BrokenPromiseError."""
     for path in cluster.logs():
         text = path.read_text(encoding="utf-8", errors="replace")
@@ -104,7 +104,7 @@ def check_logs(cluster: StormCluster) -> None:
             raise BrokenPromiseError(f"{path} has a traceback:\n{text[max(0, at - 300) : at + 6000]}")
 
 
-def check_cluster(cluster: StormCluster) -> None:
+def check_cluster(cluster: BridgedCluster) -> None:
     """Garbage goes, chunks and parity are sound, replicas are equal. Raises BrokenPromiseError."""
 
     def garbage() -> str:
