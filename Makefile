@@ -73,6 +73,7 @@ test: setup-browser
 test-all:
 	@scripts/setup.sh --all
 	@$(if $(PYTEST),,WORMFS_TEST_RELEASE=0.3.0 $(MAKE) --no-print-directory test-release)
+	@$(if $(PYTEST),,WORMFS_TEST_RELEASE=0.4.0 $(MAKE) --no-print-directory test-release)
 	@WORMFS_ROUNDS=all $(python) scripts/run_tests.py --limit 21600 -- -n 2 $(workers) $(or $(PYTEST),$(coverage))
 
 check: setup

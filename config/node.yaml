@@ -284,7 +284,7 @@ repair_rate: 256MiB/s
 # Read on the master. When a file has not changed for so long, its overlays (random writes) are compacted into its stripes.
 compact_after: 10m
 # Read on the master. Small files that have not changed for so long are packed into shared stripes; 0s: never.
-# It begins only when the cluster cannot go back to release 0.3.0 any more (docs/use/dedup.md).
+# In an upgraded cluster it may wait for `wormfs upgrade finalize` (docs/use/dedup.md).
 pack_after: 30d
 # Read on the master. Files that lie in the metadata alone are packed after this shorter time, once they add up to 256 KiB;
 # 0s: only after `pack_after`.

@@ -15,6 +15,8 @@ import pytest
 from tests import own_namespaces, process_guard, sampling
 from tests.harness import FORKED, Cluster
 from tests.leftovers import TOKEN_VARIABLE, Leftovers, run_folder, worker_token
+from wormfs.core.events import ClusterFormed
+from wormfs.core.state import Decision
 
 ClusterFactory = Callable[..., Cluster]
 _RUN = pytest.StashKey[Leftovers]()
@@ -172,3 +174,13 @@ def without_packs(monkeypatch):
 def rounds() -> Callable[[int, int], int]:
     """`rounds(sample, whole)` of tests/sampling.py."""
     return sampling.rounds
+
+
+@pytest.fixture
+def formed_by_older_release(monkeypatch):
+    """Clusters that this process forms begin without enabled features, as those of release 0.5.0 did."""
+
+    def form(registry, cluster_id, name, policy):
+        registry._change(lambda _: Decision((ClusterFormed(cluster_id, name, policy),)))
+
+    monkeypatch.setattr("wormfs.metadata.machine.cluster.ClusterRegistry.form", form)

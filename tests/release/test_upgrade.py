@@ -90,20 +90,20 @@ def keep_new_etcd(cluster: Cluster) -> None:
 def test_upgrade_and_downgrade_under_load(engine: str, short_folder: Callable[[], Path]) -> None:
     assert OLD.version != NEW.version, "count the version in pyproject.toml up: see docs/develop/releasing.md"
     size = ("--nodes", "3", "--disks", "2", "--policy", "4+2", "--engine", engine)
-    load = Load()
+    load, changes_etcd = Load(), engine == "etcd" and OLD.version in ("0.3.0", "0.4.0")
     with cluster_in(short_folder()) as cluster:
         OLD.run("wormfs", "dev", "up", "--dir", cluster.folder, *size)
         with load.running(OLD.mount(cluster, "old"), NEW.mount(cluster, "new")):
             load.goes_on()
             with logged_in(cluster, OLD) as client:
                 old_link = client.post("/api/v1/links", json={"path": "/old-0"}).json()["url"]
-            if engine == "etcd":
+            if changes_etcd:
                 begin_upgrade_of_etcd_and_go_back(cluster, load)
             roll(cluster, OLD, NEW, load)
             with logged_in(cluster) as client:  # the way back stays open after the web page was used
                 assert client.post("/api/v1/links", json={"path": "/old-0"}).json()["number"]
                 assert client.get(urlsplit(old_link).path).status_code == 200  # the page has a new port
-            if engine == "etcd":
+            if changes_etcd:
                 keep_new_etcd(cluster)
             roll(cluster, NEW, OLD, load)
         assert master_and_versions(cluster, OLD)[1] == dict.fromkeys((1, 2, 3), OLD.version)
@@ -185,8 +185,10 @@ def test_the_last_release_gains_no_access_by_ignoring_acls(short_folder: Callabl
 
 def test_totals_are_right_after_the_last_release_had_the_state(short_folder: Callable[[], Path]) -> None:
     with cluster_in(short_folder()) as cluster:
-        size = ("--nodes", "1", "--disks", "6", "--no-admin", "--no-s3")
-        NEW.run("wormfs", "dev", "up", "--dir", cluster.folder, *size)
+        size = ("--nodes", "1", "--disks", "6", "--no-admin")
+        OLD.run("wormfs", "dev", "up", "--dir", cluster.folder, *size)
+        cluster.stop(1)
+        NEW.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", "1")
         key = json.loads(NEW.ask(cluster, "s3-key", "create", "--json"))  # it leaves the way back open
         for number, release in enumerate((OLD, NEW, OLD, NEW)):
             cluster.stop(1)
@@ -199,3 +201,31 @@ def test_totals_are_right_after_the_last_release_had_the_state(short_folder: Cal
                 assert (totals["bytes"], totals["files"]) == (size_bytes, number + 1)
                 assert key["access_key"] in NEW.ask(cluster, "s3-key", "list")
                 NEW.ask(cluster, "fsck")
+
+
+@pytest.mark.skipif(OLD.version == "0.3.0", reason="its mounts cannot read packs")
+def test_finalizing_keeps_older_mounts_working_and_refuses_older_nodes(short_folder) -> None:
+    def replace(node, release, codes=(0,)):
+        cluster.stop(node)
+        release.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", str(node), codes=codes)
+
+    with cluster_in(short_folder()) as cluster:
+        size = ("--nodes", "2", "--disks", "1", "--policy", "1+1", "--no-admin")
+        OLD.run("wormfs", "dev", "up", "--dir", cluster.folder, *size)
+        old = OLD.mount(cluster, "old")
+        (old / "note").write_bytes(b"before")
+        for node in (1, 2):  # first the master is old, then only the other node
+            NEW.run("wormfs", "upgrade", "finalize", "--config", cluster.config, codes=(1,))
+            replace(node, NEW)
+            NEW.ask(cluster, "node", "ready", "--wait", "60")
+        assert "`wormfs upgrade finalize`: packs, feature-table" in NEW.ask(cluster, "status")
+        NEW.ask(cluster, "upgrade", "finalize")
+        with (old / "note").open("ab") as file:
+            file.write(b", after")
+        cluster.unmount(old)
+        replace(1, OLD, codes=(1,))
+        assert any("upgrade WormFS" in line for line in cluster.log_tails(40))
+        NEW.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", "1")
+        assert "waiting" not in NEW.ask(cluster, "upgrade", "status")
+        for name, release in (("old", OLD), ("new", NEW)):
+            assert (release.mount(cluster, name) / "note").read_bytes() == b"before, after"

@@ -73,6 +73,7 @@ GROUPS = (
             "dedup": ("dedup", "store equal stripes only once"),
             "disk": ("disk", "show the health of disks; drain, replace and forget disks"),
             "node": ("jobs", "drain a node before it is removed; wait until a node is ready"),
+            "upgrade": ("upgrade", "enable the features of a new release, once all nodes run it"),
             "members": ("members", "list, add, remove and recover etcd's members"),
             "hosts": ("hosts", "show whether hosted nodes keep their chunks, and their reputation"),
             "token": ("token", "let new machines join the cluster"),

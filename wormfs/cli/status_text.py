@@ -80,6 +80,8 @@ def _figures(reply: cluster_pb2.StatusReply, say: Callable[[str, str], None]) ->
     if len(reply.policies) > 1:
         say("policies", "; ".join(map(_policy_text, reply.policies)))
     say("metadata", _metadata_text(reply))
+    if reply.waiting_features:
+        say("upgrade", f"waiting for `wormfs upgrade finalize`: {', '.join(reply.waiting_features)}")
     if reply.s3_gateways:
         say("S3", ", ".join(dict.fromkeys(each.endpoint for each in reply.s3_gateways)))
     if reply.backup_ns:

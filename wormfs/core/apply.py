@@ -313,6 +313,11 @@ def _file_written(state: State, event: ev.FileWritten, at: At, change: ContentCh
     _content_changed(state, change)
 
 
+@_applies(ev.FeaturesEnabled)
+def _features_enabled(state: State, event: ev.FeaturesEnabled, _at: At) -> None:
+    state.features.enable(event.features)
+
+
 @_applies(ev.NewFormatUsed)
 def _new_format_used(state: State, _event: ev.NewFormatUsed, _at: At) -> None:
     state.content.use_new_format()

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from wormfs.core.auth.accounts import Account, Login
 from wormfs.core.auth.rights import ApiKey, Rights
 from wormfs.core.auth.tokens import Certificate, Token
+from wormfs.core.features import Feature
 from wormfs.core.model.bookings import HourItem
 from wormfs.core.model.jobs import Job
 from wormfs.core.model.records import Extent, HostedDay, RangePatches, Span, Stripe
@@ -266,6 +267,13 @@ class FileWritten(ContentEvent):
     size_bytes: int
     mtime_ns: int
     patches: tuple[RangePatches, ...] = ()  # with these, `stripes` is their overlay, and there are no extents
+
+
+@dataclass(frozen=True, slots=True)
+class FeaturesEnabled(Event):
+    """A program that lacks one of these features stops here, and refuses the state after it."""
+
+    features: tuple[Feature, ...]
 
 
 @dataclass(frozen=True, slots=True)

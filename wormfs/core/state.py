@@ -7,6 +7,7 @@ from wormfs.core.auth.accounts import Account, Login
 from wormfs.core.auth.rights import AccessTable, ApiKey, Rights
 from wormfs.core.auth.tokens import Certificate, EnrollmentView, Token
 from wormfs.core.events import Event
+from wormfs.core.features import Feature
 from wormfs.core.model.bookings import Ledger, LedgerView
 from wormfs.core.model.jobs import Job
 from wormfs.core.model.records import (
@@ -596,6 +597,20 @@ class ClusterTable(ClusterView, Protocol):
         """Remove a disk's row."""
 
 
+class FeatureView(Protocol):
+    """The features that the cluster has enabled."""
+
+    def has(self, feature: Feature) -> bool:
+        """Whether the feature is enabled."""
+
+
+class FeatureTable(FeatureView, Protocol):
+    """Features, as `apply` may change them."""
+
+    def enable(self, features: Iterable[Feature]) -> None:
+        """From now on, programs without one of these features refuse the state."""
+
+
 class StateView(Protocol):
     """What `decide` may ask, a part for each subject. Everything applied so far is seen."""
 
@@ -666,6 +681,10 @@ class StateView(Protocol):
     @property
     def quotas(self) -> QuotasView:
         """Limits for directories and users."""
+
+    @property
+    def features(self) -> FeatureView:
+        """What older programs do not know."""
 
     @property
     def ledger(self) -> LedgerView:
@@ -750,6 +769,10 @@ class State(StateView, Protocol):
     @property
     def quotas(self) -> QuotaTable:
         """Limits for directories and users."""
+
+    @property
+    def features(self) -> FeatureTable:
+        """What older programs do not know."""
 
     @property
     def ledger(self) -> Ledger:

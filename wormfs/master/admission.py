@@ -10,6 +10,7 @@ import trio
 
 from wormfs.core.auth.rights import ShareGrant
 from wormfs.core.errors import InvalidError, NotMasterError, SessionExpiredError, UnavailableError
+from wormfs.core.features import ALL_FEATURES, Feature
 from wormfs.core.leases.table import LeaseTable
 from wormfs.master.number_grants import GrantedNumbers
 from wormfs.metadata.machine.machine import Machine
@@ -41,11 +42,7 @@ class Notes:
     )  # for delegated commands, if it has `grants`
     label: str = ""  # for people
     activity: bytes = b""  # of a mount: its last RenewSessionRequest.activity
-    reads_holes: bool = True  # False: a mount of an older program, which ignores holes
-    reads_shared: bool = True  # False: one that looks for the chunks of shared stripes under a wrong name
-    reads_sealed: bool = True  # False: one that takes encrypted bytes for the files' own
-    reads_patches: bool = True  # False: one that would read the old bytes under patches
-    knows_acls: bool = True  # False: one that checks permissions by the mode alone
+    features: frozenset[Feature] = ALL_FEATURES  # that the client knows
     gives_way: bool = False  # it gives up read leases for a session that takes a directory over
     closes: int = 0  # number of the last CloseFiles
     allocated: int = 0  # at least as many stripes as it has allocated and not committed

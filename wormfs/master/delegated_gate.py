@@ -6,15 +6,17 @@ follows the same rules, so only a liar is refused, or a mount whose rights or le
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 
 from wormfs.core.auth.rights import ShareGrant
 from wormfs.core.errors import NoSpaceError, RefusedError, StaleError
+from wormfs.core.features import Feature
 from wormfs.core.limits import BOUND_MESSAGE_MAX_BYTES
 from wormfs.core.namespace.renaming import RENAME_WHITEOUT
 from wormfs.core.placement.policies import policy_below
 from wormfs.master.admission import Notes, SessionAdmission
 from wormfs.master.capabilities import Capabilities
+from wormfs.master.format_gate import FormatGate
 from wormfs.master.share_gate import check_change
 from wormfs.master.unpaid import UnpaidShares
 from wormfs.metadata.machine.machine import Machine, Outcome
@@ -42,13 +44,13 @@ class DelegatedGate:
         admission: SessionAdmission,
         capabilities: Capabilities,
         unpaid: UnpaidShares,
-        is_upgrading: Callable[[], bool],
+        formats: FormatGate,
     ) -> None:
         self._machine = machine
         self._notes = admission.notes
         self._capabilities = capabilities
         self._unpaid = unpaid
-        self._is_upgrading = is_upgrading
+        self._formats = formats
         self._in_shortage: Counter[str] = Counter()  # bytes, by identity
 
     def admit(self, command: metadata_pb2.OwnCommand) -> None:
@@ -62,8 +64,8 @@ class DelegatedGate:
             raise RefusedError("no mount answers such a change by itself")
         if command.made and notes.numbers.operation_of(command.made) != command.operation:
             raise RefusedError(f"inode number {command.made} was not granted for this operation")
-        if command.for_pack and not notes.numbers and self._is_upgrading():
-            raise RefusedError("older nodes know no packs of mounts")
+        if command.for_pack and not notes.numbers:
+            self._formats.require(Feature.DELEGATION, RefusedError)
         self._check_space(notes, command, grows=operation.grows)
 
     def _check_space(self, notes: Notes, command: metadata_pb2.OwnCommand, *, grows: bool) -> None:

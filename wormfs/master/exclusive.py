@@ -1,12 +1,13 @@
 """Grants and recalls exclusive leases (docs/design/delegated-operations.md)."""
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection, Iterable
 from typing import Any
 
 import trio
 
 from wormfs.core.events import Event, FileSealed, NumbersSkipped, RetentionRuleSet
+from wormfs.core.features import Feature
 from wormfs.core.leases.table import LeaseTable
 from wormfs.core.limits import GRANTED_NUMBERS_MAX, NAMES_END, PAGE_ACLS_MAX_BYTES, SMALL_DIRECTORY_MAX
 from wormfs.core.model.records import Inode
@@ -58,7 +59,6 @@ class Exclusive:
         queues: DelegatedQueues,
         formats: FormatGate,
         numbers: NumberGrants,
-        is_upgrading: Callable[[], bool],
     ) -> None:
         self._machine = machine
         self._leases = leases
@@ -71,14 +71,13 @@ class Exclusive:
         self._formats = formats
         self._numbers = numbers
         quotas.recall_exclusive = self.recall_sessions
-        self._is_upgrading = is_upgrading
         self._recalling_all = 0
         machine.gate_events(self._recall_retained)
 
     @property
     def has_credit(self) -> bool:
         """Whether this master, and any next one, can perform further delegated commands."""
-        return not self._machine.keeper.short_of_space and not self._is_upgrading()
+        return not self._machine.keeper.short_of_space and self._formats.allows(Feature.DELEGATION)
 
     async def take(
         self, context: RequestContext, request: metadata_pb2.TakeExclusiveRequest, _: DataBuffer | None
@@ -173,7 +172,9 @@ class Exclusive:
             return
         share = share_of(state, row)
         # A mount that knows no ACLs holds no inode that has one: it would decide by the mode alone.
-        acls_left_bytes = PAGE_ACLS_MAX_BYTES if self._admission.notes[session].knows_acls else 0
+        acls_left_bytes = (
+            PAGE_ACLS_MAX_BYTES if Feature.ACLS in self._admission.notes[session].features else 0
+        )
         if (
             share in self._unpaid.reasons
             or len(row.inline_xattrs) > acls_left_bytes
@@ -208,7 +209,8 @@ class Exclusive:
         reply.policy.CopyFrom(policy_message(state.policies.all[reply.policy_number]))
         reply.share_root = state.shares.all[share].inode if share else 0
         settings = settings_for(state, row)
-        reply.takes_packs = settings.dedup == OFF and self._formats.is_open  # dedup skips packs
+        # Dedup skips packs.
+        reply.takes_packs = settings.dedup == OFF and self._formats.allows(Feature.PACKS)
         reply.compress = settings.compression != OFF
         self._leases.exclusive.grant(session, granted)
 

@@ -1,13 +1,10 @@
-"""Keeps the new format (state/schema.py) away from the programs of release 0.3.0.
-
-Such a node would stop at the first new event. Such a mount would read the old bytes under patches, and
-compressed bytes as data.
-"""
+"""Keeps features (core/features.py) away from the nodes and clients that do not know them."""
 
 from collections.abc import Iterable
 
-from wormfs.core.errors import NotSupportedError
+from wormfs.core.errors import NotSupportedError, WormError
 from wormfs.core.events import Event, InlineXattrsUsed, RetentionEvent
+from wormfs.core.features import Feature, Needs, features_of_release, reported_features
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.nodes import Nodes
 from wormfs.master.without_acls import hide_acls
@@ -15,8 +12,20 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, slices_pb2, types_pb2
 
 
+def client_features(request: metadata_pb2.OpenSessionRequest) -> frozenset[Feature]:
+    """What a client knows. Features that are older than the table have flags of their own."""
+    flags = dict.fromkeys(features_of_release((0, 4)), request.reads_patches) | {
+        Feature.HOLES: request.reads_holes,
+        Feature.SHARED_STRIPES: request.reads_shared,
+        Feature.ENCRYPTION: request.reads_sealed,
+        Feature.ACLS: request.knows_acls,
+    }
+    named = reported_features(request.features)
+    return frozenset(each for each in Feature if flags.get(each, each in named))
+
+
 class FormatGate:
-    """Decides whether the cluster may use the format of overlays and packs."""
+    """Decides whether the cluster may use a feature now."""
 
     def __init__(self, machine: Machine, nodes: Nodes, admission: SessionAdmission) -> None:
         self._machine = machine
@@ -25,52 +34,51 @@ class FormatGate:
         machine.gate_events(self._check_events)
 
     def _check_events(self, events: Iterable[Event]) -> None:
-        """Refuse the first use of ACLs or retention while a node may run release 0.4.0, which would stop."""
-        if any(isinstance(event, InlineXattrsUsed) for event in events) and not self._nodes.have_one_version:
-            raise NotSupportedError(
-                "a node may run an older program, which knows neither ACLs nor file capabilities: "
-                "start and upgrade all nodes first"
-            )
-        if (
-            any(isinstance(event, RetentionEvent) for event in events)
-            and not self._machine.keeper.state.retention.is_used
-            and not self._nodes.have_one_version
-        ):
-            raise NotSupportedError(
-                "a node may run an older program, which knows no retention: upgrade all first"
-            )
+        for event in events:
+            if isinstance(event, InlineXattrsUsed):
+                self.require(Feature.ACLS)
+            elif isinstance(event, RetentionEvent):
+                self.require(Feature.RETENTION)
 
-    @property
-    def is_open(self) -> bool:
-        """Whether all nodes and all mounts know the new format."""
-        return self._nodes_know() and all(notes.reads_patches for notes in self._notes.values())
+    def allows(self, feature: Feature) -> bool:
+        """Whether the conditions for using a feature are met."""
+        return not self._obstacle(feature)
 
-    def _nodes_know(self) -> bool:
-        return self._machine.read(lambda state: state.content.new_format_used) or self._nodes.have_one_version
+    def require(self, feature: Feature, error: type[WormError] = NotSupportedError) -> None:
+        """Raise `error` unless the feature may be used."""
+        if obstacle := self._obstacle(feature):
+            raise error(f"{feature.description} cannot be used yet: {obstacle}")
 
-    def require(self, feature: str, *, of_mounts: bool = True) -> None:
-        """Raise NotSupportedError while older nodes or mounts may be there. `feature`: a plural noun.
+    def _obstacle(self, feature: Feature) -> str:
+        if Needs.FINALIZE in feature.needs and not self._machine.cluster.has(feature):
+            return "run `wormfs upgrade finalize` first"
+        if nodes := self._nodes.blocking(feature):
+            return f"{', '.join(nodes)} may run an older program; start and upgrade all nodes first"
+        if Needs.CLIENTS in feature.needs and self.hosts_without(feature):
+            return "a mount runs an older program; upgrade all that `wormfs upgrade status` names"
+        return ""
 
-        `of_mounts=False`: the feature does no harm to older mounts.
-        """
-        if not (self.is_open if of_mounts else self._nodes_know()):
-            raise NotSupportedError(
-                f"a node or a mount may run an older program, which knows no {feature}: upgrade all first"
-            )
+    def hosts_without(self, feature: Feature) -> list[str]:
+        """The host of each session that lacks a feature."""
+        return [each.label.partition(":")[0] for each in self._notes.values() if feature not in each.features]
 
-    def check_commit(self, request: metadata_pb2.CommitWriteRequest) -> None:
-        """As `require`, for a commit with an overlay."""
+    def check_write(self, request: object) -> None:
+        """As `require`, for a change of a file's content. The retry of an applied change passes."""
+        needed: tuple[Feature, ...]
+        match request:
+            case metadata_pb2.CommitWriteRequest() if request.patches:
+                needed = (Feature.OVERLAYS,)
+            case slices_pb2.AppendSlicesRequest():  # clients read joined files as overlays
+                needed = (Feature.JOINED_FILES, Feature.OVERLAYS)
+            case metadata_pb2.ShareRangeRequest():
+                needed = (Feature.SHARED_STRIPES,)
+            case metadata_pb2.PunchHoleRequest() if request.length_bytes:
+                needed = (Feature.HOLES,)
+            case _:
+                return
         if not self._machine.remembered(request):
-            self.require("overlays")
-
-    def check_append(self, request: slices_pb2.AppendSlicesRequest) -> None:
-        """As `require`, for joined files. Mounts of release 0.4.0 read them, but its nodes lack the event."""
-        if not self._machine.remembered(request):
-            self.require("joined files")
-            # After a failover the version of the dead node is unknown. That must not make uploads copy.
-            were_known = self._machine.read(lambda state: state.content.joins_used)
-            if self._nodes.is_upgrading or not (were_known or self._nodes.have_one_version):
-                raise NotSupportedError("a node may run an older program, which knows no joined files")
+            for feature in needed:
+                self.require(feature)
 
     @property
     def _has_acls(self) -> bool:
@@ -78,13 +86,12 @@ class FormatGate:
 
     def hosts_without_acls(self) -> list[str]:
         """The host of each session that gets narrowed modes."""
-        older = [notes for notes in self._notes.values() if not notes.knows_acls]
-        return [notes.label.partition(":")[0] for notes in older] if self._has_acls else []
+        return self.hosts_without(Feature.ACLS) if self._has_acls else []
 
     def narrow_modes(self, session: int, reply: object) -> None:
         """Let no client that ignores ACLs gain access by that."""
         notes = self._notes.get(session)
-        if notes is not None and not notes.knows_acls and self._has_acls:
+        if notes is not None and Feature.ACLS not in notes.features and self._has_acls:
             hide_acls(reply)
 
     def check_reply(self, session: int, reply: object) -> None:
@@ -93,7 +100,7 @@ class FormatGate:
         Raises NotSupportedError for a map with such content. Listings lose it: the mount then asks for maps.
         """
         notes = self._notes.get(session)
-        if notes is None or notes.reads_patches:
+        if notes is None or Feature.OVERLAYS in notes.features:
             return
         match reply:
             case metadata_pb2.FileMapReply() if reply.patches or _has_new_stripes(reply.stripes):

@@ -15,6 +15,7 @@ import trio
 from wormfs.client.master.search import trusted_nodes
 from wormfs.core.auth.identities import owner_of
 from wormfs.core.errors import InvalidError, NotFoundError, WrongClusterError
+from wormfs.core.features import Feature, Needs, node_features
 from wormfs.core.placement.doubts import Doubts, with_their_owners
 from wormfs.core.placement.free_space import available_bytes, space_of
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView
@@ -40,6 +41,7 @@ class _NodeLife:
     heard_s: float
     online: bool
     version: str
+    features: frozenset[Feature]
     load: float
     suspected: bool = False
 
@@ -123,7 +125,8 @@ class Nodes:
         disks = {info.number for info in self._machine.cluster.disks()}
         for node in seen.nodes:
             if node.online and node.number in nodes:
-                self._nodes[node.number] = _NodeLife(now_s, True, node.version, node.load)
+                features = node_features((), node.version)  # until its first heartbeat
+                self._nodes[node.number] = _NodeLife(now_s, True, node.version, features, node.load)
         for disk in seen.disks:
             if disk.number in disks:
                 self._disks[disk.number] = _disk_life(disk)
@@ -198,7 +201,7 @@ class Nodes:
                 named.number = self._machine.cluster.register_disk(named)
             answer.disks.append(named)
         self._learn_nodes()
-        self._hear(number, answer.disks, node.version, node.load)
+        self._hear(number, answer.disks, node.version, request.features, node.load)
         self._miss(number, {disk.number for disk in answer.disks})
         self.touch(by_host=bool(owner_of(node.name)))
         log.info("%s has joined with %s", node.name, counted(len(answer.disks), "disk"))
@@ -250,11 +253,18 @@ class Nodes:
         if any(disk.number and disk.uuid and disk.uuid != self._uuids.get(disk.number) for disk in there):
             return False  # forgotten while it was cut off; an older master may have reused its number
         version = request.version or life.version  # older programs do not send it
-        if self._hear(request.node, request.disks, version, request.load):
+        if self._hear(request.node, request.disks, version, request.features, request.load):
             self.touch(by_host=self._is_hosted(request.node))
         return True
 
-    def _hear(self, node: int, disks: Iterable[cluster_pb2.DiskInfo], version: str, load: float) -> bool:
+    def _hear(
+        self,
+        node: int,
+        disks: Iterable[cluster_pb2.DiskInfo],
+        version: str,
+        features: Iterable[str],
+        load: float,
+    ) -> bool:
         """Note a node's report; True if it changes the state of the node or of a disk."""
         life = self._nodes.get(node)
         changed = life is None or not life.online
@@ -263,7 +273,7 @@ class Nodes:
                 log.info("%s is online again", self._called(node))
             elif life.suspected or life.version != version:
                 self._renew_map()
-        self._nodes[node] = _NodeLife(self._clock_s(), True, version, load)
+        self._nodes[node] = _NodeLife(self._clock_s(), True, version, node_features(features, version), load)
         for disk in disks:
             if self._node_of.get(disk.number) != node:
                 continue  # it was moved to another node, which reports it
@@ -331,16 +341,22 @@ class Nodes:
         node = self._nodes.get(self.node_of(disk))
         return node is not None and node.online
 
-    @property
-    def is_upgrading(self) -> bool:
-        """Whether nodes run different versions: the replicas of older ones stop at events new to them."""
-        return len({node.version for node in self.trusted() if node.online}) > 1
+    def without(self, feature: Feature) -> list[cluster_pb2.NodeInfo]:
+        """The trusted nodes that lack a feature, or that this master has not heard from."""
+        lives = self._nodes
+        return [
+            node
+            for node in self.trusted()
+            if node.number not in lives or feature not in lives[node.number].features
+        ]
 
-    @property
-    def have_one_version(self) -> bool:
-        """Whether all nodes, also those offline, are known to run the same version."""
-        lives = [self._nodes.get(node.number) for node in self.trusted()]
-        return len({life.version if life else None for life in lives}) <= 1
+    def blocking(self, feature: Feature) -> list[str]:
+        """The names of the nodes that prevent the use of a feature."""
+        if Needs.ALL_NODES in feature.needs and not self._machine.cluster.has(feature):
+            return [node.name for node in self.without(feature)]
+        if Needs.ONLINE_NODES in feature.needs:
+            return [node.name for node in self.without(feature) if node.online]
+        return []
 
     def node_of(self, disk: int) -> int:
         """The number of the disk's node; NotFoundError for an unknown disk."""
@@ -370,6 +386,7 @@ class Nodes:
             name=self._machine.cluster.name,
             version=self.version,
             policy=policy_message(self._machine.cluster.policy),
+            features=[each for each in Feature if self._machine.cluster.has(each)],
             closing=self._machine.cluster.access.closing,
             closed=self._machine.cluster.access.enforced,
         )

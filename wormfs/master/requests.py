@@ -46,7 +46,7 @@ from wormfs.metadata.machine.machine import Machine, Outcome
 from wormfs.metadata.operations import names
 from wormfs.metadata.operations.record import Operation
 from wormfs.rpc.registry import Connection, DataBuffer, RequestContext
-from wormfs.rpc.v1 import metadata_pb2, slices_pb2
+from wormfs.rpc.v1 import metadata_pb2
 
 
 class Requests:
@@ -171,17 +171,8 @@ class Requests:
 
         Refuses holes and shared stripes while a mount of an older program, which misreads them, is connected.
         """
-        if isinstance(request, metadata_pb2.CommitWriteRequest) and request.patches:
-            self._formats.check_commit(request)
-        elif isinstance(request, slices_pb2.AppendSlicesRequest):
-            self._formats.check_append(request)
+        self._formats.check_write(request)
         shares = isinstance(request, metadata_pb2.ShareRangeRequest)
-        punches = isinstance(request, metadata_pb2.PunchHoleRequest) and request.length_bytes
-        mounts = self._admission.notes.values()
-        if (punches and not all(notes.reads_holes for notes in mounts)) or (
-            shares and not all(notes.reads_shared for notes in mounts)
-        ):
-            raise NotSupportedError("a mount of an older program would misread the file: mount it anew")
         if shares and self._leases.foreign_writer(session, request.source):
             # Not recalled here: two mounts that copy in opposite directions would wait for each other.
             raise NotSupportedError(f"inode {request.source} is being written by another session")

@@ -19,6 +19,7 @@ from wormfs.core.errors import (
     NoSpaceError,
     WormError,
 )
+from wormfs.core.features import Feature
 from wormfs.core.leases.table import LeaseTable, first_recall_of
 from wormfs.core.limits import ALLOCATE_MAX, RECALL_LIMIT_S, ROOT_INODE
 from wormfs.core.placement.policies import policy_for
@@ -98,7 +99,7 @@ class MasterService:
         self._speculative = SpeculativeReplies(
             machine,
             connections,
-            lambda: nodes.is_upgrading,
+            lambda: not self.formats.allows(Feature.SHARED_REPLAY),
             capability_keys,
             lambda: machine.keeper.identity.retention.is_used,
         )
@@ -106,11 +107,9 @@ class MasterService:
         self.figures = Figures(machine, self._admission, quotas.dirty_data)
         self.changes = ChangeFeed(machine)
         self._unpaid = UnpaidShares(machine)
-        self.formats = FormatGate(machine, nodes, self._admission)
+        self.formats: FormatGate = FormatGate(machine, nodes, self._admission)
         capabilities, numbers = Capabilities(machine, nodes, capability_keys), NumberGrants(capability_keys)
-        own_gate = DelegatedGate(
-            machine, self._admission, capabilities, self._unpaid, lambda: nodes.is_upgrading
-        )
+        own_gate = DelegatedGate(machine, self._admission, capabilities, self._unpaid, self.formats)
         self.delegated_queues = queues = DelegatedQueues(machine, self._admission, own_gate)
         self._exclusive = Exclusive(
             machine,
@@ -122,7 +121,6 @@ class MasterService:
             queues,
             self.formats,
             numbers,
-            lambda: nodes.is_upgrading,
         )
         self._order = DelegatedOrder(self._admission, queues, self._exclusive)
         self.share_keys = ShareKeyService(
@@ -229,7 +227,7 @@ class MasterService:
     ) -> bool:
         """Not if the next master may run an older program, which skips no stripe ids."""
         self._machine.log.hurry()  # if master and mount die before the commit, nobody deletes the chunks
-        return self._nodes.have_one_version and self._speculative.answers(context, request)
+        return self.formats.allows(Feature.ALLOCATION_REPLAY) and self._speculative.answers(context, request)
 
     def _serve(self, registry: Registry, operation: Operation[Any, Any], handler: Any) -> None:
         # In this order: the gate must see the inodes that waiting delegated commands make.
@@ -285,7 +283,7 @@ class MasterService:
         """Return when events of the ledger may be logged. Raises NotSupportedError, NotMasterError."""
         if not self._machine.keeper.state.content.new_format_used:  # later events are all independent
             await self.admit()
-            self.formats.require("storage credits", of_mounts=False)
+            self.formats.require(Feature.CREDITS)
 
     def set_unpaid(self, reasons: Mapping[int, str]) -> None:
         """Make these shares read-only, and no others. `reasons`: the message for each share's number."""
@@ -342,7 +340,7 @@ class MasterService:
         if not 1 <= request.count <= ALLOCATE_MAX:
             raise InvalidError(f"between 1 and {ALLOCATE_MAX} stripes can be allocated at once")
         if request.pack.for_objects or (request.HasField("pack") and context.principal.grants is not None):
-            self.formats.require("packs")
+            self.formats.require(Feature.PACKS)
         if Permission.SERVE not in context.principal.permissions:  # maintenance goes on in read-only shares
             self._unpaid.check(content.ALLOCATE_STRIPES, request)
         outcome = self._machine.remembered(request)

@@ -15,6 +15,7 @@ from wormfs.core.shares.membership import share_named
 from wormfs.core.wording import printable
 from wormfs.master.admission import Notes, SessionAdmission
 from wormfs.master.delegated_queue import DelegatedQueues
+from wormfs.master.format_gate import client_features
 from wormfs.master.locks import LockService
 from wormfs.master.number_grants import GrantedNumbers, NumberGrants
 from wormfs.master.quotas import Quotas
@@ -301,9 +302,7 @@ class SessionService:
         notes = self._admission.notes.setdefault(number, Notes())
         notes.identity, notes.grants = principal.short, principal.grants
         notes.attempt, notes.label = request.attempt, request.label
-        notes.reads_holes, notes.reads_shared = request.reads_holes, request.reads_shared
-        notes.reads_sealed, notes.reads_patches = request.reads_sealed, request.reads_patches
-        notes.gives_way, notes.knows_acls = request.gives_way, request.knows_acls
+        notes.features, notes.gives_way = client_features(request), request.gives_way
         if request.takes_over:  # its next allocation gives them back: no change may come before kept entries
             left = self._machine.read(lambda state: state.allocations.of_session(number))
             notes.left_stripes = [each.stripe_id for each in left][:LEFT_STRIPES_MAX]

@@ -13,6 +13,7 @@ from wormfs.core.auth.rights import ApiKey
 from wormfs.core.auth.s3_keys import S3Credential, credential_of, s3_keys
 from wormfs.core.errors import ConfigError, NoKeyError, NotSupportedError, UnavailableError
 from wormfs.core.events import ApiKeySet, ShareKeySet
+from wormfs.core.features import Feature
 from wormfs.core.model.records import WrappedKey
 from wormfs.core.repeats import RepeatFilter
 from wormfs.core.shares.share_keys import decide_encrypt, decide_new_key, decide_set_key
@@ -84,7 +85,7 @@ class ShareKeyService:
         Makes the first cluster key if need be. Raises InvalidError when the directory has entries;
         ConfigError, NoKeyError, NotSupportedError, UnavailableError.
         """
-        if not all(notes.reads_sealed for notes in self._admission.notes.values()):
+        if not all(Feature.ENCRYPTION in notes.features for notes in self._admission.notes.values()):
             raise NotSupportedError("a mount of an older program cannot read encrypted files: mount it anew")
         await self.ensure_cluster_key()
         await self._exclusive.recall_all()  # a holder would go on with plain bytes

@@ -11,6 +11,7 @@ from pathlib import Path
 import trio
 
 from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
+from wormfs.core.features import Feature
 from wormfs.core.model.jobs import JobKind
 from wormfs.core.state import Decision
 from wormfs.master.links import NodeLinks
@@ -93,7 +94,9 @@ class MasterRole:
         parts, machine = self._parts, self._machine
         known = {node.name: node.number for node in machine.cluster.nodes()}
         parts.info.number = parts.info.number or known.get(parts.config.name, 0)
-        request = cluster_pb2.RegisterNodeRequest(cluster_id=machine.cluster.id, node=parts.info)
+        request = cluster_pb2.RegisterNodeRequest(
+            cluster_id=machine.cluster.id, node=parts.info, features=list(Feature)
+        )
         disks = list(parts.disks)  # a copy: more disks may be added meanwhile
         request.disks.extend(disk_info(disk, parts.info.number) for disk in disks)
         reply = self.nodes.register(request, own=True)

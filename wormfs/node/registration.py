@@ -23,6 +23,7 @@ from wormfs.core.errors import (
     WormError,
     WrongClusterError,
 )
+from wormfs.core.features import Feature
 from wormfs.core.repeats import RepeatFilter
 from wormfs.core.types import ChunkKey
 from wormfs.master.node_service import GOODBYE_WAIT_S, STOPPED
@@ -97,7 +98,12 @@ def heartbeat_message(
 ) -> pb.HeartbeatRequest:
     """A node's report on itself and its disks. `missing`: path -> why no disk is in use there."""
     request = pb.HeartbeatRequest(
-        cluster_id=cluster_id, node=own.number, load=_load(), version=own.version, s3=s3
+        cluster_id=cluster_id,
+        node=own.number,
+        load=_load(),
+        version=own.version,
+        features=list(Feature),
+        s3=s3,
     )
     if access is not None:
         request.knows_identities = True
@@ -236,7 +242,7 @@ class NodeRegistration:
     async def _register(self) -> None:
         assert self._peer is not None
         disks = list(self._disks)  # a copy: more disks may be added meanwhile
-        request = pb.RegisterNodeRequest(cluster_id=self.cluster_id, node=self._own)
+        request = pb.RegisterNodeRequest(features=list(Feature), cluster_id=self.cluster_id, node=self._own)
         request.disks.extend(disk_info(disk, self._own.number) for disk in disks)
         reply = (await self._peer.call(m.CLUSTER_REGISTER_NODE, request, timeout_s=CALL_TIMEOUT_S)).message
         self.cluster_id = reply.cluster_id

@@ -16,6 +16,7 @@ from wormfs.client.content.stripe_content import whole_bytes
 from wormfs.client.filesystem import FileSystem
 from wormfs.core.content.dedup import decide_note_hash, find_stripe, is_as_safe, is_candidate, twins_of
 from wormfs.core.errors import DataLossError, NoKeyError
+from wormfs.core.features import Feature
 from wormfs.core.layout.owners import is_in_snapshot
 from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
 from wormfs.core.model.jobs import Job
@@ -156,7 +157,7 @@ class Dedup:
         each = self._now(seen)
         if each is None:
             return
-        self._master.formats.require("shared equal stripes")
+        self._master.formats.require(Feature.SPACE_SAVING)
         noted = self._machine.read(lambda state: state.stripe_notes.fingerprint(each.stripe.stripe_id))
         data = None
         if noted is not None:

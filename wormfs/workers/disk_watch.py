@@ -10,6 +10,7 @@ from collections import Counter
 import trio
 
 from wormfs.core.errors import DeadlineError, InvalidError, NoSpaceError, WormError
+from wormfs.core.features import Feature
 from wormfs.core.model.jobs import Job, JobKind, JobState
 from wormfs.core.placement.disk_health import (
     DAY_NS,
@@ -150,7 +151,7 @@ class DiskWatch:
             "`disk_health.take_out` is false": not self._config.take_out,
             "an administrator has cancelled its drain": self._machine.now_ns() < kept_ns + KEPT_DAYS * DAY_NS,
             "it is offline, so repair rebuilds its chunks": not self._nodes.is_online(disk),
-            "the nodes run different versions": self._nodes.is_upgrading,
+            "a node runs a release without drains": self._nodes.blocking(Feature.JOBS),
             "the master has not counted the stripes yet": not self._repair.surveyed_ns,
             "another failing disk is being drained": any(job.runs for job in drains),
         }

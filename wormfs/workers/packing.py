@@ -27,6 +27,7 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
+from wormfs.core.features import Feature
 from wormfs.core.layout.owners import is_in_snapshot, owners_of
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NUMBER_MAX, ROOT_INODE
 from wormfs.core.model.jobs import Job
@@ -174,7 +175,7 @@ class _Pass:
         self._work.advance(min(row.size_bytes, packs.FILE_MAX_BYTES))
 
     async def _write(self, group: _Group) -> None:
-        self._master.formats.require("packs")
+        self._master.formats.require(Feature.PACKS)
         if self._nodes is not None and packs.is_weakened(self._nodes.views(), group.policy):
             raise UnavailableError(
                 f"disks are offline or full, so packs would be weaker than policy {group.policy}: "
@@ -287,7 +288,7 @@ class Packer:
             await worker.run(partial(self.look, after_s), min(after_s or LOOK_MAX_S, LOOK_MAX_S), share=0.5)
 
     async def look(self, after_s: float) -> None:
-        """Pack cold files, and those of worn packs. Does nothing while release 0.3.0 could take over."""
+        """Pack cold files, and those of worn packs. Does nothing until packs are enabled."""
         if self._may_pack() and (after_s or self._has_packs()):
             cold_ns = self._machine.now_ns() - int(after_s * 1e9) if after_s else _NEVER_NS
             async with shift(self._machine, self._connect, gently=True) as work:
@@ -316,8 +317,7 @@ class Packer:
             await packing.finish(EARLY_MIN_BYTES)
 
     def _may_pack(self) -> bool:
-        is_new_format = self._machine.read(lambda state: state.content.new_format_used)
-        return is_new_format and self._master.formats.is_open
+        return self._machine.cluster.has(Feature.PACKS) and self._master.formats.allows(Feature.PACKS)
 
     def _has_packs(self) -> bool:
         return self._machine.read(lambda state: state.stripe_notes.pack_count > 0)

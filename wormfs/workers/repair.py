@@ -22,6 +22,7 @@ import trio
 
 from wormfs.core.batches import BatchLimit, batches
 from wormfs.core.errors import NotMasterError, WormError
+from wormfs.core.features import Feature
 from wormfs.core.model.records import FileStripe, Stripe
 from wormfs.core.pacing import REPAIR_SHARE, rest_s
 from wormfs.core.placement.moving import Move
@@ -423,7 +424,7 @@ class Repair:
         """
         lost = len(levels.drained.intersection(stripe.disks))
         k = target_policy(stripe, self._machine.cluster.policies).k
-        if not lost or stripe.k != k or self._nodes.is_upgrading:
+        if not lost or stripe.k != k or self._nodes.blocking(Feature.JOBS):
             return ()
         moves = plan_moves(stripe, levels)
         return moves if len(moves) == lost else ()

@@ -4,6 +4,7 @@ import logging
 
 import trio
 
+from wormfs.core.features import Feature
 from wormfs.core.model.jobs import JobKind
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
@@ -45,7 +46,7 @@ class Routine:
         )
 
     async def _look(self) -> None:
-        if not self._nodes.is_upgrading:
+        if not self._nodes.blocking(Feature.JOBS):
             await self._rebalance()
             self._scrub()
 

@@ -18,6 +18,7 @@ from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.shares.membership import decide_make_share
 from wormfs.core.state import Decision
 from wormfs.fs.joining import Slice, append_copy, append_slices
+from wormfs.rpc.v1.cluster_pb2 import NodeInfo
 
 pytestmark = pytest.mark.timeout(120)
 PART_BYTES = STRIPE_BYTES + 70_001
@@ -143,6 +144,7 @@ async def test_bad_sources_are_refused(tmp_path: Path, size_bytes: int) -> None:
             await joined(world, [source])
 
 
+@pytest.mark.usefixtures("formed_by_older_release")
 async def test_bytes_are_copied_until_all_nodes_were_seen_upgraded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -150,7 +152,8 @@ async def test_bytes_are_copied_until_all_nodes_were_seen_upgraded(
         slices, data = await parts(world, 3)
         await world.scatter(await world.file())  # overlays, as release 0.4.0 writes them
         for are_known, shares in ((False, False), (True, True), (False, True)):
-            monkeypatch.setattr(type(world.made.nodes), "have_one_version", are_known)
+            unheard = [] if are_known else [NodeInfo(name="offline")]
+            monkeypatch.setattr(world.made.nodes, "without", lambda _, unheard=unheard: unheard)
             handle = await joined(world, slices)
             assert bool(world.overlays(File(handle))) == shares
             assert await content(world.one, handle) == data

@@ -18,6 +18,7 @@ from wormfs.core.model.inline_xattrs import ACCESS_ACL, CAPABILITY, DEFAULT_ACL
 from wormfs.core.namespace.xattrs import inline_values, set_inline
 from wormfs.master.nodes import Nodes
 from wormfs.rpc import methods as m
+from wormfs.rpc.v1.cluster_pb2 import NodeInfo
 from wormfs.rpc.v1.metadata_pb2 import ReadTreeRequest
 from wormfs.rpc.v1.types_pb2 import Attributes
 
@@ -54,10 +55,11 @@ async def test_a_holder_inherits_and_sets_them_as_the_master_does(tmp_path):
             assert inline_values((await client.getattr(inode)).attributes) == expected[inode]
 
 
+@pytest.mark.usefixtures("formed_by_older_release")
 async def test_the_first_acl_waits_for_the_last_older_node(tmp_path, monkeypatch):
     async with holding(tmp_path) as site:
         file = await write(site.fs, site.folder, b"file", b"x")
-        monkeypatch.setattr(Nodes, "have_one_version", False)
+        monkeypatch.setattr(Nodes, "without", lambda *_: [NodeInfo(name="offline")])
         with pytest.raises(NotSupportedError, match="upgrade all"):
             await site.fs.setxattr(file, ACCESS_ACL, FOR_ANNA)
         await site.fs.setxattr(file, ACCESS_ACL, acl("u::rw,g::r,o::"))  # only a mode

@@ -61,6 +61,7 @@ async def test_a_clock_that_jumps_during_a_restart_releases_nothing(tmp_path, mo
         assert retention_reports.retention_figures(machine).clock_s < 100
 
 
+@pytest.mark.usefixtures("formed_by_older_release")
 async def test_retention_waits_until_all_nodes_run_one_version(tmp_path):
     async with leading(tmp_path) as cluster:
         make(cluster, b"file")

@@ -17,6 +17,7 @@ from wormfs.core.auth.rights import CapabilityKey
 from wormfs.core.content.packs import FILES_MIN, PACK_INDEX
 from wormfs.core.errors import NoSpaceError, NotSupportedError, RefusedError, UnavailableError
 from wormfs.core.events import NewFormatUsed
+from wormfs.core.features import Feature
 from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.model.records import FileStripe
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
@@ -248,6 +249,7 @@ async def test_a_packed_file_takes_every_kind_of_change(tmp_path: Path) -> None:
         assert [await world.read(inode, world.one) for inode in inodes] == list(world.files.values())
 
 
+@pytest.mark.usefixtures("formed_by_older_release")
 async def test_only_cold_files_are_packed_and_not_while_a_rollback_is_possible(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
         machine = world.node.machine
@@ -263,6 +265,7 @@ async def test_only_cold_files_are_packed_and_not_while_a_rollback_is_possible(t
         assert world.packs[1] == 10
 
 
+@pytest.mark.usefixtures("formed_by_older_release")
 async def test_files_leave_the_metadata_early_unless_they_are_hot_few_or_packed_already(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -305,14 +308,24 @@ async def test_early_packing_needs_both_settings(autojump_clock, after_s, inline
     assert {each.args[0] for each in look.call_args_list} == looks
 
 
+async def test_a_new_cluster_with_only_small_files_packs_them(tmp_path: Path) -> None:
+    async with space_world(tmp_path) as world:
+        await world.make_many(10)
+        await world.closed()
+        await world.packing.look(1e-6)
+        assert world.stripe_ids()
+        assert world.node.machine.counts().inline_bytes == 0
+        await world.check()
+
+
 async def test_nothing_is_packed_beside_an_older_mount_or_on_full_disks(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
         await world.make_many(10)
         notes = world.node.master._admission.notes[world.other.session.session_id]
-        notes.reads_patches = False
+        notes.features -= {Feature.PACKS}
         with pytest.raises(NotSupportedError, match="older program"):
             await world.pack()
-        notes.reads_patches = True
+        notes.features |= {Feature.PACKS}
         beat = cluster_pb2.HeartbeatRequest(cluster_id=world.node.machine.cluster.id, node=1)
         for number in range(1, 5):
             beat.disks.add(number=number, state=cluster_pb2.DISK_STATE_ONLINE, total_bytes=1 << 30)

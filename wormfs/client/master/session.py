@@ -42,6 +42,7 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
+from wormfs.core.features import Feature
 from wormfs.core.repeats import RepeatFilter
 from wormfs.core.wording import counted
 from wormfs.metadata.operations.index import BY_METHOD
@@ -502,6 +503,7 @@ class Session:
             keeps_others=self._options.early_answers,
             gives_way=self.owner.gives_way,
             has_kernel=self.owner.has_kernel,
+            features=list(Feature),
             reads_holes=True,
             reads_shared=True,
             reads_sealed=True,

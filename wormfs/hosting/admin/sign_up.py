@@ -25,6 +25,7 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
+from wormfs.core.features import Feature
 from wormfs.core.state import Decision
 from wormfs.hosting.sign_up import RateLimit, check_free, check_new_name, decide_sign_up
 from wormfs.master.speculative_replies import confirming
@@ -122,7 +123,7 @@ class SignUpService:
         machine, master = self._cluster.machine, self._cluster.master
         await master.admit_ledger()
         await master.admit_to_names()
-        master.formats.require("registered users")
+        master.formats.require(Feature.HOSTING)
         await self._make_folder()
         await master.figures.dirty_files()  # no quota before the totals are counted
 

@@ -8,6 +8,7 @@ from functools import partial
 import trio
 
 from wormfs.core.errors import NoSpaceError
+from wormfs.core.features import Feature
 from wormfs.core.model.records import Snapshot
 from wormfs.core.model.retention import NO_LOCK, Lock
 from wormfs.core.model.snapshot_inodes import parts_of, slot_of, time_name
@@ -48,7 +49,7 @@ class SnapshotKeeper:
         """
         machine = self._machine
         await self._master.admit()
-        self._master.formats.require("snapshots", of_mounts=False)
+        self._master.formats.require(Feature.SNAPSHOTS)
         if period != TEMPORARY and (shortage := machine.keeper.short_of_space):  # `send` only reads
             raise NoSpaceError(shortage)
         decide = partial(decide_take, name=name, period=period, lock=lock, now_ns=machine.now_ns())

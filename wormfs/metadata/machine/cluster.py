@@ -9,6 +9,7 @@ from wormfs.core.auth.identities import owner_of
 from wormfs.core.auth.rights import AccessTable
 from wormfs.core.content.writing import decide_forget_disk
 from wormfs.core.errors import ExistsError, NotFoundError, UnavailableError
+from wormfs.core.features import Feature
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import DiskRecord, NodeRecord, Restored
 from wormfs.core.namespace.changes import directory, existing_inode
@@ -73,14 +74,23 @@ class ClusterRegistry:
         return self._keeper.identity.head.restored
 
     def form(self, cluster_id: str, name: str, policy: Policy, *, enforced: bool = False) -> None:
-        """Give the cluster its identity and root directory, once. ExistsError when it has one.
+        """Give the cluster its identity, its root directory and all features. ExistsError when it has one.
 
         `enforced`: nobody gets in over the network without an identity.
         """
         if self.id:
             raise ExistsError(f"this is cluster {self.id} already")
         closed = (ev.AccessEnforced(enforced=True),) if enforced else ()
-        self._change(lambda _: Decision((ev.ClusterFormed(cluster_id, name, policy), *closed)))
+        formed = ev.ClusterFormed(cluster_id, name, policy)
+        self._change(lambda _: Decision((formed, ev.FeaturesEnabled(tuple(Feature)), *closed)))
+
+    def has(self, feature: Feature) -> bool:
+        """Whether the feature is enabled."""
+        return self._keeper.identity.features.has(feature)
+
+    def enable_features(self) -> None:
+        """Enable all features of this program. The caller has checked that every node knows them."""
+        self._change(lambda _: Decision((ev.FeaturesEnabled(tuple(Feature)),)))
 
     def set_policy(self, policy: Policy | None, inode: int = ROOT_INODE) -> None:
         """Set the policy for what is made in a directory from now on. The caller has checked the policy.

@@ -202,11 +202,6 @@ class SqliteContent:
             self._head.set_number("new_format_used", 1)
             self._execute("INSERT OR IGNORE INTO migrations VALUES (?)", (NEW_FORMAT_VERSION,))
 
-    @property
-    def joins_used(self) -> bool:
-        """Whether a file was ever joined from slices."""
-        return bool(self._head.numbers["joins_used"])
-
     def use_joins(self) -> None:
         """A file was joined, so all nodes have known the event for it."""
         self._head.set_number("joins_used", 1)

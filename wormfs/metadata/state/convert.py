@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 
 from wormfs.core import events as ev
 from wormfs.core.errors import NewerProgramError
+from wormfs.core.features import stored_features
 from wormfs.core.model.bookings import HourItem
 from wormfs.core.model.inode_flags import shown_flags
 from wormfs.core.model.jobs import Job
@@ -178,6 +179,7 @@ _FILL: dict[str, Callable[[Any, Any], object]] = {
     "job": lambda message, job: message.CopyFrom(job_message(job)),
     "hour_items": lambda messages, items: [messages.add(**item._asdict()) for item in items],
     "disks": lambda messages, disks: messages.extend(disks),
+    "features": lambda messages, features: messages.extend(features),
     "directories": lambda messages, directories: messages.extend(directories),
     "indexes": lambda messages, indexes: messages.extend(indexes),
     "policy": lambda message, policy: message.CopyFrom(policy_message(policy)),
@@ -206,6 +208,7 @@ _TO_RECORD: dict[str, Callable[[Any], Any]] = {
     "job": job_record,
     "hour_items": lambda messages: tuple([HourItem._make(_item_values(each)) for each in messages]),
     "disks": tuple,
+    "features": stored_features,
     "directories": tuple,
     "indexes": tuple,
     "policy": policy_record,

@@ -29,6 +29,7 @@ _NEWER = frozenset(
         "legal_holds",
         "packs",
         "fingerprints",
+        "features",
         "joins_used",
         "inline_xattrs_used",
         "new_format_used",
@@ -62,6 +63,7 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "trusted": "",  # CAs: PEM
     "capability_key": 0,  # see core/auth/capabilities.py
     "capability_key_ns": 0,
+    "features": "",  # the enabled ones, sorted, with spaces between them
     "new_format_used": 0,  # 1: the state may hold what release 0.3.0 does not know
     "compressed_from_bytes": 0,  # sums over the table compressed_stripes
     "compressed_to_bytes": 0,

@@ -558,6 +558,8 @@ RETENTION_VERSION = NEW_FORMAT_VERSION + 1
 """SCHEMA_RETENTION runs at each start. Release 0.4.0 can use the state until the first RetentionEvent."""
 INLINE_XATTRS_VERSION = RETENTION_VERSION + 1
 """After InlineXattrsUsed, `inodes.target` also holds ACLs and file capabilities (core/model/records.py)."""
+FEATURES_VERSION = INLINE_XATTRS_VERSION + 1
+"""After FeaturesEnabled, the head names the features that a program must know (features.py)."""
 DERIVED: tuple[str, ...] = (SCHEMA_STRIPE_INDEX,)
 """Tables that belong to no version, because they can be computed from the others. These run at each start."""
 
@@ -657,9 +659,9 @@ def migrate(connection: sqlite3.Connection) -> None:
     )
     row = connection.execute("SELECT coalesce(max(version), 0) FROM migrations").fetchone()
     version = int(row[0])
-    if version > INLINE_XATTRS_VERSION:
+    if version > FEATURES_VERSION:
         raise NewerProgramError(
-            f"metadata schema {version} is newer than this program's {INLINE_XATTRS_VERSION}: upgrade WormFS"
+            f"metadata schema {version} is newer than this program's {FEATURES_VERSION}: upgrade WormFS"
         )
     for step in range(version, len(MIGRATIONS)):
         connection.executescript(

@@ -19,6 +19,7 @@ from wormfs.metadata.state.allocations import SqliteAllocations
 from wormfs.metadata.state.cluster import SqliteCluster
 from wormfs.metadata.state.content import SqliteContent
 from wormfs.metadata.state.enrollment import SqliteEnrollment
+from wormfs.metadata.state.features import SqliteFeatures
 from wormfs.metadata.state.garbage import SqliteGarbage
 from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.hosted_days import SqliteHostedDays
@@ -117,6 +118,7 @@ class SqliteState:
         migrate(connection)
         self.connection = connection
         self.head = StateHead(connection)
+        self.features = SqliteFeatures(connection, self.head)
         self.policies: SqlitePolicies = SqlitePolicies(
             connection,
             self.head,
@@ -158,6 +160,7 @@ class SqliteState:
     def _load(self) -> None:
         """Read again what is kept in Python; changes that were not flushed are lost."""
         self.head.load()
+        self.features.load()
         self.snapshots.load()
         self.inodes.load()
         self.names.load()

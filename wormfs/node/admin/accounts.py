@@ -21,6 +21,7 @@ from wormfs.core.auth.rights import ApiKey, Rights
 from wormfs.core.auth.s3_keys import is_s3_key
 from wormfs.core.auth.tokens import hash_secret
 from wormfs.core.errors import BusyError, InvalidError, UnavailableError
+from wormfs.core.features import Feature
 from wormfs.core.shares.membership import share_named
 from wormfs.core.state import Decision
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -43,8 +44,7 @@ _LOOK_S = 0.1
 @operation(m.ACCOUNTS_ADD_ACCOUNT, Permission.ADMINISTER)
 async def add_account(cluster: Cluster, _: Principal, request: pb.AddAccountRequest) -> pb.Account:
     """Make an account. Raises ExistsError, InvalidError."""
-    if cluster.nodes.is_upgrading:
-        raise UnavailableError("some nodes run another version of WormFS: upgrade them all, then add users")
+    cluster.master.formats.require(Feature.ACCOUNTS, UnavailableError)
     check_name(request.name, "user")
     if request.password_hash:
         check_hash(request.password_hash)

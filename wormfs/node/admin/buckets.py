@@ -5,6 +5,7 @@ from contextlib import suppress
 
 from wormfs.core.auth.access import Permission, Principal, authorize
 from wormfs.core.errors import NotFoundError, S3Error, UnavailableError
+from wormfs.core.features import Feature
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.records import Share
 from wormfs.core.namespace.changes import existing_inode
@@ -44,10 +45,7 @@ async def list_buckets(
 @operation(m.BUCKETS_CREATE_BUCKET, Permission.ADMINISTER)
 async def create_bucket(cluster: Cluster, principal: Principal, request: pb.CreateBucketRequest) -> pb.Bucket:
     """Make a directory and its share in one step. Raises S3Error."""
-    if cluster.nodes.is_upgrading:
-        raise UnavailableError(
-            "some nodes run another version of WormFS: upgrade them all, then make buckets"
-        )
+    cluster.master.formats.require(Feature.BUCKETS, UnavailableError)
 
     def decide(state: SqliteState, at: At) -> Decision:
         rights = state.access.table.rights.get(principal.account)

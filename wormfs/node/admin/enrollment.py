@@ -9,6 +9,7 @@ from wormfs.core.auth.rights import ShareGrant
 from wormfs.core.auth.tokens import Certificate, Token, outdated_tokens
 from wormfs.core.errors import NotSupportedError
 from wormfs.core.events import CertificateIssued, Event, NewFormatUsed, TokenRemoved, TokenSet
+from wormfs.core.features import Feature
 from wormfs.core.shares.membership import share_named
 from wormfs.core.shares.share_access import decide_grant
 from wormfs.core.state import Decision
@@ -88,7 +89,7 @@ async def create_token(cluster: Cluster, _: Principal, request: pb.CreateTokenRe
     if request.kind == pb.MACHINE_KIND_HOST:
         if not cluster.nodes.is_hosting:
             raise NotSupportedError(HOSTING_IS_OFF)
-        cluster.master.formats.require("hosted nodes")
+        cluster.master.formats.require(Feature.HOSTING)
     return await enroller_of(cluster).create_token(request)
 
 

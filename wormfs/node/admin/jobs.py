@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import InvalidError, NotFoundError
+from wormfs.core.features import Feature
 from wormfs.core.model.jobs import Job, JobKind
 from wormfs.metadata.state.convert import job_message
 from wormfs.node.admin.files import resolve
@@ -27,7 +28,7 @@ async def start_job(cluster: Cluster, principal: Principal, request: pb.StartJob
     path = request.path.strip(b"/")
     inode = resolve(cluster.machine, path) if path else 0
     if kind in SAVING:
-        cluster.master.formats.require("packs and shared equal stripes")
+        cluster.master.formats.require(Feature.PACKS if kind is JobKind.PACK else Feature.SPACE_SAVING)
     job = cluster.jobs.start(
         kind,
         disks=disks,

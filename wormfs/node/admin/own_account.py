@@ -8,6 +8,7 @@ from wormfs.core.auth.access import Permission, Principal, authorize
 from wormfs.core.auth.accounts import Login, link_key
 from wormfs.core.auth.rights import Role
 from wormfs.core.errors import BusyError, NoSpaceError, NotFoundError, RefusedError
+from wormfs.core.features import Feature
 from wormfs.core.state import StateView
 from wormfs.node.admin import accounts
 from wormfs.node.admin.operations import Cluster, operation
@@ -107,7 +108,7 @@ async def end_own_links(cluster: Cluster, principal: Principal, _: Empty) -> Emp
 async def add_own_link(cluster: Cluster, principal: Principal, request: pb.LinkRecord) -> pb.LinkRecord:
     """Record a sharing link if that is possible now. A link works without a record, too."""
     name, number = _own_name(principal, keys_too=True), secrets.token_hex(8)
-    if not cluster.nodes.have_one_version:  # an older server would refuse a recorded link
+    if cluster.nodes.blocking(Feature.LINK_RECORDS):  # an older server would refuse a recorded link
         return pb.LinkRecord()
     machine = cluster.machine
     record = Login(number, name, link_key(name, number), machine.now_ns(), request.until_ns, request.note)

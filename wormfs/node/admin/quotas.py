@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import InvalidError, NotDirectoryError
+from wormfs.core.features import Feature
 from wormfs.core.model.records import Amount
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.quotas.subjects import uid_of, user_subject
@@ -31,7 +32,7 @@ async def set_quota(cluster: Cluster, _: Principal, request: pb.SetQuotaRequest)
     if bytes_max is None and files_max is None:
         bytes_max = files_max = 0
     if bytes_max or files_max:
-        master.formats.require("quotas")
+        master.formats.require(Feature.QUOTAS)
     await master.figures.dirty_files()  # no quota before the totals are counted: writers would wait
     await master.quotas.set_quota(subject, bytes_max, files_max)
     await machine.log.wait_durable(machine.sequence)

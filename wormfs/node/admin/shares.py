@@ -7,6 +7,7 @@ from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.auth.identities import client_name
 from wormfs.core.auth.rights import ShareGrant
 from wormfs.core.errors import NotDirectoryError, UnavailableError
+from wormfs.core.features import Feature
 from wormfs.core.model.records import Share
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.shares.membership import decide_make_share, decide_remove_share, share_named
@@ -31,8 +32,7 @@ async def create_share(cluster: Cluster, _: Principal, request: pb.CreateShareRe
     Raises NotFoundError, NotDirectoryError, InvalidError, ExistsError; for an encrypted share also as
     ShareKeyService.make_share().
     """
-    if cluster.nodes.is_upgrading:
-        raise UnavailableError("some nodes run another version of WormFS: upgrade them all, then make shares")
+    cluster.master.formats.require(Feature.SHARES, UnavailableError)
     if request.payer:
         await cluster.hosting.admit_payer()
     await cluster.master.admit_to_names()

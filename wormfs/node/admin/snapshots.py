@@ -9,6 +9,7 @@ from wormfs.core.auth.access import Permission, Principal, authorize
 from wormfs.core.auth.acls import mode_without_acl
 from wormfs.core.errors import ExistsError, InvalidError, NotDirectoryError, NotFoundError, RefusedError
 from wormfs.core.events import NewFormatUsed, ScheduleSet
+from wormfs.core.features import Feature
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.model.records import Inode, Snapshot
@@ -77,7 +78,7 @@ async def set_schedule(
     await cluster.master.admit()
     machine = cluster.machine
     if schedule != machine.read(lambda state: state.snapshots.schedule):
-        cluster.master.formats.require("snapshots", of_mounts=False)
+        cluster.master.formats.require(Feature.SNAPSHOTS)
         machine.change(lambda _: Decision((NewFormatUsed(), ScheduleSet(schedule))))
         await machine.log.wait_durable(machine.sequence)
     return machine.read(_listing)

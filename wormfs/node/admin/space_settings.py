@@ -1,6 +1,7 @@
 """Settings of directories and files: compression and dedup."""
 
 from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.features import Feature
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.namespace.space_settings import CHOICES, decide_set_settings, setting_source, settings_for
@@ -21,7 +22,7 @@ async def set_settings(cluster: Cluster, _: Principal, request: pb.SetSettingsRe
     inode = resolve(machine, request.path)
     changes = {field.name: value for field, value in request.ListFields() if field.name in CHOICES}
     if any(changes.values()):
-        cluster.master.formats.require("settings for compression and dedup")
+        cluster.master.formats.require(Feature.SPACE_SAVING)
     machine.change(lambda state: decide_set_settings(state, existing_inode(state, inode), changes))
     reply = machine.read(lambda state: _place(state, inode, request.path))
     await machine.log.wait_durable(machine.sequence)

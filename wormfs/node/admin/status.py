@@ -24,6 +24,7 @@ from wormfs.node.admin.problems import Grade, Problem, find_problems, judge
 from wormfs.node.admin.retention_reports import retention_figures
 from wormfs.node.admin.running_out import running_out
 from wormfs.node.admin.s3_gateways import gateway_problems, online_gateways
+from wormfs.node.admin.upgrade import waiting_features
 from wormfs.node.admin.weak_points import weak_points
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
@@ -79,6 +80,7 @@ async def get_status(cluster: Cluster, principal: Principal, _: pb.GetStatusRequ
     crowded = [policy.m for policy in used for part in _new_stripes(cluster, policy)[:1] if not part.servers]
     reply.weak_points.extend(weak_points(reply, danger, min(crowded, default=ANY)))
     reply.s3_gateways.extend(online_gateways(nodes))
+    reply.waiting_features.extend(waiting_features(cluster))
     reply.oidc.CopyFrom(cluster.oidc)
     _add_problems(cluster, reply, full)
     cluster.complete_status(reply)

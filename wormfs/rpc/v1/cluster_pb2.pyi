@@ -78,13 +78,14 @@ class GetClusterMapRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ClusterMap(_message.Message):
-    __slots__ = ("cluster_id", "name", "version", "nodes", "disks", "policy", "closing", "closed")
+    __slots__ = ("cluster_id", "name", "version", "nodes", "disks", "policy", "features", "closing", "closed")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
     DISKS_FIELD_NUMBER: _ClassVar[int]
     POLICY_FIELD_NUMBER: _ClassVar[int]
+    FEATURES_FIELD_NUMBER: _ClassVar[int]
     CLOSING_FIELD_NUMBER: _ClassVar[int]
     CLOSED_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
@@ -93,19 +94,22 @@ class ClusterMap(_message.Message):
     nodes: _containers.RepeatedCompositeFieldContainer[NodeInfo]
     disks: _containers.RepeatedCompositeFieldContainer[DiskInfo]
     policy: _types_pb2.Policy
+    features: _containers.RepeatedScalarFieldContainer[str]
     closing: bool
     closed: bool
-    def __init__(self, cluster_id: _Optional[str] = ..., name: _Optional[str] = ..., version: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeInfo, _Mapping]]] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., closing: _Optional[bool] = ..., closed: _Optional[bool] = ...) -> None: ...
+    def __init__(self, cluster_id: _Optional[str] = ..., name: _Optional[str] = ..., version: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeInfo, _Mapping]]] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., features: _Optional[_Iterable[str]] = ..., closing: _Optional[bool] = ..., closed: _Optional[bool] = ...) -> None: ...
 
 class RegisterNodeRequest(_message.Message):
-    __slots__ = ("cluster_id", "node", "disks")
+    __slots__ = ("cluster_id", "node", "disks", "features")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     DISKS_FIELD_NUMBER: _ClassVar[int]
+    FEATURES_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     node: NodeInfo
     disks: _containers.RepeatedCompositeFieldContainer[DiskInfo]
-    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[_Union[NodeInfo, _Mapping]] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ...) -> None: ...
+    features: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[_Union[NodeInfo, _Mapping]] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., features: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class RegisterNodeReply(_message.Message):
     __slots__ = ("cluster_id", "node", "disks")
@@ -118,13 +122,14 @@ class RegisterNodeReply(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
-    __slots__ = ("cluster_id", "node", "disks", "damaged", "load", "version", "missing", "may_be_master", "cluster_keys", "identity", "knows_identities", "authority", "plain", "access_version", "shortages", "s3")
+    __slots__ = ("cluster_id", "node", "disks", "damaged", "load", "version", "features", "missing", "may_be_master", "cluster_keys", "identity", "knows_identities", "authority", "plain", "access_version", "shortages", "s3")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     DISKS_FIELD_NUMBER: _ClassVar[int]
     DAMAGED_FIELD_NUMBER: _ClassVar[int]
     LOAD_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
+    FEATURES_FIELD_NUMBER: _ClassVar[int]
     MISSING_FIELD_NUMBER: _ClassVar[int]
     MAY_BE_MASTER_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_KEYS_FIELD_NUMBER: _ClassVar[int]
@@ -141,6 +146,7 @@ class HeartbeatRequest(_message.Message):
     damaged: _containers.RepeatedCompositeFieldContainer[DamagedChunk]
     load: float
     version: str
+    features: _containers.RepeatedScalarFieldContainer[str]
     missing: _containers.RepeatedCompositeFieldContainer[MissingDisk]
     may_be_master: bool
     cluster_keys: _containers.RepeatedScalarFieldContainer[int]
@@ -151,7 +157,7 @@ class HeartbeatRequest(_message.Message):
     access_version: int
     shortages: _containers.RepeatedCompositeFieldContainer[Shortage]
     s3: _s3_gateways_pb2.S3Gateway
-    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., damaged: _Optional[_Iterable[_Union[DamagedChunk, _Mapping]]] = ..., load: _Optional[float] = ..., version: _Optional[str] = ..., missing: _Optional[_Iterable[_Union[MissingDisk, _Mapping]]] = ..., may_be_master: _Optional[bool] = ..., cluster_keys: _Optional[_Iterable[int]] = ..., identity: _Optional[str] = ..., knows_identities: _Optional[bool] = ..., authority: _Optional[str] = ..., plain: _Optional[_Iterable[str]] = ..., access_version: _Optional[int] = ..., shortages: _Optional[_Iterable[_Union[Shortage, _Mapping]]] = ..., s3: _Optional[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]] = ...) -> None: ...
+    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., damaged: _Optional[_Iterable[_Union[DamagedChunk, _Mapping]]] = ..., load: _Optional[float] = ..., version: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ..., missing: _Optional[_Iterable[_Union[MissingDisk, _Mapping]]] = ..., may_be_master: _Optional[bool] = ..., cluster_keys: _Optional[_Iterable[int]] = ..., identity: _Optional[str] = ..., knows_identities: _Optional[bool] = ..., authority: _Optional[str] = ..., plain: _Optional[_Iterable[str]] = ..., access_version: _Optional[int] = ..., shortages: _Optional[_Iterable[_Union[Shortage, _Mapping]]] = ..., s3: _Optional[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]] = ...) -> None: ...
 
 class Shortage(_message.Message):
     __slots__ = ("subject", "text", "remedy")
@@ -189,12 +195,44 @@ class HeartbeatReply(_message.Message):
     cluster_keys: _containers.RepeatedScalarFieldContainer[str]
     def __init__(self, known: _Optional[bool] = ..., access_version: _Optional[int] = ..., cluster_keys: _Optional[_Iterable[str]] = ...) -> None: ...
 
+class ListFeaturesRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class FinalizeUpgradeRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class FeaturesReply(_message.Message):
+    __slots__ = ("features", "obstacle")
+    FEATURES_FIELD_NUMBER: _ClassVar[int]
+    OBSTACLE_FIELD_NUMBER: _ClassVar[int]
+    features: _containers.RepeatedCompositeFieldContainer[FeatureStatus]
+    obstacle: str
+    def __init__(self, features: _Optional[_Iterable[_Union[FeatureStatus, _Mapping]]] = ..., obstacle: _Optional[str] = ...) -> None: ...
+
+class FeatureStatus(_message.Message):
+    __slots__ = ("name", "description", "release", "state", "older_nodes", "older_clients")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    RELEASE_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    OLDER_NODES_FIELD_NUMBER: _ClassVar[int]
+    OLDER_CLIENTS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    description: str
+    release: str
+    state: str
+    older_nodes: _containers.RepeatedScalarFieldContainer[str]
+    older_clients: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., description: _Optional[str] = ..., release: _Optional[str] = ..., state: _Optional[str] = ..., older_nodes: _Optional[_Iterable[str]] = ..., older_clients: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class GetStatusRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
 class StatusReply(_message.Message):
-    __slots__ = ("map", "master", "engine", "sequence", "durable_sequence", "session_count", "sessions_without_acls", "inode_count", "stripe_count", "garbage_chunk_count", "missing_chunk_count", "stripes_one_loss_from_loss", "stripes_lost", "savings", "metadata_disks", "metadata_copies_wanted", "warnings", "health", "repair", "replicas", "replicas_needed", "replicas_holding", "log_floor", "log_bytes", "write_disks_needed", "write_disks_usable", "survival", "weak_points", "problems", "room_bytes", "encrypted_room_bytes", "log_members", "policies", "catalog", "disk_health", "jobs", "growth_bytes_per_day", "full_in_s", "backup_ns", "backup_stale", "backup_kept_until_ns", "s3_gateways", "retention", "oidc")
+    __slots__ = ("map", "master", "engine", "sequence", "durable_sequence", "session_count", "sessions_without_acls", "waiting_features", "inode_count", "stripe_count", "garbage_chunk_count", "missing_chunk_count", "stripes_one_loss_from_loss", "stripes_lost", "savings", "metadata_disks", "metadata_copies_wanted", "warnings", "health", "repair", "replicas", "replicas_needed", "replicas_holding", "log_floor", "log_bytes", "write_disks_needed", "write_disks_usable", "survival", "weak_points", "problems", "room_bytes", "encrypted_room_bytes", "log_members", "policies", "catalog", "disk_health", "jobs", "growth_bytes_per_day", "full_in_s", "backup_ns", "backup_stale", "backup_kept_until_ns", "s3_gateways", "retention", "oidc")
     MAP_FIELD_NUMBER: _ClassVar[int]
     MASTER_FIELD_NUMBER: _ClassVar[int]
     ENGINE_FIELD_NUMBER: _ClassVar[int]
@@ -202,6 +240,7 @@ class StatusReply(_message.Message):
     DURABLE_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     SESSION_COUNT_FIELD_NUMBER: _ClassVar[int]
     SESSIONS_WITHOUT_ACLS_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FEATURES_FIELD_NUMBER: _ClassVar[int]
     INODE_COUNT_FIELD_NUMBER: _ClassVar[int]
     STRIPE_COUNT_FIELD_NUMBER: _ClassVar[int]
     GARBAGE_CHUNK_COUNT_FIELD_NUMBER: _ClassVar[int]
@@ -246,6 +285,7 @@ class StatusReply(_message.Message):
     durable_sequence: int
     session_count: int
     sessions_without_acls: int
+    waiting_features: _containers.RepeatedScalarFieldContainer[str]
     inode_count: int
     stripe_count: int
     garbage_chunk_count: int
@@ -283,7 +323,7 @@ class StatusReply(_message.Message):
     s3_gateways: _containers.RepeatedCompositeFieldContainer[_s3_gateways_pb2.S3Gateway]
     retention: _retention_pb2.RetentionFigures
     oidc: _oidc_pb2.OidcStatus
-    def __init__(self, map: _Optional[_Union[ClusterMap, _Mapping]] = ..., master: _Optional[str] = ..., engine: _Optional[str] = ..., sequence: _Optional[int] = ..., durable_sequence: _Optional[int] = ..., session_count: _Optional[int] = ..., sessions_without_acls: _Optional[int] = ..., inode_count: _Optional[int] = ..., stripe_count: _Optional[int] = ..., garbage_chunk_count: _Optional[int] = ..., missing_chunk_count: _Optional[int] = ..., stripes_one_loss_from_loss: _Optional[int] = ..., stripes_lost: _Optional[int] = ..., savings: _Optional[_Union[_space_pb2.ClusterSavings, _Mapping]] = ..., metadata_disks: _Optional[_Iterable[str]] = ..., metadata_copies_wanted: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., health: _Optional[str] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., replicas: _Optional[_Iterable[_Union[ReplicaStatus, _Mapping]]] = ..., replicas_needed: _Optional[int] = ..., replicas_holding: _Optional[int] = ..., log_floor: _Optional[int] = ..., log_bytes: _Optional[int] = ..., write_disks_needed: _Optional[int] = ..., write_disks_usable: _Optional[int] = ..., survival: _Optional[_Union[Survival, _Mapping]] = ..., weak_points: _Optional[_Iterable[_Union[WeakPoint, _Mapping]]] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., room_bytes: _Optional[int] = ..., encrypted_room_bytes: _Optional[int] = ..., log_members: _Optional[_Union[LogMembersReply, _Mapping]] = ..., policies: _Optional[_Iterable[_Union[PolicyStatus, _Mapping]]] = ..., catalog: _Optional[_Union[_disk_care_pb2.CatalogStatus, _Mapping]] = ..., disk_health: _Optional[_Iterable[_Union[_disk_care_pb2.DiskVerdict, _Mapping]]] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.JobReport, _Mapping]]] = ..., growth_bytes_per_day: _Optional[int] = ..., full_in_s: _Optional[int] = ..., backup_ns: _Optional[int] = ..., backup_stale: _Optional[str] = ..., backup_kept_until_ns: _Optional[int] = ..., s3_gateways: _Optional[_Iterable[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]]] = ..., retention: _Optional[_Union[_retention_pb2.RetentionFigures, _Mapping]] = ..., oidc: _Optional[_Union[_oidc_pb2.OidcStatus, _Mapping]] = ...) -> None: ...
+    def __init__(self, map: _Optional[_Union[ClusterMap, _Mapping]] = ..., master: _Optional[str] = ..., engine: _Optional[str] = ..., sequence: _Optional[int] = ..., durable_sequence: _Optional[int] = ..., session_count: _Optional[int] = ..., sessions_without_acls: _Optional[int] = ..., waiting_features: _Optional[_Iterable[str]] = ..., inode_count: _Optional[int] = ..., stripe_count: _Optional[int] = ..., garbage_chunk_count: _Optional[int] = ..., missing_chunk_count: _Optional[int] = ..., stripes_one_loss_from_loss: _Optional[int] = ..., stripes_lost: _Optional[int] = ..., savings: _Optional[_Union[_space_pb2.ClusterSavings, _Mapping]] = ..., metadata_disks: _Optional[_Iterable[str]] = ..., metadata_copies_wanted: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., health: _Optional[str] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., replicas: _Optional[_Iterable[_Union[ReplicaStatus, _Mapping]]] = ..., replicas_needed: _Optional[int] = ..., replicas_holding: _Optional[int] = ..., log_floor: _Optional[int] = ..., log_bytes: _Optional[int] = ..., write_disks_needed: _Optional[int] = ..., write_disks_usable: _Optional[int] = ..., survival: _Optional[_Union[Survival, _Mapping]] = ..., weak_points: _Optional[_Iterable[_Union[WeakPoint, _Mapping]]] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., room_bytes: _Optional[int] = ..., encrypted_room_bytes: _Optional[int] = ..., log_members: _Optional[_Union[LogMembersReply, _Mapping]] = ..., policies: _Optional[_Iterable[_Union[PolicyStatus, _Mapping]]] = ..., catalog: _Optional[_Union[_disk_care_pb2.CatalogStatus, _Mapping]] = ..., disk_health: _Optional[_Iterable[_Union[_disk_care_pb2.DiskVerdict, _Mapping]]] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.JobReport, _Mapping]]] = ..., growth_bytes_per_day: _Optional[int] = ..., full_in_s: _Optional[int] = ..., backup_ns: _Optional[int] = ..., backup_stale: _Optional[str] = ..., backup_kept_until_ns: _Optional[int] = ..., s3_gateways: _Optional[_Iterable[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]]] = ..., retention: _Optional[_Union[_retention_pb2.RetentionFigures, _Mapping]] = ..., oidc: _Optional[_Union[_oidc_pb2.OidcStatus, _Mapping]] = ...) -> None: ...
 
 class PolicyStatus(_message.Message):
     __slots__ = ("policy", "stripe_count", "stripes_one_loss_from_loss", "stripes_lost")

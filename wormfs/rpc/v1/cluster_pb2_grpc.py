@@ -108,6 +108,16 @@ class ClusterStub:
                 request_serializer=wormfs_dot_v1_dot_cluster__pb2.ListWorkersRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_cluster__pb2.ListWorkersReply.FromString,
                 _registered_method=True)
+        self.ListFeatures = channel.unary_unary(
+                '/wormfs.v1.Cluster/ListFeatures',
+                request_serializer=wormfs_dot_v1_dot_cluster__pb2.ListFeaturesRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_cluster__pb2.FeaturesReply.FromString,
+                _registered_method=True)
+        self.FinalizeUpgrade = channel.unary_unary(
+                '/wormfs.v1.Cluster/FinalizeUpgrade',
+                request_serializer=wormfs_dot_v1_dot_cluster__pb2.FinalizeUpgradeRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_cluster__pb2.FeaturesReply.FromString,
+                _registered_method=True)
         self.ForgetDisk = channel.unary_unary(
                 '/wormfs.v1.Cluster/ForgetDisk',
                 request_serializer=wormfs_dot_v1_dot_cluster__pb2.ForgetDiskRequest.SerializeToString,
@@ -272,6 +282,20 @@ class ClusterServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListFeatures(self, request, context):
+        """which are enabled, and who lacks them
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def FinalizeUpgrade(self, request, context):
+        """enables all; no downgrade after it
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ForgetDisk(self, request, context):
         """refused while any file needs a chunk on it
         """
@@ -428,6 +452,16 @@ def add_ClusterServicer_to_server(servicer, server):
                     servicer.ListWorkers,
                     request_deserializer=wormfs_dot_v1_dot_cluster__pb2.ListWorkersRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_cluster__pb2.ListWorkersReply.SerializeToString,
+            ),
+            'ListFeatures': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListFeatures,
+                    request_deserializer=wormfs_dot_v1_dot_cluster__pb2.ListFeaturesRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_cluster__pb2.FeaturesReply.SerializeToString,
+            ),
+            'FinalizeUpgrade': grpc.unary_unary_rpc_method_handler(
+                    servicer.FinalizeUpgrade,
+                    request_deserializer=wormfs_dot_v1_dot_cluster__pb2.FinalizeUpgradeRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_cluster__pb2.FeaturesReply.SerializeToString,
             ),
             'ForgetDisk': grpc.unary_unary_rpc_method_handler(
                     servicer.ForgetDisk,
@@ -869,6 +903,60 @@ class Cluster:
             '/wormfs.v1.Cluster/ListWorkers',
             wormfs_dot_v1_dot_cluster__pb2.ListWorkersRequest.SerializeToString,
             wormfs_dot_v1_dot_cluster__pb2.ListWorkersReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListFeatures(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Cluster/ListFeatures',
+            wormfs_dot_v1_dot_cluster__pb2.ListFeaturesRequest.SerializeToString,
+            wormfs_dot_v1_dot_cluster__pb2.FeaturesReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FinalizeUpgrade(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Cluster/FinalizeUpgrade',
+            wormfs_dot_v1_dot_cluster__pb2.FinalizeUpgradeRequest.SerializeToString,
+            wormfs_dot_v1_dot_cluster__pb2.FeaturesReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -1,0 +1,104 @@
+"""The table of features: everything that an older node or client would refuse or misread.
+
+Nodes and clients report the features that they know, and the log records those that are enabled. A new
+cluster enables all of them; an upgraded one does so at `wormfs upgrade finalize`. A program refuses a log or
+a state with an enabled feature that it does not know, so a downgrade is possible only until then.
+
+To add one, add a member to `Feature`. Rules ask `view.features.has`. Other nodes and clients find the enabled
+features in the cluster map. If clients must know it too, the master asks `FormatGate.allows`.
+"""
+
+import re
+from collections.abc import Iterable
+from enum import Flag, StrEnum, auto
+from typing import Self
+
+from wormfs.core.errors import NewerProgramError
+
+
+class Needs(Flag):
+    """The conditions for using a feature."""
+
+    FINALIZE = auto()  # it is enabled
+    ALL_NODES = auto()  # it is enabled, or every node knows it, also those that are offline
+    ONLINE_NODES = auto()  # every node that is online knows it
+    CLIENTS = auto()  # every connected client knows it
+
+
+_NODES = Needs.ALL_NODES | Needs.ONLINE_NODES
+_EVERYONE = Needs.ALL_NODES | Needs.CLIENTS
+
+
+class Feature(StrEnum):
+    """A name, which is stored and never changes; a release that knows it; its conditions; a description."""
+
+    release: tuple[int, int]
+    needs: Needs
+    description: str
+
+    def __new__(cls, name: str, release: tuple[int, int], needs: Needs, description: str) -> Self:
+        """One row of the table."""
+        feature = str.__new__(cls, name)
+        feature._value_ = name
+        feature.release, feature.needs, feature.description = release, needs, description
+        return feature
+
+    HOLES = "holes", (0, 3), Needs.CLIENTS, "punched holes"
+    SHARED_STRIPES = "shared-stripes", (0, 3), Needs.CLIENTS, "copies that share stripes"
+    ENCRYPTION = "encryption", (0, 3), Needs.CLIENTS, "encrypted shares"
+    SHARES = "shares", (0, 3), Needs.ONLINE_NODES, "shares"
+    ACCOUNTS = "accounts", (0, 3), Needs.ONLINE_NODES, "user accounts"
+    JOBS = "jobs", (0, 3), Needs.ONLINE_NODES, "jobs that scrub and move chunks"
+
+    OVERLAYS = "overlays", (0, 4), _EVERYONE, "overlays"
+    PACKS = "packs", (0, 4), _EVERYONE, "packs of small files"
+    SPACE_SAVING = "space-saving", (0, 4), _EVERYONE, "compression and dedup"
+    QUOTAS = "quotas", (0, 4), _EVERYONE, "quotas"
+    HOSTING = "hosting", (0, 4), _EVERYONE, "hosted nodes and registered users"
+    SNAPSHOTS = "snapshots", (0, 4), Needs.ALL_NODES, "snapshots"
+    CREDITS = "credits", (0, 4), Needs.ALL_NODES, "storage credits"
+
+    ACLS = "acls", (0, 5), Needs.ALL_NODES, "ACLs and file capabilities"
+    RETENTION = "retention", (0, 5), Needs.ALL_NODES, "retention"
+    JOINED_FILES = "joined-files", (0, 5), _NODES, "joined files"
+    LINK_RECORDS = "link-records", (0, 5), _NODES, "lists of sharing links"
+    BUCKETS = "buckets", (0, 5), Needs.ONLINE_NODES, "S3 buckets"
+    DELEGATION = "delegation", (0, 5), Needs.ONLINE_NODES, "delegated operations with packs"
+    SHARED_REPLAY = "shared-replay", (0, 5), Needs.ONLINE_NODES, "speculative replies to several clients"
+    ALLOCATION_REPLAY = "allocation-replay", (0, 5), Needs.ALL_NODES, "speculative allocation of stripes"
+
+    FEATURE_TABLE = "feature-table", (0, 6), Needs.FINALIZE, "features recorded in the log"
+
+
+ALL_FEATURES = frozenset(Feature)
+_BY_NAME = {feature.value: feature for feature in Feature}
+_LAST_WITHOUT_TABLE = (0, 5)
+
+
+def features_of_release(release: tuple[int, int]) -> frozenset[Feature]:
+    """What a release knows."""
+    return frozenset(feature for feature in Feature if feature.release <= release)
+
+
+def reported_features(names: Iterable[str]) -> frozenset[Feature]:
+    """The features that another program has named, without those that are newer than this program."""
+    return frozenset(_BY_NAME[name] for name in names if name in _BY_NAME)
+
+
+def node_features(names: Iterable[str], version: str) -> frozenset[Feature]:
+    """What a node knows. Releases up to 0.5.0 name no features, so their version decides."""
+    if reported := reported_features(names):
+        return reported
+    found = re.match(r"(\d{1,9})\.(\d{1,9})", version)  # a checkout that is not installed has no number
+    release = (int(found[1]), int(found[2])) if found else _LAST_WITHOUT_TABLE
+    return features_of_release(min(release, _LAST_WITHOUT_TABLE))
+
+
+def stored_features(names: Iterable[str]) -> tuple[Feature, ...]:
+    """The features in a log entry or a state. Raises NewerProgramError if this program lacks one."""
+    try:
+        return tuple(_BY_NAME[name] for name in names)
+    except KeyError as error:
+        raise NewerProgramError(
+            f"the cluster has enabled the feature {error} of a newer program: upgrade WormFS"
+        ) from None
