@@ -30,6 +30,7 @@ async def test_a_new_cluster_has_every_feature(tmp_path):
     async with leading(tmp_path) as cluster:
         assert list(cluster.nodes.map().features) == list(Feature)
         assert all(map(cluster.master.formats.allows, Feature))
+        await cluster.master.admit()  # a new master logs an entry here
         sequence = cluster.machine.sequence
         assert {each.state for each in (await finalize(cluster)).features} == {"enabled"}
         assert cluster.machine.sequence == sequence
