@@ -17,6 +17,7 @@ from tests.harness import FORKED, Cluster
 from tests.leftovers import TOKEN_VARIABLE, Leftovers, run_folder, worker_token
 from wormfs.core.events import ClusterFormed
 from wormfs.core.state import Decision
+from wormfs.system.worker import Worker
 
 ClusterFactory = Callable[..., Cluster]
 _RUN = pytest.StashKey[Leftovers]()
@@ -28,6 +29,8 @@ _NOT_TRACED = re.compile(
     r"tests/((library|rest|web|cluster|csi|storm|fuse|property|unit/(client|etcd|fuse_client|rpc|store))/|sim/test_year)"
 )
 """These tests do not count for the coverage of core and codec: tracing doubles their processor time."""
+
+Worker.contains_bugs = False
 
 # On a busy machine the time of an example says nothing.
 hypothesis.settings.register_profile(

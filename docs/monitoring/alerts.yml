@@ -189,6 +189,14 @@ groups:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within two weeks"
           description: "The log of the process says why a renewal fails. `wormfs security rotate` replaces the CA."
 
+      - alert: WormFSWorkerFailing
+        expr: max by (job) (wormfs_cluster_problems{problem="WorkerFailing"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A background task of {{ $labels.job }} fails"
+          description: "`wormfs workers` names the node and shows the error."
+
       - alert: WormFSS3Failing
         expr: max by (job) (wormfs_cluster_problems{problem="S3Failing"}) > 0
         for: 1m

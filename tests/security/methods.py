@@ -47,7 +47,7 @@ FOR_OTHERS = {
     "Hosts": "ListHosts Pardon",
     "Proofs": "Prove",
     "Monitoring": "BeginBackup Deliver GetActivity GetMetrics GetReport ListAlerts NoteBackup ShareLedger "
-    "SilenceAlert TestAlert",
+    "SilenceAlert TestAlert GetWorkers",
     "Oidc": "BeginLogin CheckToken FinishLogin",
     "People": "Admit CallFor LogOut",
     "Buckets": "CreateBucket DeleteBucket GetBucket ListBuckets",

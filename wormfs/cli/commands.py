@@ -90,7 +90,7 @@ GROUPS = (
         "watching and measuring",
         {
             "alerts": ("alerts", "show the alerts that fire, and test who is told of them"),
-            "workers": ("workers", "list the background tasks of the master, with progress and errors"),
+            "workers": ("workers", "list the background tasks of all nodes, with progress and errors"),
             "top": ("top", "show live what mounts and nodes do, and how long it takes"),
             "profile": ("profile", "show where the operations of a mount spend their time"),
             "bench": ("bench", "measure how fast a mount is"),

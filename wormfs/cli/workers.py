@@ -1,4 +1,4 @@
-"""`wormfs workers`: what the master does in the background, and whether it fails."""
+"""`wormfs workers`: what the nodes do in the background, and whether it fails."""
 
 import argparse
 
@@ -7,7 +7,7 @@ from wormfs.cli.output import print_json, table
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.client.calls import call_master
 from wormfs.core.escaping import escaped
-from wormfs.core.wording import human_time
+from wormfs.core.wording import counted, human_time
 from wormfs.rpc import methods
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import cluster_pb2
@@ -26,21 +26,33 @@ def _workers(arguments: argparse.Namespace) -> int:
     if arguments.json:
         print_json(to_plain(reply))
         return 0
+    workers = [("master", each) for each in reply.workers]
+    workers += [(node.name, each) for node in reply.nodes for each in node.workers]
     rows = [
         [
             each.name,
+            node,
             each.state,
             f"{each.round_count:,}",
             human_time(each.busy_s),
             f"{human_time(each.last_round_ago_s)} ago" if each.round_count else "-",
             ": ".join(filter(None, (each.purpose, each.progress))),
         ]
-        for each in reply.workers
+        for node, each in workers
     ]
     print(
-        table(["WORKER", "STATE", "ROUNDS", "BUSY", "LAST ROUND", "WORK"], rows, right=frozenset({2, 3, 4}))
+        table(
+            ["WORKER", "NODE", "STATE", "ROUNDS", "BUSY", "LAST ROUND", "WORK"],
+            rows,
+            right=frozenset({3, 4, 5}),
+        )
     )
-    for each in reply.workers:
+    for node, each in workers:
         if each.last_error:
-            print(f"{each.name} failed {human_time(each.last_error_ago_s)} ago: {escaped(each.last_error)}")
+            skips = f", and skips {counted(each.skipped_items, 'item')}" if each.skipped_items else ""
+            ago = human_time(each.last_error_ago_s)
+            print(f"{each.name} failed {ago} ago on {node}{skips}: {escaped(each.last_error)}")
+    for silent in reply.nodes:
+        if silent.problem:
+            print(f"the workers of {silent.name} are not listed: {escaped(silent.problem)}")
     return 0

@@ -32,5 +32,6 @@ AlertName = Literal[
     "SpaceLow",
     "SpaceRunsOut",
     "Unhealthy",
+    "WorkerFailing",
 ]
 ALERT_NAMES: tuple[str, ...] = get_args(AlertName)

@@ -4,7 +4,7 @@ Identities of the share get no capability for such a pack. These lists tell work
 to pack anew. They are in memory only: after a change of master, the next request fills them again.
 """
 
-import trio
+from collections.abc import Callable
 
 
 class WorkQueue:
@@ -12,7 +12,7 @@ class WorkQueue:
 
     def __init__(self) -> None:
         self._numbers: dict[int, None] = {}
-        self._added = trio.Event()
+        self.on_added: Callable[[], None] = lambda: None
 
     def __bool__(self) -> bool:
         return bool(self._numbers)
@@ -21,17 +21,11 @@ class WorkQueue:
         """Put a number in front of all others."""
         self._numbers.pop(number, None)
         self._numbers[number] = None
-        self._added.set()
+        self.on_added()
 
     def pop(self) -> int:
         """Take the newest number; there must be one."""
         return self._numbers.popitem()[0]
-
-    async def wait(self) -> None:
-        """Return when there is a number."""
-        while not self._numbers:
-            self._added = trio.Event()
-            await self._added.wait()
 
 
 class ForeignPacks:

@@ -114,6 +114,7 @@ class Nodes:
         """By node, the version of the access table that it had at its last heartbeat."""
         self.shortages: dict[int, tuple[cluster_pb2.Shortage, ...]] = {}
         """By node, what was running out at its last heartbeat."""
+        self.failing_workers: dict[int, tuple[cluster_pb2.FailingWorker, ...]] = {}
         self.s3_gateways: dict[int, s3_gateways_pb2.S3Gateway] = {}
         self._spaces: dict[tuple[Policy, bool], tuple[float, int]] = {}  # computed when, and bytes
 
@@ -241,6 +242,7 @@ class Nodes:
         self.plain[request.node] = tuple(request.plain)
         self.access_versions[request.node] = request.access_version
         self.shortages[request.node] = tuple(request.shortages)
+        self.failing_workers[request.node] = tuple(request.failing_workers)
         self.s3_gateways[request.node] = request.s3
         missing = {disk.path: disk.problem for disk in request.missing}
         if self._missing.get(request.node, {}) != missing:

@@ -4,12 +4,11 @@ import logging
 import os
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, suppress
-from typing import NoReturn
 
 import trio
 
 from wormfs.core.auth.access import Permission, Principal
-from wormfs.core.errors import InvalidError, NotSupportedError, UnavailableError, WormError
+from wormfs.core.errors import FatalError, InvalidError, NotSupportedError, UnavailableError, WormError
 from wormfs.core.leases.table import LeaseTable
 from wormfs.core.shares.membership import share_named
 from wormfs.core.wording import printable
@@ -29,6 +28,7 @@ from wormfs.rpc.registry import Connection, DataBuffer, RequestContext
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 from wormfs.system import linux
 from wormfs.system.processes import parent_of
+from wormfs.system.worker import Worker, is_due, item
 
 log = logging.getLogger(__name__)
 
@@ -102,38 +102,53 @@ class SessionService:
                 self._admission.grace_changed()
                 self._recalls.wake()
 
-    async def _end_sessions(self) -> NoReturn:
+    async def _end_sessions(self) -> None:
         last_s = trio.current_time()
-        while True:
-            await trio.sleep(TICK_S)
+
+        def tick() -> None:
+            nonlocal last_s
             now_s = trio.current_time()
             if now_s - last_s > 4 * TICK_S:
                 self._leases.prolong(now_s - last_s)
             last_s = now_s
-            self._queues.perform_overdue(now_s)
-            self._leases.age(now_s)
-            self._locks.table.age(now_s)
-            if self._leases.settle(now_s):
-                self._admission.grace_changed()
-            for session in self._leases.expired(now_s):
-                log.warning("session %d is silent: its leases are gone", session)
-                if self._leases.sessions[session].expires_s > now_s and session in self._admission.notes:
-                    identity = self._admission.notes[session].identity
-                    self._ignored.setdefault(identity, []).append(now_s)
-                self._queues.finish(session)
-                if session in self._admission.notes:
-                    writes = self._leases.sessions[session].writes
-                    self._admission.notes[session].expired_writes = self._changes(writes)
-                self._leases.expire(session, now_s)
-                self._locks.table.expire(session)
-                self._locks.wake()
-                self._recalls.wake()
-                self._admission.grace_changed()
+            try:
+                self._expire(now_s)
+            except WormError:
+                raise
+            except Exception as error:  # the next master begins with new tables
+                raise FatalError(f"leases and locks may be half expired: {error!r}") from error
             for session in self._leases.abandoned(now_s):
-                log.warning("session %d expired; its unfinished writes are gone", session)
-                self.end(session)
+                if is_due(key := f"session {session}"):
+                    log.warning("session %d expired; its unfinished writes are gone", session)
+                    with item(key):
+                        self.end(session)
             for session in tuple(self._unclosed):
-                self._close_in_log(session)
+                with item(f"session {session}"):
+                    self._close_in_log(session)
+
+        worker = Worker("sessions", "expires the leases of silent clients", log, fatal=(WormError,))
+        await worker.run(tick, TICK_S, backoff_max_s=TICK_S)
+
+    def _expire(self, now_s: float) -> None:
+        self._queues.perform_overdue(now_s)
+        self._leases.age(now_s)
+        self._locks.table.age(now_s)
+        if self._leases.settle(now_s):
+            self._admission.grace_changed()
+        for session in self._leases.expired(now_s):
+            log.warning("session %d is silent: its leases are gone", session)
+            if self._leases.sessions[session].expires_s > now_s and session in self._admission.notes:
+                identity = self._admission.notes[session].identity
+                self._ignored.setdefault(identity, []).append(now_s)
+            self._queues.finish(session)
+            if session in self._admission.notes:
+                writes = self._leases.sessions[session].writes
+                self._admission.notes[session].expired_writes = self._changes(writes)
+            self._leases.expire(session, now_s)
+            self._locks.table.expire(session)
+            self._locks.wake()
+            self._recalls.wake()
+            self._admission.grace_changed()
 
     async def open(
         self, context: RequestContext, request: metadata_pb2.OpenSessionRequest, _: DataBuffer | None

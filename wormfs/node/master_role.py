@@ -36,7 +36,7 @@ from wormfs.rpc.access_copy import changes_after_restore
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.security.cluster_keys import ClusterKeys
-from wormfs.system.worker import Worker, listing_workers
+from wormfs.system.worker import NodeWorker, Worker, listing_workers
 from wormfs.workers import mover, space_work
 from wormfs.workers.backup_retention import BackupRetention
 from wormfs.workers.catalog import Catalog
@@ -278,7 +278,8 @@ class MasterRole:
         """Send the master's own heartbeat; report failed and usable disks to the metadata's keeper."""
         parts = self._parts
         told: dict[Path, bool] = {}  # path -> whether the disk was online at the last report
-        while True:
+
+        async def beat() -> None:
             request = heartbeat_message(
                 self._machine.cluster.id,
                 parts.info,
@@ -297,7 +298,10 @@ class MasterRole:
                         self._machine.keeper.disk_usable if disk.online else self._machine.keeper.disk_failed
                     )
                     tell(disk.path)
-            await trio.sleep(HEARTBEAT_S)
+
+        # A master that cannot register its own disks has lost its log or its mastership.
+        worker = Worker("own-heartbeat", "reports the master's own disks", log, fatal=(WormError,))
+        await worker.run(beat, HEARTBEAT_S, at_once=True, backoff_max_s=HEARTBEAT_S)
 
     async def _keep_trust(self) -> None:
         """Take over what this node enrolled without a master; retire an old CA in time."""
@@ -305,9 +309,11 @@ class MasterRole:
         await mind_cas(self._machine)
 
     async def _sweep(self) -> None:
-        while True:
+        def sweep() -> None:
             self.nodes.sweep()
             with suppress(UnavailableError, NoSpaceError):  # then the next sweep makes the key
                 self._machine.cluster.renew_capability_key(self._machine.now_ns())
             self._parts.access.take(self._machine.cluster.access)
-            await trio.sleep(SWEEP_S)
+
+        worker = NodeWorker("node-sweep", "marks silent nodes offline, and renews the capability key", log)
+        await worker.run(sweep, SWEEP_S, at_once=True, backoff_max_s=SWEEP_S)

@@ -39,6 +39,7 @@ from wormfs.security.credentials import Credentials, use
 from wormfs.settings.node import NodeConfig
 from wormfs.system import descriptors
 from wormfs.system.service_manager import tell_ready, tell_stopping
+from wormfs.system.worker import listing_workers
 
 _START_DESCRIPTORS = 32
 _DESCRIPTORS_S = 1.0
@@ -53,7 +54,8 @@ async def run_node(config: NodeConfig, hosting: NodeHosting = NO_HOSTING) -> Non
     """
     while True:
         try:
-            return await _run_once(config, hosting)
+            with listing_workers({}):
+                return await _run_once(config, hosting)
         except BaseException as error:
             # Any part may open a file. The reserve of descriptors makes this rare, but cannot rule it out.
             if not descriptors.is_shortage(error):

@@ -27,6 +27,7 @@ from wormfs.core.features import Feature
 from wormfs.core.repeats import RepeatFilter
 from wormfs.core.types import ChunkKey
 from wormfs.master.node_service import GOODBYE_WAIT_S, STOPPED
+from wormfs.metrics.workers import failing_workers
 from wormfs.node.admin.forwarding import forwarded
 from wormfs.node.admin.operations import is_operation, permission_of
 from wormfs.node.master_contact import MasterContact
@@ -45,6 +46,7 @@ from wormfs.security.cluster_keys import ClusterKeys
 from wormfs.store.disk import Disk
 from wormfs.system.machine import kernel_id
 from wormfs.system.retry import retry
+from wormfs.system.worker import NodeWorker
 
 log = logging.getLogger(__name__)
 
@@ -112,6 +114,7 @@ def heartbeat_message(
         request.plain.extend(access.plain_machines())
         request.access_version = access.table.version
     request.disks.extend(disk_info(disk, own.number) for disk in disks)
+    request.failing_workers.extend(failing_workers())
     request.shortages.extend(shortages(disks))
     for path, problem in (missing or {}).items():
         request.missing.add(path=str(path), problem=problem)
@@ -275,23 +278,27 @@ class NodeRegistration:
     async def beat(self) -> None:
         """Send a heartbeat to the master every second, until cancelled."""
         assert self._peer is not None
-        unheard = RepeatFilter()
-        while True:
+        next_s = 0.0
+
+        async def beat_once() -> None:
+            nonlocal next_s
             next_s = trio.current_time() + HEARTBEAT_S  # the round trips of a far node must not add to it
-            try:
-                known = await self._heartbeat()
-                await hand_over(self._tell_enrolled)
-                if not known or any(disk.online and not disk.number for disk in self._disks):
-                    await self._register()
-                await self._fetch_map()
-                if unheard.ends():
-                    log.info("the master answers again")
-            except (WrongClusterError, InvalidError):
-                raise
-            except WormError as error:
-                if unheard.is_news(error.message):
-                    log.warning("the master does not answer: %s", error.message)
-            await trio.sleep_until(next_s)
+            known = await self._heartbeat()
+            await hand_over(self._tell_enrolled)
+            if not known or any(disk.online and not disk.number for disk in self._disks):
+                await self._register()
+            await self._fetch_map()
+
+        worker = NodeWorker(
+            "heartbeat",
+            "reports this node and its disks to the master",
+            log,
+            level=logging.WARNING,
+            fatal=(WrongClusterError, InvalidError),
+            failing="the master does not answer",
+            recovered="the master answers again",
+        )
+        await worker.run(beat_once, lambda: next_s - trio.current_time(), at_once=True, backoff_max_s=0.0)
 
     async def _tell_enrolled(self, enrolled: AddEnrolledRequest) -> None:
         assert self._peer is not None

@@ -54,6 +54,7 @@ from wormfs.sim.runs import RunReport, Size
 from wormfs.sim.snapshots import SnapshotAdmin
 from wormfs.sim.sockets import SimSockets, faked_sockets
 from wormfs.sim.trace import RunTrace
+from wormfs.system.worker import Worker
 
 RATE_SPREAD = 0.03
 """How much faster or slower than true a clock runs at most; the code allows for 10 % between two."""
@@ -438,11 +439,13 @@ def simulation(seed: int) -> Iterator[tuple[list[SimDisk], Timeline]]:
     disks: list[SimDisk] = []
     logging_was = logging.root.manager.disable
     logging.disable(logging.CRITICAL)
+    contained, Worker.contains_bugs = Worker.contains_bugs, False
     try:
         with _scratch(), stoppable(), deterministic(seed), faked_disks(disks):
             yield disks, Timeline()
     finally:
         logging.disable(logging_was)
+        Worker.contains_bugs = contained
 
 
 def simulate(seed: int, size: Size | None = None, *, keep_trace: bool = False) -> RunReport:

@@ -30,14 +30,14 @@ from wormfs.core.repeats import RepeatFilter
 BACKOFF_MIN_S = 1.0
 BACKOFF_MAX_S = 60.0
 ALERT_AFTER_S = 600.0
-"""Expected errors above the level DEBUG raise the alert when they last this long. Bugs raise it at once."""
+"""Expected errors that are warnings raise the alert when they last this long. Bugs raise it at once."""
 FORGET_ITEM_S = 600.0
 """A failed item that no round has tried for this long is taken to be gone."""
 FAILED_ITEMS_MAX = 1000
 
 ErrorTypes: TypeAlias = tuple[type[Exception], ...]
 T = TypeVar("T")
-_listed: ContextVar[dict[str, "Worker"]] = ContextVar("workers")
+_listed: ContextVar[tuple[dict[str, "Worker"], ...]] = ContextVar("workers", default=())
 _current: ContextVar["Worker | None"] = ContextVar("worker", default=None)
 
 
@@ -57,16 +57,23 @@ class _Failure(NamedTuple):
 @contextmanager
 def listing_workers(workers: dict[str, "Worker"]) -> Iterator[None]:
     """Put each worker that is made or run in this block, or in a task that it starts, into `workers`."""
-    token = _listed.set(workers)
+    token = _listed.set((workers, *listings()))
     try:
         yield
     finally:
         _listed.reset(token)
 
 
+def listings() -> tuple[dict[str, "Worker"], ...]:
+    """The dictionaries of all `listing_workers` blocks around this task, the innermost first."""
+    return _listed.get()
+
+
 class Worker:
     """Paces one background task of the master, and contains its errors. Times are seconds of trio's clock."""
 
+    contains_bugs = True
+    """The simulator and the tests turn this off, so that a bug fails them."""
     _ends_on: ErrorTypes = (NotMasterError,)
 
     def __init__(
@@ -103,7 +110,7 @@ class Worker:
         self.ended_s: float | None = None  # of the last round
         self.last_error = ""
         self.last_error_s = 0.0
-        self._listing = _listed.get({})
+        self._listing = next(iter(listings()), {})
         self._listing[name] = self
 
     @property
@@ -125,9 +132,14 @@ class Worker:
     def alert(self) -> str:
         """The error that an admin should hear of; empty if there is none."""
         for each in (self._failure, *self._failed_items.values()):
-            if each.is_bug or (self._level > logging.DEBUG and each.last_s - each.first_s >= ALERT_AFTER_S):
+            if each.is_bug or (self._level > logging.INFO and each.last_s - each.first_s >= ALERT_AFTER_S):
                 return each.message
         return ""
+
+    @property
+    def has_bug(self) -> bool:
+        """Whether the last round, or a skipped item, has failed with an unexpected error."""
+        return any(each.is_bug for each in (self._failure, *self._failed_items.values()))
 
     @property
     def is_woken(self) -> bool:
@@ -161,7 +173,7 @@ class Worker:
         this part of the time. After bugs the pause doubles, up to `backoff_max_s`.
         """
         self._unlist()
-        self._listing = _listed.get(self._listing)
+        self._listing = next(iter(listings()), self._listing)
         self._listing[self.name] = self
         least_s, most_s = 0.0, 0.0 if at_once else _seconds(every_s)
         try:
@@ -259,6 +271,8 @@ class Worker:
 
     def _note(self, error: Exception, before: _Failure, what: str) -> _Failure:
         bugs = [each for each in leaves(error) if not isinstance(each, self._errors)]
+        if bugs and not self.contains_bugs:
+            raise error
         cause, now_s = (bugs or leaves(error))[0], trio.current_time()
         kind = type(cause).__name__
         self.last_error, self.last_error_s = f"{kind}: {cause}" if bugs else str(cause) or kind, now_s

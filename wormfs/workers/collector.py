@@ -22,7 +22,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.chunk_ids import id_from
 from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2
-from wormfs.system.worker import Worker
+from wormfs.system.worker import Worker, is_due, item
 from wormfs.workers.backup_retention import BackupRetention
 
 log = logging.getLogger(__name__)
@@ -60,13 +60,17 @@ async def free_orphans(machine: Machine, master: MasterService) -> None:
         closed = [inode for inode in page if not leases.is_open(inode)]
         await machine.log.confirm()  # replies that name them may still be held back
         used = await master.removed.find_used(closed) if closed else ()
-        unused = [inode for inode in closed if inode not in used]
+        unused = [inode for inode in closed if inode not in used and is_due(f"inode {inode}")]
         for start in range(0, len(unused), FREED_TOGETHER):
             group = [inode for inode in unused[start : start + FREED_TOGETHER] if not leases.is_open(inode)]
-            for inode in machine.garbage.free_small_orphans(group):
-                # A long file is freed in steps, as long as no session opens it.
-                while not leases.is_open(inode) and not machine.garbage.free_orphan(inode):
-                    await trio.lowlevel.checkpoint()
+            left = group  # if they fail together, each is tried by itself
+            with item("a group of removed files"):
+                left = list(machine.garbage.free_small_orphans(group))
+            for inode in left:
+                with item(f"inode {inode}"):
+                    # A long file is freed in steps, as long as no session opens it.
+                    while not leases.is_open(inode) and not machine.garbage.free_orphan(inode):
+                        await trio.lowlevel.checkpoint()
             await trio.lowlevel.checkpoint()
         await trio.lowlevel.checkpoint()
 
@@ -134,7 +138,15 @@ class Collector:
             for disk in self._machine.garbage.disks():
                 if disk not in self._busy and self._nodes.is_online(disk) and not self._is_held(disk):
                     self._busy.add(disk)
-                    nursery.start_soon(self._collect, disk)
+                    nursery.start_soon(self._collect_if_due, disk)
+
+    async def _collect_if_due(self, disk: int) -> None:
+        try:
+            if is_due(key := f"disk {disk}"):
+                with item(key, passes=()):
+                    await self._collect(disk)
+        finally:
+            self._busy.discard(disk)
 
     async def _collect(self, disk: int) -> None:
         try:
@@ -166,5 +178,3 @@ class Collector:
                     self._machine.garbage.collected(disk, done)
         except WormError as error:
             log.info("garbage on disk %d stays for now: %s", disk, error.message)
-        finally:
-            self._busy.discard(disk)

@@ -23,7 +23,7 @@ from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
-from wormfs.system.worker import Worker
+from wormfs.system.worker import Worker, item
 
 log = logging.getLogger(__name__)
 
@@ -101,7 +101,8 @@ class Compactor:
         async with open_filesystem(self._addresses, label="compaction of patches", options=_OPTIONS) as fs:
             for page in cold:
                 try:
-                    await compact_stripes(fs, self._master, page.inode, page.change, page.to_compact)
+                    with item(f"inode {page.inode}", passes=(WormError,)):
+                        await compact_stripes(fs, self._master, page.inode, page.change, page.to_compact)
                 except (NotFoundError, StaleError):
                     continue  # a program removed or changed the file
                 except WormError as error:

@@ -15,7 +15,7 @@ import xxhash
 from wormfs.client.content.stripe_content import whole_bytes
 from wormfs.client.filesystem import FileSystem
 from wormfs.core.content.dedup import decide_note_hash, find_stripe, is_as_safe, is_candidate, twins_of
-from wormfs.core.errors import DataLossError, NoKeyError
+from wormfs.core.errors import DataLossError, NoKeyError, WormError
 from wormfs.core.features import Feature
 from wormfs.core.layout.owners import is_in_snapshot
 from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
@@ -28,8 +28,8 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import stripe_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
-from wormfs.system.worker import Worker
-from wormfs.workers.space_work import FILES_AT_ONCE, Connect, FilesBelow, Shift, shift
+from wormfs.system.worker import Worker, item
+from wormfs.workers.space_work import FILES_AT_ONCE, Connect, EndedError, FilesBelow, Shift, shift
 from wormfs.workers.stripe_copier import StripeCopier
 from wormfs.workers.tally import JobTally
 
@@ -137,15 +137,16 @@ class Dedup:
         async for inodes in files:
             for inode in inodes:
                 first = 0
-                while inode not in self._master.leases.writers:
-                    found, first = self._machine.read(
-                        partial(_needing_work, inode=inode, first=first, cold_ns=cold_ns)
-                    )
-                    for each in found:
-                        await do(each, work)
-                    if not first:
-                        break
-                    await work.rest()
+                with item(f"inode {inode}", passes=(WormError, EndedError)):
+                    while inode not in self._master.leases.writers:
+                        found, first = self._machine.read(
+                            partial(_needing_work, inode=inode, first=first, cold_ns=cold_ns)
+                        )
+                        for each in found:
+                            await do(each, work)
+                        if not first:
+                            break
+                        await work.rest()
             await work.rest()
 
     def _now(self, each: FileStripe) -> FileStripe | None:

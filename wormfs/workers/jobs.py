@@ -296,12 +296,18 @@ class Jobs:
     async def _do_task(self, job: Job, tally: JobTally, work: Work) -> None:
         await self._repair.rested()
         began_s = trio.current_time()
+        is_done = False
         try:
-            await work.task()
+            with item(f"a stripe of job {job.number} after {tally.done_bytes} bytes", passes=(WormError,)):
+                await work.task()
+                is_done = True
         except NotMasterError:
             raise
         except WormError as error:
             tally.problem = error.message
+            return
+        if not is_done:
+            tally.problem = "a stripe has met an unexpected error, which `wormfs workers` shows"
             return
         now_s = trio.current_time()
         tally.advance(now_s, work.length_bytes)

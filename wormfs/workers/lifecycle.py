@@ -18,7 +18,7 @@ from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.objects import DELETE_OBJECTS, DELETIONS_MAX
 from wormfs.rpc.v1 import objects_pb2 as pb
-from wormfs.system.worker import Worker
+from wormfs.system.worker import Worker, item
 
 log = logging.getLogger(__name__)
 _ROUNDS_PER_DAY = 24
@@ -54,7 +54,8 @@ class Lifecycle:
         failure = None
         for share in self._machine.read(lambda state: list(state.shares.all.values())):
             try:
-                await self._expire_in(share)
+                with item(f"bucket {share.name}", passes=(WormError,)):
+                    await self._expire_in(share)
             except NotMasterError:
                 raise
             except WormError as error:

@@ -22,7 +22,6 @@ from wormfs.core.errors import (
     DataLossError,
     NoKeyError,
     NotFoundError,
-    NotMasterError,
     StaleError,
     UnavailableError,
     WormError,
@@ -42,7 +41,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.replies import map_reply
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
-from wormfs.system.worker import Worker
+from wormfs.system.worker import Worker, item
 from wormfs.workers.compaction import compact_stripes
 from wormfs.workers.space_work import Connect, FilesBelow, InlineFiles, Shift, shift
 from wormfs.workers.tally import JobTally
@@ -149,7 +148,8 @@ class _Pass:
         """Add files. Writes the packs that become full."""
         for row, is_worn, to_compact, compresses in wanted:
             if to_compact:
-                await self._compact(row, to_compact)
+                with item(f"inode {row.inode}", passes=(WormError,)):
+                    await self._compact(row, to_compact)
                 continue
             kind = row.share, row.policy, row.stripe_size_bytes, compresses
             if kind in self._groups and not self._groups[kind].has_space(row):
@@ -182,10 +182,15 @@ class _Pass:
                 "bring disks back, or add some"
             )
         fs = await self._work.client()
-        contents = {row: data for row in group.rows.values() if (data := await self._read(fs, row))}
+        contents = {}
+        for row in group.rows.values():
+            with item(f"inode {row.inode}", passes=(WormError,)):
+                if data := await self._read(fs, row):
+                    contents[row] = data
         rows = [row for row in contents if self._is_unchanged(row)]
         if rows:
-            await self._store(fs, {row: contents[row] for row in rows}, group.policy.k)
+            with item(f"the pack for inode {rows[0].inode}", passes=(WormError,)):
+                await self._store(fs, {row: contents[row] for row in rows}, group.policy.k)
         self._work.advance(sum([row.size_bytes for row in group.rows.values()]))
         await self._work.rest()
 
@@ -277,8 +282,8 @@ class Packer:
         """
         foreign = self._master.foreign_packs
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._serve, foreign.files, self._separate_files)
-            nursery.start_soon(self._serve, foreign.directories, self._separate_share)
+            nursery.start_soon(self._serve, "file-separation", foreign.files, self._separate_files)
+            nursery.start_soon(self._serve, "share-separation", foreign.directories, self._separate_share)
             if 0 < inline_after_s < after_s:
                 worker = Worker("inline-packing", "moves small files out of the metadata", log)
                 nursery.start_soon(
@@ -322,18 +327,25 @@ class Packer:
     def _has_packs(self) -> bool:
         return self._machine.read(lambda state: state.stripe_notes.pack_count > 0)
 
-    async def _serve(self, waiting: WorkQueue, do: Callable[[int, Shift], Awaitable[None]]) -> None:
+    async def _serve(
+        self, name: str, waiting: WorkQueue, do: Callable[[int, Shift], Awaitable[None]]
+    ) -> None:
         """Do the work for each inode that waits. After an error, the next request asks again."""
-        while True:
-            await waiting.wait()
-            try:
-                async with shift(self._machine, self._connect) as work:
-                    while waiting:
-                        await do(waiting.pop(), work)
-            except NotMasterError:
-                return
-            except WormError as error:
-                log.warning("a share does not get its own packs now: %s", error.message)
+
+        async def do_all() -> None:
+            async with shift(self._machine, self._connect) as work:
+                while waiting:
+                    await do(waiting.pop(), work)
+
+        worker = Worker(
+            name,
+            "moves files out of the packs of other shares",
+            log,
+            level=logging.WARNING,
+            failing="a share does not get its own packs now",
+        )
+        waiting.on_added = worker.wake
+        await worker.run(do_all, at_once=bool(waiting))
 
     async def _separate_files(self, inode: int, work: Shift) -> None:
         """Move a file out of its foreign packs, with all other files of shares that are in them."""

@@ -20,7 +20,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.retention import LOCK_STEP
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1.retention_pb2 import LockStepRequest
-from wormfs.system.worker import Worker
+from wormfs.system.worker import Worker, is_due, item
 
 log = logging.getLogger(__name__)
 
@@ -69,17 +69,24 @@ class RetentionKeeper:
             return
         await self._master.admit()
         pacer = Pacer(machine)
+        skipped: set[int] = set()
         while True:
             scanned = machine.change(decide_scan).events
             now = Tick(machine.keeper.identity.retention.tick.clock_ns, machine.now_ns())
-            subjects = machine.read(partial(_due, now=now, limit=PAGE))
+            found = machine.read(partial(_due, now=now, limit=PAGE + len(skipped)))
+            subjects = [each for each in found if each not in skipped]
             if not (scanned or subjects):
                 return
             for subject in subjects:
-                if subject > 0:
-                    await self._master.perform(LOCK_STEP, LockStepRequest(inode=subject))
-                else:
-                    machine.change(partial(decide_snapshot_expiry, now_ns=now.wall_ns, number=-subject))
+                skipped.add(subject)
+                if not is_due(key := f"inode {subject}" if subject > 0 else f"snapshot {-subject}"):
+                    continue
+                with item(key):
+                    if subject > 0:
+                        await self._master.perform(LOCK_STEP, LockStepRequest(inode=subject))
+                    else:
+                        machine.change(partial(decide_snapshot_expiry, now_ns=now.wall_ns, number=-subject))
+                    skipped.remove(subject)
                 await pacer.rest_if_due()
             await pacer.rest_if_due()
             await trio.lowlevel.checkpoint()

@@ -26,6 +26,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.chunk_ids import id_from, key_from
 from wormfs.rpc.methods import CHUNKS_CHECK_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2
+from wormfs.system.worker import item
 from wormfs.workers.fsck import Fsck
 from wormfs.workers.fsck_names import paths_of, shown, unnamed
 from wormfs.workers.name_walk import NameWalk
@@ -80,19 +81,27 @@ class Scrub:
         """
         if job.inode:
             async for stripes in _FilesBelow(self._machine, job.inode):
-                await self._check(stripes, job, tally)
+                await self._check_or_skip(stripes, job, tally)
                 if not save():
                     return
             return
         total_bytes = sum(self._repair.used_bytes.values())
         tally.left_bytes = max(0, total_bytes - tally.done_bytes)
         async for page in StripeWalk(self._machine, after=tally.cursor):
-            await self._check(page, job, tally)
+            await self._check_or_skip(page, job, tally)
             if page:
                 tally.cursor = page[-1].inode, page[-1].stripe.index
             if not save():
                 return
         await self._compare(tally)
+
+    async def _check_or_skip(self, page: Page, job: Job, tally: JobTally) -> None:
+        what = f"the page of stripes that begins at inode {page[0].inode if page else 0}"
+        with item(what, passes=(WormError,)):
+            await self._check(page, job, tally)
+            return
+        if len(tally.found) < FOUND_MAX:
+            tally.found += (f"{what} was not checked: `wormfs workers` shows the error",)
 
     async def _check(self, page: Page, job: Job, tally: JobTally) -> None:
         """Check a page of stripes, and have repair rebuild what is wrong with them."""

@@ -12,6 +12,11 @@ from wormfs.system.retry import retry
 from wormfs.system.worker import NodeWorker, Worker, due, item, listing_workers
 
 
+@pytest.fixture(autouse=True)
+def contained(monkeypatch):
+    monkeypatch.setattr(Worker, "contains_bugs", True)
+
+
 def scripted(outcomes, began_s, took_s=0):
     async def work():
         began_s.append(trio.current_time())
@@ -89,7 +94,7 @@ async def test_a_failing_item_is_skipped_and_the_others_go_on(autojump_clock):
 
 
 async def test_a_node_worker_outlasts_masters_and_alerts_when_an_error_lasts(autojump_clock, nursery):
-    worker, began_s = trash(NodeWorker), []
+    worker, began_s = trash(NodeWorker, level=logging.WARNING), []
     nursery.start_soon(worker.run, scripted([NotMasterError("no master")] * 99, began_s))
     await trio.sleep(50)
     worker.wake()

@@ -25,6 +25,7 @@ from wormfs.core.placement.policies import decide_set_policy
 from wormfs.core.state import Decision
 from wormfs.core.types import Policy
 from wormfs.master.capabilities import Capabilities
+from wormfs.master.foreign_packs import ForeignPacks
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata.operations.replies import map_reply
 from wormfs.rpc.v1 import cluster_pb2, filesystem_pb2, metadata_pb2
@@ -299,8 +300,7 @@ async def test_files_leave_the_metadata_early_unless_they_are_hot_few_or_packed_
     [(86400, 300, {300, 86400}), (86400, 0, {86400}), (10, 300, {10}), (0, 300, {0})],
 )
 async def test_early_packing_needs_both_settings(autojump_clock, after_s, inline_after_s, looks):
-    master = Mock()
-    master.foreign_packs.files.wait = master.foreign_packs.directories.wait = trio.sleep_forever
+    master = Mock(foreign_packs=ForeignPacks())
     work = packing.Packer(Mock(), Mock(), master, Mock())
     work.look = work.look_early = look = AsyncMock()
     with trio.move_on_after(packing.LOOK_MAX_S + 1):

@@ -24,7 +24,7 @@ from wormfs.core.namespace.snapshots import (
 from wormfs.core.state import Touch
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
-from wormfs.system.worker import Worker
+from wormfs.system.worker import Worker, item
 
 log = logging.getLogger(__name__)
 
@@ -114,8 +114,9 @@ class SnapshotKeeper:
         ]
         by_name = snapshots.by_name
         for name in delete:
-            if self._machine.read(partial(snapshot_lock, snapshot=by_name[name])) == NO_LOCK:
-                await self.delete(name)
+            with item(f"snapshot {name}"):
+                if self._machine.read(partial(snapshot_lock, snapshot=by_name[name])) == NO_LOCK:
+                    await self.delete(name)
         for name, period in take:
             await self.take(name, period)
 

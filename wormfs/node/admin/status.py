@@ -26,6 +26,7 @@ from wormfs.node.admin.running_out import running_out
 from wormfs.node.admin.s3_gateways import gateway_problems, online_gateways
 from wormfs.node.admin.upgrade import waiting_features
 from wormfs.node.admin.weak_points import weak_points
+from wormfs.node.admin.workers import worker_problems
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import job_pb2
@@ -96,6 +97,7 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str) -> None:
     problems += _crowded(cluster, reply)
     problems += _without_keys(cluster, reply)
     problems += gateway_problems(reply.s3_gateways)
+    problems += worker_problems(cluster.nodes)
     problems += running_out(cluster, reply)
     problems += add_old_clients(cluster, reply)
     problems = sorted([*problems, *add_disk_care(cluster, reply)], key=lambda problem: problem.grade)

@@ -1,34 +1,57 @@
-"""The status of the master's background workers."""
+"""The status of the background workers of all nodes."""
+
+from collections.abc import Iterator
 
 import trio
 
 from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.errors import WormError
+from wormfs.master.nodes import Nodes
+from wormfs.metrics.workers import worker_statuses
 from wormfs.node.admin.operations import Cluster, operation
+from wormfs.node.admin.problems import Grade, Problem
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
+
+_ASK_S = 3.0
 
 
 @operation(m.CLUSTER_LIST_WORKERS, Permission.VIEW)
 async def list_workers(
-    cluster: Cluster, principal: Principal, _: pb.ListWorkersRequest
+    cluster: Cluster, principal: Principal, request: pb.ListWorkersRequest
 ) -> pb.ListWorkersReply:
-    """All workers, by name."""
-    reply, now_s = pb.ListWorkersReply(), trio.current_time()
-    for name, worker in sorted(cluster.workers.items()):
-        is_busy = worker.began_s is not None
-        listed = reply.workers.add(
-            name=name,
-            purpose=worker.purpose,
-            state="failing" if worker.failures_in_a_row else "busy" if is_busy else "idle",
-            progress=worker.progress(),
-            round_count=worker.round_count,
-            busy_s=worker.busy_s + (0.0 if worker.began_s is None else now_s - worker.began_s),
-            failures_in_a_row=worker.failures_in_a_row,
-        )
-        if worker.ended_s is not None:
-            listed.last_round_ago_s = now_s - worker.ended_s
-        if worker.last_error:
-            # An error may name a file.
-            listed.last_error = worker.last_error if principal.sees_all_paths else "see the master's log"
-            listed.last_error_ago_s = now_s - worker.last_error_s
+    """The master's workers, and those of each node."""
+
+    async def ask(number: int, into: pb.NodeWorkers) -> None:
+        try:
+            with trio.fail_after(_ASK_S):
+                peer = cluster.links.of_node(number)
+                answer = await peer.call(m.MONITORING_GET_WORKERS, request, timeout_s=2 * _ASK_S)
+            into.workers.extend(answer.message.workers)
+        except (WormError, trio.TooSlowError) as error:
+            into.problem = str(error) or "it does not answer"
+
+    reply = pb.ListWorkersReply(workers=worker_statuses(cluster.workers.values()))
+    async with trio.open_nursery() as nursery:
+        for node in cluster.nodes.trusted():
+            listed = reply.nodes.add(name=node.name, problem="" if node.online else "it is offline")
+            if node.online:
+                nursery.start_soon(ask, node.number, listed)
+    if not principal.sees_all_paths:  # an error may name a file
+        for workers, whose in [(reply.workers, "master"), *[(each.workers, "node") for each in reply.nodes]]:
+            for worker in workers:
+                worker.last_error = worker.last_error and f"see the {whose}'s log"
     return reply
+
+
+def worker_problems(nodes: Nodes) -> Iterator[Problem]:
+    """One for each worker that the last heartbeat of an online node has named."""
+    for node in nodes.trusted():
+        for each in nodes.failing_workers.get(node.number, ()) if node.online else ():
+            subject = f"worker {each.name} on {node.name}"
+            grade, what = Grade.NOTE, "keeps failing"
+            if each.unexpected:
+                grade, what = Grade.DEGRADED, "fails with an unexpected error"
+            yield Problem(
+                grade, f"the {subject} {what}", "`wormfs workers` shows the error", "WorkerFailing", subject
+            )

@@ -16,6 +16,7 @@ from wormfs.metrics.endpoint import METRICS_TYPE, Endpoint, EndpointRoute
 from wormfs.metrics.page import MetricsPage, new_page
 from wormfs.metrics.process import ProcessFigures
 from wormfs.metrics.report import process_report
+from wormfs.metrics.workers import worker_statuses
 from wormfs.node.chunks.service import ChunkCounts
 from wormfs.node.monitoring import exposition
 from wormfs.node.monitoring.activity import ClusterActivity, PastActivity, is_background, mounts_of
@@ -34,6 +35,7 @@ from wormfs.rpc.v1 import monitoring_pb2 as pb
 from wormfs.settings.node import NodeConfig
 from wormfs.store.disk import Disk
 from wormfs.system.clocks import wall_time_ns
+from wormfs.system.worker import listings
 from wormfs.workers.backup_retention import BackupRecords, BackupRetention
 
 log = logging.getLogger(__name__)
@@ -67,6 +69,7 @@ class MonitoringService:
         self._alerts = Alerts(config.alerts, neighbours, self._shared)
         self._activity = ClusterActivity(neighbours, self._shared)
         self._past = PastActivity()
+        self._workers = next(iter(listings()), {})
         self._master: MasterService | None = None
         self._retention: BackupRetention | None = None
         self.backups: BackupRecords = self._shared
@@ -83,6 +86,7 @@ class MonitoringService:
         registry.add(m.MONITORING_GET_REPORT, self._get_report, permission=Permission.ADMINISTER)
         registry.add(m.MONITORING_SHARE_LEDGER, self._share_ledger)
         registry.add(m.MONITORING_DELIVER, self._deliver)
+        registry.add(m.MONITORING_GET_WORKERS, self._get_workers)
 
     def _cluster_id(self) -> str:
         return next((disk.cluster_id for disk in self._disks if disk.cluster_id), "")
@@ -156,6 +160,11 @@ class MonitoringService:
             return await (self._activity.with_past() if request.past else self._activity.collected())
         reply = self._own_activity()
         return self._past.added_to(reply) if request.past else reply
+
+    async def _get_workers(
+        self, _: RequestContext, __: cluster_pb2.ListWorkersRequest, ___: object
+    ) -> cluster_pb2.NodeWorkers:
+        return cluster_pb2.NodeWorkers(workers=worker_statuses(self._workers.values()))
 
     def _own_activity(self) -> pb.ActivityReply:
         own = self._figures.activity(sum(self._chunks.read_bytes), sum(self._chunks.written_bytes))

@@ -122,7 +122,7 @@ class RegisterNodeReply(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
-    __slots__ = ("cluster_id", "node", "disks", "damaged", "load", "version", "features", "missing", "may_be_master", "cluster_keys", "identity", "knows_identities", "authority", "plain", "access_version", "shortages", "s3")
+    __slots__ = ("cluster_id", "node", "disks", "damaged", "load", "version", "features", "missing", "may_be_master", "cluster_keys", "identity", "knows_identities", "authority", "plain", "access_version", "shortages", "s3", "failing_workers")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     DISKS_FIELD_NUMBER: _ClassVar[int]
@@ -140,6 +140,7 @@ class HeartbeatRequest(_message.Message):
     ACCESS_VERSION_FIELD_NUMBER: _ClassVar[int]
     SHORTAGES_FIELD_NUMBER: _ClassVar[int]
     S3_FIELD_NUMBER: _ClassVar[int]
+    FAILING_WORKERS_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     node: int
     disks: _containers.RepeatedCompositeFieldContainer[DiskInfo]
@@ -157,7 +158,8 @@ class HeartbeatRequest(_message.Message):
     access_version: int
     shortages: _containers.RepeatedCompositeFieldContainer[Shortage]
     s3: _s3_gateways_pb2.S3Gateway
-    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., damaged: _Optional[_Iterable[_Union[DamagedChunk, _Mapping]]] = ..., load: _Optional[float] = ..., version: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ..., missing: _Optional[_Iterable[_Union[MissingDisk, _Mapping]]] = ..., may_be_master: _Optional[bool] = ..., cluster_keys: _Optional[_Iterable[int]] = ..., identity: _Optional[str] = ..., knows_identities: _Optional[bool] = ..., authority: _Optional[str] = ..., plain: _Optional[_Iterable[str]] = ..., access_version: _Optional[int] = ..., shortages: _Optional[_Iterable[_Union[Shortage, _Mapping]]] = ..., s3: _Optional[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]] = ...) -> None: ...
+    failing_workers: _containers.RepeatedCompositeFieldContainer[FailingWorker]
+    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., damaged: _Optional[_Iterable[_Union[DamagedChunk, _Mapping]]] = ..., load: _Optional[float] = ..., version: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ..., missing: _Optional[_Iterable[_Union[MissingDisk, _Mapping]]] = ..., may_be_master: _Optional[bool] = ..., cluster_keys: _Optional[_Iterable[int]] = ..., identity: _Optional[str] = ..., knows_identities: _Optional[bool] = ..., authority: _Optional[str] = ..., plain: _Optional[_Iterable[str]] = ..., access_version: _Optional[int] = ..., shortages: _Optional[_Iterable[_Union[Shortage, _Mapping]]] = ..., s3: _Optional[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]] = ..., failing_workers: _Optional[_Iterable[_Union[FailingWorker, _Mapping]]] = ...) -> None: ...
 
 class Shortage(_message.Message):
     __slots__ = ("subject", "text", "remedy")
@@ -668,13 +670,33 @@ class ListWorkersRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ListWorkersReply(_message.Message):
-    __slots__ = ("workers",)
+    __slots__ = ("workers", "nodes")
     WORKERS_FIELD_NUMBER: _ClassVar[int]
+    NODES_FIELD_NUMBER: _ClassVar[int]
     workers: _containers.RepeatedCompositeFieldContainer[WorkerStatus]
-    def __init__(self, workers: _Optional[_Iterable[_Union[WorkerStatus, _Mapping]]] = ...) -> None: ...
+    nodes: _containers.RepeatedCompositeFieldContainer[NodeWorkers]
+    def __init__(self, workers: _Optional[_Iterable[_Union[WorkerStatus, _Mapping]]] = ..., nodes: _Optional[_Iterable[_Union[NodeWorkers, _Mapping]]] = ...) -> None: ...
+
+class NodeWorkers(_message.Message):
+    __slots__ = ("name", "workers", "problem")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    WORKERS_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    workers: _containers.RepeatedCompositeFieldContainer[WorkerStatus]
+    problem: str
+    def __init__(self, name: _Optional[str] = ..., workers: _Optional[_Iterable[_Union[WorkerStatus, _Mapping]]] = ..., problem: _Optional[str] = ...) -> None: ...
+
+class FailingWorker(_message.Message):
+    __slots__ = ("name", "unexpected")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    UNEXPECTED_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    unexpected: bool
+    def __init__(self, name: _Optional[str] = ..., unexpected: _Optional[bool] = ...) -> None: ...
 
 class WorkerStatus(_message.Message):
-    __slots__ = ("name", "purpose", "state", "progress", "round_count", "busy_s", "last_round_ago_s", "failures_in_a_row", "last_error", "last_error_ago_s")
+    __slots__ = ("name", "purpose", "state", "progress", "round_count", "busy_s", "last_round_ago_s", "failures_in_a_row", "last_error", "last_error_ago_s", "skipped_items")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PURPOSE_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
@@ -685,6 +707,7 @@ class WorkerStatus(_message.Message):
     FAILURES_IN_A_ROW_FIELD_NUMBER: _ClassVar[int]
     LAST_ERROR_FIELD_NUMBER: _ClassVar[int]
     LAST_ERROR_AGO_S_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_ITEMS_FIELD_NUMBER: _ClassVar[int]
     name: str
     purpose: str
     state: str
@@ -695,4 +718,5 @@ class WorkerStatus(_message.Message):
     failures_in_a_row: int
     last_error: str
     last_error_ago_s: float
-    def __init__(self, name: _Optional[str] = ..., purpose: _Optional[str] = ..., state: _Optional[str] = ..., progress: _Optional[str] = ..., round_count: _Optional[int] = ..., busy_s: _Optional[float] = ..., last_round_ago_s: _Optional[float] = ..., failures_in_a_row: _Optional[int] = ..., last_error: _Optional[str] = ..., last_error_ago_s: _Optional[float] = ...) -> None: ...
+    skipped_items: int
+    def __init__(self, name: _Optional[str] = ..., purpose: _Optional[str] = ..., state: _Optional[str] = ..., progress: _Optional[str] = ..., round_count: _Optional[int] = ..., busy_s: _Optional[float] = ..., last_round_ago_s: _Optional[float] = ..., failures_in_a_row: _Optional[int] = ..., last_error: _Optional[str] = ..., last_error_ago_s: _Optional[float] = ..., skipped_items: _Optional[int] = ...) -> None: ...

@@ -191,6 +191,7 @@ MONITORING_GET_REPORT = Method("wormfs.v1.Monitoring/GetReport", monitoring_pb2.
 MONITORING_SHARE_LEDGER = Method("wormfs.v1.Monitoring/ShareLedger", monitoring_pb2.LedgerCopy, monitoring_pb2.LedgerCopy)
 MONITORING_DELIVER = Method("wormfs.v1.Monitoring/Deliver", monitoring_pb2.DeliverRequest, types_pb2.Empty)
 MONITORING_SILENCE_ALERT = Method("wormfs.v1.Monitoring/SilenceAlert", monitoring_pb2.SilenceAlertRequest, monitoring_pb2.Silence)
+MONITORING_GET_WORKERS = Method("wormfs.v1.Monitoring/GetWorkers", cluster_pb2.ListWorkersRequest, cluster_pb2.NodeWorkers)
 PEOPLE_ADMIT = Method("wormfs.v1.People/Admit", people_pb2.AdmitRequest, people_pb2.Person)
 PEOPLE_CALL_FOR = Method("wormfs.v1.People/CallFor", people_pb2.CallForRequest, people_pb2.CallForReply)
 PEOPLE_LOG_OUT = Method("wormfs.v1.People/LogOut", people_pb2.Visitor, types_pb2.Empty)

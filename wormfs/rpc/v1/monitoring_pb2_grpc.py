@@ -3,6 +3,7 @@
 import grpc
 import warnings
 
+from wormfs.rpc.v1 import cluster_pb2 as wormfs_dot_v1_dot_cluster__pb2
 from wormfs.rpc.v1 import monitoring_pb2 as wormfs_dot_v1_dot_monitoring__pb2
 from wormfs.rpc.v1 import types_pb2 as wormfs_dot_v1_dot_types__pb2
 
@@ -86,6 +87,11 @@ class MonitoringStub:
                 request_serializer=wormfs_dot_v1_dot_monitoring__pb2.SilenceAlertRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_monitoring__pb2.Silence.FromString,
                 _registered_method=True)
+        self.GetWorkers = channel.unary_unary(
+                '/wormfs.v1.Monitoring/GetWorkers',
+                request_serializer=wormfs_dot_v1_dot_cluster__pb2.ListWorkersRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_cluster__pb2.NodeWorkers.FromString,
+                _registered_method=True)
 
 
 class MonitoringServicer:
@@ -162,6 +168,13 @@ class MonitoringServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetWorkers(self, request, context):
+        """the master asks a node for its background tasks
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_MonitoringServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -214,6 +227,11 @@ def add_MonitoringServicer_to_server(servicer, server):
                     servicer.SilenceAlert,
                     request_deserializer=wormfs_dot_v1_dot_monitoring__pb2.SilenceAlertRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_monitoring__pb2.Silence.SerializeToString,
+            ),
+            'GetWorkers': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetWorkers,
+                    request_deserializer=wormfs_dot_v1_dot_cluster__pb2.ListWorkersRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_cluster__pb2.NodeWorkers.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -487,6 +505,33 @@ class Monitoring:
             '/wormfs.v1.Monitoring/SilenceAlert',
             wormfs_dot_v1_dot_monitoring__pb2.SilenceAlertRequest.SerializeToString,
             wormfs_dot_v1_dot_monitoring__pb2.Silence.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetWorkers(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Monitoring/GetWorkers',
+            wormfs_dot_v1_dot_cluster__pb2.ListWorkersRequest.SerializeToString,
+            wormfs_dot_v1_dot_cluster__pb2.NodeWorkers.FromString,
             options,
             channel_credentials,
             insecure,

@@ -28,7 +28,7 @@ ROUTES = {
         Route("POST /repair", m.CLUSTER_REPAIR_NOW, "Rebuild offline disks now"),
         Route("GET /upgrade", m.CLUSTER_LIST_FEATURES, "List the features, and who lacks them"),
         Route("POST /upgrade/finalize", m.CLUSTER_FINALIZE_UPGRADE, "Enable all features, for good"),
-        Route("GET /workers", m.CLUSTER_LIST_WORKERS, "List the master's background workers"),
+        Route("GET /workers", m.CLUSTER_LIST_WORKERS, "List the background workers of all nodes"),
         Route("GET /jobs", m.CLUSTER_LIST_JOBS, "List jobs"),
         Route("POST /jobs/{kind}", m.CLUSTER_START_JOB, "Start a scrub, rebalance, drain or conversion"),
         Route("DELETE /jobs/{kind}", m.CLUSTER_CANCEL_JOBS, "Cancel jobs"),
