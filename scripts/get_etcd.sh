@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Unpack the program etcd from Debian's package etcd-server. Installing the package would start a service of its own.
-#   get_etcd.sh [FILE]        the newest of Debian, as FILE (.venv/bin/etcd); it never replaces a newer one
+#   get_etcd.sh [FILE]        the newest 3.5 of Debian, as FILE (.venv/bin/etcd); it never replaces a newer one
 #   get_etcd.sh FILE RELEASE  that of this Debian release, such as bookworm
 # It downloads from this machine's mirror, checks Debian's signatures, needs no root, and leaves apt's lists alone.
 set -euo pipefail
@@ -20,7 +20,8 @@ sources_for() {
     sed -nE "s,^(\S+) ($own_release|(old)*stable)(-security)? main$,deb [signed-by=$keyring] \1 $1\4 main,p" | sort -u
 }
 
-# Unpack the package of the release $1, or without one that of this machine's own sources. Fails unless etcd runs here.
+# Unpack the package of the release $1, or without one that of this machine's own sources. Fails unless etcd runs here,
+# and its version begins with $2: after a newer series has run, there is no way back to the last release.
 unpack() (
   cd "$(mktemp -d -p "$work")" && mkdir -p lists/partial || exit
   cat >apt.conf <<CONF
@@ -37,18 +38,21 @@ Dir::Etc::preferences "-"; Dir::Etc::preferencesparts "-"; APT::Default-Release 
 CONF
   fi
   apt-get -c apt.conf -q update || true  # one source may fail while another has the package
-  apt-get -c apt.conf -q download etcd-server && dpkg -x ./*.deb . && usr/bin/etcd --version && mv usr/bin/etcd "$work"
+  apt-get -c apt.conf -q download etcd-server && dpkg -x ./*.deb . && usr/bin/etcd --version &&
+    [[ $(version_of usr/bin/etcd) == "${2:-}"* ]] && mv usr/bin/etcd "$work"
 ) >"$work/log" 2>&1 </dev/null
 
 why() { grep -m 1 '^E:' "$work/log" || tail -n 1 "$work/log"; }
 
 had=$(version_of "$target")
 if ! command -v apt-get >/dev/null; then
-  [ -n "$had" ] || say "this system has no apt: for clusters on etcd, put etcd 3.5 (3.5.3 or newer) on PATH"
+  [ -n "$had" ] || say "this system has no apt: for clusters on etcd, put etcd 3.5 (3.5.24 or newer) on PATH"
 elif [ $# -ge 2 ]; then
   unpack "$2" || say "etcd of Debian $2 cannot be downloaded ($(why))"
+elif unpack forky 3.5.; then
+  : # Debian 12 has etcd 3.4, which has reached its end of life, and the 3.5.16 of Debian 13 has known bugs.
 elif [ "$own_release" = bookworm ] && unpack trixie; then
-  : # Debian 12 has etcd 3.4, which has reached its end of life. The program of Debian 13 runs there too.
+  say "etcd 3.5 of Debian 14 cannot be downloaded; that of Debian 13 is good for tests only"
 else
   [ "$own_release" != bookworm ] || say "etcd 3.5 of Debian 13 cannot be downloaded ($(why)); to try again, run $0"
   unpack '' || say "the package etcd-server cannot be downloaded ($(why))"

@@ -73,10 +73,10 @@ add_control() {
 }
 
 [ "$(readlink -f "$python")" = "/usr/bin/python3.$minor" ] || fail "the package needs Debian's Python, and .venv has another"
-# etcd 3.4 would refuse the data of servers that already run 3.5.
-has_etcd() { dpkg --compare-versions "$(.venv/bin/etcd --version 2>/dev/null | sed -n 's/^etcd Version: //p')" ge 3.5.3; }
+# etcd 3.4 would refuse the data of servers that already run 3.5. Early versions of 3.5 have known bugs.
+has_etcd() { dpkg --compare-versions "$(.venv/bin/etcd --version 2>/dev/null | sed -n 's/^etcd Version: //p')" ge 3.5.24; }
 has_etcd || scripts/get_etcd.sh .venv/bin/etcd || true
-has_etcd || fail "the package needs etcd 3.5.3 or newer as .venv/bin/etcd: let apt reach a mirror with Debian 13"
+has_etcd || fail "the package needs etcd 3.5.24 or newer as .venv/bin/etcd: let apt reach a mirror with Debian 14 (forky), or copy one there"
 rm -rf "$root" dist/wormfs_*.deb
 add_programs
 add_system_files

@@ -1,5 +1,6 @@
 """How a managed etcd member is started: its program, the program's version, its command line."""
 
+import logging
 import os
 import re
 import shutil
@@ -27,6 +28,9 @@ _OLDEST = (3, 4, 0)
 _NO_TLS_12 = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"
 # A member killed under load could come back without committed data (etcd's own warning of 2022).
 _LOSES_DATA = ((3, 5, 0), (3, 5, 2))
+# etcd's issues 19557 and 20793; before 3.5.17 also 18810, a crash when it defragments on a full disk.
+_LOSES_PROMOTIONS = ((3, 5, 3), (3, 5, 23))
+log = logging.getLogger(__name__)
 
 
 def find_binary(configured: Path | None) -> Path:
@@ -70,7 +74,14 @@ async def check_version(binary: Path) -> None:
     if _LOSES_DATA[0] <= version <= _LOSES_DATA[1]:
         raise ConfigError(
             f"{binary} is etcd {shown}, which can lose committed data when it is killed: "
-            "use another version (3.5.16 is the tested one), and name it in metadata.binary"
+            "use another version (3.5.30 is the tested one), and name it in metadata.binary"
+        )
+    if _LOSES_PROMOTIONS[0] <= version <= _LOSES_PROMOTIONS[1]:
+        log.warning(
+            "%s is etcd %s, which may not store the promotion of a new member: name 3.5.24 or newer in "
+            "metadata.binary",
+            binary,
+            shown,
         )
 
 
