@@ -57,7 +57,7 @@ def reasons_to_wait(status: cluster_pb2.StatusReply, names: Sequence[str]) -> li
     ]
     reasons += [
         f"the etcd member {member.address} is not well"
-        for member in status.log_members.members
+        for member in (*status.log_members.members, *status.log_members.joining)
         if (member.problem or not member.answers) and host_of(member.address) not in elsewhere
     ]
     return reasons

@@ -1,5 +1,7 @@
 """A client of an etcd cluster, for trio tasks: etcd's v3 API, at whichever member answers."""
 
+from collections import Counter
+from contextlib import suppress
 from dataclasses import replace
 from types import TracebackType
 
@@ -10,6 +12,7 @@ from wormfs.core.errors import (
     NotFoundError,
     StaleError,
     UnavailableError,
+    WormError,
 )
 from wormfs.etcd import queries
 from wormfs.etcd import types as etcd_types
@@ -19,6 +22,8 @@ from wormfs.etcd.tls import TlsFiles
 from wormfs.etcd.tls_check import tls_problem
 from wormfs.etcd.types import (
     Compare,
+    EtcdHash,
+    EtcdKv,
     EtcdLease,
     EtcdMember,
     EtcdOptions,
@@ -37,6 +42,7 @@ _COMPACT = EtcdMethod("/etcdserverpb.KV/Compact", etcd_pb2.EtcdCompactReply)
 _DELETE = EtcdMethod("/etcdserverpb.KV/DeleteRange", etcd_pb2.EtcdDeleteReply, repeatable=False)
 _DEFRAGMENT = EtcdMethod("/etcdserverpb.Maintenance/Defragment", etcd_pb2.EtcdDefragmentReply)
 _ALARM = EtcdMethod("/etcdserverpb.Maintenance/Alarm", etcd_pb2.EtcdAlarmReply)
+_HASH = EtcdMethod("/etcdserverpb.Maintenance/HashKV", etcd_pb2.EtcdHashReply)
 _MOVE_LEADER = EtcdMethod("/etcdserverpb.Maintenance/MoveLeader", etcd_pb2.EtcdMoveLeaderReply)
 _DISARM, _NO_SPACE = 2, 1  # see EtcdAlarmRequest
 # If a retry makes a second lease, nobody uses the first one, and it ends by itself.
@@ -132,6 +138,44 @@ class EtcdClient:
         )
         reply = await self._endpoints.call(_RANGE_LOCAL if serializable else _RANGE, request, timeout_s)
         return etcd_types.range_of(reply, reply.header.revision)
+
+    async def range_at(
+        self, endpoint: str, key: bytes, range_end: bytes = b"", *, limit: int = 0
+    ) -> EtcdRange:
+        """As `range`, from the database of the member at one of the endpoints."""
+        request = etcd_pb2.EtcdRangeRequest(key=key, range_end=range_end, limit=limit)
+        reply = await self._endpoints.call_at(endpoint, _RANGE, request, self._options.timeout_s)
+        return etcd_types.range_of(reply, reply.header.revision)
+
+    async def agreed(self, key: bytes) -> tuple[EtcdKv, ...]:
+        """Read a key that does not change now, so that one member's damaged database cannot decide.
+
+        Two members must have the same, unless only one answers.
+        """
+        answers: Counter[tuple[EtcdKv, ...]] = Counter()
+
+        async def ask(endpoint: str) -> None:
+            with suppress(WormError):
+                found = (await self.range_at(endpoint, key)).kvs
+                answers[found] += 1
+                if answers[found] > 1:
+                    nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            for endpoint in self._options.endpoints:
+                nursery.start_soon(ask, endpoint)
+        if not answers:
+            return (await self.range(key)).kvs  # tries again, and raises the reason
+        common, count = answers.most_common(1)[0]
+        if count == 1 < len(answers):
+            raise UnavailableError(f"etcd's members disagree about the key {key.decode()}: start all of them")
+        return common
+
+    async def hash_at(self, endpoint: str, revision: int, *, timeout_s: float) -> EtcdHash:
+        """Have the member at one of the endpoints read all its keys, up to this revision."""
+        request = etcd_pb2.EtcdHashRequest(revision=revision)
+        reply = await self._endpoints.call_at(endpoint, _HASH, request, timeout_s)
+        return EtcdHash(reply.hash, reply.compact_revision)
 
     async def txn(
         self,

@@ -152,6 +152,14 @@ class EtcdStatus:
     revision: int = 0  # the last one that it has applied
 
 
+@dataclass(frozen=True, slots=True)
+class EtcdHash:
+    """A checksum of one member's keys, and of their history since `compact_revision`."""
+
+    value: int
+    compact_revision: int
+
+
 def compare_value(key: bytes, value: bytes) -> Compare:
     """Holds when the key is there and has this value."""
     return Compare(target=Compare.VALUE, key=key, value=value)

@@ -12,9 +12,11 @@ from functools import partial
 from typing import NoReturn
 
 import trio
+from google.protobuf.message import DecodeError
 
 from wormfs.client.master.peers import usable_addresses
 from wormfs.core.errors import (
+    ConfigError,
     DataLossError,
     StaleError,
     UnavailableError,
@@ -22,9 +24,11 @@ from wormfs.core.errors import (
     WrongClusterError,
 )
 from wormfs.etcd.client import EtcdClient
+from wormfs.etcd.consistency import diverged
 from wormfs.etcd.leader import keep_leader_away
 from wormfs.etcd.member.changes import options_of
 from wormfs.etcd.member.managed import START_WAIT_S, ManagedMember
+from wormfs.etcd.member.replacement import being_replaced
 from wormfs.etcd.types import EtcdFullError, EtcdOptions, put
 from wormfs.metadata.etcd_quota import QuotaGuard
 from wormfs.metadata.etcd_seed import refuse_other_history
@@ -102,20 +106,24 @@ class ReplicaRole:
                 ReplicaService(lambda: self._replica).register(parts.registry)
                 self._alarm = AlarmClearer(parts.config.name, self._replica, self._client, self._keys)
                 self._alarm.register(parts.registry)
+                if parts.log_members is not None and member is not None:
+                    parts.log_members.replaced = partial(
+                        being_replaced, self._client, self._keys.cluster_name
+                    )
                 serve_as_not_master(self._parts, NOBODY, seen=self._seen)
                 await parts.serve(self._nursery)
                 self._nursery.start_soon(parts.gateway.run)
                 closed = lambda: parts.admission.enforced()  # noqa: E731, PLW0108 - it is replaced later
                 self._nursery.start_soon(keep_etcd_trust, parts.config, self._client, member, closed)
                 task_status.started()
-                await self._take_turns()
+                await self._take_turns(member)
         finally:
             with trio.CancelScope(shield=True):
                 self._replica.close()
                 if member is not None:
                     await member.stop()
 
-    async def _take_turns(self) -> NoReturn:
+    async def _take_turns(self, member: ManagedMember | None) -> NoReturn:
         silent = False
         while True:
             try:
@@ -127,6 +135,8 @@ class ReplicaRole:
                     log.info("etcd answers again")
                 silent = False
                 if leader is None:
+                    if member is not None:
+                        member.check_soon()  # a damaged member may have deposed the master
                     await self._campaign()
                 else:
                     await self._follow(leader, revision)
@@ -137,6 +147,11 @@ class ReplicaRole:
                 silent = True
             except* EtcdFullError:
                 await self._alarm.outlast()
+            except* (DataLossError, ConfigError, DecodeError, ValueError) as group:
+                if member is None or not await diverged(self._client):
+                    raise
+                log.warning("a damaged etcd member may have caused this: %s", group.exceptions[0])
+                member.check_soon()
             await trio.sleep(PAUSE_S * random.random())
 
     async def _tell_silent(self, level: int, error: UnavailableError) -> None:
@@ -350,10 +365,14 @@ class ReplicaRole:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(mastership.keep)
             await replica.catch_up(self._client, self._keys)
-            found = (await self._client.range(self._keys.head)).kvs
+            # A member with a damaged database may have accepted an election that the others refused.
+            is_elected = [kv.lease for kv in await self._client.agreed(self._keys.leader)] == [
+                mastership.lease_id
+            ]
+            found = await self._client.agreed(self._keys.head) if is_elected else ()
             head = found[0].value if found else b""
             last = replication_pb2.LogHead.FromString(head)
-            if last.epoch > mastership.epoch:  # deposed before it began
+            if not is_elected or last.epoch > mastership.epoch:  # deposed before it began
                 mastership.end("another node has become master")
                 nursery.cancel_scope.cancel()
                 return

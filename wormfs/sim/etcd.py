@@ -14,7 +14,16 @@ import trio
 
 from wormfs.core.errors import DeadlineError, NotFoundError, UnavailableError, UncertainError, WormError
 from wormfs.etcd.client import EtcdClient
-from wormfs.etcd.types import Compare, EtcdEvents, EtcdLease, EtcdRange, EtcdStatus, EtcdTxn, Operation
+from wormfs.etcd.types import (
+    Compare,
+    EtcdEvents,
+    EtcdKv,
+    EtcdLease,
+    EtcdRange,
+    EtcdStatus,
+    EtcdTxn,
+    Operation,
+)
 from wormfs.etcd.watch import EtcdWatch
 from wormfs.sim.etcd_store import EtcdStore
 from wormfs.sim.network import Box, Network
@@ -156,6 +165,10 @@ class SimEtcdClient(EtcdClient):
     ) -> EtcdRange:
         """As EtcdClient's; always of now."""
         return await self._call("range", lambda: self._etcd.store.range(key, range_end, limit), timeout_s)
+
+    async def agreed(self, key: bytes) -> tuple[EtcdKv, ...]:
+        """There is only one database."""
+        return (await self.range(key)).kvs
 
     async def quick_txn(
         self, compares: list[Compare], success: list[Operation], failure: list[Operation], *, timeout_s: float

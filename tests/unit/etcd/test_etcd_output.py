@@ -3,6 +3,8 @@
 import json
 from pathlib import Path
 
+import pytest
+
 from wormfs.etcd.member import output as etcd_output
 
 
@@ -51,3 +53,21 @@ def test_without_complaints_the_last_line_is_shown_short(tmp_path: Path) -> None
     assert etcd_output.last_words(file) == "its log cannot be read: No such file or directory"
     file.write_text(line("info", msg="fine") + "[1, 2]\n" + "panic: " + "x" * 1000 + "\n\n")
     assert etcd_output.last_words(file) == "panic: " + "x" * 293
+
+
+@pytest.mark.parametrize(
+    ("line", "is_damage"),
+    [
+        ('{"level":"fatal","msg":"discovery failed","error":"walpb: crc mismatch"}', True),
+        ('{"level":"panic","msg":"tocommit(9) is out of range [lastIndex(4)]"}', True),
+        ("fatal error: fault", True),
+        ('{"level":"fatal","msg":"failed to create WAL","error":"no space left on device"}', False),
+        ('{"level":"panic","msg":"failed to open database","error":"permission denied"}', False),
+        ('{"level":"fatal","msg":"discovery failed","error":"tls: private key does not match"}', False),
+        ('{"level":"warn","msg":"lost a connection","error":"EOF"}', False),
+        ("fatal error: runtime: out of memory", False),
+    ],
+)
+def test_only_a_death_of_its_data_counts_as_damage(tmp_path: Path, line: str, is_damage: bool) -> None:
+    (tmp_path / "log").write_text(f"{line}\n" + "goroutine 1 [running]:\n" * 5000)
+    assert bool(etcd_output.damage(tmp_path / "log")) == is_damage

@@ -118,7 +118,7 @@ def opened(reply: pb.StatusReply) -> None:
             dead_member,
             "degraded",
             "the etcd member 10.0.0.2:2379 does not answer: with one more gone nothing works",
-            "start wormfs-node there; if its server is lost, `wormfs members remove 10.0.0.2:2379`",
+            "wormfs-node runs there: see its log, and check the network",
         ),
         (
             lost_server,

@@ -6,10 +6,13 @@ It reads the certificate anew for each connection, but the CAs that it trusts on
 
 import datetime
 import socket
+import ssl
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
 from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from wormfs.core.errors import ConfigError
 from wormfs.etcd.tls import TlsFiles, files_of, plain_mark
@@ -109,13 +112,15 @@ def _is_good(
     """Whether a certificate lasts, names all addresses, and is of the newest CA that can issue one."""
     try:
         found = x509.load_pem_x509_certificate(file.read_bytes())
-    except (OSError, ValueError):
-        return False
-    return (
-        found.not_valid_before_utc <= now < found.not_valid_after_utc - _RENEWED
-        and _names(found, addresses)
-        and _is_of_newest(found, credentials)
-    )
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(file)
+        return (
+            load_pem_private_key(file.read_bytes(), None).public_key() == found.public_key()
+            and _is_of_newest(found, credentials)
+            and found.not_valid_before_utc <= now < found.not_valid_after_utc - _RENEWED
+            and _names(found, addresses)
+        )
+    except (OSError, ValueError, UnsupportedAlgorithm, x509.InvalidVersion, x509.ExtensionNotFound):
+        return False  # the file is damaged
 
 
 def _is_of_newest(found: x509.Certificate, credentials: Credentials) -> bool:

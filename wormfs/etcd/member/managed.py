@@ -6,7 +6,7 @@ the quorum must stay. FOLDER holds `data/` (etcd's), `etcd.log`, `pid` (process 
 which the node that looks after the member holds.
 
 A member that lost its data must not come back under its old identity: it would not know its earlier votes,
-and committed data could be lost. See begin.py.
+and committed data could be lost. See begin.py, and replacement.py for a member whose data is damaged.
 """
 
 import datetime
@@ -25,15 +25,19 @@ import trio
 
 from wormfs.core.errors import ConfigError, DiskError, UnavailableError, WormError
 from wormfs.etcd import queries as etcd_queries
+from wormfs.etcd.client import EtcdClient
+from wormfs.etcd.consistency import diverged
 from wormfs.etcd.member import begin as etcd_begin
 from wormfs.etcd.member import certificate as etcd_certificate
 from wormfs.etcd.member import command as etcd_command
 from wormfs.etcd.member import output as etcd_output
 from wormfs.etcd.member import process as etcd_process
-from wormfs.etcd.member.changes import correct_address, promote
+from wormfs.etcd.member.changes import correct_address, options_of, promote
 from wormfs.etcd.member.process import EtcdProcess
+from wormfs.etcd.member.replacement import Replacement
 from wormfs.etcd.tls import TlsFiles
 from wormfs.settings.node import MetadataConfig
+from wormfs.system.retry import retry
 from wormfs.system.worker import NodeWorker
 
 log = logging.getLogger(__name__)
@@ -44,6 +48,8 @@ _KILL_WAIT_S = 10.0
 _BACK_OFF_MIN_S = 1.0
 _BACK_OFF_MAX_S = 30.0
 _FILES_CHECK_S = 60.0
+_COMPARE_S = 15.0
+_COMPARE_SHARE = 0.1
 _ANSWER_S = 2.0
 _HEALTH_POLL_S = 0.2
 _FREE_BYTES = 256 << 20  # two write-ahead files of 64 MB, made at once, and the database
@@ -88,6 +94,9 @@ class ManagedMember:
         self._announced = False
         self._restarted: trio.Event | None = None  # while it is restarted on purpose
         self._refused: ConfigError | None = None
+        self._replacement = Replacement(metadata, cluster_name, self._data)
+        self._has_crashed = False  # its last death pointed at its data
+        self._checker = NodeWorker("etcd-check", "compares the etcd member's keys with the others'", log)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Keep the member running until `stop` or cancellation, which leaves it running.
@@ -112,7 +121,10 @@ class ManagedMember:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._announce, task_status)
                     nursery.start_soon(self._look_after_files)
-                    await self._supervise()
+                    nursery.start_soon(
+                        partial(self._checker.run, self._compare, _COMPARE_S, share=_COMPARE_SHARE)
+                    )
+                    await self._supervise(nursery)
                     nursery.cancel_scope.cancel()  # it has been taken out of the cluster
             if self._refused is not None:
                 raise self._refused
@@ -149,6 +161,10 @@ class ManagedMember:
                     log.info("the etcd member stopped")
                     return
                 log.warning("the etcd member (process %d) did not end by %s", process.pid, number.name)
+
+    def check_soon(self) -> None:
+        """Compare its keys with those of the other members now, and replace it if they differ."""
+        self._checker.wake()
 
     @property
     def is_plain(self) -> bool:
@@ -207,7 +223,13 @@ class ManagedMember:
         found = etcd_process.find_running(self._pid_file, etcd_command.data_argument(self._data))
         if found is not None:
             self._adopt(found)
+            if self._replacement.is_pending:
+                found.send(signal.SIGKILL)
             return
+        if self._replacement.is_pending:
+            if not self._alone:
+                return  # _supervise goes on with it
+            self._replacement.unmark()
         try:
             await self._start()
         except UnavailableError as error:
@@ -277,6 +299,10 @@ class ManagedMember:
     async def _announce(self, task_status: trio.TaskStatus[None]) -> None:
         with trio.move_on_after(self._start_wait_s) as waited:
             await self._wait_healthy()
+            if self._has_run:  # before the node reads from it
+                with self._checker.round():
+                    await self._compare()
+                await self._wait_healthy()
         if waited.cancelled_caught:
             log.warning(
                 "the etcd member is not well after %g s: a majority of %s must run; going on without",
@@ -285,11 +311,25 @@ class ManagedMember:
             )
         self._announced = True
         task_status.started()
+        await self._get_vote()
+
+    async def _get_vote(self) -> None:
         await self._wait_healthy()
         self._has_run = True
         log.info("the etcd member is well")
         await correct_address(self._metadata, self._tls)
         await promote(self._metadata)
+        await self._replacement.clean_up()
+
+    async def _compare(self) -> None:
+        if (process := self._process) is None or self._alone:
+            return
+        async with EtcdClient(options_of(self._metadata)) as client:
+            is_wrong = self._metadata.member in await diverged(client)
+        if is_wrong and process is self._process:
+            await self._replacement.begin("its keys differ from those of the other members")
+            if self._process is not None:
+                self._process.send(signal.SIGKILL)
 
     async def _wait_healthy(self) -> None:
         while True:  # etcd does not report this by itself
@@ -317,7 +357,7 @@ class ManagedMember:
         if etcd_certificate.certify(self._metadata, self._folder, now, first=first):
             log.info("the etcd member has a new certificate, in %s", self._folder)
 
-    async def _supervise(self) -> None:
+    async def _supervise(self, nursery: trio.Nursery) -> None:
         """Start the member again whenever it dies; return when it was removed from the cluster."""
         delay_s = _BACK_OFF_MIN_S
         while True:
@@ -325,6 +365,8 @@ class ManagedMember:
                 began = trio.current_time()
                 how = await self._process.wait()
                 self._process = None
+                if self._replacement.is_pending:
+                    continue
                 if await trio.to_thread.run_sync(etcd_output.says_removed, self._log_file, self._log_start):
                     self._taken_out()
                     return
@@ -338,9 +380,33 @@ class ManagedMember:
                     continue
                 words = await trio.to_thread.run_sync(etcd_output.last_words, self._log_file, self._log_start)
                 log.error("the etcd member died (%s): %s; starting it again in %g s", how, words, delay_s)
+                await self._judge_death()
+            if self._replacement.is_pending:
+                await self._make_room()
+                nursery.start_soon(self._get_vote)
+                delay_s = _BACK_OFF_MIN_S
             await trio.sleep(delay_s)
             delay_s = min(2 * delay_s, _BACK_OFF_MAX_S)
             await self._start_again()
+
+    async def _judge_death(self) -> None:
+        """Give the member up when it has died of its data twice in a row."""
+        damage = await trio.to_thread.run_sync(etcd_output.damage, self._log_file, self._log_start)
+        if damage and self._has_crashed and not self._alone:
+            try:
+                await self._replacement.begin(damage)
+            except WormError as error:
+                log.error("the etcd member's data is damaged, and it is not replaced now: %s", error.message)
+        self._has_crashed = bool(damage) and not self._replacement.is_pending
+
+    async def _make_room(self) -> None:
+        await retry(
+            self._replacement.make_room,
+            on=WormError,
+            pause_s=_BACK_OFF_MIN_S,
+            pause_max_s=_BACK_OFF_MAX_S,
+            failed=lambda error: log.warning("the etcd member is not replaced yet: %s", error.message),
+        )
 
     async def _start_again(self) -> None:
         try:

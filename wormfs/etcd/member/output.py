@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 from pathlib import Path
 
@@ -15,6 +16,16 @@ _ADVICE = {
     "address already in use": "another process listens there: end it, or choose another address",
     "invalid downgrade": "this etcd is older than the cluster's: name a newer one in metadata.binary",
 }
+_CRASH_BYTES = 1 << 20  # a crash prints the stacks of all goroutines after its cause
+_PANIC = re.compile(r'panic: |fatal error: |{"level":"panic"')
+_OF_DATA = re.compile(
+    r"\b(wal|walpb|snap|snapshot|crc|checksum|corrupt\w*|database|backend|bolt|mvcc|proto|unmarshal|EOF)\b",
+    re.I,
+)
+_OF_MACHINE = re.compile(
+    "no space left|quota exceeded|read-only file system|permission denied|not permitted|too many open files"
+    "|out of memory|cannot allocate|newosproc|already in use|already locked|downgrade"
+)
 
 
 def bound(log_file: Path, limit_bytes: int = LOG_BYTES) -> None:
@@ -48,6 +59,19 @@ def says_removed(log_file: Path, since: int = 0) -> bool:
         return False
 
 
+def damage(log_file: Path, since: int = 0) -> str:
+    """The words with which the member died, if they point at its data and not at its machine; else empty."""
+    try:
+        lines = _tail(log_file, since, _CRASH_BYTES)
+    except OSError:
+        return ""
+    for line in lines:
+        if _PANIC.match(line) or (line.startswith('{"level":"fatal"') and _OF_DATA.search(_complaint(line))):
+            said = _complaint(line) or line
+            return "" if _OF_MACHINE.search(said) else said[:_SHOWN_CHARACTERS]
+    return ""
+
+
 def last_words(log_file: Path, since: int = 0) -> str:
     """The last warnings and errors behind offset `since`, in one line, with what to do where we know."""
     try:
@@ -62,10 +86,10 @@ def last_words(log_file: Path, since: int = 0) -> str:
     return "; ".join([*(text[:_SHOWN_CHARACTERS] for text in said), *advice]) or "its log says nothing"
 
 
-def _tail(log_file: Path, since: int) -> list[str]:
+def _tail(log_file: Path, since: int, most_bytes: int = _TAIL_BYTES) -> list[str]:
     with log_file.open("rb") as log:
         end = log.seek(0, os.SEEK_END)
-        log.seek(max(0, end - _TAIL_BYTES, since if since <= end else 0))  # shorter: it was emptied since
+        log.seek(max(0, end - most_bytes, since if since <= end else 0))  # shorter: it was emptied since
         return log.read().decode(errors="replace").splitlines()
 
 

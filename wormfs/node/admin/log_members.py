@@ -1,6 +1,7 @@
 """The state of etcd's members, for `status` and to explain why there is no master."""
 
 import logging
+from collections.abc import Awaitable, Callable
 
 import trio
 
@@ -10,7 +11,7 @@ from wormfs.etcd.member.changes import member_states, quorum
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import cluster_pb2 as pb
-from wormfs.settings.node import MetadataConfig
+from wormfs.settings.node import MetadataConfig, peer_address
 from wormfs.system.worker import NodeWorker
 
 FRESH_S = 3.0
@@ -26,6 +27,8 @@ class LogMembers:
     def __init__(self, metadata: MetadataConfig) -> None:
         self.metadata = metadata
         self._worker = NodeWorker("etcd-members", "asks etcd's members for their state", log)
+        self.replaced: Callable[[], Awaitable[list[str]]] | None = None
+        """Finds the addresses of the members that are being replaced."""
         self._looked = trio.Event()
         self._looked_s = float("-inf")
         self._found = pb.LogMembersReply()
@@ -61,6 +64,7 @@ class LogMembers:
     async def _look(self) -> pb.LogMembersReply:
         try:
             states = await member_states(self.metadata)
+            replaced = await self.replaced() if self.replaced else []
         except UnavailableError as error:
             return pb.LogMembersReply(
                 members=[
@@ -73,10 +77,18 @@ class LogMembers:
             log.debug("etcd's members are not known: %s", error.message)
             return pb.LogMembersReply()
         voters = [state for state in states if state.votes]
+        sound = {state.address for state in voters if not state.problem}
+        joining = {
+            each: "its data was damaged, and its node replaces it" for each in replaced if each not in sound
+        }
+        for state in states:
+            if not state.votes and not any(state.known_as(peer_address(each)) for each in replaced):
+                joining[state.address] = state.problem or "it catches up with the others"
         return pb.LogMembersReply(
             members=[
                 pb.LogMember(address=state.address, answers=not state.status.problem, problem=state.problem)
                 for state in voters
             ],
             needed=quorum(len(voters)),
+            joining=[pb.LogMember(address=address, problem=why) for address, why in joining.items()],
         )

@@ -146,12 +146,20 @@ def _etcd_space(low: str) -> Iterator[Problem]:
 
 def _log_members(reply: pb.StatusReply) -> Iterator[Problem]:
     told = {_dead_member(reply, node) for node in reply.map.nodes if not node.online}
+    running = {host_of(node) for node in reply.map.nodes if node.online}
+    running -= {host_of(node) for node in reply.map.nodes if not node.online}
+    for member in reply.log_members.joining:
+        told.add(member.address)
+        text = f"the etcd member {member.address} has no vote now ({member.problem}){_last_reserve(reply)}"
+        yield Problem(Grade.DEGRADED, text, "", "EtcdMemberDown", member.address)
     for member in reply.log_members.members:
         if member.problem and member.address not in told:
             state = f"is not well ({member.problem})" if member.answers else "does not answer"
             text = f"the etcd member {member.address} {state}{_last_reserve(reply)}"
             remove = f"wormfs members remove {member.address}"
             remedy = f"start wormfs-node there; if its server is lost, `{remove}`"
+            if member.address.rpartition(":")[0] in running:
+                remedy = "wormfs-node runs there: see its log, and check the network"
             yield Problem(
                 Grade.DEGRADED, text, "" if member.answers else remedy, "EtcdMemberDown", member.address
             )

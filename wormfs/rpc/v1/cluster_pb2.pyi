@@ -384,12 +384,14 @@ class GetLogMembersRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class LogMembersReply(_message.Message):
-    __slots__ = ("members", "needed")
+    __slots__ = ("members", "needed", "joining")
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     NEEDED_FIELD_NUMBER: _ClassVar[int]
+    JOINING_FIELD_NUMBER: _ClassVar[int]
     members: _containers.RepeatedCompositeFieldContainer[LogMember]
     needed: int
-    def __init__(self, members: _Optional[_Iterable[_Union[LogMember, _Mapping]]] = ..., needed: _Optional[int] = ...) -> None: ...
+    joining: _containers.RepeatedCompositeFieldContainer[LogMember]
+    def __init__(self, members: _Optional[_Iterable[_Union[LogMember, _Mapping]]] = ..., needed: _Optional[int] = ..., joining: _Optional[_Iterable[_Union[LogMember, _Mapping]]] = ...) -> None: ...
 
 class LogMemberRequest(_message.Message):
     __slots__ = ("address",)

@@ -906,6 +906,7 @@ COMMENTS = {
     'LogMembersReply': 'The etcd members that store the metadata log, as this node saw them some seconds ago.',
     'LogMembersReply.members': 'members with a vote; empty if the node does not know them',
     'LogMembersReply.needed': 'how many must answer for a master to be elected',
+    'LogMembersReply.joining': 'members that are being added or replaced, and have no vote yet',
     'LogMemberRequest': 'Names a member of etcd.',
     'LogMemberRequest.address': '"host:port" for its clients',
     'LogMember': 'A member of etcd.',

@@ -1,0 +1,120 @@
+"""Replaces a managed member whose data is damaged by a new member at the same address.
+
+The old member is removed from the cluster before its data is touched, and the new one joins as a learner with
+a new id. So no member votes without knowing its earlier votes. While the file `replacing` exists, neither of
+them is started. Each step can be repeated, so a node that crashes in between goes on at its next start.
+"""
+
+import logging
+import shutil
+from contextlib import suppress
+from pathlib import Path
+
+import trio
+
+from wormfs.core.errors import DiskError, NotFoundError, UnavailableError, WormError
+from wormfs.etcd.client import EtcdClient
+from wormfs.etcd.member import changes
+from wormfs.etcd.types import prefix_end, put
+from wormfs.settings.node import MetadataConfig, peer_address
+from wormfs.system.durable import fsync_folder, write_file
+
+_NOTICE_S = 120
+"""The notice in etcd outlives a server that is lost during the replacement by this time."""
+log = logging.getLogger(__name__)
+
+
+def _notices(cluster_name: str) -> bytes:
+    return f"wormfs/{cluster_name}/replacing/".encode()
+
+
+async def being_replaced(client: EtcdClient, cluster_name: str) -> list[str]:
+    """The addresses of members that are being replaced: for a moment etcd lists no member there."""
+    prefix = _notices(cluster_name)
+    found = await client.range(prefix, prefix_end(prefix), keys_only=True, serializable=True)
+    return [kv.key.removeprefix(prefix).decode(errors="replace") for kv in found.kvs]
+
+
+class Replacement:
+    """The steps for the member whose data is in the folder `data`. Methods raise WormError."""
+
+    def __init__(self, metadata: MetadataConfig, cluster_name: str, data: Path) -> None:
+        self._metadata = metadata
+        self._others = [each for each in metadata.endpoints if each != metadata.member]
+        self._notice = _notices(cluster_name) + metadata.member.encode()
+        self._data = data
+        self._old_data = data.with_name("data.damaged")
+        self._mark = data.with_name("replacing")
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether `make_room` must succeed before a member starts."""
+        return self._mark.exists()
+
+    async def begin(self, reason: str) -> None:
+        """Give the member up, if the others are a healthy quorum without it."""
+        if not self._others:
+            raise UnavailableError("it is the only member: see `wormfs members recover`")
+        states = await changes.member_states(self._metadata)
+        if (own := self._own(states)) is None:
+            raise NotFoundError(
+                f"it was removed from etcd: delete {self._data}, and run `wormfs members add`"
+            )
+        healthy, others = changes.healthy_voters([state for state in states if state is not own])
+        if healthy < (needed := changes.quorum(others + own.votes)):
+            raise UnavailableError(
+                f"that needs {needed} other healthy members, and there are {healthy}: start them, or see "
+                "`wormfs members recover`"
+            )
+        await self._post_notice()
+        try:
+            await trio.to_thread.run_sync(write_file, self._mark, f"{reason}\n".encode())
+        except OSError as error:
+            raise DiskError(f"{self._mark} cannot be written: {error.strerror}") from None
+        log.error("the etcd member's data is damaged, so a new member replaces it: %s", reason)
+
+    async def make_room(self) -> None:
+        """Remove the old member, which must not run, set its data aside, and add a learner."""
+        await self._post_notice()
+        others = changes.replace_endpoints(self._metadata, self._others)
+        own = self._own(await changes.member_states(others))
+        try:
+            has_data = (self._data / "member").exists()
+            if own is not None and (has_data or own.member.name):  # else it is the new one
+                await changes.remove_member(others, f"{own.member.id:x}")
+            if has_data:
+                await trio.to_thread.run_sync(self._set_data_aside)
+            await changes.add_member(self._metadata)
+            await trio.to_thread.run_sync(self.unmark)
+        except OSError as error:
+            raise DiskError(f"{self._data} cannot be replaced: {error.strerror}") from None
+
+    def unmark(self) -> None:
+        """Let the member start with the data that it has now. Raises OSError."""
+        self._mark.unlink(missing_ok=True)
+        fsync_folder(self._mark.parent)
+
+    async def clean_up(self) -> None:
+        """Delete what a replacement has left. Call it when the member has a vote."""
+        if self._others and self._old_data.exists() and not self.is_pending:
+            await trio.to_thread.run_sync(shutil.rmtree, self._old_data, True)
+            with suppress(WormError):  # the notice expires anyway
+                async with self._client() as client:
+                    await client.delete_range(self._notice, b"")
+
+    def _client(self) -> EtcdClient:
+        return EtcdClient(changes.options_of(self._metadata, endpoints=self._others))
+
+    def _own(self, states: list[changes.MemberState]) -> changes.MemberState | None:
+        return next((state for state in states if state.known_as(peer_address(self._metadata.member))), None)
+
+    async def _post_notice(self) -> None:
+        """The commit also proves that the others have a quorum."""
+        async with self._client() as client:
+            lease = await client.grant_lease(_NOTICE_S)
+            await client.txn([], [put(self._notice, b"", lease=lease.id)])
+
+    def _set_data_aside(self) -> None:
+        shutil.rmtree(self._old_data, ignore_errors=True)
+        self._data.rename(self._old_data)
+        fsync_folder(self._data.parent)
