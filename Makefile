@@ -158,5 +158,5 @@ test-python: setup
 	@$(python) scripts/run_tests.py --limit 600 -- tests/release/newest_python.py
 
 clean:
-	@rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache .coverage* build dist bench-results *.egg-info fuse_client/native/*.so* wormfs/rpc/*.so*
+	@rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache .coverage* build dist bench-results *.egg-info fuse_client/native/*.so* wormfs/*/*.so*
 	@find . -name __pycache__ -type d -prune -exec rm -rf {} +

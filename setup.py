@@ -1,6 +1,7 @@
 """Decides what this machine can build. Everything else about the package is in pyproject.toml.
 
-The library, the commands and the node need no compiler. The mount needs one, and the headers of libfuse 3.
+The library, the commands and the node need no compiler, but the node's page checksums do. The mount needs
+one, and the headers of libfuse 3.
 """
 
 import os
@@ -36,6 +37,7 @@ settings = tomllib.loads(Path(__file__).with_name("pyproject.toml").read_text(en
 requirements, extensions = settings["dependency-groups"]["runtime"], []
 if can_compile():
     extensions.append(Extension("wormfs.rpc.native_records", ["wormfs/rpc/native_records.c"]))
+    extensions.append(Extension("wormfs.metadata.native_pages", ["wormfs/metadata/native_pages.c"]))
 if can_compile() and (flags := fuse_flags()) is not None:
     sources = [f"fuse_client/native/{name}.c" for name in ("requests", "replies", "journal")]
     extensions.append(Extension("fuse_client.native.requests", sources, extra_compile_args=flags))

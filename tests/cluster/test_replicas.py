@@ -4,7 +4,6 @@ import json
 import os
 import shutil
 import signal
-import sqlite3
 import time
 from contextlib import closing
 from pathlib import Path
@@ -21,6 +20,7 @@ from tests.harness import Cluster, run, wait_until
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.member.changes import options_of
 from wormfs.etcd.types import put
+from wormfs.metadata.database import connect
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.rpc.v1 import event_pb2, replication_pb2
 from wormfs.security.credentials import Credentials, use
@@ -174,7 +174,7 @@ def test_verify_names_the_replica_that_differs(cluster: ClusterFactory) -> None:
     tampered = next(node for node in (1, 2, 3) if node != three.master())
     three.stop(tampered)
     path = three.disk(tampered) / "metadata" / "state" / "state.db"
-    with closing(sqlite3.connect(path)) as state:
+    with closing(connect(path, writable=True)) as state:
         state.execute("UPDATE inodes SET uid = 4711 WHERE inode > 1")
         state.commit()
     three.start(tampered)

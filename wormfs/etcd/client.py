@@ -139,6 +139,11 @@ class EtcdClient:
         reply = await self._endpoints.call(_RANGE_LOCAL if serializable else _RANGE, request, timeout_s)
         return etcd_types.range_of(reply, reply.header.revision)
 
+    @property
+    def addresses(self) -> list[str]:
+        """Those of the endpoints."""
+        return [endpoint.address for endpoint in self._endpoints.all]
+
     async def range_at(
         self, endpoint: str, key: bytes, range_end: bytes = b"", *, limit: int = 0
     ) -> EtcdRange:

@@ -1,9 +1,11 @@
-"""Further connections to, and copies of, an SQLite file that exists, such as the live state."""
+"""Connections to, and copies of, an SQLite file, such as the live state."""
 
 import os
 import sqlite3
 from contextlib import closing, suppress
 from pathlib import Path
+
+from wormfs.metadata import page_checksums
 
 CHECKED_AT_START_MAX_BYTES = 64 << 20
 
@@ -19,13 +21,27 @@ def corruption(connection: sqlite3.Connection) -> str:
     return "" if found == "ok" else f"corrupt: {found}"
 
 
-def connect(path: Path, *, writable: bool = False) -> sqlite3.Connection:
-    """Open a database in autocommit mode; never make one. Raises sqlite3.Error.
+def is_damage(error: object) -> bool:
+    """Whether this is an error of SQLite about wrong bytes, and not about a full or failed disk."""
+    return getattr(error, "sqlite_errorcode", 0) & 0xFF in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
 
-    Only a URI can say so, and in a URI `#`, `%` and `?` of the path must be escaped.
-    """
-    uri = f"{path.absolute().as_uri()}?mode={'rw' if writable else 'ro'}"
-    return sqlite3.connect(uri, uri=True, isolation_level=None)
+
+def connect(path: Path, *, writable: bool = False) -> sqlite3.Connection:
+    """Open a database in autocommit mode; never make one. Raises sqlite3.Error."""
+    return sqlite3.connect(_uri(path, "rw" if writable else "ro"), uri=True, isolation_level=None)
+
+
+def connect_first(path: Path) -> sqlite3.Connection:
+    """Open or make a database that nobody has open, with page checksums. Raises sqlite3.Error, OSError."""
+    page_checksums.prepare(path)
+    return sqlite3.connect(
+        _uri(path, "rwc"), uri=True, isolation_level=None, check_same_thread=False, cached_statements=256
+    )
+
+
+def _uri(path: Path, mode: str) -> str:
+    """In a URI, `#`, `%` and `?` of the path must be escaped."""
+    return f"{path.absolute().as_uri()}?mode={mode}&vfs={page_checksums.VFS or 'unix'}"
 
 
 def copy_compact(source: Path, target: Path) -> None:
@@ -41,6 +57,6 @@ def copy_compact(source: Path, target: Path) -> None:
 
 def remove(path: Path) -> None:
     """Remove a database and its side files, as far as the disk allows."""
-    for suffix in ("", "-wal", "-shm", "-journal"):
+    for suffix in ("", "-wal", "-shm", "-journal", "-sums"):
         with suppress(OSError):
             path.with_name(path.name + suffix).unlink()

@@ -21,6 +21,7 @@ from wormfs.core.errors import (
     DataLossError,
     DiskError,
     InvalidError,
+    NewerProgramError,
     NoSpaceError,
     UnavailableError,
     WormError,
@@ -29,14 +30,16 @@ from wormfs.metadata import late_checks
 from wormfs.metadata.database import is_checked_at_start
 from wormfs.metadata.log import spare_disks
 from wormfs.metadata.log.checkpoints import Taken, take
+from wormfs.metadata.log.disks import checksums_mark
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.port import EventLog
 from wormfs.metadata.log.spare_disks import SpareDisks
+from wormfs.metadata.page_checksums import found_damage, wal_path
 from wormfs.metadata.space import NO_PLACES, NodeFolders
 from wormfs.metadata.space_keeper import REMEDY, SpaceKeeper
 from wormfs.metadata.state import files as state_files
-from wormfs.metadata.state.sqlite_state import SqliteState, move_wal, wal_path, wal_reaches
-from wormfs.system import descriptors
+from wormfs.metadata.state.sqlite_state import SqliteState, move_wal, wal_reaches
+from wormfs.system import damage, descriptors
 from wormfs.system.worker import NodeWorker
 
 COMMIT_INTERVAL_S = 1.0
@@ -74,7 +77,17 @@ def _require_descriptors() -> None:
 class StateKeeper:
     """The live state, and the care for its disks. There is no state while no disk has space for one."""
 
-    def __init__(self, log: EmbeddedLog, disks: Sequence[Path], places: NodeFolders = NO_PLACES) -> None:
+    def __init__(
+        self,
+        log: EmbeddedLog,
+        disks: Sequence[Path],
+        places: NodeFolders = NO_PLACES,
+        *,
+        has_peers: bool = False,
+    ) -> None:
+        """`has_peers`: a state that cannot be rebuilt here is no error; see `needs_peer`."""
+        self.has_peers = has_peers
+        self.needs_peer = False  # state and log are both damaged: only another replica's checkpoint helps
         self._log = log
         self.source: EventLog = log  # the log that the state follows; on a master with etcd, the EtcdLog
         self._spare_disks = SpareDisks(log, disks)
@@ -99,6 +112,14 @@ class StateKeeper:
             self._install(*state_files.open_state(log, disks, self.space.spill_folder()))
         except UnavailableError as error:
             self._lost(error.message)
+        except DataLossError as error:
+            if not self._asks_peer(error):
+                raise
+            self._lost(error.message)
+
+    def _asks_peer(self, error: DataLossError) -> bool:
+        self.needs_peer = self.has_peers and not isinstance(error, NewerProgramError)
+        return self.needs_peer
 
     @property
     def state(self) -> SqliteState:
@@ -141,6 +162,7 @@ class StateKeeper:
         with suppress(OSError):  # gone already: the next round sees it
             found = state_files.state_path(disk).stat()
             self._identity = (found.st_dev, found.st_ino)
+            checksums_mark(disk).touch()
 
     def close(self) -> None:
         """Commit and close the state, sync and close the node's log."""
@@ -190,7 +212,7 @@ class StateKeeper:
         Only for work that had changed nothing when SQLite failed. Raises UnavailableError when there is no
         state, and what `again` raises.
         """
-        self.rebuild_state(str(error))
+        self.rebuild_state(error)
         try:
             return again()
         except sqlite3.Error as failed:
@@ -208,18 +230,21 @@ class StateKeeper:
         try:
             self.state.commit()
         except sqlite3.Error as error:
-            self.rebuild_state(str(error))
+            self.rebuild_state(error)
 
-    def rebuild_state(self, reason: str) -> None:
+    def rebuild_state(self, reason: Exception | str) -> None:
         """Discard the state, and rebuild it from checkpoint and log.
 
         Raises UnavailableError when no disk takes the state: then there is none until a care round rebuilds
-        it.
+        it. So does a master with etcd whose state is damaged: it steps down, because a rebuild may take long.
         """
         logger.warning("metadata state on %s is rebuilt: %s", self.disk, reason)
         state, self._state = self._state, None
         if state is not None:
             state.close()
+        if state_files.note_damage(self.disk, reason) and self.on_loss is not None:
+            self._lost(f"the metadata state on {self.disk} is damaged, and is rebuilt")
+            raise UnavailableError(self._problem)
         try:
             self._build()
         except Exception as error:  # whatever it is: there is no state now
@@ -245,14 +270,20 @@ class StateKeeper:
             self._install(*state_files.rebuild(self._log, disks, self.source))
             if self.disk != left and left in copies:
                 state_files.discard([left])
+        except DataLossError as error:
+            if self._asks_peer(error):
+                raise UnavailableError(error.message) from error
+            raise
         finally:
             now_s = time.monotonic()
             self._no_rebuild_before_s = now_s + 4 * (now_s - begun_s)
 
     def _make_again(self) -> None:
         """Rebuild the lost state, if a disk has space now."""
-        if time.monotonic() < self._no_rebuild_before_s:
+        if time.monotonic() < self._no_rebuild_before_s or self.needs_peer:
             return
+        if self.on_loss is not None and found_damage(state_files.state_path(self.disk)):
+            return  # a rebuild would hold up the resignation
         checkpoint = self._log.checkpoint
         needed = self._log.segment_bytes + (checkpoint.length_bytes if checkpoint is not None else 0)
         places = chain(self._log.copy_disks(), self.space.spill_folder())
@@ -344,7 +375,7 @@ class StateKeeper:
         try:
             moved = state_files.take_staged(self._log, disk, self.source)
         except (OSError, sqlite3.Error, WormError) as error:
-            self.rebuild_state(str(error))
+            self.rebuild_state(error)
             return
         self._install(moved, disk)
         if left != disk:
@@ -481,6 +512,8 @@ class StateKeeper:
         self._log.copies.check()
         if self._state is None:
             self._make_again()
+        elif problem := found_damage(state_files.state_path(self.disk)):  # another connection has met it
+            self.rebuild_state(problem)
         if self._state is None:
             return
         joining = self._begin_joins()
@@ -515,22 +548,29 @@ class StateKeeper:
             await self.checkpoint()
 
     def _replace_damaged(self, problem: str) -> None:
-        logger.warning("a new metadata checkpoint replaces a damaged file: %s", problem)
+        """Have the next care round store a checkpoint, which makes all older files needless."""
+        disks = self._log.copy_disks()
+        damage.note(next((disk for disk in disks if f"{disk}/" in problem), self.disk), problem)
         self._needs_checkpoint = True
 
     async def check_large_files(self) -> None:
         """Read the files that a start does not read, if that is due; see late_checks.py."""
-        if self._state is None or not late_checks.are_due(self._log, self.disk):
-            return
+        if self._state is not None and late_checks.are_due(self._log, self.disk):
+            await self.scrub()
+
+    async def scrub(self) -> None:
+        """Read the state and all copies of log and checkpoint; report damage, and have it repaired.
+
+        Raises UnavailableError.
+        """
         _require_descriptors()
-        state, disk, checkpoint = self._state, self.disk, self._log.checkpoint
+        state, disk = self.state, self.disk
+        if log_problem := await late_checks.log_problem(self._log):
+            self._replace_damaged(log_problem)
         problem = await late_checks.state_problem(state_files.state_path(disk))
         if problem and self._state is state:
             self.rebuild_state(problem)
-        problem = await late_checks.log_problem(self._log)
-        if problem and checkpoint is self._log.checkpoint:
-            self._replace_damaged(problem)
-        if not problem and self._state is state:
+        if not log_problem and self._state is state:
             late_checks.note_passed(disk)
 
     async def count_totals(self, limit_s: float) -> bool:

@@ -1,13 +1,15 @@
 """Checks large metadata files while the node serves. A start would else take as long as reading all of them.
 
 The checks are due once after each boot of the machine, and then once a week: the end of a process damages no
-file, but a loss of power may, and so may time. Until then an error of SQLite has the state rebuilt, and
-checkpoints and records are checked whenever they are used.
+file, but a loss of power may, and so may time. A scrub runs them for files of any size. Pages,
+checkpoints and records are also checked whenever they are used.
 """
 
+import os
 import sqlite3
 import time
 from contextlib import closing, suppress
+from itertools import pairwise
 from pathlib import Path
 
 import trio
@@ -15,7 +17,7 @@ import trio
 from wormfs.core.errors import DataLossError
 from wormfs.metadata.database import connect, corruption, is_checked_at_start
 from wormfs.metadata.log import checkpoints, increments
-from wormfs.metadata.log.disks import checkpoint_path
+from wormfs.metadata.log.disks import checkpoint_path, segments
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.state.files import state_path
 from wormfs.system.machine import kernel_id
@@ -46,27 +48,43 @@ def note_passed(disk: Path) -> None:
         note_path(disk).write_bytes(kernel_id().encode())
 
 
-async def state_problem(path: Path) -> str:
+async def state_problem(path: Path) -> sqlite3.Error | str:
     """What is wrong with a state's file; empty if nothing is. The writer goes on meanwhile."""
 
-    def check() -> str:
+    def check() -> sqlite3.Error | str:
         try:
             with closing(connect(path)) as connection:
                 return corruption(connection)
         except sqlite3.Error as error:
-            return str(error)
+            return error
 
     return await trio.to_thread.run_sync(check, abandon_on_cancel=True)
 
 
 async def log_problem(log: EmbeddedLog) -> str:
-    """What is wrong with a copy of the checkpoint or of an increment; empty if all are sound."""
-    disks, checkpoint = log.copy_disks(), log.checkpoint
+    """What is wrong with a copy of the checkpoint or of a segment; empty if all are sound."""
+    disks, checkpoint, last = log.copy_disks(), log.checkpoint, log.last_sequence
+    listed = {each.first: each for each in log.increments}
     try:
-        for increment in log.increments:
-            await trio.to_thread.run_sync(increments.verify, increment, disks, abandon_on_cancel=True)
+        firsts = sorted({first for disk in disks for first in segments(disk)})
+        await trio.to_thread.run_sync(_drop_cached, disks, abandon_on_cancel=True)
+        for first, following in pairwise([*firsts, last + 1]):
+            if first in listed:
+                await trio.to_thread.run_sync(increments.verify, listed[first], disks, abandon_on_cancel=True)
+            elif following - 1 > (checkpoint.sequence if checkpoint else 0):
+                for disk in disks:
+                    await increments.read_segment(disk, log.log_id, first, following - 1)
         for path in [checkpoint_path(disk, checkpoint.sequence) for disk in disks] if checkpoint else ():
             await trio.to_thread.run_sync(checkpoints.verify, path, abandon_on_cancel=True)
     except (OSError, DataLossError) as error:
-        return str(error)
+        if log.checkpoint is checkpoint and log.copy_disks() == disks:  # else the file is no longer needed
+            return str(error)
     return ""
+
+
+def _drop_cached(disks: list[Path]) -> None:
+    """The page cache would hide damage until the next boot, which is when these files are needed."""
+    for disk in disks:
+        for path in (*disk.glob("metadata/log/*.log"), *disk.glob("metadata/snapshots/*.snapshot")):
+            with suppress(OSError), path.open("rb") as file:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)

@@ -24,15 +24,17 @@ from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import prefix_end
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log import disks as files
+from wormfs.metadata.log.batches import DamagedBatchError, read_batch
 from wormfs.metadata.log.checkpoints import read_header
 from wormfs.metadata.log.embedded import SEGMENT_BYTES, EmbeddedLog
 from wormfs.metadata.log.etcd import PAGE_BATCHES, EtcdLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.log.port import LogRecord
+from wormfs.metadata.log.salvage import remove_set_aside
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.space import NO_PLACES, NodeFolders
 from wormfs.metadata.state.files import apply_record, state_path
-from wormfs.rpc.v1 import replication_pb2
+from wormfs.system import damage
 from wormfs.system.clocks import wall_time_ns
 from wormfs.system.durable import fsync_folder
 
@@ -65,18 +67,24 @@ class Replica:
 
     @classmethod
     def open(
-        cls, disks: Sequence[Path], *, segment_bytes: int = SEGMENT_BYTES, places: NodeFolders = NO_PLACES
+        cls,
+        disks: Sequence[Path],
+        *,
+        segment_bytes: int = SEGMENT_BYTES,
+        places: NodeFolders = NO_PLACES,
+        has_peers: bool = False,
     ) -> "Replica":
         """Recover the replica on these disk folders, or begin an empty one.
 
+        `has_peers`: give up what is damaged beyond repair here; `catch_up` then gets it from others.
         Raises DataLossError, WrongClusterError, UnavailableError (no disk can be written).
         """
         for disk in disks:
             shutil.rmtree(disk / "metadata" / "copy", ignore_errors=True)  # of a verification cut short
         copies = min(REPLICA_COPIES, len(disks))
-        log = EmbeddedLog.open(disks, copies=copies, segment_bytes=segment_bytes)
+        log = EmbeddedLog.open(disks, copies=copies, segment_bytes=segment_bytes, has_peers=has_peers)
         try:
-            keeper = StateKeeper(log, disks, places)
+            keeper = StateKeeper(log, disks, places, has_peers=has_peers)
         except BaseException:
             log.close()
             raise
@@ -120,7 +128,7 @@ class Replica:
 
     def apply_batch(self, value: bytes) -> None:
         """Apply the new entries of a batch in etcd's format. Raises as apply()."""
-        batch = replication_pb2.LogBatch.FromString(value)
+        batch = read_batch(value)
         self.apply_entries(batch.first_sequence, batch.entries)
 
     def apply_entries(self, first_sequence: int, entries: Sequence[bytes]) -> None:
@@ -161,7 +169,7 @@ class Replica:
             # The log has the entry, so the rebuilt state has it, too; without space now, a care round
             # rebuilds the state.
             with suppress(UnavailableError):
-                self.keeper.rebuild_state(str(error))
+                self.keeper.rebuild_state(error)
 
     async def catch_up(self, client: EtcdClient, keys: EtcdKeys) -> int:
         """Apply all entries that etcd has behind this replica's end; returns the etcd revision that was read.
@@ -170,10 +178,18 @@ class Replica:
         UnavailableError.
         """
         while True:
+            if self.keeper.needs_peer:
+                raise TrimmedError(
+                    "this replica is damaged: it needs another one's checkpoint", self.sequence
+                )
             page = await client.range(keys.batch(self.sequence + 1), prefix_end(keys.log), limit=PAGE_BATCHES)
             try:
                 for found in page.kvs:
-                    self.apply_batch(found.value)
+                    try:
+                        self.apply_batch(found.value)
+                    except DamagedBatchError as error:
+                        damage.note(self._disks[0], error.message)
+                        await self._apply_sound_copy(client, found.key)
             except GapError as error:
                 floor = await read_floor(client, keys)
                 if floor > self.sequence:
@@ -184,7 +200,21 @@ class Replica:
                     ) from error
                 raise
             if not page.more:
+                if page.kvs:
+                    remove_set_aside(self._disks)
                 return page.revision
+
+    async def _apply_sound_copy(self, client: EtcdClient, key: bytes) -> None:
+        """Apply a batch as another member of etcd has it. Raises TrimmedError if none has it whole."""
+        for endpoint in client.addresses:
+            with suppress(UnavailableError, DamagedBatchError):
+                for found in (await client.range_at(endpoint, key)).kvs:
+                    self.apply_batch(found.value)
+                    return
+        raise TrimmedError(
+            f"entry {self.sequence + 1} is damaged in etcd: this replica needs another one's checkpoint",
+            self.sequence + 1,
+        )
 
     # --- a checkpoint of another replica ----------------------------------------------------------
 
@@ -205,7 +235,7 @@ class Replica:
         replica is closed.
         """
         info = read_header(file)
-        if info.sequence <= self.sequence:
+        if info.sequence < self.sequence + (not self.keeper.needs_peer):
             raise DataLossError(
                 f"{file}: the checkpoint is of entry {info.sequence}, this replica has {self.sequence}"
             )
@@ -238,7 +268,8 @@ class Replica:
             shutil.rmtree(state_path(disk).parent, ignore_errors=True)
         log = EmbeddedLog.open(disks, copies=copies, create=False, segment_bytes=segment_bytes)
         log.trim(sequence)
-        return log, StateKeeper(log, disks, self.keeper.space.places)
+        remove_set_aside(disks)
+        return log, StateKeeper(log, disks, self.keeper.space.places, has_peers=self.keeper.has_peers)
 
     # --- roles ------------------------------------------------------------------------------------
 
@@ -266,5 +297,6 @@ async def read_floor(client: EtcdClient, keys: EtcdKeys) -> int:
     floor = int(found[0].value) if found else 0
     # While etcd is full, entries are deleted, and the key cannot be written.
     for kv in (await client.range(keys.log, prefix_end(keys.log), limit=1)).kvs:
-        floor = max(floor, replication_pb2.LogBatch.FromString(kv.value).first_sequence - 1)
+        with suppress(DamagedBatchError):
+            floor = max(floor, read_batch(kv.value).first_sequence - 1)
     return floor

@@ -88,7 +88,9 @@ class ReplicaRole:
     async def run(self, task_status: trio.TaskStatus[None]) -> None:
         """Serve until cancelled; started when the servers listen. Raises as run_node()."""
         parts = self._parts
-        opening = partial(Replica.open, [disk.path for disk in parts.disks], places=places_of(parts.config))
+        opening = partial(
+            Replica.open, [disk.path for disk in parts.disks], places=places_of(parts.config), has_peers=True
+        )
         self._replica = await trio.to_thread.run_sync(opening)
         with suppress(UnavailableError):  # without space for its state it follows the master's table
             refuse_lost_identity(parts.config, self._replica.keeper.identity.access.table)

@@ -1,7 +1,6 @@
 """The catalog stays whole, fresh and small while disks and masters change."""
 
 import os
-import sqlite3
 from contextlib import closing
 from itertools import combinations
 from pathlib import Path
@@ -15,6 +14,7 @@ from tests.unit.rescue.catalogued import Catalogued, catalogued
 from tests.waiting import until
 from wormfs.core.placement.catalog import STRIPE_BYTES, place_catalog
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView
+from wormfs.metadata.database import connect
 from wormfs.metadata.state.files import state_path
 from wormfs.node.admin import disk_care
 from wormfs.store.layout import parse_catalog_name
@@ -123,7 +123,7 @@ async def test_a_state_that_does_not_fit_takes_no_room(tmp_path: Path) -> None:
     """Its first stripes would fill the disks for good: only a complete copy deletes stripes."""
     async with one_node(tmp_path, (FREE_RESERVE_BYTES + STRIPE_BYTES,) * 3) as node:
         node.machine.keeper.commit()
-        with closing(sqlite3.connect(state_path(node.machine.keeper.disk))) as state:
+        with closing(connect(state_path(node.machine.keeper.disk), writable=True)) as state:
             state.executescript(f"CREATE TABLE ballast AS SELECT zeroblob({2 * STRIPE_BYTES})")
         one = Catalogued(node, tmp_path)
         one.start()

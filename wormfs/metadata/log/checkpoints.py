@@ -51,8 +51,11 @@ def read_header(path: Path) -> CheckpointInfo:
     return CheckpointInfo(sequence, epoch, log_id.hex(), length, digest)
 
 
-def verify(path: Path) -> CheckpointInfo:
-    """Read a whole checkpoint and check it. DataLossError or OSError when it cannot be used."""
+def verify(path: Path, write: Callable[[bytes], object] = len) -> CheckpointInfo:
+    """Read a whole checkpoint and check it. DataLossError or OSError when it cannot be used.
+
+    `write` gets the pieces of its database: a second read might return other bytes.
+    """
     info = read_header(path)
     digest = xxhash.xxh3_128()
     length = 0
@@ -60,6 +63,7 @@ def verify(path: Path) -> CheckpointInfo:
         file.seek(HEADER_BYTES)
         while piece := file.read(_PIECE_BYTES):
             digest.update(piece)
+            write(piece)
             length += len(piece)
     if length != info.length_bytes or digest.digest() != info.checksum:
         raise DataLossError(f"{path}: the checkpoint's checksum does not match")
@@ -68,12 +72,9 @@ def verify(path: Path) -> CheckpointInfo:
 
 def extract(path: Path, database: Path) -> CheckpointInfo:
     """Write the database in a checkpoint to a file, checking it. DataLossError when it is damaged."""
-    info = verify(path)
-    with path.open("rb") as source, database.open("wb") as target:
-        source.seek(HEADER_BYTES)
-        while piece := source.read(_PIECE_BYTES):
-            target.write(piece)
-    return info
+    remove(database)
+    with database.open("wb") as target:
+        return verify(path, target.write)
 
 
 class Taken(NamedTuple):

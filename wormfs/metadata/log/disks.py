@@ -7,6 +7,7 @@ Under a disk's folder:
   metadata/state/         the live SQLite file, on one disk only (state/files.py)
   metadata/staged/        a copy that is about to become the live file
   metadata/past/          segments that only the history needs (metadata/history)
+  metadata/damaged/       a damaged log, until other replicas have replaced it (salvage.py)
 A disk gets a new copy id each time it joins. So a copy that was dropped is recognised when it comes back:
 the newest generation of members.json does not list its id.
 """
@@ -137,6 +138,16 @@ def remove_copy(disk: Path) -> None:
     for name in ("log", "snapshots"):
         with suppress(FileNotFoundError):
             shutil.rmtree(disk / "metadata" / name)
+
+
+def state_path(disk: Path) -> Path:
+    """The live database of a disk."""
+    return disk / "metadata" / "state" / "state.db"
+
+
+def checksums_mark(disk: Path) -> Path:
+    """An empty file. Earlier releases, which change the state without its checksums, delete it at a start."""
+    return disk / "metadata" / "log" / "page-checksums"
 
 
 def segment_path(disk: Path, first_sequence: int) -> Path:

@@ -47,15 +47,22 @@ class EmbeddedLog:
 
     @classmethod
     def open(
-        cls, disks: Sequence[Path], *, copies: int, create: bool = True, segment_bytes: int = SEGMENT_BYTES
+        cls,
+        disks: Sequence[Path],
+        *,
+        copies: int,
+        create: bool = True,
+        segment_bytes: int = SEGMENT_BYTES,
+        has_peers: bool = False,
     ) -> "EmbeddedLog":
         """Recover the log on these disk folders, or make a new one on the first `copies` of them.
 
+        `has_peers`: see `recover`.
         Raises DataLossError (none found and not `create`, or damaged), WrongClusterError,
         UnavailableError (no disk can be written).
         """
         usable = [disk for disk in disks if disk.is_dir()]
-        recovered = recover(usable)
+        recovered = recover(usable, has_peers=has_peers)
         if recovered is None:
             if not create:
                 raise DataLossError(f"no metadata under {', '.join(map(str, disks))}: are disks missing?")

@@ -25,6 +25,7 @@ from wormfs.core.leases.ordering import SPECULATIVE_MAX_ENTRIES
 from wormfs.core.repeats import RepeatFilter
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdFullError, compare_absent, compare_value, get, put
+from wormfs.metadata.log.batches import pack_batch
 from wormfs.metadata.log.election import Mastership
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys
@@ -280,10 +281,7 @@ class EtcdLog:
                 if self._mastership.ended:
                     return
                 batch = self._next_batch()
-                value = replication_pb2.LogBatch(
-                    first_sequence=batch.records[0].sequence,
-                    entries=[record.payload for record in batch.records],
-                ).SerializeToString()
+                value = pack_batch(batch.records)
                 if self.quota is not None:
                     await self.quota.admit(len(value))
             await self._commit(batch, value)

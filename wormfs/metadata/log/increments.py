@@ -90,9 +90,9 @@ def verify(increment: Increment, disks: Iterable[Path]) -> None:
             raise DataLossError(f"{path}: the segment's checksum does not match")
 
 
-async def of_segment(disks: Sequence[Path], log_id: str, first: int, last: int) -> Increment:
-    """Check a closed and synced segment on all disks, and describe it. Raises as `verify`."""
-    path = segment_path(disks[0], first)
+async def read_segment(disk: Path, log_id: str, first: int, last: int) -> bytes:
+    """One copy of a segment, checked up to entry `last`. Raises as `verify`."""
+    path = segment_path(disk, first)
     data = await trio.to_thread.run_sync(_read, path)
     wanted = first
     for record in scan(data) if header_matches(data, first, bytes.fromhex(log_id)) else ():
@@ -101,8 +101,14 @@ async def of_segment(disks: Sequence[Path], log_id: str, first: int, last: int) 
         wanted += 1
         if wanted % _RECORDS_AT_ONCE == 0:
             await trio.lowlevel.checkpoint()
-    if wanted != last + 1:
+    if wanted <= last:
         raise DataLossError(f"{path}: entry {wanted} is damaged")
+    return data
+
+
+async def of_segment(disks: Sequence[Path], log_id: str, first: int, last: int) -> Increment:
+    """Check a closed and synced segment on all disks, and describe it. Raises as `verify`."""
+    data = await read_segment(disks[0], log_id, first, last)
     increment = Increment(first, last, len(data), await trio.to_thread.run_sync(xxhash.xxh3_128_digest, data))
     await trio.to_thread.run_sync(verify, increment, disks[1:])
     return increment

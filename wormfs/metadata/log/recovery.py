@@ -1,8 +1,9 @@
 """Recovery of the embedded log at the start: find the current copies, mend each from the others.
 
 The newest generation of members.json names the current copies. Each record comes from any copy that holds it
-whole; the longest run without a gap wins. A gap before an entry that was durable is data loss, and stops the
-start. Anything else behind the end is a torn tail, and is cut off.
+whole; the longest run without a gap wins. The state supplies entries that all copies have lost (salvage.py).
+A gap that remains before an entry that was durable stops the start, unless other nodes have the entries.
+Anything else behind the end is a torn tail, and is cut off.
 
 A large checkpoint and the increments (increments.py) are not read if all copies are there: late_checks.py
 looks for damage in them.
@@ -10,17 +11,19 @@ looks for damage in them.
 
 import logging
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from wormfs.core.errors import DataLossError
+from wormfs.core.errors import DataLossError, UnavailableError
 from wormfs.metadata.database import is_checked_at_start
 from wormfs.metadata.log import disks as files
-from wormfs.metadata.log import increments
+from wormfs.metadata.log import increments, salvage
 from wormfs.metadata.log.checkpoints import HEADER_BYTES, CheckpointInfo, copy_checkpoint, read_header, verify
 from wormfs.metadata.log.disks import CopyList
 from wormfs.metadata.log.increments import Increment
-from wormfs.metadata.log.segment import MergedSegment, merge
+from wormfs.metadata.log.segment import MergedSegment, merge, whole_through
+from wormfs.system import damage
 from wormfs.system.durable import fsync_folder, write_file
 
 logger = logging.getLogger(__name__)
@@ -36,10 +39,18 @@ class RecoveredLog(NamedTuple):
     increments: list[Increment]
 
 
-def recover(disks: list[Path]) -> RecoveredLog | None:
+class _Survey(NamedTuple):
+    segments: list[int]  # first sequences of those that are needed
+    last: int  # of the run without a gap
+    promised: int  # this entry is known to have been durable
+    beyond: int  # the highest entry behind a gap; 0: none
+
+
+def recover(disks: list[Path], *, has_peers: bool = False) -> RecoveredLog | None:
     """Find and mend the log on these disk folders; None when there is none.
 
-    Raises DataLossError (nothing is changed then), WrongClusterError.
+    `has_peers`: cut a log at damage that cannot be mended here: etcd and other replicas have the rest.
+    Raises DataLossError (nothing is deleted then), WrongClusterError.
     """
     here, copy_list = files.current_copies(disks)
     if copy_list is None:
@@ -53,7 +64,17 @@ def recover(disks: list[Path]) -> RecoveredLog | None:
     log_id = bytes.fromhex(copy_list.log_id)
     listed = [each for each in increments.read_lists(here.values(), copy_list.log_id) if each.last > base]
     unread = {each.first: each for each in listed if may_skip and increments.is_present(each, here.values())}
-    segments, last = _survey(here, log_id, base, unread, promised=listed[-1].last if listed else base)
+    stored = [sequence for disk in here.values() for sequence in files.checkpoints(disk)]
+    survey = _survey(here, log_id, base, unread, promised=max([0, *stored, *(each.last for each in listed)]))
+    segments, last = survey.segments, survey.last
+    if last < survey.promised:
+        damage.note(next(iter(here.values())), f"no copy of the metadata log has entry {last + 1} whole")
+    if salvage.checkpoint_from_state(list(here.values()), copy_list.log_id, last):
+        return recover(disks, has_peers=has_peers)
+    _check_end(list(here.values()), survey, has_peers=has_peers)
+    if last < survey.promised:
+        unread = {first: each for first, each in unread.items() if first in segments}
+        increments.write_lists(here.values(), copy_list.log_id, unread.values())
     sound: dict[str, Path] = {}
     for copy, disk in here.items():
         try:
@@ -69,6 +90,24 @@ def recover(disks: list[Path]) -> RecoveredLog | None:
     if not sound:
         raise DataLossError(f"no disk takes the mended metadata log: {', '.join(map(str, here.values()))}")
     return RecoveredLog(copy_list, sound, newest, last, list(unread.values()))
+
+
+def _check_end(disks: list[Path], survey: _Survey, *, has_peers: bool) -> None:
+    """Raise DataLossError unless the log may be cut where its run ends."""
+    _, last, promised, beyond = survey
+    if last >= promised:
+        if beyond:
+            logger.warning("metadata log cut at %d: a torn tail (up to %d) was never durable", last, beyond)
+        return
+    if has_peers:
+        with suppress(OSError):
+            salvage.set_aside(disks)
+            logger.warning("metadata log cut at %d: the rest is fetched from other nodes", last)
+            return
+    raise DataLossError(
+        f"the metadata log ends at {last}, but {promised} entries were durable: its copies on "
+        f"{', '.join(map(str, disks))} are damaged; bring back another metadata disk"
+    )
 
 
 def _large_checkpoint(here: dict[str, Path]) -> dict[Path, CheckpointInfo]:
@@ -96,7 +135,9 @@ def _checkpoints(here: dict[str, Path]) -> dict[Path, CheckpointInfo]:
             try:
                 found[disk] = verify(path)
                 break
-            except (OSError, DataLossError) as error:
+            except DataLossError as error:
+                damage.note(path, error.message)
+            except OSError as error:
                 logger.warning("metadata checkpoint not used: %s", error)
     return found
 
@@ -116,10 +157,10 @@ def _copies(here: dict[str, Path], first: int) -> list[bytes]:
 
 def _survey(
     here: dict[str, Path], log_id: bytes, base: int, unread: dict[int, Increment], *, promised: int
-) -> tuple[list[int], int]:
-    """First sequences of the segments needed behind `base`, and the last sequence of the log.
+) -> _Survey:
+    """Find the segments needed behind `base`, and the end of the log.
 
-    Reads one segment at a time, and changes nothing. `promised`: this entry is known to have been durable.
+    Reads one segment at a time, and deletes nothing. `promised`: this entry is known to have been durable.
     """
     firsts = sorted({first for disk in here.values() for first in files.segments(disk)})
     needed = [first for at, first in enumerate(firsts) if at + 1 == len(firsts) or firsts[at + 1] > base + 1]
@@ -131,6 +172,8 @@ def _survey(
             merged = MergedSegment(b"", unread[first].last, durable_sequence=unread[first].last, beyond=0)
         else:
             merged = merge(_copies(here, first), first, log_id)
+        if merged.last_sequence < base and first <= base:  # the checkpoint bridges the gap
+            first, merged = base + 1, _split(here, first, base + 1, log_id)  # noqa: PLW2901
         promised = max(promised, merged.durable_sequence)
         if first > last + 1 or beyond:
             beyond = max(beyond, merged.beyond, merged.last_sequence if merged.last_sequence >= first else 0)
@@ -139,14 +182,19 @@ def _survey(
         if merged.last_sequence >= first:
             last = max(last, merged.last_sequence)
             kept.append(first)
-    if last < promised:
-        raise DataLossError(
-            f"the metadata log ends at {last}, but {promised} entries were durable: its copies on "
-            f"{', '.join(map(str, here.values()))} are damaged; bring back another metadata disk"
-        )
-    if beyond:
-        logger.warning("metadata log cut at %d: a torn tail (up to %d) was never durable", last, beyond)
-    return kept, last
+    return _Survey(kept, last, promised, beyond)
+
+
+def _split(here: dict[str, Path], first: int, start: int, log_id: bytes) -> MergedSegment:
+    """Store the entries of a segment from `start` on as a segment of their own. Raises UnavailableError."""
+    rest = merge(_copies(here, first), first, log_id, start)
+    if rest.last_sequence < start or rest.last_sequence < rest.durable_sequence:
+        return rest._replace(last_sequence=start - 1)  # a part would hide the loss from the next start
+    for disk in here.values():
+        with suppress(OSError):
+            write_file(files.segment_path(disk, start), rest.data)
+            return rest
+    raise UnavailableError(f"no disk takes the mended metadata log: {', '.join(map(str, here.values()))}")
 
 
 def _mend_checkpoint(
@@ -171,10 +219,12 @@ def _mend_segments(disk: Path, segments: list[int], here: dict[str, Path], log_i
     (disk / "metadata" / "log").mkdir(exist_ok=True)
     for first in segments:
         path = files.segment_path(disk, first)
-        data = merge(_copies(here, first), first, log_id).data
+        data, _, durable, _ = merge(_copies(here, first), first, log_id)
         found = path.read_bytes() if path.exists() else b""
         if found[: len(data)] != data:
             logger.warning("metadata log copy mended: %s", path)
+            if (whole := whole_through(found, first)) < durable:  # else a crash may have torn it
+                damage.note(path, f"entry {whole + 1} is damaged")
             write_file(path, data)
             continue
         with path.open("rb+") as file:
@@ -185,7 +235,8 @@ def _mend_segments(disk: Path, segments: list[int], here: dict[str, Path], log_i
 def _remove_others(disk: Path, segments: list[int], base: int) -> None:
     """Leave only these segments in a disk's log. `base`: the checkpoint has the entries up to this one."""
     folder = disk / "metadata" / "log"
-    wanted = {increments.NAME, *(files.segment_path(disk, first).name for first in segments)}
+    wanted = {files.segment_path(disk, first).name for first in segments}
+    wanted |= {increments.NAME, files.checksums_mark(disk).name}
     for first in files.segments(disk):
         if first <= base and first not in segments:
             files.retire_segment(disk, first)

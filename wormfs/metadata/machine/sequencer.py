@@ -92,7 +92,7 @@ class Sequencer:
             apply_entry(state, entry, decision.change)
         except (sqlite3.Error, DataLossError) as error:
             # The entry is in the log: the state is rebuilt with it.
-            self._keeper.rebuild_state(str(error))
+            self._keeper.rebuild_state(error)
         except Exception as error:
             self._replace_half_applied(f"log entry {entry.sequence} was applied in part: {error!r}")
         self._uncommitted += 1

@@ -14,23 +14,21 @@ from itertools import chain
 from pathlib import Path
 
 from wormfs.core.errors import DataLossError, UnavailableError
-from wormfs.metadata.database import copy_compact, corruption, is_checked_at_start
+from wormfs.metadata.database import copy_compact, corruption, is_checked_at_start, is_damage
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log.checkpoints import extract
+from wormfs.metadata.log.disks import state_path as state_path  # noqa: PLC0414
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.port import EventLog, LogRecord
+from wormfs.metadata.page_checksums import found_damage, sums_path
 from wormfs.metadata.state.entries import apply_entry, read_entry
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import event_pb2
+from wormfs.system import damage
 
 REPLAY_BATCH = 10_000
 REPLAY_BATCH_BYTES = 4 << 20
 logger = logging.getLogger(__name__)
-
-
-def state_path(disk: Path) -> Path:
-    """The live database of a disk."""
-    return disk / "metadata" / "state" / "state.db"
 
 
 def staged_path(disk: Path) -> Path:
@@ -82,7 +80,7 @@ def open_state(
     copies = log.copy_disks()
     opened: tuple[SqliteState, Path] | None = None
     for disk in copies:
-        state = None if opened else _reopen(log, state_path(disk))
+        state = None if opened else _reopen(log, disk)
         if state is not None:
             opened = (state, disk)
     if opened is None:
@@ -91,10 +89,15 @@ def open_state(
     return opened
 
 
-def _reopen(log: EmbeddedLog, path: Path) -> SqliteState | None:
+def _reopen(log: EmbeddedLog, disk: Path) -> SqliteState | None:
     """The existing database, brought up to the log's end; None when it cannot be used."""
+    path = state_path(disk)
     if not path.exists():
         return None
+    if sums_path(path).exists() and not files.checksums_mark(disk).exists():
+        logger.info("metadata state %s is rebuilt: an earlier release has used it", path)
+        return None
+    problem: Exception | str
     state: SqliteState | None = None
     try:
         state = SqliteState.at(path)
@@ -104,11 +107,20 @@ def _reopen(log: EmbeddedLog, path: Path) -> SqliteState | None:
             replay(state, log)
             return state
     except (sqlite3.Error, OSError, DataLossError, ValueError, KeyError) as error:
-        problem = str(error)
+        problem = error
+    note_damage(disk, problem)
     if state is not None:
         state.close()
     logger.warning("metadata state %s is rebuilt: %s", path, problem)
     return None
+
+
+def note_damage(disk: Path, reason: Exception | str) -> bool:
+    """Whether the state on this disk fails because it is damaged. If so, that is reported."""
+    problem = found_damage(state_path(disk)) or (str(reason) if is_damage(reason) else "")
+    if problem:
+        damage.note(state_path(disk), problem)
+    return bool(problem)
 
 
 def _problem(log: EmbeddedLog, state: SqliteState) -> str:

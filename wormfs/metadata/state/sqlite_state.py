@@ -12,7 +12,8 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from wormfs.metadata.database import connect
+from wormfs.metadata.database import connect, connect_first
+from wormfs.metadata.page_checksums import FRAME_HEADER_BYTES, PAGE_BYTES, WAL_HEADER_BYTES, wal_path
 from wormfs.metadata.state.access import SqliteAccess
 from wormfs.metadata.state.accounts import SqliteAccounts
 from wormfs.metadata.state.allocations import SqliteAllocations
@@ -43,8 +44,6 @@ from wormfs.metadata.state.undo_records import SqliteUndoRecords
 
 WAL_KEPT_BYTES = 64 << 20
 """The write-ahead log's file is used again, not cut: freeing its blocks would stall the event loop."""
-_WAL_HEADER_BYTES = 32
-_FRAME_HEADER_BYTES = 24
 
 
 class StateSize(NamedTuple):
@@ -56,6 +55,7 @@ class StateSize(NamedTuple):
 
 def set_up(connection: sqlite3.Connection) -> None:
     """Our settings, for writing."""
+    connection.execute(f"PRAGMA page_size={PAGE_BYTES}")
     connection.execute("PRAGMA journal_mode=WAL")
     connection.execute("PRAGMA synchronous=NORMAL")
     # Checkpoints fsync: they are made in a thread, by move_wal().
@@ -67,21 +67,16 @@ def set_up(connection: sqlite3.Connection) -> None:
     connection.execute("PRAGMA secure_delete=FAST")
 
 
-def wal_path(path: Path) -> Path:
-    """The write-ahead log of a database."""
-    return path.with_name(path.name + "-wal")
-
-
 def wal_reaches(path: Path, length_bytes: int) -> bool:
     """Whether the part in use of a state's write-ahead log is about this long, or longer. Raises OSError.
 
     Frames in use have the salt of the header: https://www.sqlite.org/fileformat2.html#walformat
     """
     with suppress(FileNotFoundError), wal_path(path).open("rb", buffering=0) as wal:
-        header = wal.read(_WAL_HEADER_BYTES)
-        frame_bytes = _FRAME_HEADER_BYTES + int.from_bytes(header[8:12])
-        wal.seek(_WAL_HEADER_BYTES + length_bytes // frame_bytes * frame_bytes)
-        return bool(header) and wal.read(_FRAME_HEADER_BYTES)[8:16] == header[16:24]
+        header = wal.read(WAL_HEADER_BYTES)
+        frame_bytes = FRAME_HEADER_BYTES + int.from_bytes(header[8:12])
+        wal.seek(WAL_HEADER_BYTES + length_bytes // frame_bytes * frame_bytes)
+        return bool(header) and wal.read(FRAME_HEADER_BYTES)[8:16] == header[16:24]
     return False
 
 
@@ -103,10 +98,8 @@ class SqliteState:
 
     @classmethod
     def at(cls, path: Path) -> "SqliteState":
-        """The state in a file, which is made if need be."""
-        connection = sqlite3.connect(
-            path, isolation_level=None, check_same_thread=False, cached_statements=256
-        )
+        """The state in a file, which is made if need be. Raises OSError, too."""
+        connection = connect_first(path)
         try:
             set_up(connection)
             return cls(connection)

@@ -171,6 +171,9 @@ class Follower:
                     # Pushes arrive before later replies: the entries that the reply counts were never pushed.
                     self._gap = True
                     self._wake.set()
+                if self._replica.keeper.needs_peer:  # catching up fetches a checkpoint then
+                    self._gap = True
+                    self._wake.set()
             with trio.move_on_after(ACKNOWLEDGE_S):
                 await self._much_applied.wait()
 

@@ -117,12 +117,14 @@ class LogHead(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., epoch: _Optional[int] = ...) -> None: ...
 
 class LogBatch(_message.Message):
-    __slots__ = ("first_sequence", "entries")
+    __slots__ = ("first_sequence", "entries", "checksum")
     FIRST_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    CHECKSUM_FIELD_NUMBER: _ClassVar[int]
     first_sequence: int
     entries: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, first_sequence: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    checksum: bytes
+    def __init__(self, first_sequence: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ..., checksum: _Optional[bytes] = ...) -> None: ...
 
 class LeaderRecord(_message.Message):
     __slots__ = ("name", "epoch", "addresses", "machine_id")

@@ -1,0 +1,156 @@
+"""Damage to the files of the metadata gives no wrong answer, and is repaired."""
+
+import shutil
+import sqlite3
+from contextlib import closing, suppress
+
+import pytest
+import trio
+
+from tests.unit.metadata.test_machine import Owner
+from wormfs.core.errors import DataLossError, DiskError
+from wormfs.metadata.log import disks as files
+from wormfs.metadata.state.files import state_path
+from wormfs.metadata.state.sqlite_state import move_wal, wal_path
+
+NAME = b"file-00007"
+
+
+@pytest.fixture
+def owner(tmp_path):
+    """A machine with a single disk: no other copy of the log hides a mistake."""
+    (tmp_path / "disk").mkdir()
+    made = Owner([tmp_path / "disk"], copies=1)
+    made.fill(0, 40)
+    made.before, made.database = made.names(), state_path(tmp_path / "disk")
+    made.machine.keeper.commit()
+    yield made
+    made.machine.close()
+
+
+def overwrite(path, offset, data):
+    with path.open("r+b") as file:
+        file.seek(offset)
+        file.write(data)
+
+
+def flip_name(path):
+    assert NAME in path.read_bytes()
+    overwrite(path, 0, path.read_bytes().replace(NAME, b"File-00007"))
+
+
+def forget_pages(owner):
+    owner.machine.keeper.state.connection.execute("PRAGMA shrink_memory")
+
+
+def crash(owner):
+    """Leave the files as they are now, with the write-ahead log."""
+    disk = owner.disks[0]
+    image = shutil.copytree(disk, disk.with_name("image"))
+    owner.machine.close()
+    shutil.rmtree(disk)
+    image.rename(disk)
+
+
+def first_segment(owner):
+    return files.segment_path(owner.disks[0], files.segments(owner.disks[0])[0])
+
+
+def test_a_flipped_name_is_not_served_after_a_start(owner):
+    owner.machine.close()
+    flip_name(owner.database)
+    owner.machine = owner.opened()
+    assert owner.names() == owner.before
+
+
+@pytest.mark.parametrize("place", ["database", "wal"])
+@pytest.mark.parametrize("first_reader", ["request", "checkpoint", "move"])
+def test_a_flipped_name_is_neither_served_nor_copied(owner, place, first_reader):
+    keeper = owner.machine.keeper
+    if place == "database":
+        keeper.state.restart_write_ahead_log(truncate=True)
+    flip_name(owner.database if place == "database" else wal_path(owner.database))
+    with suppress(DiskError, sqlite3.DatabaseError):
+        if first_reader == "checkpoint":
+            trio.run(keeper.checkpoint)
+        elif first_reader == "move":
+            move_wal(owner.database)
+    forget_pages(owner)
+    assert owner.names() == owner.before
+    keeper.rebuild_state("test")
+    assert owner.names() == owner.before
+
+
+def test_damage_that_only_a_checkpoint_meets_is_repaired(owner):
+    flip_name(wal_path(owner.database))
+    with pytest.raises(DiskError):
+        trio.run(owner.machine.keeper.checkpoint)
+    trio.run(owner.machine.keeper.care)
+    trio.run(owner.machine.keeper.checkpoint)
+
+
+def test_a_write_that_the_disk_lost_is_noticed(owner):
+    owner.machine.keeper.state.restart_write_ahead_log()
+    old = owner.database.read_bytes()
+    owner.make(b"new")
+    owner.machine.close()
+    for offset in range(0, len(old), 4096):
+        if NAME in old[offset : offset + 4096]:
+            overwrite(owner.database, offset, old[offset : offset + 4096])
+    owner.machine = owner.opened()
+    assert owner.names() == [*owner.before, b"new"]
+
+
+def test_a_cut_write_ahead_log_hides_no_newer_pages(owner):
+    """Every page is sound here, but the old head and the new names do not belong together."""
+    keeper = owner.machine.keeper
+    keeper.state.restart_write_ahead_log(truncate=True)
+    keeper.state.connection.execute("UPDATE inodes SET uid = 7")
+    length_bytes = wal_path(owner.database).stat().st_size
+    owner.make(b"new")
+    keeper.commit()
+    move_wal(owner.database)
+    crash(owner)
+    overwrite(wal_path(owner.database), length_bytes, bytes(512))
+    owner.machine = owner.opened()
+    assert list(owner.machine.check_namespace()) == []
+
+
+@pytest.mark.parametrize("harm", ["flip", "zeros", "header", "cut", "checkpoint"])
+def test_the_state_replaces_the_only_copy_of_the_log(owner, harm):
+    if harm == "checkpoint":
+        trio.run(owner.machine.keeper.checkpoint)
+    if harm not in ("cut", "checkpoint"):
+        owner.make(b"only in the log")
+    names = owner.names()
+    crash(owner)
+    if harm == "checkpoint":
+        flip_name(next(owner.disks[0].glob("metadata/snapshots/*")))
+    elif harm == "flip":
+        flip_name(first_segment(owner))
+    elif harm == "cut":
+        first_segment(owner).write_bytes(first_segment(owner).read_bytes()[:2000])
+    else:
+        overwrite(first_segment(owner), 0 if harm == "header" else 2048, bytes(512))
+    owner.machine = owner.opened()
+    assert owner.names() == names
+    owner.machine.keeper.rebuild_state("test")
+    assert owner.names() == names
+
+
+@pytest.mark.parametrize("harm", ["zeros", "checkpoint"])
+def test_without_any_good_copy_the_node_refuses_to_serve_an_older_state(owner, harm):
+    if harm == "checkpoint":
+        trio.run(owner.machine.keeper.checkpoint)
+        path = next(owner.disks[0].glob("metadata/snapshots/*"))
+    else:
+        trio.run(owner.machine.log.wait_durable, owner.machine.sequence)
+        owner.make(b"last")
+        path = first_segment(owner)
+    owner.machine.close()
+    shutil.rmtree(owner.database.parent)
+    overwrite(path, 4096, bytes(512))
+    damaged = path.read_bytes()
+    with pytest.raises(DataLossError, match="were durable"), closing(owner.opened()):
+        pass
+    assert path.read_bytes() == damaged

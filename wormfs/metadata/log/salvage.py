@@ -1,0 +1,62 @@
+"""What recovery can do when no copy of the log is whole, as on a node with a single metadata disk."""
+
+import logging
+import os
+import shutil
+import sqlite3
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+
+from wormfs.core.errors import DataLossError, DiskError
+from wormfs.metadata import page_checksums
+from wormfs.metadata.database import connect
+from wormfs.metadata.log.checkpoints import take, verify
+from wormfs.metadata.log.disks import checkpoint_path, state_path
+
+logger = logging.getLogger(__name__)
+
+
+def checkpoint_from_state(disks: Sequence[Path], log_id: str, log_end: int) -> bool:
+    """Store the state as a checkpoint, if it has entries that the log has lost. True if it was stored.
+
+    The copy reads each page against its checksum, so a damaged state is never stored.
+    """
+    states = [path for path in map(state_path, disks) if page_checksums.sums_path(path).exists()]
+    if len(states) != 1 or page_checksums.VFS is None:  # one of two states may be of an abandoned history
+        return False
+    try:
+        page_checksums.prepare(states[0])
+        with closing(connect(states[0])) as connection:
+            head = dict(connection.execute("SELECT key, value FROM head").fetchall())
+        if head.get("log_id") != log_id or int(head.get("applied", 0)) <= log_end:
+            return False
+        taken = take(states[0], [disk / "metadata" / "snapshots" for disk in disks])
+        stored = next(disk for disk in disks if disk / "metadata" / "snapshots" not in taken.failed)
+        verify(checkpoint_path(stored, taken.info.sequence))
+    except (OSError, sqlite3.Error, DataLossError, DiskError) as error:
+        logger.debug("%s gives no checkpoint: %s", states[0], error)
+        return False
+    logger.warning(
+        "the metadata log ends at %d: entries up to %d are taken from the state", log_end, taken.info.sequence
+    )
+    return True
+
+
+def set_aside(disks: Sequence[Path]) -> None:
+    """Keep the files of a log that is about to be cut: they may be the last ones. Raises OSError."""
+    for disk in disks:
+        folder = disk / "metadata" / "damaged"
+        folder.mkdir(exist_ok=True)
+        for path in disk.glob("metadata/snapshots/*.snapshot"):
+            with suppress(FileExistsError):
+                os.link(path, folder / path.name)
+        for path in disk.glob("metadata/log/*.log"):
+            if not (folder / path.name).exists():
+                shutil.copy(path, folder)  # recovery cuts a segment in place
+
+
+def remove_set_aside(disks: Sequence[Path]) -> None:
+    """Call this when the replica is whole again."""
+    for disk in disks:
+        shutil.rmtree(disk / "metadata" / "damaged", ignore_errors=True)

@@ -1,0 +1,8 @@
+def register_vfs(library: bytes, /) -> str | None:
+    """Register the VFS with the SQLite that this loaded library uses; empty: with that of the program.
+
+    Returns the name of the VFS, or None if the library hides SQLite's functions.
+    """
+
+def wal_checksum(data: bytes, before: tuple[int, int], /) -> tuple[int, int]:
+    """Continue the running checksum of a write-ahead log, in this machine's byte order."""
