@@ -35,10 +35,12 @@ def test_three_servers_become_five_and_then_four(cluster: ClusterFactory) -> Non
     wait_until(lambda: online(five) == 3, "three servers are left")
     mount = five.mount()
     known = KnownFiles.write(mount, Random(31), SIZES)
+    assert not others_that_may_fail(five, 2)
     for node in (4, 5):
         five.start(node)
-    wait_until(lambda: others_that_may_fail(five, 1), "what was written lies on three servers")
-    assert "`wormfs rebalance`" in [problem.remedy for problem in status_of(five).problems]
+    assert run_well("node", "ready", "--wait", "120", *at).strip() == "ready"
+    assert status_of(five).repair.spread.mended_stripes
+    wait_until(lambda: others_that_may_fail(five, 2), "the stripes were spread without a rebalance")
 
     said = run_well("rebalance", "--watch", *at)
     assert said.startswith("rebalance: done"), said

@@ -13,6 +13,7 @@ from wormfs.cli.status import STATUS_LIMIT_S
 from wormfs.client.calls import Target
 from wormfs.client.status import ask_status
 from wormfs.core.errors import UnavailableError
+from wormfs.core.wording import counted
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.settings.node import host_of
 
@@ -25,7 +26,7 @@ def add_ready_parser(actions: Subparsers) -> None:
         actions,
         "ready",
         _ready,
-        "exit with 0 if nodes are online, have the newest metadata, and their etcd members are well; else 1",
+        "exit with 0 if nodes are online with metadata and etcd members, and stripes are spread; else 1",
         examples=[
             "wormfs node ready --wait 300   # all nodes: after one restart, and before the next",
             "wormfs node ready server-2",
@@ -60,6 +61,13 @@ def reasons_to_wait(status: cluster_pb2.StatusReply, names: Sequence[str]) -> li
         for member in (*status.log_members.members, *status.log_members.joining)
         if (member.problem or not member.answers) and host_of(member.address) not in elsewhere
     ]
+    spread = status.repair.spread
+    if spread.counting:
+        reasons.append("the stripes are still being counted")
+    # Probes name their node. They must not fail for hours because new servers allow a second loss.
+    if count := spread.exposed_stripes if names else spread.crowded_stripes:
+        why = f" ({spread.failure})" if spread.failure else ""
+        reasons.append(f"{counted(count, 'stripe')} must still be spread over more servers{why}")
     return reasons
 
 

@@ -140,6 +140,8 @@ def _repair_text(reply: cluster_pb2.StatusReply) -> str:
         )
     if repair.widened_stripes:
         done.append(f"{counted(repair.widened_stripes, 'stripe')} spread over more disks")
+    if repair.spread.mended_stripes:
+        done.append(f"{counted(repair.spread.mended_stripes, 'stripe')} spread over more servers")
     if reply.garbage_chunk_count:
         done.append(f"{counted(reply.garbage_chunk_count, 'chunk')} to be deleted")
     return ", ".join(done)

@@ -16,9 +16,10 @@ from wormfs.client.master.search import trusted_nodes
 from wormfs.core.auth.identities import owner_of
 from wormfs.core.errors import InvalidError, NotFoundError, WrongClusterError
 from wormfs.core.features import Feature, Needs, node_features
+from wormfs.core.placement.domains import FailureDomains
 from wormfs.core.placement.doubts import Doubts, with_their_owners
 from wormfs.core.placement.free_space import available_bytes, space_of
-from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView
+from wormfs.core.placement.new_stripes import DiskView, writable
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
 from wormfs.master.registration_rules import check_registration
@@ -62,9 +63,9 @@ def _disk_life(disk: cluster_pb2.DiskInfo) -> _DiskLife:
 
 def _hold_safely(disks: Iterable[DiskView], policy: Policy) -> bool:
     """Whether whole stripes fit on these disks so that they outlive the loss of one of the nodes."""
-    needed = FREE_RESERVE_BYTES + policy.chunk_size_bytes
-    counts = Counter(disk.node for disk in disks if disk.online and disk.free_bytes >= needed)
-    return sum(min(count, max(policy.m, 1)) for count in counts.values()) >= policy.k + policy.m
+    counts = list(Counter(disk.node for disk in writable(disks, policy)).values())
+    k = FailureDomains(counts).surviving_k(policy.k, policy.m) if policy.m else len(counts)
+    return k >= policy.k
 
 
 class Nodes:

@@ -229,6 +229,7 @@ class MasterRole:
         comparison = cluster.repair.comparison
         nursery.start_soon(comparison.run)
         nursery.start_soon(cluster.repair.run)
+        nursery.start_soon(cluster.repair.spreader.run)
         self._start_saving(master, cluster.links, cluster.jobs, nursery)
         nursery.start_soon(cluster.jobs.run)
         nursery.start_soon(self._start_disk_care, cluster, nursery)

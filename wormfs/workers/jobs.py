@@ -16,6 +16,7 @@ from wormfs.core.errors import InvalidError, NotFoundError, NotMasterError, Worm
 from wormfs.core.events import Event, JobRemoved, JobSet, NewFormatUsed
 from wormfs.core.model.jobs import SCRUBS, Job, JobKind, JobState, drained_disks, outdated
 from wormfs.core.pacing import rest_s
+from wormfs.core.placement.crowding import Crowding
 from wormfs.core.placement.draining import check_drain
 from wormfs.core.state import Decision
 from wormfs.core.wording import counted, human_bytes
@@ -36,6 +37,7 @@ PLANNED_AT_ONCE = 20
 """Planning the moves of a stripe takes up to 0.4 ms, in which the master answers nobody."""
 RETRY_S = 5.0
 AGAIN_S = 60.0
+SPREADER_LOOK_S = 0.2
 SAVE_S = 10.0
 """How often the progress of a job is stored in the log."""
 SLACK = 0.05
@@ -143,6 +145,10 @@ class Jobs:
         held_bytes = sum(self._repair.used_bytes.get(disk, 0) for disk in disks)
         policies = [self._machine.cluster.policies[number] for number in sorted(self._repair.used_policies)]
         staying = self._nodes.views(hosted=self._nodes.hosted.keys() >= set(disks))
+        if counts := self._machine.content.stripe_counts():
+            held_bytes += Crowding(
+                self._nodes.views(leaving, hosted=True), self._machine.cluster.policies
+            ).growth_bytes(counts)
         check_drain(staying, leaving, [self._machine.cluster.policy, *policies], held_bytes)
 
     def cancel(self, number: int) -> Job:
@@ -230,6 +236,9 @@ class Jobs:
         if job.kind in SAVING:
             await self.savers[job.kind](job, tally, lambda: self._save_sometimes(job, tally))
             return self._goes_on(job)
+        if job.kind == JobKind.REBALANCE:  # both would move the same chunks
+            while self._repair.spreader.is_busy and self._goes_on(job):  # noqa: ASYNC110 - either ends it
+                await trio.sleep(SPREADER_LOOK_S)
         plan = await plan_round(job, tally.rounds, self._machine, self._nodes, self._repair.mover)
         tally.left_bytes = await self._count(job, plan)
         if not tally.left_bytes:

@@ -26,6 +26,7 @@ from wormfs.core.errors import (
 )
 from wormfs.core.events import PolicyGiven
 from wormfs.core.model.records import FileStripe, Stripe
+from wormfs.core.placement.crowding import servers_survived
 from wormfs.core.placement.moving import Move, decide_begin_copies
 from wormfs.core.placement.new_stripes import Placement, place_stripes
 from wormfs.core.placement.repair import target_policy
@@ -82,11 +83,12 @@ class Mover:
         *,
         damaged: Collection[int] = (),
         wider: bool = False,
+        servers: int = 0,
     ) -> bool:
         """Write a stripe anew; narrower, if too few disks are online.
 
         `number`: of the policy for the new stripe; None: as the old one was written. `damaged`: indexes of
-        chunks to read last. `wider`: the new stripe must have a larger k.
+        chunks to read last. `wider`: the new stripe must have a larger k. `servers`: it must survive so many.
         Returns False when the file does not have the stripe any more. Raises NoSpaceError, TooFewDisksError,
         TooFewChunksError, PutFailedError, NotMasterError.
         """
@@ -94,7 +96,7 @@ class Mover:
         policies = self._machine.cluster.policies
         policy = target_policy(stripe, policies) if number is None else policies[number]
         number = stripe.policy if number is None else number
-        self._place(stripe, policy, (), wider=wider)  # before anything is read for nothing
+        self._place(stripe, policy, (), servers, wider=wider)  # before anything is read for nothing
         offline = self._nodes.offline()
         try:
             data = await self.copier.read(inode, stripe, offline, damaged)
@@ -105,7 +107,7 @@ class Mover:
         stripe_size_bytes = self.stripe_size_bytes(inode)
         suspects: set[int] = set()
         while True:
-            placement = self._place(stripe, policy, suspects, wider=wider)
+            placement = self._place(stripe, policy, suspects, servers, wider=wider)
             new = self._allocate(inode, placement, number, policy.codec)
             try:
                 await self._machine.log.confirm()
@@ -126,14 +128,19 @@ class Mover:
             finally:
                 self._machine.content.abandon(self._session, [new.stripe_id])  # nothing, if it is committed
 
-    def _place(self, stripe: Stripe, policy: Policy, suspects: Collection[int], *, wider: bool) -> Placement:
-        """Choose disks. NoSpaceError when a stripe to widen would stay as narrow: that would never end."""
+    def _place(
+        self, stripe: Stripe, policy: Policy, suspects: Collection[int], servers: int, *, wider: bool
+    ) -> Placement:
+        """Choose disks. NoSpaceError if the stripe would stay too narrow or crowded, round after round."""
         disks = self._nodes.views(suspects, hosted=bool(stripe.seal))
         (placement,) = place_stripes(disks, policy, 1, self._random)
         if wider and placement.k <= stripe.k:
             raise NoSpaceError(
                 f"stripe {stripe.stripe_id} stays {stripe.k}+{stripe.m}: too few disks have space for more"
             )
+        node_of = {disk.number: disk.node for disk in disks}
+        if servers_survived(placement.disks, placement.m, node_of) < servers:
+            raise NoSpaceError(f"stripe {stripe.stripe_id} stays where it is: too few servers take chunks")
         return placement
 
     def _allocate(self, inode: int, placement: Placement, number: int, codec: Codec) -> types_pb2.Stripe:
@@ -180,13 +187,13 @@ class Mover:
             await self.copier.copy(inode, stripe, moves, size_bytes, self._nodes.offline())
             await self.switch(each, moves)
 
-    async def move_or_rewrite(self, each: FileStripe, moves: Sequence[Move]) -> None:
+    async def move_or_rewrite(self, each: FileStripe, moves: Sequence[Move], *, servers: int = 0) -> None:
         """As `move`; the stripe is written anew if a disk refuses its chunk. Raises as both."""
         try:
             await self.move(each, moves)
         except PutFailedError as error:  # such as a disk that had this chunk before
             log.info("the stripe is written anew instead: %s", error.message)
-            await self.rewrite(each)
+            await self.rewrite(each, servers=servers)
 
     def check_free(self, stripe_id: int, moves: Sequence[Move]) -> None:
         """Raise UnavailableError if one of the copies runs already: the first to end would unprotect both."""

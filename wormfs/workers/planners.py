@@ -10,6 +10,7 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.jobs import Job, JobKind
 from wormfs.core.model.stripes import chunk_length_bytes
 from wormfs.core.namespace.retained import may_convert
+from wormfs.core.placement.crowding import Crowding
 from wormfs.core.placement.policies import must_convert, policy_below, wanted_policy
 from wormfs.core.placement.spreading import Levels, plan_moves
 from wormfs.core.state import Decision, StateView
@@ -55,7 +56,10 @@ async def plan_round(job: Job, rounds: int, machine: Machine, nodes: Nodes, move
             drained=job.disks,
             chunk_size_bytes=machine.cluster.policy.chunk_size_bytes,
         )
-        return partial(_moves, job=job, levels=levels, even=rounds < EVEN_ROUNDS, mover=mover)
+        crowding = Crowding(nodes.views(hosted=True), machine.cluster.policies)
+        return partial(
+            _moves, job=job, levels=levels, crowding=crowding, even=rounds < EVEN_ROUNDS, mover=mover
+        )
 
     return JobPlan(make, used_bytes)
 
@@ -63,14 +67,21 @@ async def plan_round(job: Job, rounds: int, machine: Machine, nodes: Nodes, move
 # Moves of single chunks
 
 
-def _moves(page: Page, *, job: Job, levels: Levels, even: bool, mover: Mover) -> list[Work]:
+def _moves(
+    page: Page, *, job: Job, levels: Levels, crowding: Crowding, even: bool, mover: Mover
+) -> list[Work]:
     spread = job.kind == JobKind.REBALANCE
     found = []
     for each in page:
         moves = plan_moves(each.stripe, levels, spread=spread, even=spread and even, target=job.target)
-        if moves:
-            length_bytes = len(moves) * each.stripe.chunk_length_bytes
-            found.append(Work(length_bytes, partial(mover.move_or_rewrite, each, moves)))
+        if not moves:
+            continue
+        servers = min(1, crowding.survived(each.stripe), crowding.wanted(each.stripe))
+        if crowding.survived(each.stripe, moves) < servers:  # the disks that stay need a narrower stripe
+            task: Task = partial(mover.rewrite, each, servers=servers)
+        else:
+            task = partial(mover.move_or_rewrite, each, moves, servers=servers)
+        found.append(Work(len(moves) * each.stripe.chunk_length_bytes, task))
     return found
 
 

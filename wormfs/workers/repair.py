@@ -26,8 +26,8 @@ from wormfs.core.features import Feature
 from wormfs.core.model.records import FileStripe, Stripe
 from wormfs.core.pacing import REPAIR_SHARE, rest_s
 from wormfs.core.placement.moving import Move
-from wormfs.core.placement.new_stripes import disk_counts
-from wormfs.core.placement.repair import URGENCY, Need, Situation, need_of, spare_chunks, target_policy
+from wormfs.core.placement.new_stripes import disk_counts, writable
+from wormfs.core.placement.repair import URGENCY, Need, Situation, need_of, spare_chunks
 from wormfs.core.placement.spreading import Levels, plan_moves
 from wormfs.core.types import ChunkKey
 from wormfs.master.links import NodeLinks
@@ -40,6 +40,7 @@ from wormfs.workers.comparison import Comparison
 from wormfs.workers.marked_out import MarkedOutDisks
 from wormfs.workers.mover import Mover
 from wormfs.workers.rebuilder import ChunkReplacement, Rebuilder
+from wormfs.workers.spreader import Spreader
 from wormfs.workers.survey import Damage, Survey
 from wormfs.workers.walk import Page, StripeWalk, Task, count_stripes, side_by_side, work_through
 
@@ -103,6 +104,7 @@ class Repair:
         self._failed = 0  # stripes of this round
         self._failure = ""  # why, the last of them
         self._rested = trio.Event()  # not set before `run` has begun
+        self._rebuilt = trio.Event()  # the same, but set while stripes are only widened
         self._rounds = 0  # that began
         self._rounds_ended = 0
         self._round_over = trio.Event()
@@ -126,6 +128,14 @@ class Repair:
         self.used_policies: Collection[int] = ()
         """Numbers of the policies that stripes were written for."""
         self.round_ended = round_ended
+        self.spreader = Spreader(
+            machine,
+            nodes,
+            self.mover,
+            doubted=self.doubted,
+            wait_turn=self._wait_turn,
+            round_ended=round_ended,
+        )
         nodes.listen(self._note_change, by_host=self._note_hosted_change)
 
     def _note_change(self) -> None:
@@ -175,6 +185,7 @@ class Repair:
                 for each in pending
             ],
             empty_disks=self.empty_disks,
+            spread=self.spreader.status(),
         )
 
     def start_now(self) -> list[int]:
@@ -207,6 +218,11 @@ class Repair:
         await self.comparison.settled()
         await self._rested.wait()
 
+    async def _wait_turn(self, length_bytes: int) -> None:
+        await self.comparison.settled()
+        await self._rebuilt.wait()
+        await self._keep_rate(length_bytes)
+
     async def run(self) -> None:
         """Repair until cancelled, or until this node is no longer master."""
         try:
@@ -230,6 +246,7 @@ class Repair:
         retry_s = RETRY_MIN_S
         await self._master.wait_kept_entries()
         self._rested.set()
+        self._rebuilt.set()
         while True:
             await self.comparison.settled()
             self._changed = trio.Event()
@@ -271,12 +288,16 @@ class Repair:
             disk for disk in disks if disk.online and disk.weight and disk.number not in self._nodes.drained
         ]
         trusted_count, owner_counts = disk_counts(usable)
+        leaving = self._marked_out.disks() | self._nodes.drained
+        servers = {disk.node for disk in disks if not disk.owner and disk.number not in leaving}
+        with_space = Counter(disk.node for disk in writable(usable, self._machine.cluster.policy))
         return Situation(
             self._machine.cluster.policies,
             offline,
             self._marked_out.disks(),
             trusted_count,
             owner_counts=owner_counts,
+            server_counts=[with_space[node] for node in servers],
             widen=trio.current_time() >= self._changed_s + self._settle_s(),
             registered=frozenset(info.number for info in self._machine.cluster.disks()),
         )
@@ -338,6 +359,7 @@ class Repair:
                 failures.insert(0, error)
             finally:
                 self._rested.set()
+                self._rebuilt.set()
             nursery.cancel_scope.cancel()
         if failures:
             raise failures[0]
@@ -362,6 +384,10 @@ class Repair:
             if degree := min(survey.degrees - done, default=None):
                 if self._rested.is_set():
                     self._rested = trio.Event()
+                if degree[0] is Need.WIDEN:
+                    self._rebuilt.set()
+                elif self._rebuilt.is_set():
+                    self._rebuilt = trio.Event()
                 walk = survey.walk(degree[0], partial(is_next, degree))
                 await self._pass(walk, *degree)
                 if walk.is_finished:
@@ -404,7 +430,7 @@ class Repair:
                         need_of(each.stripe, situation, damaged) == need
                         and spare_chunks(each.stripe, situation, damaged) <= spare
                     ):
-                        if moves := () if damaged else self._replacements(each.stripe, levels):
+                        if moves := () if damaged else self._replacements(each.stripe, levels, situation):
                             yield ChunkReplacement(each, moves)
                         else:
                             anew.append(each)
@@ -416,15 +442,15 @@ class Repair:
 
         await work_through(walk, tasks_of, at_once=AT_ONCE)
 
-    def _replacements(self, stripe: Stripe, levels: Levels) -> Sequence[Move]:
+    def _replacements(self, stripe: Stripe, levels: Levels, situation: Situation) -> Sequence[Move]:
         """Moves of the lost chunks alone to other disks; none when the stripe must be written anew.
 
-        It must when it is narrower than its policy says, or no disk is free for a chunk; and during an
+        It must when it is narrower than it has to be, or no disk is free for a chunk; and during an
         upgrade, for the replicas of older nodes stop at the events of moves.
+        If the moves crowd a server, the spreader narrows the stripe later: lost chunks get the space first.
         """
         lost = len(levels.drained.intersection(stripe.disks))
-        k = target_policy(stripe, self._machine.cluster.policies).k
-        if not lost or stripe.k != k or self._nodes.blocking(Feature.JOBS):
+        if not lost or stripe.k < situation.full_k(stripe) or self._nodes.blocking(Feature.JOBS):
             return ()
         moves = plan_moves(stripe, levels)
         return moves if len(moves) == lost else ()
@@ -461,7 +487,9 @@ class Repair:
         try:
             await self._keep_rate(stripe.length_bytes)
             damaged = frozenset(self.damaged.get(stripe.stripe_id, ()))
-            done = await self.mover.rewrite(each, damaged=damaged, wider=need is Need.WIDEN)
+            wider = need is Need.WIDEN
+            servers = int(wider and self._situation().must_survive_server(stripe))
+            done = await self.mover.rewrite(each, damaged=damaged, wider=wider, servers=servers)
         except NotMasterError:
             raise
         except WormError as error:

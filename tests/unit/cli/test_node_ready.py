@@ -40,6 +40,17 @@ def test_a_node_that_has_just_said_goodbye_is_not_ready(status: StatusReply) -> 
     assert reasons_to_wait(status, []) == ["c serves no disk"]
 
 
+def test_no_node_is_ready_until_the_stripes_are_spread(status: StatusReply) -> None:
+    spread, reasons = status.repair.spread, ["2 stripes must still be spread over more servers"]
+    spread.crowded_stripes = 2
+    assert (reasons_to_wait(status, []), reasons_to_wait(status, ["a"])) == (reasons, [])
+    spread.exposed_stripes = 2
+    assert reasons_to_wait(status, ["a"]) == reasons
+    spread.Clear()
+    spread.counting = True
+    assert reasons_to_wait(status, ["a"]) == ["the stripes are still being counted"]
+
+
 def test_a_member_at_an_unknown_address_may_belong_to_any_node(status: StatusReply) -> None:
     status.log_members.members.add(address="10.1.0.1:2379", answers=True, problem="no leader")
     assert reasons_to_wait(status, ["a"]) == ["the etcd member 10.1.0.1:2379 is not well"]

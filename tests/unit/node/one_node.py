@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -113,7 +114,9 @@ class OneNode:
 
     async def read(self, inode: int) -> bytes:
         """What is in the file's stripes, one after the other."""
-        read = [await self.copier.read(inode, each, (), ()) for each in self.stripes(inode)]
+        read = [
+            (await self.copier.read(inode, each, (), ()))[: each.coded_bytes] for each in self.stripes(inode)
+        ]
         return b"".join(bytes(each) for each in read)
 
     def repair(self, *, after_s: float = 300.0) -> Repair:
@@ -156,22 +159,31 @@ class OneNode:
 
 
 @asynccontextmanager
-async def one_node(folder: Path, free_bytes: Sequence[int] = (ROOMY,) * 4) -> AsyncIterator[OneNode]:
-    """Such a node; its disks report that much room."""
+async def one_node(
+    folder: Path, free_bytes: Sequence[int] = (ROOMY,) * 4, servers: Sequence[int] = ()
+) -> AsyncIterator[OneNode]:
+    """Such a node; its disks report that much room.
+
+    `servers`: it poses as several nodes, with so many of the disks each.
+    """
     machine = open_machine(folder)
     nodes = Nodes(machine, silent_after_s=1e9)
     disks = [Disk.open(folder / f"chunks-{number}", reserve_bytes=0) for number in range(len(free_bytes))]
-    node = cluster_pb2.NodeInfo(
-        name="node-1", addresses=[f"unix:{folder}/node"], machine_id=machine_id(folder / "node")
-    )
-    joining = cluster_pb2.RegisterNodeRequest(node=node)
-    for disk, free in zip(disks, free_bytes, strict=True):
-        joining.disks.add(
-            uuid=disk.uuid, path=str(disk.path), state=cluster_pb2.DISK_STATE_ONLINE, free_bytes=free
+    left, addresses = zip(disks, free_bytes, strict=True), []
+    for number, count in enumerate(servers or [len(disks)], 1):
+        own, path = list(islice(left, count)), folder / ("node" if number == 1 else f"n{number}")
+        addresses.append(f"unix:{path}")
+        node = cluster_pb2.NodeInfo(
+            name=f"node-{number}", addresses=addresses[-1:], machine_id=machine_id(path)
         )
-    reply = nodes.register(joining)
-    for disk, given in zip(disks, reply.disks, strict=True):
-        disk.assign(cluster_id=machine.cluster.id, node=reply.node, number=given.number)
+        joining = cluster_pb2.RegisterNodeRequest(node=node)
+        for disk, free in own:
+            joining.disks.add(
+                uuid=disk.uuid, path=str(disk.path), state=cluster_pb2.DISK_STATE_ONLINE, free_bytes=free
+            )
+        reply = nodes.register(joining)
+        for (disk, _), given in zip(own, reply.disks, strict=True):
+            disk.assign(cluster_id=machine.cluster.id, node=reply.node, number=given.number)
     store = ChunkStore(disks, cluster_id=machine.cluster.id)
     registry = Registry()
     damaged: list[tuple[int, ChunkKey]] = []
@@ -183,7 +195,7 @@ async def one_node(folder: Path, free_bytes: Sequence[int] = (ROOMY,) * 4) -> As
         async with trio.open_nursery() as nursery:
             await nursery.start(machine.keeper.run)
             await nursery.start(store.run)
-            await nursery.start(serve_streams, registry, list(node.addresses))
+            await nursery.start(serve_streams, registry, addresses)
             keys = ClusterKeys(folder / "security")
             master = MasterService(
                 machine,

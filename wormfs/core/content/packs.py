@@ -20,7 +20,7 @@ from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, PACK_NUMBER, is_pack,
 from wormfs.core.model.records import Inode, RangePatches, Span, Stripe
 from wormfs.core.model.stripe_notes import Pack
 from wormfs.core.namespace.space_settings import OFF, settings_for
-from wormfs.core.placement.new_stripes import DiskView, usable_count
+from wormfs.core.placement.new_stripes import DiskView, new_k
 from wormfs.core.placement.survival import new_stripes
 from wormfs.core.shares.membership import share_of
 from wormfs.core.shares.share_keys import check_sealed
@@ -89,7 +89,7 @@ def is_weakened(disks: Sequence[DiskView], policy: Policy) -> bool:
 
     def strength(views: Sequence[DiskView]) -> tuple[int, int] | None:
         parts = new_stripes(views, policy)
-        return (min(usable_count(views, policy), policy.k + policy.m), parts[0].servers) if parts else None
+        return (new_k(views, policy), parts[0].servers) if parts else None
 
     kept = [disk for disk in disks if not disk.suspect]
     now = strength(kept)

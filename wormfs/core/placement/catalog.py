@@ -3,14 +3,13 @@
 The metadata is lost when its m+1 disks are. The catalog is needed just then, so it has m+1 parity chunks.
 """
 
-from collections import Counter
 from collections.abc import Sequence
 from random import Random
 from typing import NamedTuple
 
 from wormfs.core.errors import NoSpaceError
+from wormfs.core.placement.crowding import servers_survived
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView, Placement, place_stripes
-from wormfs.core.placement.survival import servers_outlived
 from wormfs.core.types import Policy
 
 STRIPE_BYTES = 4 << 20
@@ -36,18 +35,10 @@ def usable(disks: Sequence[DiskView]) -> list[DiskView]:
 
 
 def place_catalog(disks: Sequence[DiskView], m: int, random: Random) -> tuple[Placement, Strength]:
-    """Choose among usable disks, for files that survive the loss of `m`. Raises NoSpaceError.
-
-    The stripe gets fewer data chunks where that lets it survive the loss of a server: the server that is lost
-    with the metadata may have most of the disks.
-    """
+    """Choose among usable disks, for files that survive the loss of `m`. Raises NoSpaceError."""
     if not disks:
         raise NoSpaceError("no disk that is online has space for the catalog")
     parity = min(m + 1, len(disks) - 1)
     nodes = {disk.number: disk.node for disk in disks}
-    chosen = []
-    for k in range(min(DATA_CHUNKS_MAX, len(disks) - parity), 0, -1):
-        (placement,) = place_stripes(disks, Policy(k, parity, STRIPE_BYTES), 1, random)
-        counts = Counter(nodes[disk] for disk in placement.disks).values()
-        chosen.append((placement, Strength(parity, servers_outlived(counts, parity))))
-    return next((each for each in chosen if each[1].servers), chosen[0])
+    (placement,) = place_stripes(disks, Policy(DATA_CHUNKS_MAX, parity, STRIPE_BYTES), 1, random)
+    return placement, Strength(parity, servers_survived(placement.disks, parity, nodes))

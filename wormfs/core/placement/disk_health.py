@@ -9,7 +9,7 @@ from enum import IntEnum
 from statistics import median_high
 from typing import NamedTuple
 
-from wormfs.core.placement.new_stripes import DiskView
+from wormfs.core.placement.new_stripes import DiskView, new_k, usable_count
 from wormfs.core.placement.survival import new_stripes
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted, human_latency
@@ -170,6 +170,8 @@ def why_left_in(
     for policy in policies:
         if _servers(after, policy) < _servers(before, policy):
             return f"without it, files of policy {policy} would survive the loss of fewer servers"
+        if new_k(after, policy) < new_k(before, policy) <= usable_count(after, policy) - policy.m:
+            return f"without it, files of policy {policy} would take more space, or survive fewer servers"
     return ""
 
 

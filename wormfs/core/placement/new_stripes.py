@@ -2,19 +2,18 @@
 
 Rules, in order: never two chunks of a stripe on one disk; as few chunks of a stripe on one node
 as the live disks allow; disks with more free space are drawn more often (weighted sampling
-without replacement by exponential keys, Efraimidis and Spirakis 2006). With fewer than k+m usable
-disks stripes are written narrower: k' = min(k, usable - m), m the same.
+without replacement by exponential keys, Efraimidis and Spirakis 2006). domains.py decides the width.
 
 All hosted disks of one owner count as one node, and get no more chunks than core/placement/hosts.py allows.
 """
 
-from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from random import Random
 
 from wormfs.core.errors import NoSpaceError, TooFewDisksError
-from wormfs.core.placement.hosts import chunks_per_owner, widest_k
+from wormfs.core.placement.domains import FailureDomains
+from wormfs.core.placement.hosts import chunks_per_owner
 from wormfs.core.types import Policy
 
 FREE_RESERVE_BYTES = 64 << 20
@@ -55,16 +54,26 @@ class Placement:
     disks: tuple[int, ...]
 
 
+def writable(disks: Iterable[DiskView], policy: Policy) -> list[DiskView]:
+    """The disks that can take a chunk of a new stripe now."""
+    needed = FREE_RESERVE_BYTES + policy.chunk_size_bytes
+    return [disk for disk in disks if disk.online and disk.free_bytes >= needed]
+
+
 def usable_count(disks: Sequence[DiskView], policy: Policy) -> int:
     """How many disks can take a chunk of a new stripe now; a write needs m+1."""
-    needed = FREE_RESERVE_BYTES + policy.chunk_size_bytes
-    return sum(disk.online and disk.free_bytes >= needed for disk in disks)
+    return len(writable(disks, policy))
+
+
+def new_k(disks: Iterable[DiskView], policy: Policy) -> int:
+    """The data chunks of a new stripe on these disks; below 1 if none can be written."""
+    return FailureDomains.of(writable(disks, policy)).best_k(policy.k, policy.m)
 
 
 def disk_counts(disks: Sequence[DiskView]) -> tuple[int, list[int]]:
     """How many of these disks are trusted, and how many each owner has."""
-    counts = Counter(disk.owner for disk in disks)
-    return counts.pop("", 0), list(counts.values())
+    domains = FailureDomains.of(disks)
+    return sum(domains.servers), list(domains.owners)
 
 
 def place_stripes(
@@ -99,10 +108,10 @@ def place_stripes(
             f"{len(ample)} of {len(online)} online disks have {needed >> 20} MiB free, "
             f"a write with policy {policy} needs {least}: free space or add disks"
         )
-    sound = [disk for disk in ample if not disk.suspect]
-    usable = sound if widest_k(1, policy.m, *disk_counts(sound)) > 0 else ample
-    k = widest_k(policy.k, policy.m, *disk_counts(usable))
-    if k < 1:
+    for usable in ([disk for disk in ample if not disk.suspect], ample):
+        if (k := FailureDomains.of(usable).best_k(policy.k, policy.m)) > 0:
+            break
+    else:
         raise NoSpaceError(
             f"policy {policy} needs {least} disks to write to, and the disks with space have too few owners: "
             "add disks of other owners, or trusted ones"

@@ -4,8 +4,8 @@ A stripe is *rebuilt* when a chunk of it is gone for good (its disk is gone) or 
 damaged, and *widened* when it was written narrower than the policy while disks were missing. Both
 are done by reading any k chunks. If only lost disks are the reason, their chunks alone are written to other
 disks; otherwise k+m new chunks under a new stripe id.
-A rebuilt stripe gets the width of the policy that it was written for, and is narrower where disks are few, so
-that it survives m losses again wherever that is possible.
+A rebuilt stripe gets the width of the policy that it was written for, and is narrower where domains.py says
+so. No stripe is widened at the cost of surviving a server.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 
 from wormfs.core.model.records import Stripe
+from wormfs.core.placement.domains import FailureDomains
 from wormfs.core.placement.hosts import widest_k
 from wormfs.core.types import Policy
 
@@ -45,6 +46,18 @@ class Situation:
     owner_counts: Sequence[
         int
     ] = ()  # hosted disks that take new chunks, of each owner; not in `usable_count`
+    server_counts: Sequence[int] = ()  # disks with space on each trusted server that stays; may be 0
+
+    def must_survive_server(self, stripe: Stripe) -> bool:
+        """Whether the stripe can survive a server, at least when all servers are back and have space."""
+        return stripe.m > 0 and len(self.server_counts) > 1
+
+    def full_k(self, stripe: Stripe) -> int:
+        """A stripe with fewer data chunks than this is narrower than it has to be."""
+        k, owners = target_policy(stripe, self.policies).k, self.owner_counts if stripe.seal else ()
+        if self.must_survive_server(stripe):
+            return FailureDomains(list(filter(None, self.server_counts)), owners).surviving_k(k, stripe.m)
+        return widest_k(k, stripe.m, self.usable_count, owners)
 
 
 def target_policy(stripe: Stripe, policies: Mapping[int, Policy]) -> Policy:
@@ -83,15 +96,12 @@ def need_of(stripe: Stripe, situation: Situation, damaged: Collection[int] = ())
     """What to do about a stripe; `damaged`: indexes of chunks known to be missing or damaged."""
     gone = _gone(stripe, situation)
     lost = sum(disk in gone or index in damaged for index, disk in enumerate(stripe.disks))
-    wanted = target_policy(stripe, situation.policies)
-    k = widest_k(wanted.k, wanted.m, situation.usable_count, situation.owner_counts if stripe.seal else ())
     if not lost:
-        if situation.widen and not situation.offline.intersection(stripe.disks) and stripe.k < k:
-            return Need.WIDEN
-        return Need.NOTHING
+        may_widen = situation.widen and situation.offline.isdisjoint(stripe.disks)
+        return Need.WIDEN if may_widen and stripe.k < situation.full_k(stripe) else Need.NOTHING
     there = readable_chunks(stripe, situation.offline | gone, damaged)
     if len(there) < stripe.k:
         return Need.CHUNKS
-    if k < 1:
+    if widest_k(1, stripe.m, situation.usable_count, situation.owner_counts if stripe.seal else ()) < 1:
         return Need.DISKS
     return Need.REBUILD_NOW if spare_chunks(stripe, situation, damaged) <= 0 else Need.REBUILD

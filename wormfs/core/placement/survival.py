@@ -4,11 +4,11 @@ The cluster survives as many failures as its weakest part: the stripes that exis
 writes, the copies of the metadata, and the members of etcd.
 """
 
-from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView
+from wormfs.core.placement.domains import FailureDomains
+from wormfs.core.placement.new_stripes import DiskView, writable
 from wormfs.core.types import Policy
 
 ANY = 1 << 30
@@ -64,28 +64,19 @@ def servers_outlived(chunks_on_each: Iterable[int], spare: int) -> int:
     return ANY
 
 
-def _has_ample_space(disks: Iterable[DiskView], policy: Policy) -> list[DiskView]:
-    needed = FREE_RESERVE_BYTES + policy.chunk_size_bytes
-    return [disk for disk in disks if disk.online and disk.free_bytes >= needed]
-
-
 def new_stripes(disks: Iterable[DiskView], policy: Policy) -> list[Part]:
-    """What new stripes survive, and what later writes survive; empty when no stripe can be written now."""
-    on_each = Counter(disk.node for disk in _has_ample_space(disks, policy))
-    usable = on_each.total()
+    """What new stripes and later writes survive on these trusted disks; empty if none can be written now."""
+    domains = FailureDomains.of(writable(disks, policy))
+    usable = sum(domains.servers)
     least = policy.m + 1
     if usable < least:
         return []
-    width = min(policy.k + policy.m, usable)
-    chunks = Counter[int]()
-    while chunks.total() < width:  # like place_stripes: one more chunk for each server with a disk left
-        takers = [node for node, count in on_each.items() if chunks[node] < count]
-        chunks.update(takers[: width - chunks.total()])
+    chunks = domains.chunks_on_each(domains.best_k(policy.k, policy.m) + policy.m)
     return [
-        Part(policy.m, servers_outlived(chunks.values(), policy.m), "files would miss too many chunks"),
+        Part(policy.m, servers_outlived(chunks, policy.m), "files would miss too many chunks"),
         Part(
             usable - least,
-            servers_outlived(on_each.values(), usable - least),
+            servers_outlived(domains.servers, usable - least),
             f"writing needs {least} disks",
             writing_only=True,
         ),

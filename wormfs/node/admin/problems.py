@@ -65,6 +65,7 @@ def find_problems(
         ),
         *_etcd_space(replication.etcd_low() if replication else ""),
         *_repair(reply),
+        *_crowded(reply.repair.spread),
         *_open(reply),
         *_oidc(reply),
     ]
@@ -226,6 +227,21 @@ def _copies(reply: pb.StatusReply, disk_count: int) -> Iterator[Problem]:
         grade = Grade.DEGRADED if copies < min(wanted, disk_count) else Grade.NOTE
         remedy = f"give {reply.master} more disks"
         yield Problem(grade, text, remedy, "FewMetadataCopies" if grade is Grade.DEGRADED else "")
+
+
+def _crowded(spread: pb.SpreadStatus) -> Iterator[Problem]:
+    if spread.crowded_stripes:
+        text = f"{counted(spread.crowded_stripes, 'stripe')} could survive the loss of more servers"
+        if spread.failure:
+            yield Problem(Grade.DEGRADED, f"{text}, but {spread.failure}", "", "RepairStuck", "spread")
+        else:
+            yield Problem(Grade.DEGRADED, f"{text}: the chunks are being spread")
+    if spread.stripes_without_space:
+        text = (
+            f"{counted(spread.stripes_without_space, 'stripe')} would not survive the loss of a server, "
+            "and the disks are too full for narrower ones"
+        )
+        yield Problem(Grade.DEGRADED, text, "add disks, or delete files", "RepairStuck", "space")
 
 
 def _repair(reply: pb.StatusReply) -> Iterator[Problem]:

@@ -9,6 +9,7 @@ import trio
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import WormError
 from wormfs.core.placement.danger import Danger, total
+from wormfs.core.placement.domains import FailureDomains
 from wormfs.core.placement.new_stripes import usable_count
 from wormfs.core.placement.survival import ANY, Part, new_stripes, survival
 from wormfs.core.types import Policy
@@ -29,7 +30,6 @@ from wormfs.node.admin.weak_points import weak_points
 from wormfs.node.admin.workers import worker_problems
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
-from wormfs.rpc.v1 import job_pb2
 
 COUNT_PATIENCE_S = 2.0
 SHOWN_MAX = 1 << 20
@@ -94,7 +94,7 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str) -> None:
         reply, disk_count=cluster.own_disk_count, metadata_full=full, replication=cluster.replication
     )
     problems += cluster.hosting.problems()
-    problems += _crowded(cluster, reply)
+    problems += _narrowed(cluster)
     problems += _without_keys(cluster, reply)
     problems += gateway_problems(reply.s3_gateways)
     problems += worker_problems(cluster.nodes)
@@ -128,22 +128,15 @@ def _new_stripes(cluster: Cluster, policy: Policy) -> list[Part]:
     return new_stripes([view for view in nodes.views() if view.number not in nodes.drained], policy)
 
 
-def _crowded(cluster: Cluster, reply: pb.StatusReply) -> Iterator[Problem]:
-    """Files that would outlive the loss of more servers if they were spread as new ones are."""
-    everybody = all(disk.state == pb.DISK_STATE_ONLINE for disk in reply.map.disks)
-    runs = any(each.job.state == job_pb2.JOB_STATE_RUNNING for each in reply.jobs)
-    if not everybody or runs or not cluster.health.is_counted:
-        return
-    for number, danger in sorted(cluster.health.by_policy.items(), key=lambda item: item[1].servers):
-        parts = _new_stripes(cluster, cluster.machine.cluster.policies[number])
-        possible = min((part.servers for part in parts), default=0)
-        if danger.servers < possible:
-            text = (
-                f"some files outlive the loss of {counted(danger.servers, 'server')}, and would outlive that "
-                f"of {possible} if their chunks were spread over all servers"
-            )
-            yield Problem(Grade.NOTE, text, "`wormfs rebalance`")
-            return
+def _narrowed(cluster: Cluster) -> Iterator[Problem]:
+    """Policies that have enough disks, but too few servers for their width."""
+    nodes = cluster.nodes
+    domains = FailureDomains.of(disk for disk in nodes.views() if disk.number not in nodes.drained)
+    for k, parity in sorted({(policy.k, policy.m) for policy in _used_policies(cluster)}):
+        if (best_k := domains.best_k(k, parity)) < domains.fitting_k(k, parity):
+            text = f"policy {k}+{parity} is written as {best_k}+{parity} to survive a server"
+            remedy = f"add servers or disks; a stripe uses up to {counted(parity, 'disk')} of each server"
+            yield Problem(Grade.NOTE, f"{text}: files take more space", remedy)
 
 
 def _without_keys(cluster: Cluster, reply: pb.StatusReply) -> Iterator[Problem]:

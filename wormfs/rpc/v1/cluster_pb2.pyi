@@ -448,7 +448,7 @@ class ReplicaDigest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., digest: _Optional[str] = ..., differs: _Optional[bool] = ..., problem: _Optional[str] = ...) -> None: ...
 
 class RepairStatus(_message.Message):
-    __slots__ = ("waiting_stripes", "waiting_bytes", "rebuilt_stripes", "rebuilt_bytes", "widened_stripes", "stuck_stripes", "stuck_reason", "pending_disks", "empty_disks", "pending")
+    __slots__ = ("waiting_stripes", "waiting_bytes", "rebuilt_stripes", "rebuilt_bytes", "widened_stripes", "stuck_stripes", "stuck_reason", "pending_disks", "empty_disks", "pending", "spread")
     WAITING_STRIPES_FIELD_NUMBER: _ClassVar[int]
     WAITING_BYTES_FIELD_NUMBER: _ClassVar[int]
     REBUILT_STRIPES_FIELD_NUMBER: _ClassVar[int]
@@ -459,6 +459,7 @@ class RepairStatus(_message.Message):
     PENDING_DISKS_FIELD_NUMBER: _ClassVar[int]
     EMPTY_DISKS_FIELD_NUMBER: _ClassVar[int]
     PENDING_FIELD_NUMBER: _ClassVar[int]
+    SPREAD_FIELD_NUMBER: _ClassVar[int]
     waiting_stripes: int
     waiting_bytes: int
     rebuilt_stripes: int
@@ -469,7 +470,24 @@ class RepairStatus(_message.Message):
     pending_disks: int
     empty_disks: _containers.RepeatedScalarFieldContainer[int]
     pending: _containers.RepeatedCompositeFieldContainer[PendingRepair]
-    def __init__(self, waiting_stripes: _Optional[int] = ..., waiting_bytes: _Optional[int] = ..., rebuilt_stripes: _Optional[int] = ..., rebuilt_bytes: _Optional[int] = ..., widened_stripes: _Optional[int] = ..., stuck_stripes: _Optional[int] = ..., stuck_reason: _Optional[str] = ..., pending_disks: _Optional[int] = ..., empty_disks: _Optional[_Iterable[int]] = ..., pending: _Optional[_Iterable[_Union[PendingRepair, _Mapping]]] = ...) -> None: ...
+    spread: SpreadStatus
+    def __init__(self, waiting_stripes: _Optional[int] = ..., waiting_bytes: _Optional[int] = ..., rebuilt_stripes: _Optional[int] = ..., rebuilt_bytes: _Optional[int] = ..., widened_stripes: _Optional[int] = ..., stuck_stripes: _Optional[int] = ..., stuck_reason: _Optional[str] = ..., pending_disks: _Optional[int] = ..., empty_disks: _Optional[_Iterable[int]] = ..., pending: _Optional[_Iterable[_Union[PendingRepair, _Mapping]]] = ..., spread: _Optional[_Union[SpreadStatus, _Mapping]] = ...) -> None: ...
+
+class SpreadStatus(_message.Message):
+    __slots__ = ("counting", "crowded_stripes", "exposed_stripes", "stripes_without_space", "mended_stripes", "failure")
+    COUNTING_FIELD_NUMBER: _ClassVar[int]
+    CROWDED_STRIPES_FIELD_NUMBER: _ClassVar[int]
+    EXPOSED_STRIPES_FIELD_NUMBER: _ClassVar[int]
+    STRIPES_WITHOUT_SPACE_FIELD_NUMBER: _ClassVar[int]
+    MENDED_STRIPES_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_FIELD_NUMBER: _ClassVar[int]
+    counting: bool
+    crowded_stripes: int
+    exposed_stripes: int
+    stripes_without_space: int
+    mended_stripes: int
+    failure: str
+    def __init__(self, counting: _Optional[bool] = ..., crowded_stripes: _Optional[int] = ..., exposed_stripes: _Optional[int] = ..., stripes_without_space: _Optional[int] = ..., mended_stripes: _Optional[int] = ..., failure: _Optional[str] = ...) -> None: ...
 
 class PendingRepair(_message.Message):
     __slots__ = ("disk", "starts_in_s")

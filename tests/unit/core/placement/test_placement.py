@@ -58,7 +58,8 @@ def test_every_placement_keeps_the_rules(
     assert len(placements) == count
     for placement in placements:
         assert placement.m == policy.m
-        assert placement.k == min(policy.k, len(usable) - policy.m)
+        safe = sum(min(count, policy.m) for count in capacity.values())
+        assert placement.k == min(policy.k, (safe if safe > policy.m else len(usable)) - policy.m)
         assert len(placement.disks) == placement.k + placement.m == len(set(placement.disks))
         assert set(placement.disks) <= set(nodes)
         held = Counter(nodes[disk] for disk in placement.disks)

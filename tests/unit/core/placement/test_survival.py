@@ -40,7 +40,7 @@ def test_servers_that_a_stripe_outlives(chunks: list[int], spare: int, outlived:
         ((2, 2, 2), "4+2", (2, 1), (3, 1)),
         ((6,), "4+2", (2, 0), (3, 0)),
         ((1, 1, 1), "4+2", (2, 2), (0, 0)),  # with three disks, stripes are written as 1+2
-        ((4, 1, 1, 1), "4+2", (2, 0), (4, 1)),  # the large server gets three of six chunks
+        ((4, 1, 1, 1), "4+2", (2, 1), (4, 1)),  # as 3+2: the large server gets two chunks
         ((1, 1, 1), "2+1", (1, 1), (1, 1)),
         ((2,), "1+0", (0, 0), (1, 0)),
     ],

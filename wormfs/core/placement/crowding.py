@@ -1,0 +1,101 @@
+"""Which stripes survive the loss of fewer servers than they could, and what mends them. Pure.
+
+Such a stripe is *crowded*. Moving single chunks mends it, unless it is wider than domains.py allows.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from wormfs.core.model.records import Stripe
+from wormfs.core.placement.domains import FailureDomains
+from wormfs.core.placement.moving import Move
+from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView, writable
+from wormfs.core.placement.stripe_counts import ALL, StripeCounts, StripeGroup, server_of
+from wormfs.core.placement.survival import servers_outlived
+from wormfs.core.types import Policy
+
+NARROWING_FULL = 0.9
+"""Narrower stripes take more space. Old stripes do not take it from disks that are fuller than this."""
+
+
+@dataclass(slots=True)
+class Crowded:
+    """Counts of crowded stripes."""
+
+    stripes: int = 0  # that can be mended
+    exposed: int = 0  # those of `stripes` that do not survive one server
+    without_space: int = 0  # would have to become narrower, and the disks are too full
+    disks: set[int] = field(default_factory=set)  # each of `stripes` has a chunk on one of them
+
+
+class Crowding:
+    """Compares stripes with what the trusted disks allow now."""
+
+    def __init__(self, disks: Sequence[DiskView], policies: Mapping[int, Policy]) -> None:
+        self._disks = [disk for disk in disks if not disk.suspect and not disk.owner]
+        self._node_of = {disk.number: disk.node for disk in disks}
+        self._has_hosts = any(disk.owner for disk in disks)
+        self._policies = policies
+        self._domains = {
+            number: FailureDomains.of(writable(self._disks, policy)) for number, policy in policies.items()
+        }
+        self._wanted: dict[tuple[int, int, int], int] = {}
+
+    def survived(self, stripe: Stripe, moves: Iterable[Move] = ()) -> int:
+        """How many servers a stripe with all its chunks may lose, after these moves."""
+        moved = {move.index: move.new_disk for move in moves}
+        disks = [moved.get(index, disk) for index, disk in enumerate(stripe.disks)]
+        return servers_survived(disks, stripe.m, self._node_of)
+
+    def wanted(self, stripe: Stripe | StripeGroup) -> int:
+        """How many it should survive: as many as a new one. It becomes narrower only for the first."""
+        key = number, k, m = stripe.policy, stripe.k, stripe.m
+        if key not in self._wanted:
+            domains, policy = self._domains[number], self._policies[number]
+            new_k = domains.surviving_k(policy.k if m == policy.m else k, m)
+            spread = servers_outlived(domains.chunks_on_each(new_k + m), m)
+            self._wanted[key] = spread if k <= new_k else min(1, new_k)
+        return self._wanted[key]
+
+    def has_space(self, stripe: Stripe | StripeGroup, used_bytes: Mapping[int, int]) -> bool:
+        """False if the stripe would have to become narrower, and the disks are too full for that."""
+        if self._domains[stripe.policy].surviving_k(stripe.k, stripe.m) == stripe.k:
+            return True
+        roomy = [
+            disk
+            for disk in writable(self._disks, self._policies[stripe.policy])
+            if (used := used_bytes.get(disk.number, 0))
+            < NARROWING_FULL * (used + disk.free_bytes - FREE_RESERVE_BYTES)
+        ]
+        return FailureDomains.of(roomy).surviving_k(stripe.k, stripe.m) > 0
+
+    def count(self, counts: StripeCounts) -> Crowded:
+        """The crowded stripes among all."""
+        found = Crowded()
+        for group, count in counts.groups().items():
+            if group.list < ALL or group.servers >= self.wanted(group):
+                continue
+            if group.list != ALL:
+                if group.crowd or group.servers:
+                    found.disks.add(group.list)
+            elif self.has_space(group, counts.used_bytes()):
+                found.stripes += count
+                found.exposed += 0 if group.servers else count
+            else:
+                found.without_space += count
+        return found
+
+    def growth_bytes(self, counts: StripeCounts) -> int:
+        """How much more space the stripes that survive a server need to go on doing so on these disks."""
+        total = 0
+        for group in counts.groups():
+            if group.list == ALL and group.servers and not (group.is_sealed and self._has_hosts):
+                k = self._domains[group.policy].surviving_k(group.k, group.m) or group.k
+                total += counts.sums[group][1] * group.m * (group.k - k) // k
+        return total
+
+
+def servers_survived(disks: Iterable[int], m: int, node_of: Mapping[int, int]) -> int:
+    """How many servers a stripe on these disks may lose."""
+    return servers_outlived(Counter([server_of(disk, node_of) for disk in disks]).values(), m)

@@ -1,0 +1,154 @@
+"""Mends the stripes that survive the loss of fewer servers than they could (core/placement/crowding.py).
+
+The counts of stripes show whether there are any, so a round reads no stripe while all is well. Stripes that
+survive no server come first. Only the rebuilding of lost chunks is more urgent.
+"""
+
+import logging
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from functools import partial
+
+import trio
+
+from wormfs.core.batches import BatchLimit, batches
+from wormfs.core.errors import NotMasterError, UnavailableError, WormError
+from wormfs.core.features import Feature
+from wormfs.core.model.records import FileStripe
+from wormfs.core.pacing import REPAIR_SHARE, rest_s
+from wormfs.core.placement.crowding import Crowded, Crowding
+from wormfs.core.placement.moving import Move
+from wormfs.core.placement.spreading import Levels, plan_moves
+from wormfs.core.placement.stripe_counts import StripeCounts
+from wormfs.master.nodes import Nodes
+from wormfs.metadata.machine.machine import Machine
+from wormfs.rpc.v1 import cluster_pb2
+from wormfs.system.worker import Worker, is_due, item
+from wormfs.workers.mover import Mover
+from wormfs.workers.walk import Page, StripeWalk, Task, count_stripes, side_by_side, work_through
+
+log = logging.getLogger(__name__)
+
+LOOK_S = 5.0
+"""A writer that cannot reach a server crowds its stripes, although no disk has come or gone."""
+IDLE_FACTOR = 15
+"""After a round that mended nothing, the next one waits this many times as long, or until disks change."""
+AT_ONCE = 3
+TOGETHER = BatchLimit(items=8, length_bytes=2 << 20)
+
+
+class Spreader:
+    """The worker that spreads stripes over servers. It is a part of repair."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        nodes: Nodes,
+        mover: Mover,
+        *,
+        doubted: Collection[int],
+        wait_turn: Callable[[int], Awaitable[None]],
+        round_ended: Callable[[], None],
+    ) -> None:
+        """`doubted`: as in Repair. `wait_turn` returns when stripes of so many bytes may be worked at."""
+        self._machine = machine
+        self._nodes = nodes
+        self._mover = mover
+        self._doubted = doubted
+        self._wait_turn = wait_turn
+        self._round_ended = round_ended
+        self._counts: StripeCounts | None = None  # of the last round
+        self._mended = 0
+        self._failure = ""
+        self._pause_s = LOOK_S
+        self.is_busy = False
+        self._worker = Worker("spread", "spreads crowded stripes over servers", log, level=logging.WARNING)
+        nodes.listen(self._worker.wake, by_host=lambda: None)
+
+    def status(self) -> cluster_pb2.SpreadStatus:
+        """For GetStatus. It includes the stripes that were committed since the last round."""
+        counts = self._machine.content.stripe_counts() or self._counts
+        found = self._crowding().count(counts) if counts else Crowded()
+        return cluster_pb2.SpreadStatus(
+            counting=counts is None,
+            crowded_stripes=found.stripes,
+            exposed_stripes=found.exposed,
+            stripes_without_space=found.without_space,
+            mended_stripes=self._mended,
+            failure=self._failure if found.stripes else "",
+        )
+
+    async def run(self) -> None:
+        """Work until cancelled, or until this node is no longer master."""
+        await self._wait_turn(0)
+        await self._worker.run(self._round, lambda: self._pause_s, at_once=True)
+
+    def _crowding(self) -> Crowding:
+        return Crowding(self._nodes.views(hosted=True), self._machine.cluster.policies)
+
+    async def _round(self) -> None:
+        self._pause_s = LOOK_S
+        self._counts = await count_stripes(self._machine, is_urgent=False)
+        found = self._crowding().count(self._counts)
+        if not found.stripes:
+            self._failure = ""
+            return
+        mended, began_s = self._mended, trio.current_time()
+        self.is_busy = True
+        try:
+            for is_exposed, count in ((True, found.exposed), (False, found.stripes - found.exposed)):
+                if count:
+                    await self._pass(found.disks, self._counts.used_bytes(), is_exposed=is_exposed)
+        finally:
+            self.is_busy = False
+        if self._mended == mended:
+            self._pause_s = min(max(LOOK_S, IDLE_FACTOR * (trio.current_time() - began_s)), 600.0)
+        else:
+            self._round_ended()
+
+    async def _pass(self, disks: Collection[int], used_bytes: Mapping[int, int], *, is_exposed: bool) -> None:
+        """Mend the crowded stripes on these disks that survive no server, or else the others."""
+
+        def needed(page: Page) -> Iterator[tuple[int, Task]]:
+            nonlocal used_bytes
+            crowding = self._crowding()
+            chunk_bytes = self._machine.cluster.policy.chunk_size_bytes
+            levels = Levels(self._nodes.views(hosted=True), used_bytes, chunk_size_bytes=chunk_bytes)
+            used_bytes = levels.used_bytes
+            settled = levels.online - self._nodes.drained  # the other disks return, or their chunks move
+            for each in page:
+                stripe = each.stripe
+                survived, wanted = crowding.survived(stripe), crowding.wanted(stripe)
+                if survived >= wanted or is_exposed == bool(survived) or not is_due(stripe.stripe_id):
+                    continue
+                if settled.issuperset(stripe.disks) and crowding.has_space(stripe, used_bytes):
+                    moves = plan_moves(stripe, levels, spread=True)
+                    if crowding.survived(stripe, moves) < wanted or self._nodes.blocking(Feature.JOBS):
+                        moves = []
+                    yield stripe.length_bytes, partial(self._mend, each, moves, wanted)
+
+        def tasks_of(page: Page) -> Iterator[Task]:
+            for batch in batches(needed(page), lambda each: each[0], TOGETHER):
+                yield partial(side_by_side, [task for _, task in batch])
+
+        # A change of disks may have made more urgent work.
+        walk = StripeWalk(self._machine, lists=disks, goes_on=lambda: is_exposed or not self._worker.is_woken)
+        await work_through(walk, tasks_of, at_once=AT_ONCE)
+
+    async def _mend(self, each: FileStripe, moves: Sequence[Move], servers: int) -> None:
+        """Move chunks, or without `moves` write the stripe anew, so that it survives so many servers."""
+        await self._wait_turn(each.stripe.length_bytes)
+        began_s = trio.current_time()
+        with item(each.stripe.stripe_id, passes=()):
+            try:
+                if each.stripe.stripe_id in self._doubted:
+                    raise UnavailableError(f"the chunks of stripe {each.stripe.stripe_id} do not agree")
+                if moves:
+                    await self._mover.move_or_rewrite(each, moves, servers=servers)
+                else:
+                    await self._mover.rewrite(each, servers=servers)
+                self._mended += 1
+            except WormError as error:
+                if isinstance(error, NotMasterError) or self._machine.content.is_owned(each):
+                    self._failure = error.message
+                    raise
+        await trio.sleep(rest_s(trio.current_time() - began_s, self._mover.users_bytes_s, REPAIR_SHARE))
