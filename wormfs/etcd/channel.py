@@ -137,7 +137,9 @@ class EtcdEndpoint:
     may still talk without TLS, both ways are tried in turns.
     """
 
-    def __init__(self, address: str, tls: TlsFiles | None, timeout_s: float) -> None:
+    def __init__(
+        self, address: str, tls: TlsFiles | None, timeout_s: float, *, is_shared: bool = True
+    ) -> None:
         self.address = address
         self.failed_at_s = float("-inf")  # trio's clock; when it last failed to answer
         self.tls = tls
@@ -146,6 +148,7 @@ class EtcdEndpoint:
         self._options = (
             ("grpc.max_receive_message_length", MESSAGE_MAX_BYTES),
             ("grpc.max_send_message_length", MESSAGE_MAX_BYTES),
+            ("grpc.use_local_subchannel_pool", int(not is_shared)),
             ("grpc.enable_http_proxy", 0),
             ("grpc.service_config_disable_resolution", 1),  # it could make gRPC send a transaction twice
             ("grpc.keepalive_time_ms", round(_KEEPALIVE_S * 1000)),

@@ -1,9 +1,12 @@
 """A client of an etcd cluster, for trio tasks: etcd's v3 API, at whichever member answers."""
 
 from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from types import TracebackType
+from typing import TypeVar
 
 import trio
 
@@ -16,7 +19,7 @@ from wormfs.core.errors import (
 )
 from wormfs.etcd import queries
 from wormfs.etcd import types as etcd_types
-from wormfs.etcd.channel import STATUS, CallFailedError, EtcdEndpoint, EtcdMethod
+from wormfs.etcd.channel import STATUS, CallFailedError, EtcdMethod
 from wormfs.etcd.endpoints import EtcdEndpoints
 from wormfs.etcd.tls import TlsFiles
 from wormfs.etcd.tls_check import tls_problem
@@ -35,6 +38,7 @@ from wormfs.etcd.types import (
 from wormfs.etcd.watch import EtcdWatch
 from wormfs.rpc.v1 import etcd_pb2
 
+T = TypeVar("T")
 _RANGE = EtcdMethod("/etcdserverpb.KV/Range", etcd_pb2.EtcdRangeReply)
 _RANGE_LOCAL = replace(_RANGE, needs_leader=False)
 _TXN = EtcdMethod("/etcdserverpb.KV/Txn", etcd_pb2.EtcdTxnReply, repeatable=False)
@@ -105,6 +109,14 @@ class EtcdClient:
         self._options = replace(self._options, tls=tls)
         for endpoint in self._endpoints.all:
             endpoint.tls = tls
+
+    def avoid(self, endpoints: Iterable[str]) -> None:
+        """Ask these endpoints last from now on."""
+        self._endpoints.avoided = frozenset(endpoints)
+
+    def on_slow_call(self, listener: Callable[[], None]) -> None:
+        """Have `listener` called after each try that took long."""
+        self._endpoints.on_slow_call = listener
 
     async def explained(self, error: UnavailableError) -> str:
         """The error's message, or what is wrong with TLS when that is why nobody answers. Takes seconds."""
@@ -283,22 +295,38 @@ class EtcdClient:
 
     async def status(self, *, timeout_s: float | None = None) -> tuple[EtcdStatus, ...]:
         """How each endpoint's member is, in the endpoints' order. Raises nothing; see `problem`."""
-        found: dict[str, EtcdStatus] = {}
-        limit_s = self._options.timeout_s if timeout_s is None else timeout_s
+        return tuple((await self._ask_each(partial(self.status_at, timeout_s=timeout_s))).values())
 
-        async def ask(endpoint: EtcdEndpoint) -> None:
-            try:
-                reply = await endpoint.call(STATUS, etcd_pb2.EtcdStatusRequest(), timeout_s=limit_s)
-                status = found[endpoint.address] = etcd_types.status_of(endpoint.address, reply)
-                if status.leader == status.member_id:
-                    self._endpoints.note_leader(endpoint)
-            except (CallFailedError, UnavailableError) as error:
-                found[endpoint.address] = EtcdStatus(endpoint.address, problem=str(error))
+    async def status_at(self, address: str, *, timeout_s: float | None = None) -> EtcdStatus:
+        """As `status`, for one of the endpoints."""
+        endpoint = self._endpoints.at(address)
+        limit_s = self._options.timeout_s if timeout_s is None else timeout_s
+        try:
+            reply = await endpoint.call(STATUS, etcd_pb2.EtcdStatusRequest(), timeout_s=limit_s)
+        except (CallFailedError, UnavailableError) as error:
+            return EtcdStatus(address, problem=str(error))
+        status = etcd_types.status_of(address, reply)
+        if status.leader == status.member_id:
+            self._endpoints.note_leader(endpoint)
+        return status
+
+    async def syncs(self) -> dict[str, queries.Syncs]:
+        """The syncs of each member that tells them, by endpoint. Raises nothing."""
+        found = await self._ask_each(
+            partial(queries.syncs, tls=self._options.tls, timeout_s=self._options.timeout_s)
+        )
+        return {address: syncs for address, syncs in found.items() if syncs is not None}
+
+    async def _ask_each(self, ask: Callable[[str], Awaitable[T]]) -> dict[str, T]:
+        found: dict[str, T] = {}
+
+        async def note(address: str) -> None:
+            found[address] = await ask(address)
 
         async with trio.open_nursery() as nursery:
-            for endpoint in self._endpoints.all:
-                nursery.start_soon(ask, endpoint)
-        return tuple(found[endpoint.address] for endpoint in self._endpoints.all)
+            for address in self._options.endpoints:
+                nursery.start_soon(note, address)
+        return {address: found[address] for address in self._options.endpoints}
 
     async def move_leader(self, endpoint: str, member: int) -> None:
         """Make the leader, which is at one of the endpoints, hand over to another member."""

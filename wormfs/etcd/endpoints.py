@@ -1,5 +1,6 @@
 """Chooses the etcd member for a call, and gets the token that the call carries."""
 
+from collections.abc import Callable
 from typing import Any, TypeVar
 
 import trio
@@ -19,6 +20,7 @@ _PAUSE_S = 0.05  # when no endpoint took the call: an election, a member's resta
 _TRY_MIN_S = 0.005  # a shorter try would only hide why the others failed
 _TRIES_MAX = 3  # endpoints that a repeatable call asks within its time when all hang
 _OWN_AGAIN_S = 10.0  # after a failure, the member on this server is asked first again
+_SLOW_S = 0.2
 _RENEWALS_MAX = 2  # of the token, in one call
 
 
@@ -29,7 +31,8 @@ class EtcdEndpoints:
         if options.tls is not None:
             options.tls.context()  # gRPC would say nothing but "cannot connect"
         self.all = tuple(
-            EtcdEndpoint(address, options.tls, options.timeout_s) for address in options.endpoints
+            EtcdEndpoint(address, options.tls, options.timeout_s, is_shared=options.shares_connections)
+            for address in options.endpoints
         )
         self._options = options
         self._token: str | None = None if options.user else ""  # None: not requested yet
@@ -37,6 +40,8 @@ class EtcdEndpoints:
         self._last_failure: CallFailedError | None = None
         self._leader: tuple[EtcdEndpoint, float] | None = None  # and when it said so
         self.closed = False
+        self.avoided: frozenset[str] = frozenset()
+        self.on_slow_call: Callable[[], None] = lambda: None
 
     def close(self) -> None:
         """End calls, streams and connections."""
@@ -52,9 +57,9 @@ class EtcdEndpoints:
         """This server's member comes first: a watch at another one would hang if that server died."""
         forgiven_s = trio.current_time() - _OWN_AGAIN_S
 
-        def rank(endpoint: EtcdEndpoint) -> tuple[bool, float]:
+        def rank(endpoint: EtcdEndpoint) -> tuple[bool, bool, float]:
             is_first = endpoint.address == self._options.own and endpoint.failed_at_s < forgiven_s
-            return not is_first, endpoint.failed_at_s
+            return endpoint.address in self.avoided, not is_first, endpoint.failed_at_s
 
         return sorted(self.all, key=rank)
 
@@ -66,12 +71,19 @@ class EtcdEndpoints:
         """One try at the leader, as EtcdEndpoint.call_directly. Raises UncertainError."""
         endpoint = self.best()
         if self._leader is not None and self._leader[0].failed_at_s < self._leader[1]:
-            endpoint = self._leader[0]
+            endpoint = endpoint if self._leader[0].address in self.avoided else self._leader[0]
+        began_s = trio.current_time()
         try:
             return await endpoint.call_directly(method, request, timeout_s=timeout_s, token=self._token or "")
         except CallFailedError as failure:
             endpoint.failed()
             raise UncertainError(f"{failure}; whether the request was done is unknown") from None
+        finally:
+            self._note_time(began_s)
+
+    def _note_time(self, began_s: float) -> None:
+        if trio.current_time() - began_s > _SLOW_S:
+            self.on_slow_call()
 
     async def call(self, method: EtcdMethod[Reply], request: Any, timeout_s: float | None) -> Reply:
         """One request, one reply, within `timeout_s` (None: the options'). Raises as EtcdClient says."""
@@ -87,9 +99,13 @@ class EtcdEndpoints:
                 if not failure.wants_token or renewals_left < 0 or not self.reject_token(token):
                     raise failure.as_error() from None
 
+    def at(self, address: str) -> EtcdEndpoint:
+        """The endpoint with one of the configured addresses."""
+        return next(each for each in self.all if each.address == address)
+
     async def call_at(self, address: str, method: EtcdMethod[Reply], request: Any, timeout_s: float) -> Reply:
         """As `call`, with one try at one endpoint."""
-        endpoint = next(each for each in self.all if each.address == address)
+        endpoint = self.at(address)
         token = await self.token()
         try:
             return await endpoint.call(method, request, timeout_s=timeout_s, token=token)
@@ -146,6 +162,8 @@ class EtcdEndpoints:
                     return await endpoint.call(method, request, timeout_s=min(left_s, try_s), token=token)
                 except CallFailedError as error:
                     failure = self._last_failure = error
+                finally:
+                    self._note_time(deadline_s - left_s)
                 if failure.passing:
                     endpoint.failed()
                 if not method.repeatable and not failure.not_done:

@@ -1,11 +1,11 @@
-"""Keeps etcd's leader off the master's server (docs/design/many-servers.md, "Failover").
+"""Keeps etcd's leader off sick members and off the master's server (docs/design/many-servers.md, "Failover").
 
-If both died together, the two waits would add up: etcd first elects a leader, and that one then gives the
-dead master's lease its whole time again, plus an election timeout.
+If leader and master died together, the two waits would add up: etcd first elects a leader, and that one
+then gives the dead master's lease its whole time again, plus an election timeout.
 """
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdStatus
@@ -25,11 +25,25 @@ def successor(statuses: Sequence[EtcdStatus], own: str) -> EtcdStatus | None:
     return max(others, key=lambda each: each.revision) if len(others) >= _OTHERS_MIN else None
 
 
-async def keep_leader_away(client: EtcdClient, own: str) -> None:
+def relief(
+    statuses: Sequence[EtcdStatus], sick: Collection[str], own: str, *, prefers_own: bool
+) -> tuple[str, EtcdStatus] | None:
+    """The endpoint of a sick leader, and the sound member that should lead. None: leave it as it is."""
+    sound = [each for each in statuses if each.leader and each.endpoint not in sick and not each.is_learner]
+    leaders = {each.leader for each in sound} - {each.member_id for each in sound}
+    for leader in statuses:
+        if leader.endpoint in sick and leaders and (leader.problem or leader.member_id in leaders):
+            return leader.endpoint, max(sound, key=lambda each: (each.endpoint == own) == prefers_own)
+    return None
+
+
+async def keep_leader_away(client: EtcdClient, own: str, sick: Callable[[], Collection[str]] = tuple) -> None:
     """Have the member at the endpoint `own` hand over whenever it leads, until cancelled."""
 
     async def look() -> None:
-        if (chosen := successor(await client.status(), own)) is not None:
+        if (
+            chosen := successor([each for each in await client.status() if each.endpoint not in sick()], own)
+        ) is not None:
             await client.move_leader(own, chosen.member_id)
             log.info("etcd's leader is %s now, away from the master's server", chosen.endpoint)
             await client.status()  # appends go straight to the leader that this finds

@@ -1,4 +1,4 @@
-"""What a node asks etcd members over HTTP: who is in the cluster, are you well, what is your quota."""
+"""What a node asks etcd members over HTTP: who is in the cluster, are you well, and their metrics."""
 
 import http.client
 import json
@@ -11,7 +11,6 @@ from wormfs.core.errors import ConfigError
 from wormfs.etcd.tls import TlsFiles
 
 _ANSWER_BYTES = 1 << 20
-_QUOTA = re.compile(rb"^etcd_server_quota_backend_bytes (\d+(?:\.\d+)?(?:e\+\d\d)?)$", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,6 +20,15 @@ class ListedMember:
     name: str
     peer_urls: tuple[str, ...]
     client_urls: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Syncs:
+    """How often a member has synced its WAL since its start, and how long that took."""
+
+    count: int
+    total_s: float
+    has_leader: bool = True
 
 
 async def is_healthy(address: str, tls: TlsFiles | None, *, timeout_s: float) -> bool:
@@ -48,8 +56,20 @@ async def members(peer_address: str, tls: TlsFiles | None, *, timeout_s: float) 
 
 async def quota_bytes(address: str, tls: TlsFiles | None, *, timeout_s: float) -> int:
     """The quota of the member at this client address, which only its metrics tell; 0: unknown."""
-    found = _QUOTA.search(await _get(address, "/metrics", tls, timeout_s) or b"")
-    return int(float(found[1])) if found else 0
+    return int(_metric(await _get(address, "/metrics", tls, timeout_s), b"server_quota_backend_bytes"))
+
+
+async def syncs(address: str, tls: TlsFiles | None, *, timeout_s: float) -> Syncs | None:
+    """Those of the member at this client address; None: unknown."""
+    page = await _get(address, "/metrics", tls, timeout_s)
+    count = int(_metric(page, b"disk_wal_fsync_duration_seconds_count"))
+    total_s = _metric(page, b"disk_wal_fsync_duration_seconds_sum")
+    return Syncs(count, total_s, bool(_metric(page, b"server_has_leader"))) if count else None
+
+
+def _metric(page: bytes | None, name: bytes) -> float:
+    found = re.search(rb"\netcd_%b (\d+(?:\.\d+)?(?:e[+-]\d\d)?)\n" % name, page or b"")
+    return float(found[1]) if found else 0.0
 
 
 async def _get_json(address: str, path: str, tls: TlsFiles | None, timeout_s: float) -> object:

@@ -30,6 +30,7 @@ class EtcdOptions:
     password: str = field(default="", repr=False)
     timeout_s: float = 2.0  # default for a whole call, with its tries at several endpoints
     own: str = ""  # the endpoint on this server, if it is known: it is asked before all others
+    shares_connections: bool = True  # with the other clients of this process
 
     def __post_init__(self) -> None:
         if not self.endpoints:

@@ -44,6 +44,7 @@ from wormfs.node.parts import NodeParts
 from wormfs.node.registration import NodeRegistration
 from wormfs.node.replica.checkpoint_fetch import fetch_checkpoint, peers_of
 from wormfs.node.replica.etcd_alarm import AlarmClearer
+from wormfs.node.replica.etcd_health import EtcdHealth
 from wormfs.node.replica.etcd_trust import keep_etcd_trust
 from wormfs.node.replica.follower import Follower
 from wormfs.node.replica.followers import Followers
@@ -82,6 +83,7 @@ class ReplicaRole:
         self._named = False
         self._client: EtcdClient
         self._alarm: AlarmClearer
+        self._health: EtcdHealth
         self._replica: Replica
         self._nursery: trio.Nursery
 
@@ -108,10 +110,7 @@ class ReplicaRole:
                 ReplicaService(lambda: self._replica).register(parts.registry)
                 self._alarm = AlarmClearer(parts.config.name, self._replica, self._client, self._keys)
                 self._alarm.register(parts.registry)
-                if parts.log_members is not None and member is not None:
-                    parts.log_members.replaced = partial(
-                        being_replaced, self._client, self._keys.cluster_name
-                    )
+                self._watch_etcd(member)
                 serve_as_not_master(self._parts, NOBODY, seen=self._seen)
                 await parts.serve(self._nursery)
                 self._nursery.start_soon(parts.gateway.run)
@@ -124,6 +123,14 @@ class ReplicaRole:
                 self._replica.close()
                 if member is not None:
                     await member.stop()
+
+    def _watch_etcd(self, member: ManagedMember | None) -> None:
+        self._health = EtcdHealth(self._parts.config.metadata, self._client, self._keys, member)
+        self._nursery.start_soon(self._health.run)
+        if (shown := self._parts.log_members) is not None:
+            shown.complaints = self._health.complaints
+            if member is not None:
+                shown.replaced = partial(being_replaced, self._client, self._keys.cluster_name)
 
     async def _take_turns(self, member: ManagedMember | None) -> NoReturn:
         silent = False
@@ -299,11 +306,13 @@ class ReplicaRole:
             await trio.sleep(_HEAD_START_S)  # only a master with the CA can finish the closing
         if not replica.keeper.has_space:
             await trio.sleep(_HEAD_START_S)  # as master it would refuse all that makes the metadata grow
+        if self._health.is_cut_off:
+            await trio.sleep(_HEAD_START_S)
         await self._name_replica()
         candidate = replication_pb2.LeaderRecord(
             name=parts.config.name, addresses=parts.info.addresses, machine_id=parts.info.machine_id
         )
-        mastership = await campaign(self._client, self._keys, candidate)
+        mastership = self._health.mastership = await campaign(self._client, self._keys, candidate)
         if mastership is None:
             return
         try:
@@ -311,6 +320,7 @@ class ReplicaRole:
         except* TrimmedError as group:
             log.warning("%s", group.exceptions[0])  # the next round fetches a checkpoint
         finally:
+            self._health.mastership = None
             self._refuse_growth("")
             await mastership.resign()
             serve_as_not_master(self._parts, NOBODY, seen=self._seen)
@@ -423,7 +433,9 @@ class ReplicaRole:
             parts.registry.set_role(registry)
             nursery.start_soon(trimmer.run)
             if parts.config.metadata.managed and not parts.config.metadata.local_leader:
-                nursery.start_soon(keep_leader_away, self._client, parts.config.metadata.member)
+                nursery.start_soon(
+                    keep_leader_away, self._client, parts.config.metadata.member, self._health.complaints
+                )
             log.info("serving the metadata from entry %d on", machine.sequence)
             while not mastership.ended:
                 await mastership.moved()

@@ -23,6 +23,7 @@ from wormfs.node.admin import log_members
 from wormfs.node.monitoring.service import MonitoringService
 from wormfs.node.monitoring.shared_ledger import SharedLedger
 from wormfs.node.node import run_node
+from wormfs.node.replica.etcd_health import EtcdHealth
 from wormfs.rpc.v1 import replication_pb2
 from wormfs.settings.node import (
     ClusterConfig,
@@ -254,6 +255,7 @@ def faked_surroundings(etcd: SimEtcd, answered: Callable[[str, int], None]) -> I
         (replica_role, "EtcdClient", lambda _: SimEtcdClient(etcd, current_process())),
         (standing_role, "EtcdClient", lambda _: SimEtcdClient(etcd, current_process())),
         (log_members, "member_states", member_states),
+        (EtcdHealth, "run", unmonitored),
         (MonitoringService, "start", unmonitored),
         (MonitoringService, "lead", lambda *_: None),
         (SharedLedger, "flush", unmonitored),

@@ -95,6 +95,7 @@ class ManagedMember:
         self._restarted: trio.Event | None = None  # while it is restarted on purpose
         self._refused: ConfigError | None = None
         self._replacement = Replacement(metadata, cluster_name, self._data)
+        self._suspended_s = 0.0
         self._has_crashed = False  # its last death pointed at its data
         self._checker = NodeWorker("etcd-check", "compares the etcd member's keys with the others'", log)
 
@@ -161,6 +162,12 @@ class ManagedMember:
                     log.info("the etcd member stopped")
                     return
                 log.warning("the etcd member (process %d) did not end by %s", process.pid, number.name)
+
+    def suspend(self, for_s: float) -> None:
+        """Kill the member, and start it again after this time. On SIGTERM it would try to hand over first."""
+        if self._process is not None and self._restarted is None:
+            self._suspended_s = for_s
+            self._process.send(signal.SIGKILL)
 
     def check_soon(self) -> None:
         """Compare its keys with those of the other members now, and replace it if they differ."""
@@ -365,7 +372,8 @@ class ManagedMember:
                 began = trio.current_time()
                 how = await self._process.wait()
                 self._process = None
-                if self._replacement.is_pending:
+                if self._replacement.is_pending or self._suspended_s:
+                    delay_s, self._suspended_s = max(self._suspended_s, _BACK_OFF_MIN_S), 0.0
                     continue
                 if await trio.to_thread.run_sync(etcd_output.says_removed, self._log_file, self._log_start):
                     self._taken_out()

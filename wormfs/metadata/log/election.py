@@ -57,8 +57,9 @@ class Mastership:
         """Return at the next renewal or at the end."""
         await self._moved.wait()
 
-    def end(self, reason: str) -> None:
-        """End the mastership: etcd refused this epoch, or the node stops."""
+    def end(self, reason: str, *, is_cut_off: bool = False) -> None:
+        """End the mastership. `is_cut_off`: etcd would not answer `resign`."""
+        self._unheard |= is_cut_off
         if not self.ended:
             self.ended = reason
             log.warning("this node is no longer master (epoch %d): %s", self.epoch, reason)
@@ -77,8 +78,7 @@ class Mastership:
             except WormError as error:
                 log.debug("the mastership's lease was not renewed: %s", error.message)
                 if self._clock_s() > self._valid_until_s + GIVE_UP_S:
-                    self._unheard = True
-                    self.end(f"its lease in etcd cannot be renewed: {error.message}")
+                    self.end(f"its lease in etcd cannot be renewed: {error.message}", is_cut_off=True)
                     return
             else:
                 if left_s <= 0:

@@ -44,6 +44,10 @@ CROWD = 3
 RETRY_S = 0.1
 APPEND_TIMEOUT_S = 1.0
 """For one try. etcd never answers a request that a member passed on to a leader that died: send it again."""
+PATIENT_AFTER_S = 4.0
+"""After this time each try may take as long: otherwise no reply of a very slow etcd would come in time."""
+STUCK_S = 20.0
+"""A master that cannot commit for this long, for whatever reason, lets another node try."""
 LINGER_S = 0.2
 """Entries that no request waits for are sent together after this: each transaction costs every server."""
 SPECULATIVE_MAX_BYTES = ENTRY_MAX_BYTES - 4096  # a replayed entry is a little longer, and must fit
@@ -319,19 +323,25 @@ class EtcdLog:
         same_head = compare_value(keys.head, batch.old_head) if batch.old_head else compare_absent(keys.head)
         compares = [compare_value(keys.epoch, str(self._mastership.epoch).encode()), same_head]
         changes = [put(keys.batch(last), value), put(keys.head, batch.head)]
-        refused = RepeatFilter()
+        refused, began_s = RepeatFilter(), trio.current_time()
         while self._committed < last and not self._mastership.ended:
             is_first = batch is self._sent[0]
+            waited_s = trio.current_time() - began_s
+            timeout_s = APPEND_TIMEOUT_S if waited_s < PATIENT_AFTER_S else PATIENT_AFTER_S
             try:
                 answer = await self._client.quick_txn(
-                    compares, changes, [get(keys.head)], timeout_s=APPEND_TIMEOUT_S
+                    compares, changes, [get(keys.head)], timeout_s=timeout_s
                 )
             except (UnavailableError, EtcdFullError) as error:
                 # etcd may have done the transaction. The next try shows it: the head is ours by then.
                 if refused.is_news(error.message):
                     log.warning("etcd does not take the log's entries: %s", error.message)
-                if self.quota is not None and isinstance(error, EtcdFullError):
-                    self.quota.hurry()
+                if isinstance(error, EtcdFullError):
+                    began_s = trio.current_time()
+                    if self.quota is not None:
+                        self.quota.hurry()
+                elif is_first and self._committed < last and waited_s >= STUCK_S:
+                    self._mastership.end(f"etcd has taken no entry for {STUCK_S:g} s: {error.message}")
                 await trio.sleep(RETRY_S)
             except WormError as error:
                 self._mastership.end(f"etcd refuses the log's entries: {error.message}")

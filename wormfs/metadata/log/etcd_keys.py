@@ -38,6 +38,11 @@ class EtcdKeys:
         return self._key("begun")
 
     @property
+    def probes(self) -> bytes:
+        """Prefix of the keys with which nodes test links and disks."""
+        return self._key("probes/")
+
+    @property
     def replicas(self) -> bytes:
         """Prefix of the keys of all replicas."""
         return self._key("replicas/")

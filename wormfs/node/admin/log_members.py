@@ -1,7 +1,7 @@
 """The state of etcd's members, for `status` and to explain why there is no master."""
 
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 
 import trio
 
@@ -27,6 +27,8 @@ class LogMembers:
     def __init__(self, metadata: MetadataConfig) -> None:
         self.metadata = metadata
         self._worker = NodeWorker("etcd-members", "asks etcd's members for their state", log)
+        self.complaints: Callable[[], Mapping[str, str]] = dict
+        """What this node has found wrong with members that run, by address."""
         self.replaced: Callable[[], Awaitable[list[str]]] | None = None
         """Finds the addresses of the members that are being replaced."""
         self._looked = trio.Event()
@@ -77,6 +79,7 @@ class LogMembers:
             log.debug("etcd's members are not known: %s", error.message)
             return pb.LogMembersReply()
         voters = [state for state in states if state.votes]
+        sick = self.complaints()
         sound = {state.address for state in voters if not state.problem}
         joining = {
             each: "its data was damaged, and its node replaces it" for each in replaced if each not in sound
@@ -86,7 +89,11 @@ class LogMembers:
                 joining[state.address] = state.problem or "it catches up with the others"
         return pb.LogMembersReply(
             members=[
-                pb.LogMember(address=state.address, answers=not state.status.problem, problem=state.problem)
+                pb.LogMember(
+                    address=state.address,
+                    answers=state.address in sick or not state.status.problem,
+                    problem=sick.get(state.address, state.problem),
+                )
                 for state in voters
             ],
             needed=quorum(len(voters)),

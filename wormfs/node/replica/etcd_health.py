@@ -1,0 +1,167 @@
+"""What a node does about etcd members and links that half work (docs/design/many-servers.md, "Sick parts").
+
+It asks such members last, and takes etcd's leadership from them. If the fault is on its own server, it gives
+up the mastership too.
+"""
+
+import logging
+from contextlib import ExitStack, suppress
+from functools import partial
+from math import inf
+
+import trio
+
+from wormfs.core.errors import WormError
+from wormfs.etcd.client import EtcdClient
+from wormfs.etcd.leader import relief
+from wormfs.etcd.links import LinkProbe, Outcome
+from wormfs.etcd.member.changes import options_of, quorum
+from wormfs.etcd.member.managed import ManagedMember
+from wormfs.etcd.slow_disks import SlowDisks
+from wormfs.etcd.types import put
+from wormfs.metadata.log.election import Mastership
+from wormfs.metadata.log.etcd_keys import EtcdKeys
+from wormfs.settings.node import MetadataConfig
+from wormfs.system.worker import NodeWorker
+
+LOSES_LARGE = "its link loses large packets: check the MTU"
+_AGAIN_S = 15.0
+"""The least time between two resignations, or two stops of the member: all servers may have the fault."""
+_ELECTION_S = 5.0
+_CALL_S = 0.3
+# Pauses between two samples of the disks
+_CALM_S = 5.0
+_SICK_S = 2.0
+_SUSPECT_S = 0.3
+_ALERT_S = 3.0
+"""After a slow call the disks are watched closely for this long, and then not for as long."""
+log = logging.getLogger(__name__)
+
+
+class EtcdHealth:
+    """One node's watch. `run` does the work."""
+
+    def __init__(
+        self, metadata: MetadataConfig, client: EtcdClient, keys: EtcdKeys, member: ManagedMember | None
+    ) -> None:
+        self._metadata = metadata
+        self._client = client
+        self._keys = keys
+        self._member = member
+        others = [each for each in metadata.endpoints if each != metadata.member]
+        self._links = [LinkProbe(each, partial(options_of, metadata), keys.probes) for each in others]
+        self._spare_count = len(metadata.endpoints) - quorum(len(metadata.endpoints))
+        self._disks = SlowDisks(len(metadata.endpoints))
+        self._sampler = NodeWorker(
+            "etcd-disks", "compares the disks of etcd's members", log, level=logging.DEBUG
+        )
+        self._alert_until_s = self._resigned_s = self._stopped_s = -inf
+        self._logged: set[str] = set()
+        self.mastership: Mastership | None = None
+        """Set it while this node is master."""
+
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether large packets from this server reach no majority of the members."""
+        return (
+            sum(link.loses_large or link.outcome is Outcome.SILENT for link in self._links)
+            > self._spare_count
+        )
+
+    def complaints(self) -> dict[str, str]:
+        """What is wrong with each sick member, by its endpoint."""
+        return self._disks.complaints | {
+            link.endpoint: LOSES_LARGE for link in self._links if link.loses_large
+        }
+
+    async def run(self) -> None:
+        """Watch until cancelled."""
+        with ExitStack() as stack:
+            async with trio.open_nursery() as nursery:
+                for number, link in enumerate(self._links, 1):
+                    stack.callback(link.close)
+                    purpose = f"probes the link to {link.endpoint}"
+                    worker = NodeWorker(f"etcd-link-{number}", purpose, log, level=logging.DEBUG)
+                    nursery.start_soon(
+                        partial(worker.run, partial(self._probe, link), link.pause_s, at_once=True)
+                    )
+                if self._spare_count:
+                    self._client.on_slow_call(self._be_alert)
+                    await self._sampler.run(self._sample, self._sample_pause_s)
+
+    def _publish(self) -> None:
+        found = self.complaints()
+        for endpoint in found.keys() - self._logged:
+            log.warning("the etcd member %s is asked last: %s", endpoint, found[endpoint])
+        for endpoint in self._logged - found.keys():
+            log.info("the etcd member %s is no longer asked last", endpoint)
+        self._logged = set(found)
+        if LOSES_LARGE in found.values():  # this server's member may need the same link to reach its leader
+            found[self._metadata.member] = ""
+        self._client.avoid(found)
+
+    # --- links --------------------------------------------------------------------------------
+
+    async def _probe(self, link: LinkProbe) -> None:
+        with suppress(OSError):  # no route: `status` names a member that does not answer
+            await link.probe()
+        self._publish()
+        if sum(each.outcome is Outcome.LOST for each in self._links) > self._spare_count:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._resign)
+                await self._stop_leader()
+
+    async def _resign(self) -> None:
+        mastership, now_s = self.mastership, trio.current_time()
+        if mastership is None or mastership.ended or now_s < self._resigned_s + _AGAIN_S:
+            return
+        self._resigned_s = now_s
+        mastership.end("this server loses large packets: check its MTU", is_cut_off=True)
+        with trio.move_on_after(_ELECTION_S):  # etcd may have to elect a leader first
+            while True:
+                for link in self._links:
+                    with suppress(WormError):
+                        await link.revoke_lease(mastership.lease_id, _CALL_S)
+                        return
+
+    async def _stop_leader(self) -> None:
+        """A leader hands over only to a member that has all its entries, and these do not get through."""
+        if self._member is None:
+            return
+        own = await self._client.status_at(self._metadata.member)
+        if own.leader == own.member_id != 0 and trio.current_time() >= self._stopped_s + _AGAIN_S:
+            self._stopped_s = trio.current_time()
+            log.warning("this server loses large packets, so its etcd member stops until another one leads")
+            self._member.suspend(_ELECTION_S)
+
+    # --- disks --------------------------------------------------------------------------------
+
+    def _be_alert(self) -> None:
+        if (now_s := trio.current_time()) >= self._alert_until_s + _ALERT_S:
+            self._alert_until_s = now_s + _ALERT_S
+            self._sampler.wake()
+
+    def _sample_pause_s(self) -> float:
+        if self._disks.has_suspect or trio.current_time() < self._alert_until_s:
+            return _SUSPECT_S
+        return _SICK_S if self._disks.complaints else _CALM_S
+
+    async def _sample(self) -> None:
+        if self.mastership is None and self._sample_pause_s() == _CALM_S:
+            return
+        self._disks.note(await self._client.syncs(), trio.current_time())
+        self._publish()
+        if self._disks.complaints and self._member is not None:
+            await self._relieve_leader()
+        if self._disks.complaints or self._disks.has_suspect:  # an idle member shows nothing
+            with trio.move_on_after(_CALL_S), suppress(WormError):
+                await self._client.txn([], [put(self._keys.probes, b"")])
+
+    async def _relieve_leader(self) -> None:
+        statuses = await self._client.status(timeout_s=_CALL_S)
+        shuns_own = self.mastership is not None and not self._metadata.local_leader
+        if move := relief(statuses, self.complaints(), self._metadata.member, prefers_own=not shuns_own):
+            leader, chosen = move
+            await self._client.move_leader(leader, chosen.member_id)
+            log.warning("etcd's leader is %s now, instead of the slow %s", chosen.endpoint, leader)
+            await self._client.status(timeout_s=_CALL_S)  # appends go straight to the leader that this finds
