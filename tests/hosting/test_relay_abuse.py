@@ -21,6 +21,7 @@ from wormfs.core.errors import (
     BusyError,
     InvalidError,
     NotFoundError,
+    NotPermittedError,
     RefusedError,
     UnavailableError,
 )
@@ -100,6 +101,25 @@ async def own_link(cluster: HostedCluster, host: str, client: str) -> AsyncItera
             with pytest.raises(ConnectionError):  # it is valid once
                 await come(ticket)
         yield ends
+
+
+async def test_a_relay_dials_only_the_master_which_asks_for_an_identity_itself(
+    cluster: HostedCluster,
+) -> None:
+    async with stream_of(cluster, Kind.CLIENT, "laptop") as caller:
+        with socket.create_server(("127.0.0.1", 0)) as other:
+            request = pb.ReachRequest(master=f"127.0.0.1:{other.getsockname()[1]}")
+            with pytest.raises(UnavailableError, match="knows no master at that address"):
+                await caller.call(m.RELAYS_REACH, request, timeout_s=10)
+        ticket = await caller.call(
+            m.RELAYS_REACH, pb.ReachRequest(master=cluster.server.streams), timeout_s=10
+        )
+    plain = StreamConnection((await meet(relay_of(cluster), ticket.message.secret)).sock, "master", None)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(plain.run)
+        with pytest.raises(NotPermittedError, match="identity"):
+            await plain.call(m.CLUSTER_GET_STATUS, m.CLUSTER_GET_STATUS.request(), timeout_s=10)
+        plain.close()
 
 
 async def test_a_caller_that_gives_up_early_leaves_a_link_for_the_next(

@@ -34,6 +34,7 @@ class Notes:
 
     attempt: int = 0  # number of the last OpenSession
     host: str = ""  # of the client: a name or an IP address
+    is_relayed: bool = False  # then `host` is that of the relay
     identity: str = ""  # of the client, as in Rights; empty: it has none
     grants: Mapping[int, ShareGrant] | None = None  # as in Principal
     share: int = 0  # the number of the share that is its root; 0: it sees the cluster's root

@@ -199,6 +199,7 @@ class SessionService:
         self._admission.connections[number] = connection
         notes = self._note(number, request, principal)
         notes.host, notes.share = context.principal.host, share
+        notes.is_relayed = request.is_relayed
         notes.numbers = numbers if reply.resumed else GrantedNumbers()
         self._quotas.dirty_data.opened(number, request, principal)
         reply.has_quotas = self._quotas.exist
@@ -387,6 +388,11 @@ class SessionService:
         return [
             (notes, session in self._leases.expired_sessions) for session, notes in every if notes.activity
         ]
+
+    def relayed_identities(self) -> set[str]:
+        """Who has a live session through a relay."""
+        every, expired = self._admission.notes.items(), self._leases.expired_sessions
+        return {notes.identity for session, notes in every if notes.is_relayed and session not in expired}
 
     def label_at(self, host: str) -> str:
         """Who has a session from this host, for people; empty: nobody."""

@@ -42,5 +42,6 @@ class MasterContact:
     async def _reach(self) -> StreamConnection:
         async with self._searching:
             if self._connection is None or self._connection.closed.is_set():
-                self._connection = await self._nodes.reach_master()
+                # Through a relay it would count as online, although the master cannot reach its disks.
+                self._connection = await self._nodes.reach_master(relays=False)
             return self._connection

@@ -80,6 +80,14 @@ async def dial_relayed(address: RelayedAddress, tls: ssl.SSLContext | None = Non
     return await _Race(address, tls).run()
 
 
+async def dial_master(relay: TcpAddress, ticket: bytes) -> RelayedSocket:
+    """A TLS connection with the master through a relay. Raises OSError; the caller holds the deadline."""
+    if (identity := own()) is None:
+        raise PermissionError(errno.EACCES, "only a machine with an identity can use a relay")
+    meeting = await meet(relay, ticket)
+    return RelayedSocket(await shake_hands(meeting.sock, identity.client_context(), server=False, name=""))
+
+
 class _Race:
     """All attempts to reach one node."""
 

@@ -18,6 +18,7 @@ class Connection:
 
     def __init__(self, address: str, delay_s: float) -> None:
         self.address = address
+        self.is_relayed = False
         self.closed = trio.Event()
         self._delay_s = delay_s
 

@@ -6,6 +6,8 @@ same connection, whether it is master. While no reply comes, the client asks all
 another master, or reaches the same one over a new connection, it keeps that connection for `take_found`.
 """
 
+from collections.abc import Callable
+from contextlib import suppress
 from typing import NoReturn
 
 import trio
@@ -28,6 +30,8 @@ Otherwise mounts far away from the master would close good connections, and repe
 PROBE_LIMIT_S = 10.0
 RENEWED_S = 1.0
 """A node that answered that it is master is not asked again before this time."""
+DIRECT_AGAIN_S = 5.0
+"""A session that goes through a relay tries the direct way this often."""
 
 
 class LinkWatch:
@@ -79,6 +83,18 @@ class LinkWatch:
             if not await self._replace(connection):
                 await trio.sleep(RENEWED_S)
 
+    async def leave_relays(self, current: Callable[[], StreamConnection | None]) -> NoReturn:
+        """Replace a relayed connection as soon as a direct one works, until cancelled."""
+        while True:
+            await trio.sleep(DIRECT_AGAIN_S)
+            if (connection := current()) is not None and connection.is_relayed:
+                with suppress(WormError):
+                    found = await self._peers.reach_master()
+                    if found.is_relayed or connection is not current():
+                        found.close()
+                    else:
+                        self._switch(connection, found)
+
     def _hangs(self, connection: StreamConnection) -> bool:
         return any(asked is connection for asked, _ in self._under_way.values())
 
@@ -103,7 +119,8 @@ class LinkWatch:
                 except WormError:
                     await trio.sleep(PROBE_S)
                     continue
-                if found.address == connection.address:  # perhaps the network is slow, not the connection
+                # Perhaps the network is slow, not the connection. A relay wins only if the direct way fails.
+                if found.address == connection.address and not found.is_relayed:
                     await trio.sleep(SLOW_FACTOR * (trio.current_time() - began_s))
             probing.cancel_scope.cancel()
         if found is None:
@@ -111,11 +128,14 @@ class LinkWatch:
         if good or connection.closed.is_set() or not self._hangs(connection):
             found.close()
             return good
+        self._switch(connection, found)
+        return True
+
+    def _switch(self, connection: StreamConnection, found: StreamConnection) -> None:
         if self._found is not None:
             self._found.close()
         self._found = found
         connection.close()
-        return True
 
     async def _is_master(self, connection: StreamConnection) -> bool:
         """Ask the node whether it is master, even if the reply takes long."""

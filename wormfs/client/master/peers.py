@@ -319,18 +319,20 @@ class PeerTable:
             if search.map is None:
                 raise search.explain()
 
-    async def reach_master(self) -> StreamConnection:
+    async def reach_master(self, *, relays: bool = True) -> StreamConnection:
         """Connect to the node that says it is master now. The caller owns the connection, and sets `on_push`.
 
         Raises UnavailableError when there is none, or none can be reached now; OtherClusterError.
         """
-        search = await self._search()
+        search = await self._search(relays=relays)
         if search.connection is None:
             raise search.explain()
         return search.connection
 
-    async def _search(self) -> MasterSearch:
-        search = MasterSearch(self._nursery, limit_s=self._options.connect_s, cluster_id=self.cluster_id)
+    async def _search(self, *, relays: bool = True) -> MasterSearch:
+        search = MasterSearch(
+            self._nursery, limit_s=self._options.connect_s, cluster_id=self.cluster_id, relays=relays
+        )
         candidates = [self.master_addresses(), *([seed] for seed in self._seeds)]
         candidates += [peer.addresses for peer in self._peers.values() if not peer.owner]
         try:

@@ -1,7 +1,8 @@
 """Finds the master: asks all nodes for the cluster map, each a moment after the one before.
 
 A node counts as master only if its own map says so. Maps of other nodes may be older; they show which node to
-ask next. The search never waits for a slow or dead node.
+ask next. The search never waits for a slow or dead node. If the master does not answer, a node that names it
+is asked to relay.
 """
 
 import logging
@@ -11,15 +12,20 @@ import trio
 
 from wormfs.client.master.no_master import explain_no_master, shown
 from wormfs.core.errors import DeadlineError, NotPermittedError, OtherClusterError, WormError
-from wormfs.rpc.methods import CLUSTER_GET_CLUSTER_MAP, CLUSTER_GET_LOG_MEMBERS
+from wormfs.rpc.methods import CLUSTER_GET_CLUSTER_MAP, CLUSTER_GET_LOG_MEMBERS, RELAYS_REACH
+from wormfs.rpc.relayed import dial_master
+from wormfs.rpc.sockets import peer_of
 from wormfs.rpc.stream_client import StreamConnection, connect
-from wormfs.rpc.v1 import cluster_pb2
+from wormfs.rpc.v1 import cluster_pb2, relay_pb2
+from wormfs.security.credentials import own
 from wormfs.system.machine import reaches
 
 STAGGER_S = 0.25
 """If a node does not answer within this time, the next one is asked, too."""
 AGAIN_S = 0.2
 """A node that names a master which does not answer is asked again: an election may be under way."""
+RELAY_AFTER_S = 0.4
+"""The direct way to the master has this head start."""
 _FAR_FACTOR = 2
 """A node has so many times longer to answer as its connection took: a far one may need a packet again."""
 log = logging.getLogger(__name__)
@@ -46,16 +52,22 @@ def addresses_of_master(found: cluster_pb2.ClusterMap) -> list[str]:
 class MasterSearch:
     """One search. `map` is the newest map it has met, `connection` leads to the master once it is found."""
 
-    def __init__(self, nursery: trio.Nursery, *, limit_s: float, cluster_id: str = "") -> None:
+    def __init__(
+        self, nursery: trio.Nursery, *, limit_s: float, cluster_id: str = "", relays: bool = True
+    ) -> None:
         """Connections live in `nursery`; a search ends after `limit_s`, or later if a far node is connected.
 
-        Only nodes of the cluster `cluster_id` are used; "" accepts any cluster.
+        Only nodes of the cluster `cluster_id` are used; "" accepts any cluster. `relays`: whether another
+        node may carry the connection.
         """
         self._nursery = nursery
         self._limit_s = limit_s
         self._asking: trio.Nursery
         self._until_s = 0.0
         self._under_way: set[str] = set()  # addresses of nodes that are being asked
+        self._relays = relays
+        self._relayed: set[tuple[str, str]] = set()  # the relays that were tried, each with its master
+        self._connected: set[str] = set()  # addresses that need no relay
         self._go_on = trio.Event()  # a node was of no help: ask the next one now
         self._tried: dict[str, str] = {}
         self._log_members = cluster_pb2.LogMembersReply()
@@ -105,6 +117,7 @@ class MasterSearch:
         try:
             began_s, scope = trio.current_time(), self._asking.cancel_scope
             connection = await connect(self._nursery, addresses, timeout_s=self._limit_s)
+            self._connected.update(addresses)
             more_s = _FAR_FACTOR * min(trio.current_time() - began_s, self._limit_s)
             scope.deadline = max(scope.deadline, self._until_s + more_s)
             if await self._heard(connection, addresses, self._limit_s + more_s):
@@ -159,8 +172,38 @@ class MasterSearch:
             self.map = found
         named = addresses_of_master(found)
         if not set(named).isdisjoint(addresses):
-            self.map, self.connection = found, connection
+            if self.connection is None:  # two ways may answer at once
+                self.map, self.connection = found, connection
             self._asking.cancel_scope.cancel()
             return True
         self._ask_soon(named)
+        if (
+            named
+            and self._relays
+            and found.closed
+            and own() is not None
+            and not (connection.is_local or connection.is_relayed)
+        ):
+            self._asking.start_soon(self._ask_through, connection, named[-1])
         return False
+
+    async def _ask_through(self, relay: StreamConnection, master: str) -> None:
+        """Reach the master through another node, unless the direct way works meanwhile."""
+        await trio.sleep(RELAY_AFTER_S)
+        if master in self._connected or (relay.address, master) in self._relayed:
+            return
+        self._relayed.add((relay.address, master))
+        connection: StreamConnection | None = None
+        try:
+            ticket = await relay.call(
+                RELAYS_REACH, relay_pb2.ReachRequest(master=master), timeout_s=self._limit_s
+            )
+            sock = await dial_master(peer_of(relay.sock), ticket.message.secret)
+            connection = StreamConnection(sock, master, None)
+            self._nursery.start_soon(connection.run)
+            await self._heard(connection, [master], self._limit_s)
+        except (OSError, WormError) as error:
+            log.debug("%s does not relay to the master %s: %s", relay.address, master, error)
+        finally:
+            if connection is not None and connection is not self.connection:
+                connection.close()

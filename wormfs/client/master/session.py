@@ -525,6 +525,7 @@ class Session:
     async def _introduce(self, connection: StreamConnection, pushes_before: int) -> _SessionLink:
         self._attempt += 1
         request = self.root.outward(METADATA_OPEN_SESSION, self._introduction())
+        request.is_relayed = connection.is_relayed
         sent_s = trio.current_time()
         self.lease.resuming(sent_s)
         # Be patient with a new session: each failed attempt may leave one behind at the master.
@@ -603,6 +604,7 @@ class Session:
         task_status.started()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch.run)
+            nursery.start_soon(self._watch.leave_relays, lambda: self.connection)
             nursery.start_soon(self.own.run)
             nursery.start_soon(self._note_expiries)
             nursery.start_soon(self._keep_alive)

@@ -1,6 +1,7 @@
 """A trusted node as a relay: it knows which hosted nodes wait here, gives out tickets, and joins links.
 
 A relay has no task of its own. The task of the connection that comes first to a link carries that link.
+A client that cannot reach the master gets a link too. The relay dials the master for it, and nothing else.
 """
 
 import contextlib
@@ -13,6 +14,7 @@ from dataclasses import dataclass, field
 
 import trio
 
+from wormfs.client.master.search import addresses_of_master
 from wormfs.core.auth.access import Permission, Principal, resolve
 from wormfs.core.auth.identities import Kind, parse_identity
 from wormfs.core.errors import BusyError, InvalidError, UnavailableError
@@ -22,9 +24,10 @@ from wormfs.rpc import meeting
 from wormfs.rpc import methods as m
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.registry import Connection, Registry, RequestContext
-from wormfs.rpc.sockets import TcpAddress
+from wormfs.rpc.sockets import TcpAddress, adopt, parse_address
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import relay_pb2 as pb
+from wormfs.rpc.v1.cluster_pb2 import GetClusterMapRequest
 from wormfs.rpc.v1.types_pb2 import Empty
 from wormfs.security.ca import hosted_dns_name
 from wormfs.settings.hosting import HostingConfig
@@ -32,6 +35,7 @@ from wormfs.settings.hosting import HostingConfig
 DIAL_BACK_S = 1.5
 """A hosted node that does not answer within this time cannot be dialled."""
 _DESCRIPTORS_FOR_A_LINK = 4  # it takes two; the node's disks and clients need the others
+_NOWHERE = TcpAddress("::", 0)  # the master tries no direct link
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,10 +56,13 @@ class _Link:
     """From its tickets to its end."""
 
     pair: limits.LinkEnds
-    principals: tuple[Principal, Principal]
+    principals: tuple[Principal, ...]
     until_s: float
     """Both sides must be there by then."""
-    tickets: tuple[bytes, bytes]
+    tickets: tuple[bytes, ...]
+    """One for each principal."""
+    master: TcpAddress | None = None
+    """If set, only the caller comes."""
     arrivals: list[_Arrival] = field(default_factory=list)
     complete: trio.Event = field(default_factory=trio.Event)
 
@@ -78,6 +85,7 @@ class Relay:
         self.copier = Copier(config.relay_rate_bytes)
         self.refused_count = 0
         self._admission = admission
+        self._registry = Registry()
         descriptors_max, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         self._links_max = min(config.relay_links, descriptors_max // _DESCRIPTORS_FOR_A_LINK)
         self._attached: dict[str, tuple[Connection, Principal]] = {}  # by the name in the certificate
@@ -88,6 +96,7 @@ class Relay:
 
     def register(self, registry: Registry) -> None:
         """Add the handlers. Hosted nodes may not read, so they cannot reach each other through a relay."""
+        self._registry = registry
         registry.add(m.RELAYS_DIAL_BACK, self._dial_back, permission=Permission.HOST)
         registry.add(m.RELAYS_ATTACH, self._attach, permission=Permission.HOST)
         registry.add(m.RELAYS_REACH, self._reach, permission=Permission.READ)
@@ -128,26 +137,50 @@ class Relay:
     async def _reach(self, context: RequestContext, request: pb.ReachRequest, _: object) -> pb.RelayTicket:
         caller = context.principal
         if not caller.identity:
-            raise InvalidError("only a machine with an identity can reach a hosted node")
-        trusted = Permission.SERVE in caller.permissions
-        if not trusted:
+            raise InvalidError("only a machine with an identity can use a relay")
+        if Permission.SERVE not in caller.permissions:
             self._allow(self._requests, caller)
+        if request.master:
+            master = await self._master_at(context, request.master)
+            self._admission.meet = self.meet
+            return pb.RelayTicket(secret=self._new_link((caller,), master).tickets[0])
         connection, node = self._attached.get(request.name, (None, caller))
         if connection is None or connection.closed.is_set():
             raise UnavailableError("the node has no stream to this relay")
-        now_s = trio.current_time()
+        link = self._new_link((caller, node))
+        connection.push(pb.RelayTicket(secret=link.tickets[1]))
+        return pb.RelayTicket(secret=link.tickets[0])
+
+    async def _master_at(self, context: RequestContext, address: str) -> TcpAddress:
+        """The address, if this node's own map has it as the master's. Raises WormError."""
+        if not self._admission.closed:  # the master would take a plain connection for this node's own
+            raise UnavailableError(
+                "only a closed cluster relays to its master: see `wormfs security enforce`"
+            )
+        entry = self._registry.named(m.CLUSTER_GET_CLUSTER_MAP.name)
+        known = (
+            addresses_of_master(await entry.handler(context, GetClusterMapRequest(), None)) if entry else []
+        )
+        if address in known and isinstance(parsed := parse_address(address), TcpAddress):
+            return parsed
+        raise UnavailableError("this relay knows no master at that address")
+
+    def _new_link(self, principals: tuple[Principal, ...], master: TcpAddress | None = None) -> _Link:
+        """The caller comes first. Raises BusyError."""
+        caller, now_s = principals[0], trio.current_time()
         for unused in [link for link in self._links if link.until_s < now_s and not link.arrivals]:
             self._forget(unused)
-        pair = limits.LinkEnds(caller.short, node.short, trusted)
+        pair = limits.LinkEnds(
+            caller.short, str(master or principals[1].short), Permission.SERVE in caller.permissions
+        )
         if reason := limits.why_no_link(pair, [link.pair for link in self._links], self._links_max):
             self.refused_count += 1
             raise BusyError(reason)
-        tickets = secrets.token_bytes(meeting.TICKET_BYTES), secrets.token_bytes(meeting.TICKET_BYTES)
-        connection.push(pb.RelayTicket(secret=tickets[1]))
-        link = _Link(pair, (caller, node), now_s + meeting.MEET_S, tickets)
+        tickets = tuple(secrets.token_bytes(meeting.TICKET_BYTES) for _ in principals)
+        link = _Link(pair, principals, now_s + meeting.MEET_S, tickets, master)
         self._links.add(link)
         self._tickets.update(dict.fromkeys(tickets, link))
-        return pb.RelayTicket(secret=tickets[0])
+        return link
 
     def _allow(self, allowance: limits.Allowance, principal: Principal) -> None:
         if not allowance.take(principal.short, trio.current_time()):
@@ -190,10 +223,15 @@ class Relay:
         self._admission.admitted.update(sides)
         try:
             with scope, contextlib.suppress(OSError):
+                if link.master is not None:
+                    stream = await trio.open_tcp_stream(link.master.host, link.master.port)
+                    sock = adopt(stream.socket)
+                    link.arrivals.append(_Arrival(sock, _NOWHERE, _NOWHERE))
+                    link.complete.set()
                 await link.complete.wait()
                 scope.deadline = float("inf")
                 first, second = link.arrivals
-                for one, other in ((first, second), (second, first)):
+                for one, other in ((first, second), (second, first))[: len(link.tickets)]:
                     one.sock.setblocking(False)
                     one.sock.send(other.introduction(one))
                 await self.copier.join(first.sock, second.sock)

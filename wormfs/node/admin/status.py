@@ -22,6 +22,7 @@ from wormfs.node.admin.old_clients import add_old_clients
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.paths import hide_job_paths
 from wormfs.node.admin.problems import Grade, Problem, find_problems, judge
+from wormfs.node.admin.relayed_clients import relayed_clients
 from wormfs.node.admin.retention_reports import retention_figures
 from wormfs.node.admin.running_out import running_out
 from wormfs.node.admin.s3_gateways import gateway_problems, online_gateways
@@ -99,6 +100,7 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str) -> None:
     problems += gateway_problems(reply.s3_gateways)
     problems += worker_problems(cluster.nodes)
     problems += running_out(cluster, reply)
+    problems += relayed_clients(cluster, reply.master)
     problems += add_old_clients(cluster, reply)
     problems = sorted([*problems, *add_disk_care(cluster, reply)], key=lambda problem: problem.grade)
     for problem in problems:

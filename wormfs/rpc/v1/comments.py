@@ -1215,6 +1215,7 @@ COMMENTS = {
     'DialBackReply.problem': 'why the hosted node was not reached there; empty: it was',
     'ReachRequest': 'Asks for a link.',
     'ReachRequest.name': 'in the certificate of the hosted node',
+    'ReachRequest.master': 'instead of `name`: "host:port" of the master, as in the cluster map',
     'RelayTicket': 'Admits one connection to one link. The caller gets one as the reply, the hosted node another as a push.',
     'RelayTicket.secret': '16 random bytes; valid once, and for five seconds',
     'S3Key': 'An S3 key, without its secret. Times are nanoseconds since 1970 UTC.',

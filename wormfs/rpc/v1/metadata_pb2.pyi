@@ -25,7 +25,7 @@ LOCK_STATE_CIRCLE: LockState
 LOCK_STATE_WAITS: LockState
 
 class OpenSessionRequest(_message.Message):
-    __slots__ = ("session_id", "label", "open_inodes", "write_leases", "cached_ms", "keeps_entries", "kept_entries", "keeps_others", "gives_way", "attempt", "has_kernel", "locks", "features", "reads_holes", "reads_sealed", "reads_patches", "knows_acls", "reads_shared", "share", "identity", "unsaved", "answers_itself", "exclusive_leases", "answers_in_share", "number_grants", "is_supervised", "takes_over")
+    __slots__ = ("session_id", "label", "open_inodes", "write_leases", "cached_ms", "keeps_entries", "kept_entries", "keeps_others", "gives_way", "attempt", "has_kernel", "locks", "features", "reads_holes", "reads_sealed", "reads_patches", "knows_acls", "reads_shared", "share", "identity", "unsaved", "answers_itself", "exclusive_leases", "answers_in_share", "is_relayed", "number_grants", "is_supervised", "takes_over")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     LABEL_FIELD_NUMBER: _ClassVar[int]
     OPEN_INODES_FIELD_NUMBER: _ClassVar[int]
@@ -50,6 +50,7 @@ class OpenSessionRequest(_message.Message):
     ANSWERS_ITSELF_FIELD_NUMBER: _ClassVar[int]
     EXCLUSIVE_LEASES_FIELD_NUMBER: _ClassVar[int]
     ANSWERS_IN_SHARE_FIELD_NUMBER: _ClassVar[int]
+    IS_RELAYED_FIELD_NUMBER: _ClassVar[int]
     NUMBER_GRANTS_FIELD_NUMBER: _ClassVar[int]
     IS_SUPERVISED_FIELD_NUMBER: _ClassVar[int]
     TAKES_OVER_FIELD_NUMBER: _ClassVar[int]
@@ -77,10 +78,11 @@ class OpenSessionRequest(_message.Message):
     answers_itself: bool
     exclusive_leases: _containers.RepeatedScalarFieldContainer[int]
     answers_in_share: bool
+    is_relayed: bool
     number_grants: _containers.RepeatedCompositeFieldContainer[NumberGrant]
     is_supervised: bool
     takes_over: bool
-    def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ..., open_inodes: _Optional[_Iterable[int]] = ..., write_leases: _Optional[_Iterable[int]] = ..., cached_ms: _Optional[int] = ..., keeps_entries: _Optional[bool] = ..., kept_entries: _Optional[_Iterable[bytes]] = ..., keeps_others: _Optional[bool] = ..., gives_way: _Optional[bool] = ..., attempt: _Optional[int] = ..., has_kernel: _Optional[bool] = ..., locks: _Optional[_Iterable[_Union[HeldLocks, _Mapping]]] = ..., features: _Optional[_Iterable[str]] = ..., reads_holes: _Optional[bool] = ..., reads_sealed: _Optional[bool] = ..., reads_patches: _Optional[bool] = ..., knows_acls: _Optional[bool] = ..., reads_shared: _Optional[bool] = ..., share: _Optional[str] = ..., identity: _Optional[str] = ..., unsaved: _Optional[_Union[Unsaved, _Mapping]] = ..., answers_itself: _Optional[bool] = ..., exclusive_leases: _Optional[_Iterable[int]] = ..., answers_in_share: _Optional[bool] = ..., number_grants: _Optional[_Iterable[_Union[NumberGrant, _Mapping]]] = ..., is_supervised: _Optional[bool] = ..., takes_over: _Optional[bool] = ...) -> None: ...
+    def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ..., open_inodes: _Optional[_Iterable[int]] = ..., write_leases: _Optional[_Iterable[int]] = ..., cached_ms: _Optional[int] = ..., keeps_entries: _Optional[bool] = ..., kept_entries: _Optional[_Iterable[bytes]] = ..., keeps_others: _Optional[bool] = ..., gives_way: _Optional[bool] = ..., attempt: _Optional[int] = ..., has_kernel: _Optional[bool] = ..., locks: _Optional[_Iterable[_Union[HeldLocks, _Mapping]]] = ..., features: _Optional[_Iterable[str]] = ..., reads_holes: _Optional[bool] = ..., reads_sealed: _Optional[bool] = ..., reads_patches: _Optional[bool] = ..., knows_acls: _Optional[bool] = ..., reads_shared: _Optional[bool] = ..., share: _Optional[str] = ..., identity: _Optional[str] = ..., unsaved: _Optional[_Union[Unsaved, _Mapping]] = ..., answers_itself: _Optional[bool] = ..., exclusive_leases: _Optional[_Iterable[int]] = ..., answers_in_share: _Optional[bool] = ..., is_relayed: _Optional[bool] = ..., number_grants: _Optional[_Iterable[_Union[NumberGrant, _Mapping]]] = ..., is_supervised: _Optional[bool] = ..., takes_over: _Optional[bool] = ...) -> None: ...
 
 class OpenSessionReply(_message.Message):
     __slots__ = ("session_id", "lease_ms", "resumed", "granted_write_leases", "cluster_id", "entries_lost", "time_ns", "lost_locks", "share", "has_quotas", "grants_exclusive", "cache_ms", "disks_expected_ms", "outlives_process")

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from wormfs.rpc.v1 import types_pb2 as wormfs_dot_v1_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15wormfs/v1/relay.proto\x12\twormfs.v1\x1a\x15wormfs/v1/types.proto\"\x1f\n\x0f\x44ialBackRequest\x12\x0c\n\x04port\x18\x01 \x01(\r\"1\n\rDialBackReply\x12\x0f\n\x07\x61\x64\x64ress\x18\x01 \x01(\t\x12\x0f\n\x07problem\x18\x02 \x01(\t\"\x1c\n\x0cReachRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x1d\n\x0bRelayTicket\x12\x0e\n\x06secret\x18\x01 \x01(\x0c\x32\xb2\x01\n\x06Relays\x12@\n\x08\x44ialBack\x12\x1a.wormfs.v1.DialBackRequest\x1a\x18.wormfs.v1.DialBackReply\x12,\n\x06\x41ttach\x12\x10.wormfs.v1.Empty\x1a\x10.wormfs.v1.Empty\x12\x38\n\x05Reach\x12\x17.wormfs.v1.ReachRequest\x1a\x16.wormfs.v1.RelayTicketb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15wormfs/v1/relay.proto\x12\twormfs.v1\x1a\x15wormfs/v1/types.proto\"\x1f\n\x0f\x44ialBackRequest\x12\x0c\n\x04port\x18\x01 \x01(\r\"1\n\rDialBackReply\x12\x0f\n\x07\x61\x64\x64ress\x18\x01 \x01(\t\x12\x0f\n\x07problem\x18\x02 \x01(\t\"-\n\x0cReachRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x06master\x18\xf0\x01 \x01(\t\"\x1d\n\x0bRelayTicket\x12\x0e\n\x06secret\x18\x01 \x01(\x0c\x32\xb2\x01\n\x06Relays\x12@\n\x08\x44ialBack\x12\x1a.wormfs.v1.DialBackRequest\x1a\x18.wormfs.v1.DialBackReply\x12,\n\x06\x41ttach\x12\x10.wormfs.v1.Empty\x1a\x10.wormfs.v1.Empty\x12\x38\n\x05Reach\x12\x17.wormfs.v1.ReachRequest\x1a\x16.wormfs.v1.RelayTicketb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,9 +37,9 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_DIALBACKREPLY']._serialized_start=92
   _globals['_DIALBACKREPLY']._serialized_end=141
   _globals['_REACHREQUEST']._serialized_start=143
-  _globals['_REACHREQUEST']._serialized_end=171
-  _globals['_RELAYTICKET']._serialized_start=173
-  _globals['_RELAYTICKET']._serialized_end=202
-  _globals['_RELAYS']._serialized_start=205
-  _globals['_RELAYS']._serialized_end=383
+  _globals['_REACHREQUEST']._serialized_end=188
+  _globals['_RELAYTICKET']._serialized_start=190
+  _globals['_RELAYTICKET']._serialized_end=219
+  _globals['_RELAYS']._serialized_start=222
+  _globals['_RELAYS']._serialized_end=400
 # @@protoc_insertion_point(module_scope)

@@ -20,10 +20,12 @@ class DialBackReply(_message.Message):
     def __init__(self, address: _Optional[str] = ..., problem: _Optional[str] = ...) -> None: ...
 
 class ReachRequest(_message.Message):
-    __slots__ = ("name",)
+    __slots__ = ("name", "master")
     NAME_FIELD_NUMBER: _ClassVar[int]
+    MASTER_FIELD_NUMBER: _ClassVar[int]
     name: str
-    def __init__(self, name: _Optional[str] = ...) -> None: ...
+    master: str
+    def __init__(self, name: _Optional[str] = ..., master: _Optional[str] = ...) -> None: ...
 
 class RelayTicket(_message.Message):
     __slots__ = ("secret",)

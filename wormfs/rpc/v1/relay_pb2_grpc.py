@@ -72,7 +72,7 @@ class RelaysServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Reach(self, request, context):
-        """a client or a trusted node asks for a link to a hosted node
+        """a client or a trusted node asks for a link to a hosted node or the master
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
