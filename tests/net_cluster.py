@@ -261,6 +261,10 @@ class NetCluster:
         """Nothing of this direction passes: "in", what is sent to the node; "out", what it sends."""
         self._lose(f"node-{node}", [Drop(way)])
 
+    def drop_large(self, node: int) -> None:
+        """The node neither sends nor receives packets of more than 1,000 bytes."""
+        self._lose(f"node-{node}", [Drop("in", longer_than=1000), Drop("out", longer_than=1000)])
+
     def loss(self, share: float) -> None:
         """Every packet between any two hosts is lost with this probability."""
         for host in self.hosts.addresses:

@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness import wait_until
+from tests.history_client import write_synced
 from tests.net_cluster import ETCD_PORTS, MEMBERS, NetCluster, lent, net_cluster
 from tests.net_work import RecordedWork, start_synced_write, synced_write_s
 from tests.packet_filter import Way
@@ -107,6 +108,36 @@ def test_another_node_becomes_master_when_it_is_cut_off(
     assert max(took_s) < FAILOVER_MAX_S
 
 
+def status_says(net: NetCluster, text: str) -> bool:
+    shown = net.wormfs("status", "--cluster", net.addresses, "--json").stdout
+    return text in shown
+
+
+@pytest.mark.long
+def test_a_master_whose_server_drops_large_packets_resigns(net: NetCluster) -> None:
+    net.wait_leader_away()
+    master, content = net.master(), os.urandom(5000)
+    net.drop_large(master)
+    write_synced(net.mounts[0] / "large-packets", content, os.O_EXCL)
+    assert (net.mounts[1] / "large-packets").read_bytes() == content
+    assert net.master() != master
+    named = "its link loses large packets" if master <= MEMBERS else f"node-{master} is offline"
+    wait_until(lambda: status_says(net, named), "status names the server", 60)
+    net.heal()
+    wait_until(lambda: not status_says(net, named), "the server is taken back", 60)
+
+
+@pytest.mark.long
+def test_another_node_relays_for_a_client_until_it_reaches_the_master_again(net: NetCluster) -> None:
+    named = "(client/client-1) cannot reach the master"
+    net.cut(net.master(), others=["client-1"])
+    write_synced(net.mounts[0] / "relayed", b"written", os.O_EXCL)
+    assert (net.mounts[1] / "relayed").read_bytes() == b"written"
+    wait_until(lambda: status_says(net, named), "status names the client", 60)
+    net.heal()
+    wait_until(lambda: not status_says(net, named), "the client has left the relay", 60)
+
+
 @pytest.mark.unsampled
 def test_a_client_that_does_not_reach_the_master_hinders_nobody(
     net: NetCluster, work: Callable[[], RecordedWork]
@@ -114,7 +145,8 @@ def test_a_client_that_does_not_reach_the_master_hinders_nobody(
     master = net.master()
     with work() as done:
         next_write_s(net, 2)
-        net.cut(master, others=["client-1"])
+        for node in net.nodes:  # any of them would relay
+            net.cut(node, others=["client-1"])
         took_s = next_write_s(net, 2)
         for _ in range(5):
             took_s = max(took_s, next_write_s(net, 2))
@@ -169,7 +201,8 @@ def test_clients_that_do_not_reach_the_master_for_longer_than_their_leases(
         for number in range(rounds(1, 3)):
             next_write_s(net)
             master = net.master()
-            net.cut(master, others=[f"client-{client}" for client in net.clients])
+            for node in net.nodes:  # any of them would relay
+                net.cut(node, others=[f"client-{client}" for client in net.clients])
             waits = net.mounts[0] / f"waits-cut-{number}"
             begun_s, waiting = time.monotonic(), start_synced_write(waits)
             with pytest.raises(subprocess.TimeoutExpired):
