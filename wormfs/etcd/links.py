@@ -19,10 +19,12 @@ from wormfs.core.values.addresses import split_address
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdOptions, put
 
+LOSES_LARGE = "its link loses large packets: check the MTU"
 PROBE_S = 0.4
 LIMIT_S = 3.0
 RECOVERY_S = 5.0
 """A link is sound again when it has lost no probe for this long."""
+_FORGET_S = 20.0  # then a silent member is only silent
 _SMALL_PAUSE_S = 0.1
 _SMALL_COUNT = 6
 _LATE_FACTOR = 8
@@ -106,7 +108,10 @@ class LinkProbe:
         now_s = trio.current_time()
         if self.outcome is Outcome.LOST:
             self._lost_s = now_s
-        self.loses_large = now_s < self._lost_s + RECOVERY_S
+        self.loses_large |= self.outcome is Outcome.LOST
+        self.loses_large &= now_s < self._lost_s + (
+            RECOVERY_S if self.outcome is Outcome.PASSED else _FORGET_S
+        )
         if self.outcome is not Outcome.PASSED:
             self._refresh_s = -inf
             self._close_large()  # TCP would wait ever longer before it sends the lost packet again

@@ -23,6 +23,7 @@ _STUCK_SAMPLE_S = 0.2
 @dataclass(slots=True)
 class _Disk:
     syncs: Syncs
+    seen_s: float
     mean_s: float | None = None  # in the last sample with a sync
     evidence_s: float = 0.0
     slow_at_s: float = 0.0
@@ -55,11 +56,15 @@ class SlowDisks:
             if endpoint in sample and sample[endpoint].count >= disk.syncs.count  # else it has restarted
         }
         for endpoint, disk in known.items():
-            before, disk.syncs = disk.syncs, sample[endpoint]
+            before, disk.syncs, disk.seen_s = disk.syncs, sample[endpoint], now_s
             if count := disk.syncs.count - before.count:
                 spent_s[endpoint] = disk.syncs.total_s - before.total_s
                 disk.mean_s = spent_s[endpoint] / count
-        self._disks = {endpoint: known.get(endpoint) or _Disk(syncs) for endpoint, syncs in sample.items()}
+        # A slow disk also delays the member's answers.
+        self._disks = {each: disk for each, disk in self._disks.items() if now_s < disk.seen_s + RECOVERY_S}
+        self._disks |= {
+            endpoint: known.get(endpoint) or _Disk(syncs, now_s) for endpoint, syncs in sample.items()
+        }
         means_s = sorted(disk.mean_s for disk in known.values() if disk.mean_s is not None)
         if len(means_s) < self._needed:
             return

@@ -12,6 +12,7 @@ from typing import Literal
 from wormfs.core.alert_names import AlertName
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES
 from wormfs.core.wording import counted, human_bytes, human_time
+from wormfs.etcd.links import LOSES_LARGE
 from wormfs.metadata.etcd_quota import FULL, REMEDY
 from wormfs.node.replica.status import ReplicationStatus
 from wormfs.rpc.v1 import cluster_pb2 as pb
@@ -185,6 +186,9 @@ def _away(reply: pb.StatusReply) -> Iterator[Problem]:
     empty = set(reply.repair.empty_disks)
     needed = {disk.node for disk in reply.map.disks if disk.number not in empty}
     nodes = {node.number: node for node in reply.map.nodes}
+    lossy = {
+        each.address.rpartition(":")[0] for each in reply.log_members.members if each.problem == LOSES_LARGE
+    }
     for node in reply.map.nodes:
         member = "" if node.online else _dead_member(reply, node)
         if not node.online and (node.number in needed or member):
@@ -194,6 +198,8 @@ def _away(reply: pb.StatusReply) -> Iterator[Problem]:
             if node.owner:
                 owner = "its owner" if node.owner == node.name else node.owner
                 remedy = f"ask {owner} to start its wormfs-node"
+            if host_of(node) in lossy:
+                remedy = f"check the MTU of {host_of(node)} and of its network"
             if member:
                 text += f" and an etcd member{_last_reserve(reply)}"
                 remedy += f"; if it is lost, `wormfs members remove {member}`"

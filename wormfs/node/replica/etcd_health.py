@@ -14,7 +14,7 @@ import trio
 from wormfs.core.errors import WormError
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.leader import relief
-from wormfs.etcd.links import LinkProbe, Outcome
+from wormfs.etcd.links import LOSES_LARGE, LinkProbe, Outcome
 from wormfs.etcd.member.changes import options_of, quorum
 from wormfs.etcd.member.managed import ManagedMember
 from wormfs.etcd.slow_disks import SlowDisks
@@ -24,7 +24,6 @@ from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.settings.node import MetadataConfig
 from wormfs.system.worker import NodeWorker
 
-LOSES_LARGE = "its link loses large packets: check the MTU"
 _AGAIN_S = 15.0
 """The least time between two resignations, or two stops of the member: all servers may have the fault."""
 _ELECTION_S = 5.0
@@ -98,7 +97,9 @@ class EtcdHealth:
         self._logged = set(found)
         if LOSES_LARGE in found.values():  # this server's member may need the same link to reach its leader
             found[self._metadata.member] = ""
-        self._client.avoid(found)
+        self._client.avoid(
+            [*found, *(link.endpoint for link in self._links if link.outcome is Outcome.SILENT)]
+        )
 
     # --- links --------------------------------------------------------------------------------
 
@@ -158,10 +159,14 @@ class EtcdHealth:
                 await self._client.txn([], [put(self._keys.probes, b"")])
 
     async def _relieve_leader(self) -> None:
+        """Of three nodes, all that act choose the same member: a second choice would abort the first."""
+        if self.mastership is None and self._metadata.member in self._disks.complaints:
+            return
         statuses = await self._client.status(timeout_s=_CALL_S)
         shuns_own = self.mastership is not None and not self._metadata.local_leader
         if move := relief(statuses, self.complaints(), self._metadata.member, prefers_own=not shuns_own):
             leader, chosen = move
+            self._alert_until_s = trio.current_time() + _ALERT_S  # if it fails, try again soon
             await self._client.move_leader(leader, chosen.member_id)
             log.warning("etcd's leader is %s now, instead of the slow %s", chosen.endpoint, leader)
             await self._client.status(timeout_s=_CALL_S)  # appends go straight to the leader that this finds
