@@ -8,6 +8,7 @@ import hashlib
 import os
 import signal
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, suppress
 from io import FileIO
 from pathlib import Path
@@ -18,6 +19,7 @@ import pytest
 from tests.cluster.files import LONG_BYTES, SHORT_BYTES, SMALL_BYTES, digest
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, last_mount_pid, run_well, wait_until
+from tests.takeovers import sync_folder
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(180)]
 
@@ -79,6 +81,8 @@ def write_and_change(folder: Path) -> dict[str, str]:
     (folder / "sub" / "new").chmod(0o640)
     os.truncate(folder / f"closed-{SMALL_BYTES}", 0)
     expected[f"closed-{SMALL_BYTES}"] = hashlib.sha256().hexdigest()
+    (folder / "last").write_bytes(b"last")  # unlike a truncation, this need not wait for the master
+    expected["last"] = hashlib.sha256(b"last").hexdigest()
     return expected
 
 
@@ -104,8 +108,10 @@ def seen(folder: Path) -> dict[str, str]:
     ],
 )
 def test_what_was_closed_or_renamed_and_never_synced_survives_sigkill(
-    six: Cluster, other: Path, mount_dies: bool, nodes_die: bool
+    six: Cluster, other: Path, mount_dies: bool, nodes_die: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    if mount_dies and nodes_die:
+        monkeypatch.setenv("WORMFS_OPTIONS_SPECULATIVE_REPLIES", "false")
     mount = six.mount("dies")
     folder = mount / f"{mount_dies}-{nodes_die}"
     dying = [last_mount_pid(mount)] if mount_dies else []
@@ -118,6 +124,57 @@ def test_what_was_closed_or_renamed_and_never_synced_survives_sigkill(
     assert (other / folder.name / "sub" / "new").stat().st_mode & 0o777 == 0o640
     assert (other / folder.name / "linked").stat().st_nlink == 2
     six.unmount(mount)
+
+
+def close_ahead_of_master(folder: Path, master: int, tries: int) -> tuple[Path, bool]:
+    """Write new files until one is closed while the master is stopped, which then stays stopped.
+
+    Returns the last file, and whether that succeeded. A mount does not get a directory's lease at once.
+    """
+    with ThreadPoolExecutor(1) as pool:
+        for number in range(tries):
+            path = folder / f"try-{number}" / "closed"
+            path.parent.mkdir(parents=True)
+            path.with_name("synced").write_bytes(b"synced")
+            sync_folder(folder)
+            file = FileIO(path, "x")
+            file.write(b"closed")
+            os.kill(master, signal.SIGSTOP)
+            wait_until(lambda: "(stopped)" in Path(f"/proc/{master}/status").read_text(), "it has stopped")
+            closing = pool.submit(file.close)
+            if not (is_ahead := bool(wait([closing], 0.5).done)):
+                os.kill(master, signal.SIGCONT)
+            closing.result()
+            if is_ahead:
+                break
+    return path, is_ahead
+
+
+@pytest.mark.parametrize(
+    ("victims", "speculates", "survives"),
+    [
+        pytest.param("mount", True, True, marks=pytest.mark.unsampled),
+        pytest.param("master", True, True, marks=pytest.mark.unsampled),
+        ("both", True, False),
+        ("both", False, True),
+    ],
+)
+def test_a_closed_file_is_lost_only_with_both_mount_and_master(
+    cluster, monkeypatch, victims, speculates, survives
+):
+    monkeypatch.setenv("WORMFS_OPTIONS_SPECULATIVE_REPLIES", str(speculates))
+    made = cluster(nodes=1, disks=3, policy="2+1")
+    mount, master = made.mount(), made.pid(1)
+    dying = [] if victims == "master" else [last_mount_pid(mount)]
+    path, is_ahead = close_ahead_of_master(mount, master, 50 if speculates else 3)
+    kill_at_once(made, () if victims == "mount" else (1,), *dying)
+    if victims == "mount":
+        os.kill(master, signal.SIGCONT)
+    made.up()
+    found = made.mount("other") / path.relative_to(mount)
+    assert found.with_name("synced").read_bytes() == b"synced"
+    assert (found.read_bytes() if found.exists() else b"") == (b"closed" if survives else b"")
+    assert is_ahead == speculates
 
 
 def mount_with_deadline(cluster: Cluster) -> Path:
