@@ -14,6 +14,7 @@ import os
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from wormfs.system.importing import importing
@@ -30,7 +31,7 @@ with importing():
     from wormfs.core.errors import WormError
     from wormfs.metrics.report import LogTail
     from wormfs.rpc.memory import collect_rarely, raise_mmap_threshold
-    from wormfs.settings.client import identity_folders, load_client_config
+    from wormfs.settings.client import ClientConfig, identity_folders, load_client_config
     from wormfs.system.mount_channel import Message
     from wormfs.system.mount_supervisor import end_with_supervisor, fork_supervised
     from wormfs.system.mounts import MountRecord, own_record, read_record, remove_record
@@ -51,8 +52,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     supervised = _supervised(parsed, sys.argv[1:] if arguments is None else arguments)
     ready = _Readiness(parsed.ready_fd, supervised)
     try:
-        config = load_client_config(cluster=parsed.cluster, config=parsed.config, metrics=parsed.metrics)
-        trio.run(show_identity, config)
+        config = _configure(parsed, supervised)
         options, flags = config.options, {*parsed.flag}
         if not options.access_times:
             flags.add("noatime")  # so that /proc/mounts shows it
@@ -77,7 +77,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return ready.failed(error)
 
     def usable() -> None:
-        lacks = find_missing()
+        lacks = "; ".join(filter(None, (find_missing(), supervised.settings.warning if supervised else "")))
         if lacks:
             _log.warning("%s: %s", point, lacks)
         (_update if parsed.take_over else MountRecord.write)(dataclasses.replace(record, lacks=lacks))
@@ -106,6 +106,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if _is_current(record):
         remove_record(point)
     return 0
+
+
+def _configure(parsed: argparse.Namespace, supervised: Supervised | None) -> ClientConfig:
+    """Load the settings and the machine's identity. Raises WormError."""
+    load = partial(load_client_config, cluster=parsed.cluster, config=parsed.config, metrics=parsed.metrics)
+    config = supervised.settings.choose(load) if supervised else load()
+    known = supervised.settings.addresses if supervised else ()
+    trio.run(show_identity, dataclasses.replace(config, cluster=(*known, *config.cluster)))
+    return config
 
 
 def _update(record: MountRecord) -> None:

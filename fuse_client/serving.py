@@ -175,6 +175,7 @@ async def _maintenance(
         nursery.start_soon(follow_closing, peers, settings.identity_folders)
         nursery.start_soon(Insight(filesystem, settings.point, settings.metrics, settings, supervised).run)
         if supervised is not None:
+            nursery.start_soon(supervised.keep_settings, filesystem)
             nursery.start_soon(supervised.run, filesystem)
         nursery.start_soon(keep_renewed, peers.addresses)
 

@@ -13,6 +13,7 @@ import trio
 
 from fuse_client import interrupts, native, turns
 from fuse_client.file_sizes import FileSizes
+from fuse_client.kept_settings import KeptSettings
 from fuse_client.kernel_cache import MountKernelCache
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.notify import KernelNotifier, find_fuse_descriptor
@@ -36,6 +37,7 @@ JOURNAL_BYTES = 1 << 30
 _COPIES_VARIABLE = "FUSE_CLIENT_COPIES_REQUESTS"  # for tests: behave as on a kernel before Linux 6.9
 _FULL = "the mount's journal has overflowed; unmount, and mount again"
 _LOOK_S = 0.05
+_SERVERS_LOOK_S = 1.0
 _MASTER_S, _MASTER_PAUSE_S = 15.0, 0.2
 
 
@@ -53,6 +55,7 @@ class Supervised:
     def __init__(self, channel: int, journal: int, device: int = -1) -> None:
         self.channel = Channel(socket.socket(fileno=channel))
         self._descriptor = journal
+        self.settings = KeptSettings(journal, JOURNAL_BYTES)
         self.device = device
         self.takes_over = device >= 0
         self.history = Message(Word.GO)
@@ -75,6 +78,7 @@ class Supervised:
     async def prepare(self, tables: KernelTables, kernel: MountKernelCache, filesystem: FileSystem) -> None:
         """Open the journal, and restore what it has. Call this before the session is opened."""
         if self.takes_over:
+            filesystem.peers.learn(self.settings.servers)
             # In an upgrade, programs need not wait for the handshakes. An election may be under way.
             await retry(filesystem.session.connect_ahead, pause_s=_MASTER_PAUSE_S, limit_s=_MASTER_S)
             await self._wait_for_turn()
@@ -130,6 +134,7 @@ class Supervised:
         await filesystem.session.finish_left_commands()
         for handle in self._restored.closing:
             filesystem.start_soon(filesystem.release, handle)
+        self._restored.serving_begins()
         native.requests.repeat(turns.repeated, self._repeats.receive)
         if not self._has_copies:
             resend_requests(self.device)
@@ -143,6 +148,13 @@ class Supervised:
         gives_device = not self.takes_over and native.requests is not None
         serving = Message(Word.SERVING, lost_files=self.lost_files)
         self.channel.send(serving, [find_fuse_descriptor()] if gives_device else [])
+
+    async def keep_settings(self, filesystem: FileSystem) -> None:
+        """Keep the settings and the current servers for the next process, until cancelled."""
+        while True:
+            with suppress(OSError):  # no memory: the next round tries again
+                self.settings.keep(filesystem.peers.map)
+            await trio.sleep(_SERVERS_LOOK_S)
 
     async def run(self, filesystem: FileSystem) -> None:
         """Leave when the supervisor has another process ready."""

@@ -13,6 +13,7 @@ import trio
 from fuse_client.given_names import GivenNames
 from fuse_client.packed_counts import PackedCounts
 from wormfs.client.content.entries import DirPage, Handle
+from wormfs.client.journal.leases import KeptLease
 from wormfs.client.journal.records import Journal, Kind, Record
 from wormfs.core.errors import BadHandleError
 from wormfs.core.limits import ROOT_INODE
@@ -165,7 +166,11 @@ class OpenFile:
         handle = self.handle
         handle.number = number
         flags = handle.flags | _TAKE_SET_ID if self.take_set_id else handle.flags
-        attributes = handle.state.attributes.SerializeToString()
+        state = handle.state
+        if handle.writable:
+            state.kept_lease = state.kept_lease or KeptLease(journal, state.inode)
+            state.keep_lease()
+        attributes = state.attributes.SerializeToString()
         self.slot = journal.keep(Kind.FILE, number, flags, journal.current_request(), attributes)
 
     @classmethod

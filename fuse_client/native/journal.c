@@ -14,6 +14,7 @@
 
 #define DONE_MAX 4096 /* more than the requests that can be under way */
 #define CLASSES 22
+#define RECORDS_END (1 << 30) /* as JOURNAL_BYTES in supervised.py; kept_settings.py uses the rest of the file */
 #define CAPACITY(class) ((size_t)64 << (class))
 #define IDLE_MAX_BYTES (32 << 20) /* the memory of further free records goes back to the kernel */
 #define HAS_RESEND (1 << 7)       /* FUSE_HAS_RESEND, in `flags2` */
@@ -229,7 +230,9 @@ static PyObject *open_journal(PyObject *module, PyObject *arguments)
         return PyErr_SetFromErrno(PyExc_OSError);
     madvise(mapped, status.st_size, MADV_DONTDUMP);
     journal = mapped;
-    journal_bytes = status.st_size;
+    journal_bytes = status.st_size < RECORDS_END ? status.st_size : RECORDS_END;
+    if (journal->end > journal_bytes) /* release 0.5.0 uses the whole file */
+        journal->has_overflowed = 1;
     if (!journal->end) {
         journal->end = sizeof *journal;
         journal->copies_requests = copies;

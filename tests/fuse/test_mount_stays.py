@@ -3,7 +3,6 @@
 import ctypes
 import errno
 import fcntl
-import json
 import mmap
 import os
 import shutil
@@ -20,6 +19,7 @@ from benches.stay.loads import Appends, Names, RandomWrites
 from fuse_client.notify import KernelNotifier, kernel_version
 from fuse_client.syncfs import FIRST_KERNEL
 from tests.harness import last_mount_pid, run, run_well, wait_until
+from tests.takeovers import appending, kill, mapped_page, sync_folder, upgrade, without_process
 from wormfs.cli.mount_socket import ask_mount
 from wormfs.core.errors import UnavailableError
 from wormfs.system.mounts import find_kernel_mount, read_record, unmount
@@ -57,19 +57,6 @@ def faults(tmp_path, monkeypatch):
     (tmp_path / "held").touch()
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     return tmp_path
-
-
-def kill(point):
-    old = read_record(point)
-    old.process.send(signal.SIGKILL)
-    wait_until(lambda: read_record(point).pid != old.pid, "another process has taken over", 70)
-
-
-def upgrade(point):
-    old = read_record(point)
-    (told,) = json.loads(run_well("mount", "--upgrade", point, "--json"))["mounts"]
-    assert old.pid != told["pid"] == read_record(point).pid
-    assert not old.process.running
 
 
 def wait_for_metrics(point, **wanted):
@@ -244,6 +231,55 @@ def test_busy_programs_see_no_error(mount, other, rounds):
             replace(point)
     for load in loads:
         load.verify(other / load.folder.name)
+
+
+@pytest.mark.unsampled
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("replace", [upgrade, kill])
+def test_appends_of_two_mounts_stay_whole(mount, other, replace):
+    point = mount()
+    with appending([each / f"lines-{replace.__name__}" for each in (point, other)]):
+        for _ in range(10):
+            replace(point)
+
+
+def test_a_late_takeover_writes_mapped_stores_or_reports_their_loss(mount, other):
+    point = mount()
+    with mapped_page(point / "only-read") as only_read, mapped_page(point / "overwritten") as overwritten:
+        only_read[0] = overwritten[0] = b"A"
+        with without_process(point):
+            (other / "only-read").read_bytes()  # waits until the lease has expired
+            with (other / "overwritten").open("r+b") as file:
+                file.write(b"BB")
+        with fails(errno.EIO):
+            sync_folder(point)
+        sync_folder(point)
+        assert (other / "only-read").read_bytes()[:2] == only_read[:2] == b"A."
+        assert (other / "overwritten").read_bytes()[:2] == b"BB"
+
+
+def test_wrong_settings_cost_no_dirty_data(mount, other, tmp_path):
+    config = tmp_path / "client.yaml"
+    config.write_text("options: {deadline: 77s}")
+    point = mount("--config", config)
+
+    def has_deadline(seconds):
+        with suppress(UnavailableError):
+            return f'"deadline": {seconds}' in ask_mount(point, "/report")
+
+    with (point / "settings").open("wb", buffering=0) as file:
+        file.write(b"dirty")
+        config.write_text("options: {deadline: 88s}\nshare: typo")
+        upgrade(point)
+        config.write_text("options: {dedline: 99s}")
+        kill(point)
+        assert "client.yaml:1: unknown key options.dedline" in read_record(point).lacks
+        config.unlink()
+        done = run("mount", "--upgrade", point)
+        assert (done.returncode, done.stderr.count("\n")) == (0, 1)
+        assert "client.yaml: cannot be read" in done.stderr
+        wait_until(partial(has_deadline, 88), "the last good settings are in use")
+    assert (other / "settings").read_bytes() == b"dirty"
 
 
 def test_a_mount_that_cannot_come_back_fails(mount, faults):

@@ -50,6 +50,8 @@ def run_upkeep(arguments: argparse.Namespace) -> int:
                 code = error.exit_code
                 continue
             rows.append({"mountpoint": str(point), **figures})
+            if arguments.upgrade and (record := mounts.read_record(point)) and record.lacks:
+                print(f"wormfs: {point}: {record.lacks}", file=sys.stderr)
             if not arguments.json:
                 details = " (process {pid}, pause {pause_s:.2f} s)".format(**figures) if figures else ""
                 print(f"{done} {point}{details}")

@@ -105,12 +105,12 @@ class FileSystem:
         self.writer = writer = FileWriter(self.merger, commits, reader, session, pool, nursery, options)
 
         # Open files, and the leases that they are held under.
-        self.inodes = inodes = OpenInodes(session, maps, reader, writer, self.stripe_writer)
+        self.losses = losses = LostChanges(is_mount=kernel.has_kernel)
+        self.inodes = inodes = OpenInodes(session, maps, reader, writer, self.stripe_writer, losses)
         self.forget = inodes.forget
         self.leases = leases = WriteLeases(session, inodes, maps, writer, commits, kernel, nursery, options)
         self.write_back = WriteBack(writer, nursery, options, leases.ready_to_flush, session.sync)
         self.locks = locks = FileLocks(session, nursery, deadline_s=options.deadline_s)
-        self.losses = losses = LostChanges()
         self.pages = pages = PageLeases(leases, locks, kernel, nursery, deadline_s=options.deadline_s)
         recalls = RecallHandler(inodes, pages, caches, reader, locks, kernel)
         self.credits = credits = Reservations(session, inodes, nursery)
@@ -189,9 +189,18 @@ class FileSystem:
         writer, locks, options = self.writer, self.locks, self._options
         reading = ReadRequests(session, self.peers, maps, self.reader, locks, known)
         writing = WriteRequests(
-            session, maps, leases, writer, self.write_back, locks, self.credits, self._kernel, options
+            session,
+            maps,
+            leases,
+            writer,
+            self.write_back,
+            locks,
+            self.losses,
+            self.credits,
+            self._kernel,
+            options,
         )
-        flushing = FlushRequests(session, inodes, leases, locks, self.losses, self.own, options)
+        flushing = FlushRequests(session, inodes, leases, locks, self.losses, self.own, self.pages, options)
         sparse = SparseFiles(session, inodes, self.caches, leases, writer, writing, locks, options)
         search = DataSearch(session, maps)
         sharing = StripeSharer(session, inodes, leases, sparse, locks)
@@ -220,9 +229,10 @@ class FileSystem:
         task_status: trio.TaskStatus[None],
     ) -> None:
         """Connect, then keep the session and the cluster map fresh until cancelled."""
-        await self.peers.refresh()
         if prepare is not None:
             await prepare(self)
+        if not self.peers.map.nodes:
+            await self.peers.refresh()
         await self._nursery.start(self.session.run)
         self._nursery.start_soon(self.inodes.reports.run)
         self._nursery.start_soon(self.access_times.run)
@@ -245,7 +255,7 @@ async def open_filesystem(
 ) -> AsyncIterator[FileSystem]:
     """Connect to a cluster through any of `addresses`; everything is committed at the end of the block.
 
-    `root`: for a share as the root. `prepare` runs when a node has answered, before the session is opened.
+    `root`: for a share as the root. `prepare` runs before the session is opened.
     Raises UnavailableError when the cluster cannot be reached.
     """
     chosen = options or ClientOptions()

@@ -12,7 +12,8 @@ from wormfs.client.content.entries import Handle
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.kept_writes import KeptWrites
 from wormfs.client.filesystem import FileSystem
-from wormfs.client.journal.records import Journal, Record
+from wormfs.client.journal.leases import KeptLease, LeftLease
+from wormfs.client.journal.records import Journal, Kind, Record
 from wormfs.client.leases.lost_changes import LOST
 from wormfs.core.errors import DataLossError
 from wormfs.rpc.v1.types_pb2 import Attributes
@@ -29,11 +30,19 @@ class Restored:
     closing: list[Handle]
     """Of dirty files whose last close was under way. The caller releases them when the session is resumed."""
     lost_files: int
+    appending: dict[InodeState, int]
+    """Files for which the rest of an append may come, with the offset where it belongs; 0 if unknown."""
+
+    def serving_begins(self) -> None:
+        """The session is resumed, and the kernel's requests are read from now on."""
+        while self.appending:
+            state, offset_bytes = self.appending.popitem()
+            state.gate.append_rest.serving_begins(0 if state.leases.can_write else offset_bytes)
 
 
 def restore(filesystem: FileSystem, journal: Journal, files: list[Record]) -> Restored:
     """Make a client use the journal, before its session begins. `files`: the records of open files."""
-    filesystem.session.keep_in(journal)
+    commits = filesystem.session.keep_in(journal)
     filesystem.inodes.reports.continue_from(journal.first_number)
     handles = {each.key: _open(filesystem, each.data, each.value, each.key) for each in files}
     writes = filesystem.writer.kept = KeptWrites(journal)
@@ -42,13 +51,19 @@ def restore(filesystem: FileSystem, journal: Journal, files: list[Record]) -> Re
         if file.key not in filesystem.inodes.states:
             closing.append(_open(filesystem, file.data, os.O_WRONLY, 0))
         state = _state(filesystem, file.data)
-        state.leases.write_granted()
         filesystem.writer.restore(state, kept)
         writes.adopt(state, file, kept)
-    for state in filesystem.inodes.states.values():
-        state.leases.read_ended()
+    appending = _restore_leases(journal, [*handles.values(), *closing])
+    for commit in commits:
+        found = filesystem.inodes.states.get(commit.value)
+        if found is not None and found.has_dirty:
+            found.unanswered[commit.key] = None
+        else:
+            filesystem.session.answered(commit.key)
     filesystem.locks.keep_in(journal, handles)
-    return Restored(writes, handles, closing, _restore_losses(filesystem, journal, writes, handles))
+    return Restored(
+        writes, handles, closing, _restore_losses(filesystem, journal, writes, handles), appending
+    )
 
 
 def _state(filesystem: FileSystem, packed: bytes) -> InodeState:
@@ -64,11 +79,35 @@ def _open(filesystem: FileSystem, attributes: bytes, flags: int, number: int) ->
     handle = Handle(_state(filesystem, attributes), flags, keep_cache=False)
     handle.number = number
     handle.state.leases.opened()
-    if flags & os.O_ACCMODE == os.O_RDWR:
-        # The kernel may have dirty pages of a mapping. The master says whether the session has this lease.
-        handle.state.leases.write_granted()
     filesystem.pages.opened(handle)
     return handle
+
+
+def _restore_leases(journal: Journal, handles: list[Handle]) -> dict[InodeState, int]:
+    """Give the files the write leases that the last process had. Returns Restored.appending."""
+    records = journal.take(Kind.LEASE)
+    leases = {each.key: LeftLease.of(each) for each in records}
+    with_append = {each.inode for each in handles if each.flags & os.O_APPEND}
+    appending = {}
+    for state in {each.state: None for each in handles if each.writable or each.state.has_dirty}:
+        left = leases.get(state.inode)
+        appends = left.rest_offset_bytes > 0 if left else state.inode in with_append
+        if left is None:  # release 0.5.0 keeps none: claim what may be needed, and let the master decide
+            is_needed = appends or state.has_dirty or state.kernel_pages is not None
+            left = LeftLease(state.attributes.change, is_needed, 0)
+        state.attributes.change = left.base_change
+        state.leases.write_granted()
+        if not left.is_held:
+            state.write_lease_ended()  # dirty data and the kernel's pages are in doubt
+        state.leases.read_ended()
+        state.kept_lease = KeptLease(journal, state.inode)
+        state.kept_lease.rest_offset_bytes = left.rest_offset_bytes
+        state.keep_lease()
+        if appends:
+            state.gate.append_rest.inherit()
+            appending[state] = left.rest_offset_bytes
+    journal.drop(*[each.slot for each in records])
+    return appending
 
 
 def _restore_losses(

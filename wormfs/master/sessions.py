@@ -141,7 +141,7 @@ class SessionService:
                 identity = self._admission.notes[session].identity
                 self._ignored.setdefault(identity, []).append(now_s)
             self._queues.finish(session)
-            if session in self._admission.notes:
+            if session in self._admission.notes and self._leases.sessions[session].resumed:
                 writes = self._leases.sessions[session].writes
                 self._admission.notes[session].expired_writes = self._changes(writes)
             self._leases.expire(session, now_s)
@@ -257,17 +257,20 @@ class SessionService:
         if granted is None:
             return False
         reply.session_id = number
-        reply.resumed = True
-        reply.granted_write_leases.extend([*granted, *self._grant_again(request)])
+        reply.resumed, reply.trusts_claims = True, not known
+        reply.granted_write_leases.extend([*granted, *self._grant_again(request, reply)])
         claims = [to_held(each, number) for each in request.locks]
         reply.lost_locks.extend(self._locks.table.resume(number, claims, known=known))
         self._locks.wake()
         return True
 
-    def _grant_again(self, request: metadata_pb2.OpenSessionRequest) -> list[int]:
+    def _grant_again(
+        self, request: metadata_pb2.OpenSessionRequest, reply: metadata_pb2.OpenSessionReply
+    ) -> list[int]:
         """After a slow takeover: the expired write leases of files that no other session has used since.
 
-        The new process could not tell its predecessor's last commits from changes of other sessions.
+        The new process may not know its predecessor's last changes. So for the other files, the reply says
+        at which `change` the leases ended.
         """
         number, leases = request.session_id, self._leases
         notes = self._admission.notes.get(number, Notes())
@@ -275,6 +278,7 @@ class SessionService:
         if not request.takes_over:
             return []
         claimed = expired.keys() & request.write_leases
+        reply.expired_writes.update({each: expired[each] for each in claimed})
         changes = self._changes(claimed - leases.contested(number, claimed, insists=True))
         return [
             each for each in changes if changes[each] == expired[each] and leases.grant_write(number, each)

@@ -1,7 +1,7 @@
 """A new client continues from the journal of a killed one, also after a failover or an expired session."""
 
 import os
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import count
 
 import pytest
@@ -12,7 +12,7 @@ from fuse_client.tables import OpenFile
 from tests.unit.client.masters import Kernel, masters
 from tests.unit.client.test_delegated_operations import contents, mkdir, write
 from tests.waiting import until
-from wormfs.client.content import kept_writes
+from wormfs.client.content import append_rest, kept_writes
 from wormfs.client.filesystem import FileSystem
 from wormfs.client.journal.records import Journal, Kind, Record
 from wormfs.client.master.kept_entries import KeptEntries
@@ -21,6 +21,7 @@ from wormfs.client.options import ClientOptions
 from wormfs.client.restoring import restore
 from wormfs.core.errors import DataLossError
 from wormfs.core.limits import ROOT_INODE
+from wormfs.rpc.methods import METADATA_COMMIT_WRITE
 from wormfs.rpc.v1.types_pb2 import Attributes
 
 pytestmark = pytest.mark.timeout(90)
@@ -42,7 +43,7 @@ class Memory:
             return slot
 
         def drop(*slots):
-            for slot in slots:
+            for slot in filter(None, slots):
                 del records[slot]
 
         self.journal = Journal(keep, drop, lambda _: None, lambda: self.request, next(self._generations))
@@ -58,24 +59,41 @@ class Memory:
                 made.addresses, nursery, "mount", ClientOptions(write_back_s=3600), Kernel(), ShareRoot()
             )
             journal = self.open()
-            handles = restore(fs, journal, journal.take(Kind.FILE)).handles
+            restored = restore(fs, journal, journal.take(Kind.FILE))
             await nursery.start(fs.run)
             await fs.session.finish_left_commands()
-            yield fs, list(handles.values())
+            restored.serving_begins()
+            yield fs, list(restored.handles.values())
             self.records = dict(self.records)
             nursery.cancel_scope.cancel()
 
-    async def create(self, fs, name):
-        _, handle = await fs.create(ROOT_INODE, name, 0o644, 0, 0, os.O_RDWR)
+    async def create(self, fs, name, flags=os.O_RDWR):
+        _, handle = await fs.create(ROOT_INODE, name, 0o644, 0, 0, flags)
         await fs.fsync(handle)
         OpenFile(handle, take_set_id=False).keep_in(self.journal, handle.inode)
         return handle
+
+    async def expire(self, made, fs):
+        """The leases of a killed process run out."""
+        self._set_expiry(1)
+        leases, session = made.service.leases, fs.session.session_id
+        leases.sessions[session].expires_s = -1e9
+        await until(lambda: session in leases.expired_sessions, "the session has expired")
+
+    def as_of_last_release(self):
+        self._set_expiry(0)
+
+    def _set_expiry(self, time_ns):
+        (record,) = [each for each in self.records.values() if each.kind == Kind.SESSION]
+        self.records[record.slot] = record._replace(key=time_ns)
 
 
 @pytest.fixture(autouse=True)
 def long_leases(monkeypatch):
     """Only a test lets a session expire, and no stall of the machine."""
     monkeypatch.setattr("tests.unit.client.masters.LEASE_S", 60.0)
+    monkeypatch.setattr(append_rest, "TAKEOVER_WAIT_S", 60.0)
+    monkeypatch.setattr(append_rest, "REST_WAIT_MAX_S", 60.0)
 
 
 async def test_delegated_changes_that_no_master_got_are_made_by_the_next_process(tmp_path, monkeypatch):
@@ -108,9 +126,7 @@ async def test_a_late_process_commits_only_what_nobody_has_changed(tmp_path):
                 await fs.setxattr(handle.inode, b"user.a", b"1")  # the journal has an older `change`
                 assert handle.state.has_dirty
             await fs.session.sync()
-        leases, session = made.service.leases, fs.session.session_id
-        leases.sessions[session].expires_s = -1e9
-        await until(lambda: session in leases.expired_sessions, "the session has expired")
+        await memory.expire(made, fs)
         async with made.mount("other", own_answers=False) as other:
             await write(other.fs, ROOT_INODE, b"changed", b"other")
         async with memory.process(made) as (fs, (alone, changed)):
@@ -119,6 +135,103 @@ async def test_a_late_process_commits_only_what_nobody_has_changed(tmp_path):
                 await fs.fsync(changed)
             found = await contents(fs, ROOT_INODE)
             assert (found[b"alone"], found[b"changed"]) == (b"dirty", b"other")
+
+
+@pytest.mark.parametrize("case", ["same master", "last release", "new master"])
+async def test_a_late_process_tells_readers_from_writers(tmp_path, case):
+    memory = Memory()
+    async with masters(tmp_path) as made:
+        async with memory.process(made) as (fs, _):
+            for name in (b"read", b"changed"):
+                handle = await memory.create(fs, name)
+                await fs.write(handle, 0, b"dirty")
+                await fs.setxattr(handle.inode, b"user.a", b"1")
+            await fs.session.sync()
+        await memory.expire(made, fs)
+        if case == "last release":
+            memory.as_of_last_release()
+        async with AsyncExitStack() as stack:
+            other = await stack.enter_async_context(made.mount("other", own_answers=False))
+            await write(other.fs, ROOT_INODE, b"changed", b"other")
+            await contents(other.fs, ROOT_INODE)
+            if case == "new master":
+                await stack.aclose()
+                await made.lead(1)
+            async with memory.process(made) as (fs, (read, changed)):
+                await fs.fsync(read)
+                await fs.release(changed)  # as munmap does, which returns no error
+            async with memory.process(made) as (fs, _):
+                with pytest.raises(DataLossError):
+                    await fs.fsync_directory(ROOT_INODE)
+                await fs.fsync_directory(ROOT_INODE)
+                assert await contents(fs, ROOT_INODE) == {b"read": b"dirty", b"changed": b"other"}
+
+
+async def test_a_late_process_recognises_the_commit_whose_reply_was_lost(tmp_path):
+    memory = Memory()
+    async with masters(tmp_path) as made:
+        await made.lead(0, lose_answers_of=METADATA_COMMIT_WRITE)
+        async with memory.process(made) as (fs, _):
+            handle = await memory.create(fs, b"file")
+            await fs.write(handle, 0, b"one")
+            await fs.writer.store_behind(handle.state, [0])
+            await made.lost.wait()
+            await fs.write(handle, 3, b"two")
+        await memory.expire(made, fs)
+        await made.lead(1)
+        async with memory.process(made) as (fs, (handle,)):
+            for name in (b"user.a", b"user.b"):  # the master must not forget the reply meanwhile
+                await fs.setxattr(ROOT_INODE, name, b"1")
+            await fs.fsync(handle)
+            assert await contents(fs, ROOT_INODE) == {b"file": b"onetwo"}
+            await fs.release(handle)
+        assert not {each.kind for each in memory.records.values()} & {Kind.COMMIT, Kind.LEASE}
+
+
+async def _killed_within_an_append(memory, made, flags):
+    async with memory.process(made) as (fs, _):
+        handle = await memory.create(fs, b"log", os.O_WRONLY | os.O_APPEND | flags)
+        await fs.write(handle, 0, bytes(4093))
+        await fs.write(handle, 4093, b"one")
+    return fs, handle.inode
+
+
+async def _append_elsewhere(made, inode):
+    async with made.mount("other", own_answers=False) as other:
+        await other.fs.write(await other.fs.open(inode, os.O_WRONLY | os.O_APPEND), 0, b"OTHER")
+
+
+@pytest.mark.parametrize("flags", [0, os.O_SYNC], ids=["dirty", "committed"])
+@pytest.mark.parametrize("release", ["this", "last"])
+async def test_a_recall_waits_for_the_rest_of_the_last_process_s_append(tmp_path, flags, release):
+    memory = Memory()
+    async with masters(tmp_path) as made, trio.open_nursery() as nursery:
+        _, inode = await _killed_within_an_append(memory, made, flags)
+        if release == "last":
+            memory.as_of_last_release()
+        nursery.start_soon(_append_elsewhere, made, inode)
+        await until(lambda: inode in made.service.leases.recalls_of, "the lease is recalled")
+        async with memory.process(made) as (fs, (handle,)):
+            await until(
+                lambda: handle.state.gate.returning is not None or not nursery.child_tasks, "it is handled"
+            )
+            await fs.write(handle, 4096, b"line")
+            await until(lambda: not nursery.child_tasks, "the other mount has appended")
+            assert bytes(await fs.read(await fs.open(inode, os.O_RDONLY), 4093, 100)) == b"onelineOTHER"
+
+
+async def test_an_append_that_a_late_process_cannot_finish_is_reported(tmp_path):
+    memory = Memory()
+    async with masters(tmp_path) as made:
+        fs, inode = await _killed_within_an_append(memory, made, os.O_SYNC)
+        await memory.expire(made, fs)
+        await _append_elsewhere(made, inode)
+        async with memory.process(made) as (fs, (handle,)):
+            with pytest.raises(DataLossError):
+                await fs.write(handle, 4096, b"line")
+            await fs.write(handle, 4096, b"next")
+            with pytest.raises(DataLossError):
+                await fs.flush(handle)
 
 
 async def test_beyond_its_limit_the_journal_gives_up_the_largest_file(tmp_path, monkeypatch):

@@ -21,6 +21,9 @@ REST_WAIT_S = 0.2
 """The next piece usually follows within a millisecond; on an overloaded host, later."""
 REST_WAIT_MAX_S = 5.0
 """For all pieces together: far less than the time that the master allows for a recall."""
+TAKEOVER_WAIT_S = 2.0
+"""After a takeover the next piece is queued among all requests that have waited for the new process."""
+_ANY_HANDLE = object()
 
 
 def rest_may_follow(offset_bytes: int, length_bytes: int) -> bool:
@@ -37,6 +40,7 @@ class AppendRest:
         self._handle: object = None  # an open file; only its identity counts
         self._offset_bytes = 0  # the kernel's offset; the file's true end may be elsewhere
         self._until_s = 0.0
+        self._unleased_offset_bytes = 0
         self._changed = trio.Event()
 
     @property
@@ -44,16 +48,32 @@ class AppendRest:
         """True while the next piece may still come, or is being written."""
         return self._handle is not None and trio.current_time() < self._until_s
 
+    def inherit(self) -> None:
+        """The mount's last process may have ended within an append: the next append counts as its rest."""
+        self._handle, self._until_s = _ANY_HANDLE, math.inf
+
+    def serving_begins(self, unleased_offset_bytes: int) -> None:
+        """After `inherit`: the kernel's requests are read from now on."""
+        self._unleased_offset_bytes = unleased_offset_bytes
+        self._until_s = trio.current_time() + TAKEOVER_WAIT_S
+        self._wake()
+
+    @property
+    def unleased_offset_bytes(self) -> int:
+        """Where an inherited rest belongs, if the write lease was lost before the takeover; else 0."""
+        return self._unleased_offset_bytes if self._handle is _ANY_HANDLE and self.expected else 0
+
     def is_rest(self, handle: object, offset_bytes: int) -> bool:
         """True if an append at the kernel's `offset_bytes` is the next piece.
 
         Another append through the same handle ends the wait for it.
         """
-        if self._handle is not handle:
-            return False
-        if self._offset_bytes != offset_bytes:
-            self.end()
-            return False
+        if self._handle is not _ANY_HANDLE:
+            if self._handle is not handle:
+                return False
+            if self._offset_bytes != offset_bytes:
+                self.end()
+                return False
         self._until_s = math.inf  # until `taken`
         return True
 
@@ -69,8 +89,11 @@ class AppendRest:
         """No more pieces follow. With `handle`: only if the piece was expected through this handle."""
         if handle is None or self._handle is handle:
             self._handle = None
-            self._changed.set()
-            self._changed = trio.Event()
+            self._wake()
+
+    def _wake(self) -> None:
+        self._changed.set()
+        self._changed = trio.Event()
 
     async def wait_ended(self) -> None:
         """Wait until no piece is expected, REST_WAIT_MAX_S at most. A later append does not count as one."""

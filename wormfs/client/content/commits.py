@@ -100,9 +100,9 @@ class Commits:
             state.unanswered[request.caller.operation] = None
             raise
         attributes = reply.message.attributes
+        state.leases.own_commit(attributes.change)
         if attributes.change > state.attributes.change:  # the answer to a later commit may have come first
             state.adopt_attributes(attributes)
-        state.leases.own_commit(attributes.change)
         if reply.message.synced:
             state.synced_change = attributes.change
 

@@ -23,6 +23,7 @@ from wormfs.client.content.kernel_attributes import KernelAttributes
 from wormfs.client.content.kernel_pages import KernelPages
 from wormfs.client.content.patch_map import NO_PATCHES, Patches, PatchPage
 from wormfs.client.content.pieces import DirtyStripe, Piece, lay_spans, overlay, total_bytes
+from wormfs.client.journal.leases import KeptLease
 from wormfs.client.master.pack_files import PackKind
 from wormfs.core.errors import WormError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
@@ -108,6 +109,7 @@ class InodeState:
         "failure",
         "gate",
         "inode",
+        "kept_lease",
         "kernel_attributes",
         "kernel_pages",
         "leases",
@@ -132,6 +134,7 @@ class InodeState:
     def __init__(self, attributes: types_pb2.Attributes) -> None:
         self.inode = attributes.inode
         self.leases = InodeLeases()
+        self.kept_lease: KeptLease | None = None  # if a mount with a journal may write to the file
         self.gate = InodeGate()
         self.kernel_attributes: KernelAttributes | None = None  # if a kernel has opened the file
         self.kernel_pages: KernelPages | None = None  # if programs may have mapped the file
@@ -199,6 +202,27 @@ class InodeState:
         if self.kernel_pages is not None and self.leases.can_write:
             self.kernel_pages.lease_ended(self.attributes.change)
         self.leases.write_ended(self.attributes.change, unsaved=self.has_dirty)
+        self.keep_lease()
+
+    def keep_lease(self) -> None:
+        """Update the journal, after the write lease or the file's `change` has changed."""
+        if self.kept_lease is None:
+            return
+        leases, pages = self.leases, self.kernel_pages
+        change, is_held = self.attributes.change, leases.can_write
+        if pages is not None and pages.stale:
+            change, is_held = 0, False
+        elif leases.in_doubt:
+            change = leases.base_change
+        elif pages is not None and pages.leftovers and not is_held:
+            change = max(pages.base_change, leases.own_change)
+        self.kept_lease.replace(change, is_held=is_held)
+
+    def keep_rest(self, offset_bytes: int) -> None:
+        """Note in the journal where the rest of an append belongs; 0: none is expected."""
+        if self.kept_lease is not None and self.kept_lease.rest_offset_bytes != offset_bytes:
+            self.kept_lease.rest_offset_bytes = offset_bytes
+            self.keep_lease()
 
     def pages_recalled(self) -> None:
         """The read lease no longer covers the kernel's pages."""
@@ -234,6 +258,8 @@ class InodeState:
                 self.size_bytes = max(self.size_bytes, index * size + end)
         if self.kernel_attributes is not None:
             self.kernel_attributes.note(old, attributes, self.size_bytes - old_bytes)
+        if attributes.change != old.change:
+            self.keep_lease()
 
     @property
     def local_mtime_ns(self) -> int:

@@ -33,10 +33,15 @@ class KeptCommands:
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
         self.left = journal.take(Kind.COMMAND)
+        self.left_commits = journal.take(Kind.COMMIT)
+        self._commit_slots = {each.key: each.slot for each in self.left_commits}
 
     def begin(self, method: methods.Method[Any, Any], request: Any) -> int:
         """Keep a numbered command before it is sent. Returns its slot; 0 if it need not be kept."""
         journal, index = self._journal, _INDEXES.get(method.name)
+        if method is methods.METADATA_COMMIT_WRITE:
+            operation = request.caller.operation
+            self._commit_slots[operation] = journal.keep(Kind.COMMIT, operation, request.inode, 0, b"")
         if index is None:
             return 0
         data = request.SerializeToString()
@@ -47,6 +52,10 @@ class KeptCommands:
         if is_done:
             self._journal.note_done(self._journal.current_request())
         self._journal.drop(slot)
+
+    def settle(self, operation: int) -> None:
+        """No later process needs to ask whether this commit was done."""
+        self._journal.drop(self._commit_slots.pop(operation, 0))
 
     async def repeat(self, record: Record, send: Callable[[Any, Any], Awaitable[object]] | None) -> None:
         """Finish a command in `left`. `send`: None if its session has ended. Raises UnavailableError."""

@@ -24,7 +24,7 @@ class Kind:
     FILE: Final = 4  # handle, open flags, Attributes
     DIRECTORY: Final = 5  # handle, inode
     NAMES: Final = 6  # handle of a directory, -, its next names with "/" between them
-    SESSION: Final = 7  # -, -, OpenSessionReply
+    SESSION: Final = 7  # when its leases end (CLOCK_MONOTONIC, ns; 0 in 0.5.0), -, OpenSessionReply
     COMMAND: Final = 8  # operation, index in commands.py, the request to the master
     DELEGATED: Final = 9  # operation, `seen_sequence`, TellOwnRequest
     SEEN: Final = 10  # `seen_sequence`
@@ -38,6 +38,10 @@ class Kind:
     LOST_CHANGES: Final = 18  # an inode with a loss that no fsync has reported; 0: any inode
     LOCK: Final = 19  # inode, handle, a step (locks.py)
     ACL: Final = 20  # an inode whose ACLs the kernel may cache
+    # Release 0.5.0 leaves the following ones as they are.
+    LEASE: Final = 21  # inode, its `change`, more about its write lease (leases.py)
+    COMMIT: Final = 22  # the operation of a commit without a reply, inode
+    DROPPED: Final = 23  # an inode whose dirty data was dropped, until a call reports that
 
 
 class Record(NamedTuple):

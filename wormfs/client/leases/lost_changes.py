@@ -13,7 +13,8 @@ _ANY_INODE, _FOR_DIRECTORIES = 0, (1 << 64) - 1  # in the journal, in the place 
 class LostChanges:
     """The losses that no fsync has reported yet."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_mount: bool = True) -> None:
+        self._is_mount = is_mount
         self._any = False  # since the last sync of everything
         self._any_for_directories = False  # since the last fsync of a directory
         self._inodes: set[int] = set()
@@ -21,9 +22,12 @@ class LostChanges:
         self._made: set[int] = set()  # the first inodes that were made after such a loss
         self._new_from = inf  # all inodes from this number on were made after it
         self._marks = Marks(Kind.LOST_CHANGES)
+        self._dropped: set[int] = set()
+        self._dropped_marks = Marks(Kind.DROPPED)
 
     def keep_in(self, journal: Journal) -> None:
         """Use the journal from now on, and take the losses that earlier processes have not reported."""
+        self._dropped.update(self._dropped_marks.keep_in(journal))
         left = frozenset(self._marks.keep_in(journal))
         if inodes := left - {_FOR_DIRECTORIES}:
             self.add(None if _ANY_INODE in inodes else inodes)
@@ -44,6 +48,25 @@ class LostChanges:
         else:
             self._inodes |= inodes
             self._marks.add(inodes)
+
+    def add_dropped(self, inode: int) -> None:
+        """Dirty data of a file was dropped. It may have no descriptor left that could get the error."""
+        if not self._is_mount:  # close reports it, and a gateway's sync must not fail for another request
+            return
+        noted = inode if len(self._dropped) < LOST_MAX else _ANY_INODE
+        self._dropped.add(noted)
+        self._dropped_marks.add((noted,))
+
+    def forget_dropped(self, inode: int) -> None:
+        """A program knows that the file's dirty data was dropped."""
+        self._dropped.discard(inode)
+        self._dropped_marks.discard(inode)
+
+    def _take_dropped(self) -> bool:
+        dropped = list(self._dropped)
+        for inode in dropped:
+            self.forget_dropped(inode)
+        return bool(dropped)
 
     def made(self, inode: int) -> None:
         """The inode was made after the losses: its fsync must not report any."""
@@ -73,13 +96,13 @@ class LostChanges:
         lost, self._any_for_directories = self._any_for_directories, False
         self._marks.discard(_FOR_DIRECTORIES)
         self._marks.discard(_ANY_INODE)  # else each later process would report it for every file
-        return self.take(inode) or lost
+        return self.take(inode) | self._take_dropped() | lost
 
     def has_any(self) -> bool:
         """Whether the next fsync of any directory will report a loss."""
-        return self._any_for_directories
+        return self._any_for_directories or bool(self._dropped)
 
     def take_any(self) -> bool:
         """Whether any change is lost. True only once: the caller reports it."""
         lost, self._any = self._any, False
-        return lost
+        return self._take_dropped() or lost

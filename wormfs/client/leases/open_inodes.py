@@ -10,6 +10,7 @@ from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.stripe_writer import StripeWriter
 from wormfs.client.journal.records import Kind, Marks
 from wormfs.client.leases.lease_returns import LeaseReturns
+from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.leases.open_reports import OpenReports
 from wormfs.client.leases.resizes import Resizes
 from wormfs.client.master.session import Session
@@ -34,7 +35,9 @@ class OpenInodes:
         reader: FileReader,
         writer: FileWriter,
         stripe_writer: StripeWriter,
+        losses: LostChanges,
     ) -> None:
+        self._losses = losses
         self._session = session
         self._maps = maps
         self._reader = reader
@@ -86,11 +89,22 @@ class OpenInodes:
             state.leases.mark_stale()
             if state.leases.can_write:  # so no other mount changed the inode
                 state.attributes.change = max(state.attributes.change, change)
+                state.keep_lease()
 
     def note_lost(self, state: InodeState, error: WormError) -> None:
         """Bytes or changes of a file are lost: its next fsync or close reports it, also after a takeover."""
         state.lost = error
         self.unreported.add((state.inode,))
+
+    def note_dropped(self, state: InodeState, error: WormError) -> None:
+        """As `note_lost`, for dirty data. A sync of the whole mount reports it, too, if that comes first."""
+        self._losses.add_dropped(state.inode)
+        self.note_lost(state, error)
+
+    def loss_reported(self, inode: int) -> None:
+        """A program gets the error of `note_lost`."""
+        self.unreported.discard(inode)
+        self._losses.forget_dropped(inode)
 
     def doubted(self, state: InodeState) -> None:
         """A file's write lease is in doubt. The mount's next process would not know that: it gets no data."""
@@ -120,6 +134,9 @@ class OpenInodes:
         self._writer.let_go(state)
         self._reader.drop(inode)
         del self.states[inode]
+        if state.kept_lease is not None:
+            state.kept_lease.drop()
+            state.kept_lease = None
         if state.lost is not None:
             self.unreported.discard(inode)
 

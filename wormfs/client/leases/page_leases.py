@@ -74,7 +74,7 @@ class PageLeases:
             return handle.keep_cache
         state = handle.state
         if state.kernel_pages is None:
-            state.kernel_pages = KernelPages(partial(self._start_cleaning, state.inode))
+            state.kernel_pages = KernelPages(partial(self._start_cleaning, state))
         state.kernel_pages.add(handle)
         return handle.keep_cache and state.leases.can_write and not state.leases.recalls
 
@@ -201,14 +201,21 @@ class PageLeases:
         if pages is not None and pages.may_be_mapped:
             await self._drop(state.inode, pages)
 
-    def _start_cleaning(self, inode: int, pages: KernelPages) -> None:
-        self._nursery.start_soon(self._clean, inode, pages)
+    async def wait_for_leftovers(self, state: InodeState) -> None:
+        """Wait until the pages of a lease that has ended are written back, or refused."""
+        pages = state.kernel_pages
+        if pages is not None and pages.leftovers:
+            await self._wait_dropped(state, pages)
 
-    async def _clean(self, inode: int, pages: KernelPages) -> None:
+    def _start_cleaning(self, state: InodeState, pages: KernelPages) -> None:
+        self._nursery.start_soon(self._clean, state, pages)
+
+    async def _clean(self, state: InodeState, pages: KernelPages) -> None:
         while leftovers := pages.leftovers:
-            await self._drop(inode, pages)
+            await self._drop(state.inode, pages)
             pages.leftovers -= leftovers
         pages.stale = False
+        state.keep_lease()
         pages.wake()
 
     async def _drop(self, inode: int, pages: KernelPages) -> None:

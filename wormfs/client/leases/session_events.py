@@ -1,7 +1,7 @@
 """Handles recalled and lost leases for the session, and lists what the mount holds when it resumes."""
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 import trio
 
@@ -126,6 +126,13 @@ class SessionEvents:
             if state is not None:
                 state.attributes.change = max(state.attributes.change, sequence)
                 state.leases.own_commit(sequence)
+                state.keep_lease()
+
+    def on_expired_writes(self, changes: Mapping[int, int]) -> None:
+        """As SessionOwner. Until then only this mount has changed the files whose leases it held."""
+        for inode, state in self._inodes.states.items():
+            if inode in changes and state.leases.can_write:
+                self.on_confirmed((inode,), changes[inode])
 
     def on_expiry(self) -> None:
         """As SessionOwner: no lease can be trusted; pages of open files must be read again."""
@@ -155,6 +162,7 @@ class SessionEvents:
                 state.leases.void()  # the file may have changed
             if state.kernel_pages is not None and state.kernel_pages.leftovers:
                 state.kernel_pages.stale = True
+            state.keep_lease()
 
     def on_resumed(self, write_leases: frozenset[int]) -> None:
         """As SessionOwner."""

@@ -89,6 +89,7 @@ class WriteLeases:
                 # holds.
                 state.write_lease_offered(change)
                 leases.write_granted()
+                state.keep_lease()
             elif reply.message.write_lease:
                 await self._session.have_leases()
         raise UnavailableError(f"inode {state.inode}: the write lease expires as fast as it is granted")
@@ -114,7 +115,7 @@ class WriteLeases:
 
     def note_lost(self, state: InodeState, error: WormError) -> None:
         """Dirty bytes were dropped: the next fsync or close reports it, and the kernel drops its pages."""
-        self._inodes.note_lost(state, error)
+        self._inodes.note_dropped(state, error)
         self.drop_pages(state)
 
     def drop_pages(self, state: InodeState) -> None:
@@ -220,6 +221,7 @@ class WriteLeases:
             done = await self._session.commit_done(state.inode, operation)
             if done is not None:
                 state.leases.own_commit(done.message.attributes.change)
+                state.keep_lease()
             self._commits.settled(state, operation)
 
     # --- recalls ----------------------------------------------------------------------------------
@@ -247,6 +249,7 @@ class WriteLeases:
         except WormError as error:
             log.error("inode %d: dirty data cannot be flushed before a recall: %s", state.inode, error)
         self._inodes.give_back_placements(state.inode)
+        state.keep_rest(0)
         state.write_lease_ended()
         state.leases.read_ended()
         self._inodes.doubted(state)

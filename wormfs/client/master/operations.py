@@ -8,13 +8,13 @@ class Operations:
     """Numbers commands, and finds which replies the master may forget."""
 
     def __init__(self) -> None:
-        self._last = 0
+        self._first = self._last = 0
         self._under_way: dict[int, None] = {}
         self._unanswered: dict[int, None] = {}  # commits; their owner may still ask whether they were done
 
     def continue_from(self, last: int, under_way: list[int]) -> None:
         """Earlier processes of the session have used the numbers up to `last`, and not finished these."""
-        self._last = last
+        self._first = self._last = last
         self._under_way = dict.fromkeys(sorted(under_way))
 
     def begin(self) -> int:
@@ -26,7 +26,9 @@ class Operations:
     def end(self, operation: int) -> None:
         """The command was answered, or is given up."""
         del self._under_way[operation]
-        while self._unanswered and next(iter(self._unanswered)) <= self._last - KEPT_BACK_MAX:
+        while (
+            self._unanswered and max(next(iter(self._unanswered)), self._first) <= self._last - KEPT_BACK_MAX
+        ):
             del self._unanswered[next(iter(self._unanswered))]
 
     def keep(self, operation: int) -> None:

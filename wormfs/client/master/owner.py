@@ -1,6 +1,6 @@
 """What the session with the master needs of the file system above it (client/leases/session_events.py)."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Protocol
 
 from google.protobuf.message import Message
@@ -92,6 +92,9 @@ class SessionOwner(Protocol):
 
     def on_confirmed(self, inodes: Iterable[int], sequence: int) -> None:
         """The master has logged a delegated command that changed these inodes, under this sequence number."""
+
+    def on_expired_writes(self, changes: Mapping[int, int]) -> None:
+        """After a takeover: the `change` that each file had when the session's write lease expired."""
 
     def on_credit_ended(self) -> None:
         """The master wants no further delegated commands."""

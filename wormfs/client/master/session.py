@@ -18,7 +18,8 @@ import trio
 from google.protobuf.message import Message
 
 from wormfs.client.journal.commands import KeptCommands
-from wormfs.client.journal.records import Journal, Kind, Latest
+from wormfs.client.journal.records import Journal, Record
+from wormfs.client.journal.session import KeptSession
 from wormfs.client.master.clock import MasterClock
 from wormfs.client.master.delegated_commands import DelegatedCommands
 from wormfs.client.master.kept_entries import KeptEntries
@@ -137,24 +138,31 @@ class Session:
         self.master_is_older = False  # than the client: see `check_master`
         self.outlives_process = False  # the master keeps the session for the mount's next process
         self._commands: KeptCommands | None = None
-        self._record: Latest | None = None
+        self._record: KeptSession | None = None
         self._first_attempt = 0
         self._left_id = 0  # of an earlier process's session, until its commands are finished
         self._takes_over = False  # until the master has answered this process
 
-    def keep_in(self, journal: Journal) -> None:
-        """Use the journal, and continue the session of an earlier process. Call this before `run`."""
-        self._commands, self._record = KeptCommands(journal), Latest(journal, Kind.SESSION)
+    def keep_in(self, journal: Journal) -> list[Record]:
+        """Use the journal, and continue the session of an earlier process. Call this before `run`.
+
+        Returns its commits without a reply. Each needs a call of `answered`.
+        """
+        self._record = KeptSession(journal)
+        self._commands = KeptCommands(journal)
         self._kept.keep_in(journal)
         under_way = self.own.keep_in(journal) + [each.key for each in self._commands.left]
         self._operations.continue_from(journal.first_number, under_way)
         self._first_attempt = journal.first_number
-        if self._record.left is not None:
-            reply = metadata_pb2.OpenSessionReply.FromString(self._record.left.data)
+        if (reply := self._record.left) is not None:
             self._session_id = self._left_id = reply.session_id
             self._incarnation, self._takes_over, self.cluster_id = 1, True, reply.cluster_id
             self.root.note(reply)
+            self.root.share = self.root.name  # whatever the settings say by now
             self.lease.trusted_until_s = trio.current_time() + (reply.cache_ms or reply.lease_ms) / 1000
+        for each in self._commands.left_commits:
+            self._operations.keep(each.key)
+        return self._commands.left_commits
 
     async def finish_left_commands(self) -> None:
         """Have the commands performed for which an earlier process got no reply."""
@@ -244,6 +252,8 @@ class Session:
         finally:
             if slot and self._commands is not None:
                 self._commands.end(slot, is_done=message is not None)
+            elif method is METADATA_COMMIT_WRITE and (refused or message is not None):
+                self.answered(operation)
             self.owner.command_ended(busy, request, message, refused=refused)
             self._operations.end(operation)
             self._making.discard(ended)
@@ -297,6 +307,8 @@ class Session:
     def answered(self, operation: int) -> None:
         """The result of a commit does not matter any more."""
         self._operations.settle(operation)
+        if self._commands is not None:
+            self._commands.settle(operation)
 
     async def ask_now(self, method: Method[Req, Rep], make: Callable[[], Req | None]) -> Rep | None:
         """Send the request that `make` builds, once only. If `make` returns None, send nothing.
@@ -533,6 +545,10 @@ class Session:
         reply = (await connection.call(METADATA_OPEN_SESSION, request, timeout_s=try_s)).message
         self.root.note(reply, trio.current_time())
         self._note_expiry()
+        if self._takes_over and self._record is not None:
+            self.owner.on_expired_writes(reply.expired_writes)
+            if reply.trusts_claims and self._record.has_expired:  # the last master may have given them away
+                self.owner.on_expiry()
         if reply.entries_lost:
             log.error(
                 "lost: %s that a master had answered before it failed; the next master cannot replay them",
@@ -561,12 +577,12 @@ class Session:
         self._session_id = reply.session_id
         self.cluster_id = reply.cluster_id
         self.outlives_process, self._takes_over = reply.outlives_process, False
-        if self._record is not None:
-            self._record.replace(0, reply.SerializeToString())
         self.lease.length_s = reply.lease_ms / 1000
         self.lease.cache_s = reply.cache_ms / 1000 or inf
         self.lease.heard(trio.current_time())
         self.lease.extend(sent_s)
+        if self._record is not None:
+            self._record.extend(self.lease.valid_s(), reply)
         self._outage.ended(reply.disks_expected_ms / 1000)
         self._link = _SessionLink(connection, self._incarnation, pushes_before)
         self._linked.set()
@@ -654,6 +670,8 @@ class Session:
         if reply.message.known:
             self.clock.synchronize(reply.message.time_ns)
             self.lease.renewed(sent_s, link.connection)
+            if self._record is not None:
+                self._record.extend(self.lease.valid_s())
             self._kept.settle(reply.message.settled_sequence)
         else:
             self._unlink(link)

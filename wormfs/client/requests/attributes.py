@@ -136,7 +136,8 @@ class AttributeChanges:
                     entry = await self._set_attributes(request)
                 except BaseException:
                     if cut:  # dirty bytes are gone, but the file may still have its old length
-                        self._leases.note_lost(
+                        self._leases.drop_pages(state)
+                        self._inodes.note_lost(
                             state, DataLossError(f"inode {inode}: truncation failed, cut bytes are lost")
                         )
                         state.adopt_attributes(state.attributes)

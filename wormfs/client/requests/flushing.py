@@ -12,6 +12,7 @@ from wormfs.client.journal.damage import damage_error
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.lost_changes import LOST, LostChanges
 from wormfs.client.leases.open_inodes import OpenInodes
+from wormfs.client.leases.page_leases import PageLeases
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
@@ -30,6 +31,7 @@ class FlushRequests:
         locks: FileLocks,
         losses: LostChanges,
         own: DelegatedOperations,
+        pages: PageLeases,
         options: ClientOptions,
     ) -> None:
         self._session = session
@@ -38,6 +40,7 @@ class FlushRequests:
         self._locks = locks
         self._losses = losses
         self._own = own
+        self._pages = pages
         self._options = options
 
     async def flush(self, handle: Handle) -> None:
@@ -62,7 +65,7 @@ class FlushRequests:
         """Raise the error of lost bytes or changes, once."""
         error = state.take_loss()
         if error is not None:
-            self._inodes.unreported.discard(state.inode)
+            self._inodes.loss_reported(state.inode)
             raise type(error)(error.message)
 
     async def _commit_dirty(self, state: InodeState, *, sync: bool = False) -> bool:
@@ -82,7 +85,7 @@ class FlushRequests:
             except WormError as error:
                 if error is state.lost:  # the bytes are dropped, and this error reports it
                     state.lost = state.failure = None
-                    self._inodes.unreported.discard(state.inode)
+                    self._inodes.loss_reported(state.inode)
                     if sync:  # programs often ignore an error of close: it does not count for lost changes
                         self._losses.take(state.inode)
                 else:
@@ -133,13 +136,14 @@ class FlushRequests:
         failed: WormError | None = None
         is_loss = False
         for state in list(self._inodes.states.values()):
-            if state.has_dirty:
-                try:
+            try:
+                await self._pages.wait_for_leftovers(state)
+                if state.has_dirty:
                     async with locked_for_writing(state):
                         await self._leases.flush(state)
-                except WormError as error:  # the others are written nevertheless
-                    if failed is None:
-                        failed, is_loss = error, error is state.lost
+            except WormError as error:  # the others are written nevertheless
+                if failed is None:
+                    failed, is_loss = error, error is state.lost
         if failed is not None:
             if is_loss:
                 take_losses()

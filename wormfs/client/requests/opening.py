@@ -183,6 +183,8 @@ class OpenRequests:
                 except WormError as error:
                     await self._writer.stored(state)
                     if state.leases.open_count == 1:
+                        if state.failure is None:  # no close has failed, as with the pages of a mapping
+                            self._losses.add_dropped(state.inode)
                         self._writer.discard(state, error)
                         state.leases.read_ended()  # so that the kernel's pages of dropped bytes are not kept
         self._inodes.closed(state)

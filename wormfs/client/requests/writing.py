@@ -1,19 +1,22 @@
 """Writing to open files: bytes are taken into memory under the write lease, and committed later."""
 
 import os
+from typing import NoReturn
 
+from wormfs.client.content.append_rest import rest_may_follow
 from wormfs.client.content.entries import Handle, KernelCache, check_heard, locked_for_writing
 from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.pieces import Buffer
 from wormfs.client.leases.file_locks import FileLocks
+from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.leases.reservations import Reservations
 from wormfs.client.leases.write_back import WriteBack
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
-from wormfs.core.errors import BadHandleError, DataLossError, RetainedError, TooLargeError
+from wormfs.core.errors import BadHandleError, DataLossError, RetainedError, TooLargeError, WormError
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES
 from wormfs.core.model.inode_flags import check_not_sealed, check_writable
 
@@ -66,6 +69,7 @@ class WriteRequests:
         writer: FileWriter,
         write_back: WriteBack,
         locks: FileLocks,
+        losses: LostChanges,
         credits: Reservations,
         kernel: KernelCache,
         options: ClientOptions,
@@ -76,6 +80,7 @@ class WriteRequests:
         self._writer = writer
         self._write_back = write_back
         self._locks = locks
+        self._losses = losses
         self._reservations = credits
         self._kernel = kernel
         self._check_bytes = options.dirty_bytes // DIRTY_CHECKS
@@ -86,6 +91,16 @@ class WriteRequests:
 
         `flags`: the open(2) flags that count for this write; None: those of the handle.
         """
+        try:
+            return await self._write(handle, offset_bytes, data, flags)
+        except WormError as error:
+            if flags == 0:  # the kernel does not write these pages again, and no program waits for the reply
+                self._losses.add_dropped(handle.inode)
+            elif error is handle.state.lost and not handle.flags & os.O_APPEND:  # see `_refuse_rest`
+                self._losses.forget_dropped(handle.inode)
+            raise
+
+    async def _write(self, handle: Handle, offset_bytes: int, data: Buffer, flags: int | None) -> int:
         check_open_for_writing(handle)
         if offset_bytes + len(data) > FILE_SIZE_MAX_BYTES:
             raise TooLargeError(f"inode {handle.inode}: a write past the largest file size")
@@ -142,6 +157,8 @@ class WriteRequests:
     async def _append(self, handle: Handle, kernel_offset_bytes: int, data: Buffer, synced: bool) -> None:
         """Append bytes at the file's end. The kernel may expect the end at another offset."""
         state = handle.state
+        due_bytes = state.gate.append_rest.unleased_offset_bytes
+        has_rest = rest_may_follow(kernel_offset_bytes, len(data))
         async with locked_for_writing(state, handle, kernel_offset_bytes):
             try:
                 end_bytes = await self.ready_to_take(state, -1, data)
@@ -149,16 +166,32 @@ class WriteRequests:
                 self._locks.check(handle)
                 _check_writable(handle, end_bytes)
                 _note_pages(state, written_back=False)
+                if due_bytes not in (0, end_bytes):
+                    self._refuse_rest(state)
+                if has_rest:
+                    state.keep_rest(end_bytes + len(data))
                 await self._take(state, end_bytes, data, synced, appends=True)
+                if not has_rest:
+                    state.keep_rest(0)
                 if end_bytes != kernel_offset_bytes:
                     # The kernel's pages have the bytes at the wrong offset: drop these pages before the
                     # reply. A later invalidation would drop newer attributes, too, and a read would end at
                     # the old size.
                     await self._kernel.invalidate_written(state.inode)
             except BaseException:
-                state.gate.append_rest.end(handle)
+                state.gate.append_rest.end()
+                state.keep_rest(0)
                 raise
             state.gate.append_rest.taken(handle, kernel_offset_bytes, len(data))
+
+    def _refuse_rest(self, state: InodeState) -> NoReturn:
+        """Fail the rest of an append. write(2) only returns a short count, so close reports it, too."""
+        error = DataLossError(
+            f"inode {state.inode}: an append is incomplete: the mount's process ended in the middle of it, "
+            "and another mount changed the file before the takeover"
+        )
+        self._leases.note_lost(state, error)
+        raise error
 
     async def ready_to_take(self, state: InodeState, offset_bytes: int, data: Buffer) -> int:
         """Get the write lease, and the map for the range. Returns the offset; -1 stands for the file's end.

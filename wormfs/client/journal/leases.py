@@ -1,0 +1,46 @@
+"""The write lease of a file in the journal.
+
+The next process needs it to claim the lease. If the lease has expired, it needs the version of the file under
+the dirty data and the kernel's pages, to see whether another mount has changed the file since.
+"""
+
+import struct
+from typing import NamedTuple
+
+from wormfs.client.journal.records import Journal, Kind, Record
+
+_DATA = struct.Struct("=?Q")
+
+
+class LeftLease(NamedTuple):
+    """What an earlier process has kept, with the meanings of KeptLease."""
+
+    base_change: int
+    is_held: bool
+    rest_offset_bytes: int
+
+    @classmethod
+    def of(cls, record: Record) -> "LeftLease":
+        """Read a record LEASE."""
+        return cls(record.value, *_DATA.unpack_from(record.data))
+
+
+class KeptLease:
+    """The record of one file that is open for writing."""
+
+    __slots__ = ("_inode", "_journal", "_slot", "rest_offset_bytes")
+
+    def __init__(self, journal: Journal, inode: int) -> None:
+        self._journal, self._inode, self._slot = journal, inode, 0
+        self.rest_offset_bytes = 0
+        """Where the rest of an append belongs (content/append_rest.py); 0 if none is expected."""
+
+    def replace(self, base_change: int, *, is_held: bool) -> None:
+        """`base_change`: the file's `change` over which this mount may commit; 0: it must not commit."""
+        data = _DATA.pack(is_held, self.rest_offset_bytes)
+        old, self._slot = self._slot, self._journal.keep(Kind.LEASE, self._inode, base_change, 0, data)
+        self._journal.drop(old)
+
+    def drop(self) -> None:
+        """The file is closed."""
+        self._journal.drop(self._slot)
