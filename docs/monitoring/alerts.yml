@@ -92,6 +92,14 @@ groups:
           summary: "The last scrub of {{ $labels.job }} found {{ $value }} problems"
           description: "The master's log names the disks. Replace a disk that keeps failing."
 
+      - alert: WormFSDiskSlow
+        expr: max by (job, name, disk) (wormfs_cluster_disk_slow) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Disk {{ $labels.disk }} of {{ $labels.name }} is slow or hangs"
+          description: "It gets no new chunks until it recovers. Check it, or drain it."
+
       - alert: WormFSDiskSuspect
         expr: max by (job, name, disk) (wormfs_cluster_disk_grade) == 1
         for: 1m

@@ -114,3 +114,13 @@ tests:
         eval_time: 1m
         exp_samples: [{labels: '{alertname="WormFSCatalogOld"}', value: 1}]
       - {expr: ALERTS, eval_time: 2m, exp_samples: []}
+
+  - name: a slow disk is an alert until it has recovered
+    interval: 15s
+    input_series:
+      - {series: 'wormfs_cluster_disk_slow{job="wormfs", instance="a", name="b", disk="1"}', values: 1x5 0x5}
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 1m
+        exp_samples: [{labels: '{alertname="WormFSDiskSlow"}', value: 1}]
+      - {expr: ALERTS, eval_time: 2m, exp_samples: []}

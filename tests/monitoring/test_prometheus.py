@@ -175,13 +175,17 @@ EXPORTS = ("ExportDown",)
 """alerts_test.yml has the rule, and exports/test_command.py the fault."""
 BUGS = ("WorkerFailing",)
 """alerts_test.yml has the rule, and unit/node/test_failing_workers.py the fault."""
+OF_THE_STORM = ("DiskSlow",)
+"""alerts_test.yml has the rule, and storm/sick/data_faults.py the fault."""
 TOO_SLOW = ("CatalogOld",)
 """Its fault takes ten minutes. alerts_test.yml has the rule, and unit/rescue/test_catalog.py the fault."""
 
 
 def test_each_rule_has_a_fault_here() -> None:
     rules = yaml.safe_load((DOCS / "alerts.yml").read_text())["groups"][0]["rules"]
-    tested = " ".join(LOSSES + NEGLECT + CRASHES + DEBTS + OF_RELEASES + EXPORTS + BUGS + TOO_SLOW).split()
+    tested = " ".join(
+        LOSSES + NEGLECT + CRASHES + DEBTS + OF_RELEASES + EXPORTS + BUGS + OF_THE_STORM + TOO_SLOW
+    ).split()
     assert {rule["alert"].removeprefix("WormFS") for rule in rules} == set(tested)
 
 

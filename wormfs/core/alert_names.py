@@ -14,6 +14,7 @@ AlertName = Literal[
     "DiskFailing",
     "DiskFull",
     "DiskOffline",
+    "DiskSlow",
     "DiskSuspect",
     "EtcdMemberDown",
     "EtcdSpaceLow",

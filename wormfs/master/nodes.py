@@ -7,7 +7,7 @@ and its disks with it.
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 import trio
@@ -20,6 +20,7 @@ from wormfs.core.placement.domains import FailureDomains
 from wormfs.core.placement.doubts import Doubts, with_their_owners
 from wormfs.core.placement.free_space import available_bytes, space_of
 from wormfs.core.placement.new_stripes import DiskView, writable
+from wormfs.core.placement.slow_disks import BUSY_LOAD, is_slow
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
 from wormfs.master.registration_rules import check_registration
@@ -54,11 +55,15 @@ class _DiskLife:
     free_bytes: int
     problem: str
     file_system: str
+    slowness: float
+    is_slow: bool
 
 
 def _disk_life(disk: cluster_pb2.DiskInfo) -> _DiskLife:
     online = disk.state == cluster_pb2.DISK_STATE_ONLINE
-    return _DiskLife(online, disk.total_bytes, disk.free_bytes, disk.problem, disk.file_system)
+    return _DiskLife(
+        online, disk.total_bytes, disk.free_bytes, disk.problem, disk.file_system, disk.slowness, disk.slow
+    )
 
 
 def _hold_safely(disks: Iterable[DiskView], policy: Policy) -> bool:
@@ -263,7 +268,7 @@ class Nodes:
     def _hear(
         self,
         node: int,
-        disks: Iterable[cluster_pb2.DiskInfo],
+        disks: Collection[cluster_pb2.DiskInfo],
         version: str,
         features: Iterable[str],
         load: float,
@@ -288,8 +293,18 @@ class Nodes:
                     state = "online" if online else "offline"
                     where = f"disk {disk.number} of {self._called(node)}"
                     log.warning("%s is %s: %s", where, state, disk.problem)
-            self._disks[disk.number] = _disk_life(disk)
+            now = self._disks[disk.number] = _disk_life(disk)
+            was_slow = before is not None and before.is_slow
+            if len(disks) == 1 and (was_slow or load <= BUSY_LOAD):  # its node has none to compare it with
+                now.is_slow = self._is_slow(now, was_slow=was_slow)
+            changed |= now.is_slow != was_slow
         return changed
+
+    def _is_slow(self, disk: _DiskLife, *, was_slow: bool) -> bool:
+        others = [
+            life for life in self._disks.values() if life.online and life.file_system != disk.file_system
+        ]
+        return is_slow(disk.slowness, [life.slowness for life in others], was_slow=was_slow)
 
     def sweep(self) -> None:
         """Suspect silent nodes, and mark them offline when the silence lasts; called a few times a second."""
@@ -415,6 +430,7 @@ class Nodes:
                 disk.free_bytes = disk_life.free_bytes
                 disk.problem = disk_life.problem
                 disk.file_system = disk_life.file_system
+                disk.slow = online and disk_life.is_slow
             if not online and self.is_up(disk.node):
                 why = self._missing.get(disk.node, {}).get(disk.path)
                 disk.problem = why or disk.problem or "its node no longer serves it"
@@ -460,7 +476,7 @@ class Nodes:
                 self.node_of(number),
                 life.free_bytes,
                 online=self.is_online(number),
-                suspect=number in doubtful,
+                suspect=number in doubtful or life.is_slow,
                 file_system=life.file_system,
             )
             for number, life in self._disks.items()

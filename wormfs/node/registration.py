@@ -85,6 +85,8 @@ def disk_info(disk: Disk, node: int) -> pb.DiskInfo:
         total_bytes=status.total_bytes,
         free_bytes=status.free_bytes,
         problem=status.problem,
+        slow=disk.is_slow,
+        slowness=disk.slowness,
         file_system=f"{kernel_id()}:{status.device}" if kernel_id() else "",
     )
 

@@ -39,7 +39,7 @@ from wormfs.rpc.frames import (
 )
 from wormfs.rpc.link import DataSink, Frame, FrameLink, LinkSocket, OutgoingFrame
 from wormfs.rpc.methods import PUSHED, PUSHED_WITH_REPLY, Method, Reply, Request
-from wormfs.rpc.patience import Patience
+from wormfs.rpc.patience import Patience, Traffic
 from wormfs.rpc.relayed import RelayedAddress, RelayedSocket, dial_relayed, parse_relayed
 from wormfs.rpc.sockets import (
     TcpAddress,
@@ -250,6 +250,11 @@ class StreamConnection:
         link.send(pack_frame(KIND_NOTICE, method.number, 0, 0, request, 0), now=True)
 
     @property
+    def traffic(self) -> Traffic:
+        """The bytes that have crossed it."""
+        return traffic_of(self.sock)
+
+    @property
     def has_unsent(self) -> bool:
         """Whether frames wait in this process, because the socket is full."""
         return self._link.queued_bytes > 0
@@ -441,7 +446,7 @@ class StreamConnection:
             due = [(number, call) for number, call in self._pending.items() if call.deadline <= now]
             for request_id, call in due:
                 patience = call.patience
-                if patience is not None and patience.goes_on(now, traffic_of(self.sock)):
+                if patience is not None and patience.goes_on(now, self.traffic):
                     call.deadline = patience.look_s
                     continue
                 self._abandon(request_id)

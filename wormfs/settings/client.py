@@ -35,7 +35,7 @@ class ClientOptions:
     """A stripe is written to other disks when the connection of a chunk has stood still for this long."""
     straggler_s: float = setting(duration(0.1, 600), default=2.0)
     """Once k+1 chunks of a stripe are durable, the others have this long, or as long as those took. Then
-    other disks are used."""
+    other disks are used. So they are when one server, or up to half of the disks, stand still for so long."""
     hedge_s: float = setting(duration(0.001, 600), default=0.3)
     """A read that has waited for a chunk for this long fetches parity, too."""
     early_answers: bool = setting(BOOLEAN, default=True, keys=("speculative_replies", "early_answers"))

@@ -30,7 +30,7 @@ from wormfs.metadata.log.sync_threads import SyncThreads
 from wormfs.rpc import stream_server
 from wormfs.sim.processes import current_process
 from wormfs.sim.seams import replaced
-from wormfs.store import chunk_reader, chunk_store
+from wormfs.store import chunk_reader, chunk_store, io_meter, speed_watch
 from wormfs.store.disk_threads import DiskThreads
 from wormfs.system import clocks
 
@@ -106,6 +106,8 @@ def deterministic(seed: int) -> Iterator[None]:
             (DiskThreads, "run", staticmethod(in_no_thread)),
             (chunk_store, "perf_counter", trio.current_time),
             (chunk_store, "PATIENCE_S", 0.0),
+            (io_meter, "perf_counter", trio.current_time),
+            (speed_watch, "SAMPLE_S", 3600.0),  # simulated disks take no time
             (chunk_reader, "perf_counter", trio.current_time),
             *((keeper, name, value) for name, value in MAINTENANCE_INTERVALS_S.items()),
         ):

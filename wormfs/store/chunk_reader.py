@@ -34,6 +34,7 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
+from wormfs.core.placement.slow_disks import expected_s
 from wormfs.core.types import ChunkKey
 from wormfs.store import layout
 from wormfs.store.buffer_pool import BufferPool, ChunkBuffer, round_up
@@ -310,7 +311,8 @@ def _read_fully(
     got = 0
     while got < wanted:
         try:
-            count = os.preadv(descriptor, [target[got:]], position + got)
+            with disk.reads.timing(expected_s(1, wanted - got)):
+                count = os.preadv(descriptor, [target[got:]], position + got)
         except OSError as error:
             if error.errno != errno.EINVAL or not direct:
                 raise

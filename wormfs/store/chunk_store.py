@@ -38,6 +38,7 @@ from wormfs.store.chunk_reader import PATIENCE_S, ChunkData, OpenChunk
 from wormfs.store.chunk_writer import ChunkWriter, Put
 from wormfs.store.disk import Disk, DiskStatus
 from wormfs.store.disk_threads import DiskThreads
+from wormfs.store.speed_watch import SpeedWatch
 from wormfs.store.write_burst import WriteBurst
 from wormfs.system.worker import NodeWorker
 
@@ -58,7 +59,7 @@ class StoreOptions:
 
     health_interval_s: float = 2.0
     probe_every: int = 15  # health checks between two test writes
-    disk_timeout_s: float = 30.0  # a disk that does not answer for so long is taken offline
+    disk_timeout_s: float = 30.0  # a disk that does not answer for so long is offline until it does
     cached_chunks: int = 1024  # up to two descriptors each; fewer where the process may open few
     readers_per_disk: int = 4  # threads; a hanging disk can hold no more
 
@@ -78,6 +79,7 @@ class _Lane:
         self.waiting: deque[_QueuedPut] = deque()
         self.lock = threading.Lock()  # held to take from `waiting`
         self.round: list[_QueuedPut] | None = None  # the puts of the only round that may take more
+        self.writing: Sequence[_QueuedPut] = ()  # those that the thread has, even if they were given up
         self.wake = trio.Event()
         self.committers = DiskThreads(1)  # rounds of one disk never overlap
         # A read may be cancelled: its thread holds the descriptors' owner, and its buffer is then freed by
@@ -100,7 +102,19 @@ class _Lane:
             self._patient.failed()
         return found
 
-    def take_puts(self, taken: list[_QueuedPut]) -> Iterator[Put]:
+    def write_round(self, taken: list[_QueuedPut]) -> None:
+        self.writing = taken
+        try:
+            self.writer.write_round(self._take_puts(taken))
+        finally:
+            self.writing = ()
+
+    def unfinished(self) -> set[ChunkKey]:
+        """Chunks that may still appear on the disk."""
+        with self.lock:
+            return {each.put.header.key for each in (*self.waiting, *self.writing)}
+
+    def _take_puts(self, taken: list[_QueuedPut]) -> Iterator[Put]:
         """For the round's thread: move puts into the round, also those that arrive while it writes."""
         size_bytes = 0
         while len(taken) < _ROUND_CHUNKS_MAX and size_bytes < _ROUND_MAX_BYTES:
@@ -165,7 +179,8 @@ class ChunkStore:
                 self._nursery = nursery
                 for lane in self._lanes.values():
                     nursery.start_soon(self._commit_rounds, lane)
-                nursery.start_soon(self._watch_disks)
+                nursery.start_soon(self._watch_disks, nursery)
+                nursery.start_soon(SpeedWatch(lambda: [lane.disk for lane in self._lanes.values()]).run)
                 task_status.started()
         finally:
             self._nursery = None
@@ -282,17 +297,19 @@ class ChunkStore:
     async def delete(self, disk: int, chunks: Sequence[ChunkKey]) -> list[ChunkKey]:
         """Delete chunks durably; return those that failed (all of them when the disk is offline).
 
-        Absent chunks count as deleted. Raises NotFoundError when there is no such disk.
+        Absent chunks count as deleted, but not while they are being written: a put that was cancelled would
+        leave its chunk behind. Raises NotFoundError when there is no such disk.
         """
         lane = self._lane(disk)
         for key in chunks:
             self.forget(disk, key)
         lane.deletes += 1
+        unfinished = lane.unfinished()
         try:
-            return await trio.to_thread.run_sync(
+            return [key for key in chunks if key in unfinished] + await trio.to_thread.run_sync(
                 chunk_writer.delete_chunks,
                 lane.disk,
-                chunks,
+                [key for key in chunks if key not in unfinished],
                 limiter=lane.others,
                 abandon_on_cancel=True,
             )
@@ -375,11 +392,13 @@ class ChunkStore:
         lane.round = taken
         # A round that has begun is finished even when the node stops, but with a time limit.
         with trio.move_on_after(self._options.disk_timeout_s, shield=True) as patience:
-            await lane.committers.run(lane.writer.write_round, lane.take_puts(taken))
+            await lane.committers.run(lane.write_round, taken)
         if patience.cancelled_caught:
             with lane.lock:  # from now on the thread takes no put, even if the disk comes back
                 lane.round = None
-                lane.disk.fail(f"no answer to a write within {self._options.disk_timeout_s:g} s")
+                lane.disk.fail(
+                    f"no answer to a write within {self._options.disk_timeout_s:g} s", may_return=True
+                )
             for each in taken:
                 each.put.buffer.disown()
                 each.put.error = DiskError(f"{lane.disk.path}: offline: {lane.disk.problem}")
@@ -387,10 +406,12 @@ class ChunkStore:
         for each in taken:
             each.done.set()
 
-    async def _watch_disks(self) -> None:
-        async def check() -> None:
+    async def _watch_disks(self, nursery: trio.Nursery) -> None:
+        def check() -> None:
             rare = (worker.round_count + 1) % self._options.probe_every == 0
-            await self.check_disks(probe=rare)
+            for lane in self._lanes.values():
+                if lane.checks.available_tokens:  # a disk that hangs must not delay the checks of the others
+                    nursery.start_soon(self._check_disk, lane, rare)
             if rare:
                 self.pool.trim()
 
@@ -403,6 +424,6 @@ class ChunkStore:
                 lambda: lane.disk.check(probe=probe), limiter=lane.checks, abandon_on_cancel=True
             )
         if patience.cancelled_caught:
-            lane.disk.fail(f"no answer within {self._options.disk_timeout_s:g} s")
+            lane.disk.fail(f"no answer within {self._options.disk_timeout_s:g} s", may_return=True)
         if not lane.disk.online:
             self._forget_disk(lane.disk.number)

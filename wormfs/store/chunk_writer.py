@@ -32,6 +32,7 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.model.patches import is_pack
+from wormfs.core.placement.slow_disks import expected_s
 from wormfs.core.types import ChunkKey
 from wormfs.store import layout
 from wormfs.store.buffer_pool import PAGE_BYTES, ChunkBuffer, round_up
@@ -71,7 +72,7 @@ class ChunkWriter:
         puts = []
         for put in arriving:
             puts.append(put)
-            self._attempt(put, self._write, "writing a chunk")
+            self._attempt(put, self._write, "writing a chunk", put.buffer.length_bytes)
         for put in puts:
             if put.error is None:
                 self._attempt(put, self._sync, "syncing a chunk")
@@ -92,10 +93,11 @@ class ChunkWriter:
             # If the disk has failed, all puts of the round fail, even those that had worked.
             put.error = put.error or error
 
-    def _attempt(self, put: Put, step: Callable[[Put], None], doing: str) -> None:
+    def _attempt(self, put: Put, step: Callable[[Put], None], doing: str, length_bytes: int = 0) -> None:
         try:
             self.disk.require_online()
-            step(put)
+            with self.disk.writes.timing(expected_s(1, length_bytes)):
+                step(put)
         except OSError as error:
             put.error = self.disk.failure(error, doing)
         except WormError as error:
@@ -174,7 +176,8 @@ class ChunkWriter:
     def _sync_folders(self) -> None:
         for folder in list(self.unsynced):
             try:
-                fsync_folder(folder)
+                with self.disk.writes.timing(expected_s(1)):
+                    fsync_folder(folder)
             except FileNotFoundError:
                 if not self.disk.is_there():
                     raise

@@ -5,6 +5,7 @@ import fcntl
 import json
 import logging
 import os
+import tempfile
 import uuid as uuids
 from collections import deque
 from contextlib import suppress
@@ -16,7 +17,9 @@ from typing import Any, Final, TypedDict
 from wormfs.core.errors import DiskError, NoSpaceError, UnavailableError, WormError, WrongClusterError
 from wormfs.core.limits import CHUNK_SIZE_DEFAULT_BYTES
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES
+from wormfs.core.placement.slow_disks import expected_s
 from wormfs.store import layout
+from wormfs.store.io_meter import IoMeter
 from wormfs.system.durable import new_name, sync_file_system, write_file
 
 logger = logging.getLogger(__name__)
@@ -29,6 +32,8 @@ _CHUNK_INODES: Final = 3  # the chunk, and at most two folders
 _METADATA_MARGIN_BYTES: Final = FREE_RESERVE_BYTES * 3 // 4
 """So much of the metadata's need is covered by the space that placement keeps free on every disk."""
 _PROBE_NAME: Final = "probe"
+_TEST_SYNCS: Final = 2
+_TEST_BYTES: Final = 1 << 20  # for each sync
 _GONE: Final = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ESTALE})
 _FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 _BROKEN: Final = frozenset({errno.EIO, errno.EUCLEAN, errno.EBADMSG, errno.ENODATA, errno.EROFS})
@@ -64,8 +69,8 @@ class Disk:
     """One storage directory, locked for this process. Made by open().
 
     `online` is False after a failure. Then `problem` has the reason, and nothing reads or writes there. A
-    folder that vanished (unmounted, moved) may return. After an I/O error the disk stays offline until the
-    node starts again.
+    folder that vanished (unmounted, moved) may return, and so may a disk that did not answer. After an I/O
+    error the disk stays offline until the node starts again.
     """
 
     def __init__(self, path: Path, identity: DiskIdentity, lock: int, reserve_bytes: int | None) -> None:
@@ -78,7 +83,11 @@ class Disk:
         self.direct = False  # O_DIRECT works here
         self.io_errors = 0  # each took the disk offline
         self.probes_s: deque[float] = deque(maxlen=8)  # how long test writes took; the node takes them out
-        self._device = 0
+        self.reads, self.writes = IoMeter(), IoMeter()
+        self.slowness = 0.0  # speed_watch.py sets this and the next
+        self.is_slow = False
+        self.holds_up_metadata = False  # a call for the metadata hangs here; the node sets it
+        self.device = 0
         self.total_bytes = 0
         self.free_bytes = 0
         self.total_inodes = 0  # 0: the file system has no limit
@@ -178,7 +187,7 @@ class Disk:
             self.total_bytes,
             self.usable_bytes if self.online else 0,
             self.problem,
-            self._device,
+            self.device,
         )
 
     @property
@@ -250,7 +259,9 @@ class Disk:
             return NoSpaceError(text)
         if code in _OUR_LIMITS:
             return UnavailableError(text)
-        self.io_errors += self.online and code in _BROKEN
+        if code in _BROKEN and (self.online or self.may_return):  # a call that hung may fail in the end
+            self.io_errors += 1
+            self.may_return = False
         self.fail(f"{doing}: {error.strerror or error}", may_return=code in _GONE)
         return DiskError(text)
 
@@ -279,13 +290,26 @@ class Disk:
             self._measure_space()
             if probe:
                 began_s = perf_counter()
-                self._probe()
+                with self.writes.timing(expected_s(2)):
+                    self._probe()
                 self.probes_s.append(perf_counter() - began_s)
         except OSError as error:
             if error.errno not in _FULL:
                 self.failure(error, "health check")
         except WormError as error:
             self.fail(error.message, may_return=True)
+
+    def test_speed(self) -> None:
+        """Write and sync about as a chunk does, so that `writes` has figures. Errors are left to `check`."""
+        data = os.urandom(_TEST_BYTES if self.usable_bytes > FREE_RESERVE_BYTES else 1)
+        with (
+            suppress(OSError),
+            self.writes.timing(_TEST_SYNCS * expected_s(1, len(data))),
+            tempfile.TemporaryFile(dir=self.temporary_path, buffering=0) as file,
+        ):
+            for _ in range(_TEST_SYNCS):
+                file.write(data)
+                os.fsync(file.fileno())
 
     def _check_identity(self) -> None:
         seen = os.stat(self.path / layout.IDENTITY_NAME)
@@ -307,7 +331,8 @@ class Disk:
         with suppress(FileNotFoundError):  # older programs let every user read it: names and small files
             os.chmod(self.path / "metadata", 0o700)
         for name in os.listdir(self.temporary_path):
-            os.unlink(f"{self.temporary_path}/{name}")
+            with suppress(FileNotFoundError):  # a write that hung may be ending just now
+                os.unlink(f"{self.temporary_path}/{name}")
         try:
             self._probe()  # a disk that cannot be written is not opened, unless it is only full
         except OSError as error:
@@ -331,7 +356,7 @@ class Disk:
 
     def _measure_space(self) -> None:
         seen = os.statvfs(self.path)
-        self._device = os.stat(self.path).st_dev
+        self.device = os.stat(self.path).st_dev
         self.total_bytes = seen.f_blocks * seen.f_frsize
         self.free_bytes = seen.f_bavail * seen.f_frsize
         self.total_inodes, self.free_inodes = seen.f_files, seen.f_favail

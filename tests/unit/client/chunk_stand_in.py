@@ -95,9 +95,9 @@ class Stripes:
             await self.puts_wait_for.wait()
         self.puts += 1
         if self.refusing:
-            return _Failures(waiting=set(), disks=list(stripe.disks), messages=["refused"])
+            return _Failures(disks=list(stripe.disks), messages=["refused"])
         self.kept[stripe.stripe_id] = bytes(buffer[: coded_length_bytes(payload_bytes(stripe), stripe.seal)])
-        return _Failures(waiting=set())
+        return _Failures()
 
     async def _read_range(
         self, inode: int, stripe: types_pb2.Stripe, chunk: int, start_bytes: int, end_bytes: int

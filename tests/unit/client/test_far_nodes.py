@@ -16,6 +16,7 @@ from wormfs.client.options import ClientOptions
 from wormfs.core.errors import UnavailableError
 from wormfs.node.registration import HEARTBEAT_S, NodeRegistration
 from wormfs.rpc import methods as m
+from wormfs.rpc.patience import Traffic
 from wormfs.rpc.stream_client import CallReply
 from wormfs.rpc.v1 import cluster_pb2, metadata_pb2, types_pb2
 
@@ -56,6 +57,7 @@ class Connection:
         self.closed = trio.Event()
         self.close = self.closed.set
         self.busy = 0
+        self.traffic = Traffic()
 
     async def call(self, method: m.Method[Any, Any], _: object, **__: object) -> CallReply[Any]:
         if method is m.CLUSTER_HEARTBEAT:

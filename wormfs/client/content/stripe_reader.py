@@ -129,6 +129,8 @@ class StripeReader:
                 raise kind(self._explain(stripe, gather))
             if missing:
                 self._rebuild(stripe, gather, missing, wanted)
+                for j in fetch.slow.difference(gather.have):
+                    self._peers.probe_node_of(stripe.disks[j])
         finally:
             gather.have.clear()
             for buffer in scratch:
@@ -217,7 +219,7 @@ class _Fetcher:
         self.gather = gather
         self._nursery = nursery
         self._running: set[int] = set()
-        self._slow: set[int] = set()
+        self.slow: set[int] = set()
 
     @property
     def in_flight(self) -> int:
@@ -227,11 +229,11 @@ class _Fetcher:
     @property
     def fresh_in_flight(self) -> int:
         """Fetches not ended and not known to be slow."""
-        return len(self._running - self._slow)
+        return len(self._running - self.slow)
 
     def mark_slow(self) -> None:
         """Do not rely on any fetch that is under way now."""
-        self._slow |= self._running
+        self.slow |= self._running
 
     def start(self, chunk: int, out: memoryview) -> None:
         """Begin fetching a chunk's range into `out`."""

@@ -9,6 +9,7 @@ import logging
 from collections import defaultdict
 from contextlib import nullcontext
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TypeAlias
 
 import trio
@@ -17,6 +18,7 @@ from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.chunk_calls import payload_bytes, put_chunk
 from wormfs.client.content.compressed_stripes import compress_stripe
 from wormfs.client.content.convoy import Convoy
+from wormfs.client.content.stragglers import Stragglers
 from wormfs.client.content.window import Window
 from wormfs.client.master.pack_files import PackKind
 from wormfs.client.master.peers import PeerTable
@@ -65,10 +67,6 @@ class _Ahead:
 
 @dataclass(slots=True)
 class _Failures:
-    waiting: set[int]  # chunks whose put has not ended
-    scope: trio.CancelScope | None = None
-    began_s: float = 0.0
-    grace_s: float = 0.0  # for the last chunks
     disks: list[int] = field(default_factory=list)
     messages: list[str] = field(default_factory=list)
     no_space: bool = False
@@ -88,6 +86,8 @@ class StripeWriter:
         self.window = Window(options.stores_in_flight, options.dirty_bytes, options.straggler_s / 4)
         self._convoy = Convoy(self.window)
         self._doubts = Doubts()
+        self._stored_s: dict[int, float] = {}  # when each disk last stored a chunk
+        self._needed: set[int] = set()  # suspect disks that the master has chosen all the same
         self._abandoned: list[int] = []
         self._allocating: defaultdict[_Purpose, trio.Lock] = defaultdict(trio.Lock)
 
@@ -195,13 +195,9 @@ class StripeWriter:
     def _avoid(self, purpose: _Purpose, failures: _Failures, suspects: set[int]) -> None:
         """Learn from a failure. Disks that refuse are sound: placements from long ago cannot be used."""
         for disk in failures.hosted:
-            self._doubts.note(disk, self._owner_of(disk), trio.current_time())
+            self._doubts.note(disk, self._peers.owner_of_disk(disk), trio.current_time())
         suspects.update(failures.hosted if failures.refused else failures.disks)
-        if failures.refused or failures.hosted:
-            self._give_back(purpose)
-
-    def _owner_of(self, disk: int) -> str:
-        return self._peers.peer_of_disk(disk).owner if self._peers.knows_disk(disk) else ""
+        self._give_back(purpose)  # so the next try asks the master, which then deletes the abandoned chunks
 
     async def _put_compressed(
         self,
@@ -276,7 +272,9 @@ class StripeWriter:
         request = metadata_pb2.AllocateStripesRequest(
             inode=inode,
             count=1 if suspects else ahead.batch,
-            suspect_disks=sorted(suspects | self._doubts.disks(trio.current_time())),
+            suspect_disks=sorted(
+                suspects | self._peers.late_disks() | self._doubts.disks(trio.current_time())
+            ),
             abandoned=abandoned,
         )
         request.caller.SetInParent()
@@ -293,6 +291,7 @@ class StripeWriter:
         ahead.epoch = self._session.allocation_epoch
         ahead.batch = min(ahead.batch * 2, ALLOCATE_AHEAD_MAX)
         stripes = list(reply.message.stripes)
+        self._needed = set(request.suspect_disks).intersection(stripes[0].disks)
         ahead.compress = reply.message.compress
         if isinstance(purpose, PackKind):
             ahead.compress = purpose.compress
@@ -320,25 +319,27 @@ class StripeWriter:
         else:
             chunks += [parity[j * length : (j + 1) * length] for j in range(stripe.m)]
             codec.encode(chunks[: stripe.k], chunks[stripe.k :])
-        failures = _Failures(waiting=set(range(len(chunks))))
+        failures = _Failures()
         checksums = [block_checksums(chunk) for chunk in chunks]  # while the processor has them cached
         is_full = stripe.length_bytes == stripe_size_bytes
         async with (
             self._convoy.joined(stripe_size_bytes) if is_full else nullcontext(),
             trio.open_nursery() as nursery,
         ):
-            failures.scope, failures.began_s = nursery.cancel_scope, trio.current_time()
+            stragglers = Stragglers(
+                stripe, self._peers, self._options.straggler_s, self._stored_s, self._needed
+            )
+            put = partial(self._put, inode, stripe, stripe_size_bytes, failures, stragglers)
             for index, chunk in enumerate(chunks):
-                nursery.start_soon(
-                    self._put, inode, stripe, stripe_size_bytes, index, chunk, checksums[index], failures
-                )
-        for index in failures.waiting:
-            disk = stripe.disks[index]
-            self._peers.peer_of_disk(disk).mark_suspect()
+                nursery.start_soon(put, index, chunk, checksums[index])
+            await stragglers.wait()
+            nursery.cancel_scope.cancel()
+        for disk in stragglers.waiting:
+            self._peers.note_late(disk)
             failures.disks.append(disk)
-            if self._owner_of(disk):
+            if self._peers.owner_of_disk(disk):
                 failures.hosted.append(disk)
-            failures.messages.append(f"disk {disk}: {failures.grace_s:.2g} s behind the other disks")
+            failures.messages.append(f"disk {disk}: {stragglers.grace_s:.2g} s behind the other disks")
         chunks.clear()
         parity.release()
         view.release()
@@ -350,10 +351,11 @@ class StripeWriter:
         inode: int,
         stripe: types_pb2.Stripe,
         stripe_size_bytes: int,
+        failures: _Failures,
+        stragglers: Stragglers,
         index: int,
         chunk: memoryview,
         checksums: bytes,
-        failures: _Failures,
     ) -> None:
         disk = stripe.disks[index]
         try:
@@ -370,27 +372,17 @@ class StripeWriter:
                 longest_s=_FIRST_TRY_SHARE * self._options.deadline_s,
             )
         except WormError as error:
-            failures.waiting.discard(index)
+            stragglers.note_ended(disk, is_durable=False)
+            if isinstance(error, UnavailableError) and stragglers.waited_s > self._options.hedge_s:
+                self._peers.note_late(disk)
             failures.disks.append(disk)
             failures.messages.append(f"disk {disk}: {error.message}")
             failures.no_space = failures.no_space or isinstance(error, NoSpaceError)
             is_excused = isinstance(error, CapabilityError) and self._doubts.excuses(trio.current_time())
-            if stripe.seal and self._owner_of(disk) and not is_excused:
+            if stripe.seal and self._peers.owner_of_disk(disk) and not is_excused:
                 failures.hosted.append(disk)
             elif isinstance(error, RefusedError):
                 failures.refused = True
         else:
-            failures.waiting.discard(index)
-            durable = stripe.k + stripe.m - len(failures.waiting) - len(failures.disks)
-            is_enough = durable == stripe.k + 1 or (
-                durable == stripe.k and bool(stripe.seal) and self._waits_for_one_host(stripe, failures)
-            )
-            if is_enough and failures.scope is not None:
-                now_s = trio.current_time()  # on a slow network, all disks are slow and uneven
-                failures.grace_s = max(self._options.straggler_s, now_s - failures.began_s)
-                failures.scope.deadline = now_s + failures.grace_s
-
-    def _waits_for_one_host(self, stripe: types_pb2.Stripe, failures: _Failures) -> bool:
-        """Whether all missing chunks are those of one owner, who then counts as one slow disk."""
-        owners = {self._owner_of(stripe.disks[index]) for index in failures.waiting}
-        return len(owners) == 1 and "" not in owners
+            self._stored_s[disk] = trio.current_time()
+            stragglers.note_ended(disk, is_durable=True)

@@ -16,9 +16,9 @@ from wormfs.client.options import ClientOptions
 from wormfs.core.errors import DeadlineError, NotFoundError, UnavailableError, WormError
 from wormfs.core.repeats import RepeatFilter
 from wormfs.rpc.frames import Buffer
-from wormfs.rpc.methods import CLUSTER_GET_CLUSTER_MAP, Method
+from wormfs.rpc.methods import CHUNKS_ECHO, CLUSTER_GET_CLUSTER_MAP, Method
 from wormfs.rpc.stream_client import CallReply, StreamConnection, connect
-from wormfs.rpc.v1 import cluster_pb2
+from wormfs.rpc.v1 import chunk_pb2, cluster_pb2
 from wormfs.security.credentials import own
 
 __all__ = ["Peer", "PeerTable", "usable_addresses"]
@@ -31,6 +31,8 @@ DIRECT_AGAIN_S = 30.0
 """After this time a relayed link that is in use tries to become direct. Each later pause is twice as long."""
 _DIRECT_AGAIN_MAX_S = 3600.0
 _DRAIN_LOOK_S = 0.5
+_ECHO = chunk_pb2.EchoMessage(padding=bytes(10_000))  # more than a jumbo frame
+_ECHO_PAUSE_S = 0.5
 
 
 class Peer:
@@ -47,6 +49,9 @@ class Peer:
         self._connection: StreamConnection | None = None
         self._connecting = trio.Lock()
         self._suspect_until_s = 0.0
+        self.is_silent = False
+        """It has not answered the last echo in time; see `probe`."""
+        self._is_probed = False
         self._reply_count = 0
         self._tries = 0  # to connect, in vain
         self._failed: UnavailableError | None = None
@@ -55,13 +60,24 @@ class Peer:
     @property
     def suspect(self) -> bool:
         """True if the node failed lately: other nodes are asked first."""
-        return trio.current_time() < self._suspect_until_s
+        return self.is_silent or trio.current_time() < self._suspect_until_s
 
     @property
     def ready(self) -> StreamConnection | None:
         """The connection, if a call would go out at once and the node has not failed lately."""
         live = self._connection
         return None if live is None or live.closed.is_set() or self.suspect else live
+
+    @property
+    def sent_bytes(self) -> int:
+        """What the node's machine has acknowledged on the present connection."""
+        return 0 if self._connection is None else self._connection.traffic.sent_bytes
+
+    @property
+    def has_unsent(self) -> bool:
+        """Whether bytes wait for the network."""
+        live = self._connection
+        return live is not None and (live.has_unsent or live.kernel_has_unsent)
 
     def follow(self, addresses: Sequence[str]) -> bool:
         """Take the addresses of a newer map. False: they may be another node's, so make another Peer.
@@ -75,6 +91,34 @@ class Peer:
     def mark_suspect(self) -> None:
         """Ask this node last for a while."""
         self._suspect_until_s = trio.current_time() + self._options.suspect_s
+
+    def probe(self, is_wanted: Callable[[], bool]) -> None:
+        """Send echoes in the background until one ends in time, so that no program has to try the node."""
+        if not self._is_probed:
+            self._is_probed = True
+            self._nursery.start_soon(self._probe, is_wanted)
+
+    async def _probe(self, is_wanted: Callable[[], bool]) -> None:
+        try:
+            while is_wanted() and await self._misses_echo():
+                self.is_silent = True
+                if self._connection is not None and not self._connection.busy:
+                    self._connection.close()  # TCP may take minutes to send its lost packets again
+                await trio.sleep(_ECHO_PAUSE_S)
+        finally:
+            self.is_silent = self._is_probed = False
+
+    async def _misses_echo(self) -> bool:
+        """A prompt refusal is no silence: it costs a caller nothing. Older nodes do not know the method."""
+        began_s, options = trio.current_time(), self._options
+        try:
+            connection = await self.connection()
+            await connection.call(
+                CHUNKS_ECHO, _ECHO, timeout_s=options.connect_s, longest_s=options.deadline_s
+            )
+        except WormError as error:
+            return isinstance(error, UnavailableError) and trio.current_time() - began_s > options.hedge_s
+        return False
 
     async def connection(self) -> StreamConnection:
         """Return the connection, and connect first if necessary. Raises UnavailableError."""
@@ -205,6 +249,8 @@ class PeerTable:
         self.disk_paths: dict[int, str] = {}
         """The folder of each disk, on its node's machine."""
         self.offline_disks: frozenset[int] = frozenset()
+        self._avoided_disks: frozenset[int] = frozenset()  # offline or slow
+        self._late_until_s: dict[int, float] = {}  # by disk
         self._refreshed_s = -1e9
         self._refreshing = trio.Lock()
         self.map = cluster_pb2.ClusterMap()
@@ -220,9 +266,40 @@ class PeerTable:
                 f"disk {disk} is not in the cluster map; its node never registered it"
             ) from None
 
+    def owner_of_disk(self, disk: int) -> str:
+        """Empty unless it is a hosted disk."""
+        return self.peer_of_disk(disk).owner if self.knows_disk(disk) else ""
+
+    def note_late(self, disk: int) -> None:
+        """A write waited for this disk in vain: avoid it for a while, and its node while that is silent."""
+        if self.owner_of_disk(disk):
+            self.peer_of_disk(disk).mark_suspect()
+        else:
+            self._late_until_s[disk] = trio.current_time() + self._options.suspect_s
+            self.probe_node_of(disk)
+
+    def probe_node_of(self, disk: int) -> None:
+        """Find out whether a trusted node is silent. That ends when the master has taken the disk offline."""
+
+        def is_wanted() -> bool:
+            return (
+                self.knows_disk(disk) and self.peer_of_disk(disk) is peer and disk not in self.offline_disks
+            )
+
+        if self.knows_disk(disk) and not (peer := self.peer_of_disk(disk)).owner:
+            peer.probe(is_wanted)
+
+    def late_disks(self) -> set[int]:
+        """Those that would probably keep this client waiting, although the master may not know it."""
+        nodes = self._nodes_by_disk.items()
+        return {disk for disk, node in nodes if self._peers[node].is_silent or self._is_late(disk)}
+
+    def _is_late(self, disk: int) -> bool:
+        return disk in self._late_until_s and trio.current_time() < self._late_until_s[disk]
+
     def likely_down(self, disk: int) -> bool:
-        """True if a request to the disk would probably fail: it is offline, or its node failed lately."""
-        if disk in self.offline_disks:
+        """True if the disk is offline or slow, or if its node failed lately."""
+        if disk in self._avoided_disks or self._is_late(disk):
             return True
         node = self._nodes_by_disk.get(disk)
         return node is None or self._peers[node].suspect
@@ -230,7 +307,7 @@ class PeerTable:
     def connection_of_disk(self, disk: int) -> StreamConnection | None:
         """The connection to that disk's node, if it can be asked at once and will probably answer."""
         node = self._nodes_by_disk.get(disk)
-        return None if node is None or disk in self.offline_disks else self._peers[node].ready
+        return None if node is None or disk in self._avoided_disks else self._peers[node].ready
 
     def knows_disk(self, disk: int) -> bool:
         """Whether the map names the disk."""
@@ -269,6 +346,7 @@ class PeerTable:
             for disk in new.disks
             if disk.node in offline_nodes or disk.state == cluster_pb2.DISK_STATE_OFFLINE
         )
+        self._avoided_disks = self.offline_disks.union(disk.number for disk in new.disks if disk.slow)
         self.map = new
         self.cluster_id = new.cluster_id
         credentials = own()

@@ -21,6 +21,17 @@ def add_disk_care(cluster: Cluster, reply: pb.StatusReply) -> Iterator[Problem]:
     if cluster.disk_watch is not None:
         reply.disk_health.extend(cluster.disk_watch.verdicts())
         yield from disk_problems(reply)
+    yield from _slow_disks(reply.map)
+
+
+def _slow_disks(found: pb.ClusterMap) -> Iterator[Problem]:
+    nodes = {node.number: node.name for node in found.nodes}
+    for disk in found.disks:
+        if disk.slow:
+            subject = f"disk {disk.number}"
+            text = f"{subject} ({disk.path} of {nodes[disk.node]}) is slow or hangs, and is avoided"
+            remedy = f"if it does not recover, check it, or `wormfs disk drain {disk.number}`"
+            yield Problem(Grade.DEGRADED, text, remedy, "DiskSlow", subject)
 
 
 def catalog_problems(catalog: Catalog) -> Iterator[Problem]:

@@ -10,6 +10,7 @@ from pathlib import Path
 import trio
 
 from wormfs.core.placement.disk_health import DAY_NS, HISTORY_DAYS, Day
+from wormfs.core.placement.slow_disks import BUSY_LOAD
 from wormfs.node.chunks.smart import Drive, Smart, ask_smartctl, drive_of
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
@@ -26,8 +27,6 @@ log = logging.getLogger(__name__)
 LOOK_S = 2.0
 PROBES_KEPT = 60
 """The store makes a test write every 30 s: half an hour."""
-BUSY_LOAD = 2.0
-"""With more waiting threads than this for each processor, a test write measures the machine, not the disk."""
 
 
 class _Record:

@@ -38,6 +38,7 @@ _REMEMBERED_DELETES = 200_000
 _REBUILT_BESIDE_USERS = 4
 _LIST_MAX = 10_000
 _DELETE_MAX = 10_000
+_ECHO_MAX_BYTES = 64 << 10
 
 
 def header_from(request: chunk_pb2.PutChunkRequest, length_bytes: int) -> ChunkHeader:
@@ -63,6 +64,12 @@ def _info_message(info: ChunkInfo) -> chunk_pb2.ChunkInfo:
     return chunk_pb2.ChunkInfo(
         chunk=id_from(info.key), length_bytes=info.length_bytes, path=info.path, problem=info.problem
     )
+
+
+async def _echo(
+    _: RequestContext, request: chunk_pb2.EchoMessage, __: DataBuffer | None
+) -> chunk_pb2.EchoMessage:
+    return chunk_pb2.EchoMessage(padding=request.padding[:_ECHO_MAX_BYTES])
 
 
 @dataclass(slots=True)
@@ -118,6 +125,7 @@ class ChunkService:
         registry.add(m.CHUNKS_LIST_CHUNKS, self._list)
         registry.add(m.CHUNKS_CHECK_CHUNKS, self._check)
         if rebuilds:
+            registry.add(m.CHUNKS_ECHO, _echo, permission=Permission.MOUNT)
             registry.add(m.REBUILDS_REBUILD_CHUNKS, self._rebuild)
             registry.add(m.REBUILDS_READ_CHUNKS, self._read_whole)
 

@@ -120,6 +120,9 @@ def _add_disk_care(page: MetricsPage, status: StatusReply) -> None:
         page.gauge("catalog_bytes", "Size of the catalog on all disks.", status.catalog.stored_bytes)
     names = {node.number: node.name for node in status.map.nodes}
     nodes = {disk.number: names.get(disk.node, "") for disk in status.map.disks}
+    for disk in status.map.disks:
+        labels = {"disk": str(disk.number), "name": nodes[disk.number]}
+        page.gauge("cluster_disk_slow", "1: it is slow or hangs, and is avoided.", int(disk.slow), **labels)
     for verdict in status.disk_health:
         history = verdict.history
         labels = {"disk": str(history.disk), "name": nodes.get(history.disk, "")}

@@ -60,6 +60,11 @@ class ChunksStub:
                 request_serializer=wormfs_dot_v1_dot_chunk__pb2.CheckChunksRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_chunk__pb2.CheckChunksReply.FromString,
                 _registered_method=True)
+        self.Echo = channel.unary_unary(
+                '/wormfs.v1.Chunks/Echo',
+                request_serializer=wormfs_dot_v1_dot_chunk__pb2.EchoMessage.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_chunk__pb2.EchoMessage.FromString,
+                _registered_method=True)
 
 
 class ChunksServicer:
@@ -101,6 +106,13 @@ class ChunksServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Echo(self, request, context):
+        """tests the network; it names no disk
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ChunksServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -128,6 +140,11 @@ def add_ChunksServicer_to_server(servicer, server):
                     servicer.CheckChunks,
                     request_deserializer=wormfs_dot_v1_dot_chunk__pb2.CheckChunksRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_chunk__pb2.CheckChunksReply.SerializeToString,
+            ),
+            'Echo': grpc.unary_unary_rpc_method_handler(
+                    servicer.Echo,
+                    request_deserializer=wormfs_dot_v1_dot_chunk__pb2.EchoMessage.FromString,
+                    response_serializer=wormfs_dot_v1_dot_chunk__pb2.EchoMessage.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -266,6 +283,33 @@ class Chunks:
             '/wormfs.v1.Chunks/CheckChunks',
             wormfs_dot_v1_dot_chunk__pb2.CheckChunksRequest.SerializeToString,
             wormfs_dot_v1_dot_chunk__pb2.CheckChunksReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Echo(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Chunks/Echo',
+            wormfs_dot_v1_dot_chunk__pb2.EchoMessage.SerializeToString,
+            wormfs_dot_v1_dot_chunk__pb2.EchoMessage.FromString,
             options,
             channel_credentials,
             insecure,

@@ -756,6 +756,8 @@ COMMENTS = {
     'DiskInfo.free_bytes': 'that chunks may take; newest in GetStatus, in GetClusterMap often older',
     'DiskInfo.problem': 'why it is offline',
     'DiskInfo.file_system': "disks with the same value share one file system's space; empty: unknown",
+    'DiskInfo.slow': 'much slower than the others, or hanging: writers and readers avoid it',
+    'DiskInfo.slowness': 'only from nodes: how many times slower than a spinning disk; 0: unknown',
     'NodeInfo': 'A node. Only the master sets online, master, suspected and load; registrations leave them out.',
     'NodeInfo.number': 'given by the master when it first registers',
     'NodeInfo.name': 'of its configuration; one of its kind in the cluster',

@@ -1,0 +1,89 @@
+"""Decides when a writer stops waiting for the last chunks of a stripe, and writes it to other disks."""
+
+from collections.abc import Collection, Mapping
+from math import inf
+
+import trio
+
+from wormfs.client.master.peers import PeerTable
+from wormfs.rpc.v1 import types_pb2
+
+_LOOKS = 4
+"""So often within `straggler_s` a writer that waits looks at the connections."""
+
+
+class Stragglers:
+    """The puts of one stripe. The last ones get `straggler_s`, or as long as the others have taken.
+
+    That time runs once k+1 chunks are durable. With fewer, it runs only while the missing disks stand still,
+    and if these are at most half of the stripe, or belong to one server.
+    """
+
+    def __init__(
+        self,
+        stripe: types_pb2.Stripe,
+        peers: PeerTable,
+        straggler_s: float,
+        stored_s: Mapping[int, float],
+        needed: Collection[int],
+    ) -> None:
+        """`stored_s`: when each disk last stored a chunk. `needed`: disks that the master could not avoid."""
+        self.waiting = set(stripe.disks)
+        self.grace_s = straggler_s
+        self._stripe = stripe
+        self._peers = peers
+        self._straggler_s = straggler_s
+        self._stored_s = stored_s
+        self._needed = needed
+        self._durable = 0
+        self._began_s = self._moved_s = trio.current_time()
+        self._scope = trio.CancelScope()
+
+    @property
+    def waited_s(self) -> float:
+        """Since the puts began."""
+        return trio.current_time() - self._began_s
+
+    def note_ended(self, disk: int, *, is_durable: bool) -> None:
+        """The put to this disk has ended."""
+        self.waiting.discard(disk)
+        self._durable += is_durable
+        if not self.waiting:
+            self._scope.cancel()
+        elif is_durable and self._scope.deadline == inf:
+            self._moved_s = trio.current_time()  # on a slow network, all disks are slow and uneven
+            self.grace_s = max(self._straggler_s, self.waited_s)
+            if self._durable > self._stripe.k or (
+                self._durable == self._stripe.k and self._are_of_one_host()
+            ):
+                self._scope.deadline = self._moved_s + self.grace_s
+
+    async def wait(self) -> None:
+        """Return when all puts have ended, or when those in `waiting` are to be given up."""
+        sent: dict[int, int] = {}
+        look_s = self._straggler_s / _LOOKS
+        with self._scope:
+            await trio.sleep(look_s)
+            while (left_s := self._left_s(sent)) > 0:  # noqa: ASYNC110 - traffic has no event
+                await trio.sleep(min(look_s, left_s))
+
+    def _left_s(self, sent: dict[int, int]) -> float:
+        if not all(map(self._peers.knows_disk, self.waiting)):
+            return inf
+        peers = {disk: self._peers.peer_of_disk(disk) for disk in self.waiting}
+        for disk, peer in peers.items():
+            before, sent[disk] = sent.get(disk), peer.sent_bytes
+            if before is not None and sent[disk] > before and peer.has_unsent:  # the link is only slow
+                self._moved_s = trio.current_time()
+        are_few = 2 * len(peers) <= len(self._stripe.disks) or len(set(peers.values())) == 1
+        # The traffic to a hosted node may be that of its relay.
+        is_excused = any(disk in self._needed or peer.owner for disk, peer in peers.items())
+        if not self._durable or not are_few or is_excused:
+            return inf
+        stored_s = min((self._stored_s.get(disk, -inf) for disk in peers), default=-inf)
+        return max(self._moved_s, stored_s) + self.grace_s - trio.current_time()
+
+    def _are_of_one_host(self) -> bool:
+        """Whether all missing chunks are those of one owner, who then counts as one slow disk."""
+        owners = set(map(self._peers.owner_of_disk, self.waiting)) if self._stripe.seal else set()
+        return len(owners) == 1 and "" not in owners

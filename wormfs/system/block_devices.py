@@ -1,0 +1,24 @@
+"""The kernel's counters of a block device. They tell a busy disk from one that hangs."""
+
+import os
+from typing import NamedTuple
+
+_SECTOR_BYTES = 512
+
+
+class Completed(NamedTuple):
+    """What a device has completed, for all programs."""
+
+    reads: int
+    writes: int
+    length_bytes: int
+
+
+def completed(device: int) -> Completed | None:
+    """`device`: st_dev. None if that is no block device, as with btrfs and ZFS. Never waits for the disk."""
+    try:
+        with open(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat", "rb", buffering=0) as file:
+            reads, _, read_sectors, _, writes, _, written_sectors, *_ = map(int, file.read().split())
+    except (OSError, ValueError):
+        return None
+    return Completed(reads, writes, (read_sectors + written_sectors) * _SECTOR_BYTES)
