@@ -298,7 +298,7 @@ def _content_changed(state: State, change: ContentChange) -> None:
     if change.removed:
         state.content.delete_extents(inode, change.removed)
     for extent in change.extents:
-        state.content.put_extent(inode, extent.offset_bytes, extent.data)
+        state.content.put_extent(inode, *extent)
     if change.patches:
         state.content.put_patches(inode, change.patches)
     state.inodes.put(change.inode)
@@ -311,6 +311,13 @@ def _file_written(state: State, event: ev.FileWritten, at: At, change: ContentCh
     for stripe in event.stripes:
         state.allocations.delete(stripe.stripe_id)
     _content_changed(state, change)
+
+
+@_applies(ev.InlineChecksumsAdded)
+def _inline_checksums_added(state: State, event: ev.InlineChecksumsAdded, _at: At) -> None:
+    state.old_inline.add(event.checksums)
+    if event.is_last:
+        state.old_inline.finish()
 
 
 @_applies(ev.FeaturesEnabled)

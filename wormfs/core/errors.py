@@ -278,6 +278,10 @@ class SealBrokenError(DataLossError):
     """Encrypted bytes that their key does not open: somebody changed them, or put them elsewhere."""
 
 
+class InlineChecksumError(DataLossError):
+    """Inline data has changed on its way between a client and the master."""
+
+
 class FramesBrokenError(DataLossError):
     """A compressed stripe that cannot be decompressed: its writer made it wrongly."""
 

@@ -12,7 +12,7 @@ from wormfs.core.auth.tokens import Certificate, Token
 from wormfs.core.features import Feature
 from wormfs.core.model.bookings import HourItem
 from wormfs.core.model.jobs import Job
-from wormfs.core.model.records import Extent, HostedDay, RangePatches, Span, Stripe
+from wormfs.core.model.records import Extent, HostedDay, InlineChecksum, RangePatches, Span, Stripe
 from wormfs.core.types import Policy
 
 
@@ -267,6 +267,14 @@ class FileWritten(ContentEvent):
     size_bytes: int
     mtime_ns: int
     patches: tuple[RangePatches, ...] = ()  # with these, `stripes` is their overlay, and there are no extents
+
+
+@dataclass(frozen=True, slots=True)
+class InlineChecksumsAdded(Event):
+    """Extents of an earlier release get their checksums."""
+
+    checksums: tuple[InlineChecksum, ...]
+    is_last: bool
 
 
 @dataclass(frozen=True, slots=True)

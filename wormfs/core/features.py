@@ -68,6 +68,7 @@ class Feature(StrEnum):
     ALLOCATION_REPLAY = "allocation-replay", (0, 5), Needs.ALL_NODES, "speculative allocation of stripes"
 
     FEATURE_TABLE = "feature-table", (0, 6), Needs.FINALIZE, "features recorded in the log"
+    INLINE_CHECKSUMS = "inline-checksums", (0, 6), Needs.FINALIZE, "stored checksums of inline data"
 
 
 ALL_FEATURES = frozenset(Feature)

@@ -18,6 +18,7 @@ from wormfs.core.model.records import (
     FileStripe,
     GarbageChunk,
     HostedDay,
+    InlineChecksum,
     Inode,
     NodeRecord,
     ProofProgress,
@@ -204,7 +205,7 @@ class ContentTable(ContentView, Protocol):
     def put_patches(self, inode: int, patches: Iterable[RangePatches]) -> None:
         """Replace all patches of these stripes; empty ones remove them."""
 
-    def put_extent(self, inode: int, offset_bytes: int, data: ExtentBytes) -> None:
+    def put_extent(self, inode: int, offset_bytes: int, data: ExtentBytes, checksum: int = 0) -> None:
         """Make; none begins there."""
 
     def delete_extents(self, inode: int, spans: Iterable[Span]) -> None:
@@ -604,6 +605,16 @@ class FeatureView(Protocol):
         """Whether the feature is enabled."""
 
 
+class OldInlineTable(Protocol):
+    """Extents that were stored without a checksum."""
+
+    def add(self, checksums: Iterable[InlineChecksum]) -> None:
+        """Store the checksums of extents that exist."""
+
+    def finish(self) -> None:
+        """Note that every extent has one."""
+
+
 class FeatureTable(FeatureView, Protocol):
     """Features, as `apply` may change them."""
 
@@ -769,6 +780,10 @@ class State(StateView, Protocol):
     @property
     def quotas(self) -> QuotaTable:
         """Limits for directories and users."""
+
+    @property
+    def old_inline(self) -> OldInlineTable:
+        """Extents without a checksum."""
 
     @property
     def features(self) -> FeatureTable:

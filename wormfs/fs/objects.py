@@ -17,6 +17,7 @@ from wormfs.core.model.sealing import SEALED_EXTENT_MAX_BYTES
 from wormfs.core.model.stripes import split_range
 from wormfs.fs.backend import released
 from wormfs.metadata.state.convert import policy_record
+from wormfs.rpc.extents import new_extent
 from wormfs.rpc.v1.objects_pb2 import FindObjectReply
 from wormfs.rpc.v1.types_pb2 import Attributes, Extent, Stripe
 from wormfs.security.sealing import seal_extent
@@ -32,11 +33,11 @@ async def inline_extents(client: FileSystem, share: int, data: bytes) -> list[Ex
     assert len(data) <= INLINE_MAX_BYTES
     key = await client.keys.for_writing(share)
     if key is None:
-        return [Extent(data=data)] if data else []
+        return [new_extent(0, data)] if data else []
     extents = []
     for start in range(0, len(data), SEALED_EXTENT_MAX_BYTES):
         sealed = seal_extent(key, start, data[start : start + SEALED_EXTENT_MAX_BYTES])
-        extents.append(Extent(offset_bytes=start, data=sealed.sealed, sealed_bytes=len(sealed)))
+        extents.append(new_extent(start, sealed))
     return extents
 
 
@@ -108,7 +109,7 @@ async def _read_by_map(client: FileSystem, found: FindObjectReply, wanted: range
     if not found.stripes and attributes.size_bytes <= INLINE_MAX_BYTES:
         await client.keys.have_keys(found.extents)
         content = bytearray(attributes.size_bytes)
-        for offset, data in client.keys.opened(found.extents, attributes.stripe_size_bytes):
+        for offset, data, _ in client.keys.opened(found.extents, attributes.stripe_size_bytes):
             assert isinstance(data, bytes)
             content[offset : offset + len(data)] = data
         await send(memoryview(content)[wanted.start : wanted.stop])

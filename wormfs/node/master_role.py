@@ -25,6 +25,7 @@ from wormfs.node.admin.audit import fill_history
 from wormfs.node.admin.ca_rotation import mind_cas
 from wormfs.node.admin.enrollment import take_over
 from wormfs.node.admin.logins import LoginService
+from wormfs.node.admin.metadata import replica_digests
 from wormfs.node.admin.operations import Cluster, register_operations
 from wormfs.node.oidc.service import OidcService
 from wormfs.node.parts import NodeParts
@@ -47,6 +48,7 @@ from wormfs.workers.disk_watch import DiskWatch
 from wormfs.workers.health import Health
 from wormfs.workers.jobs import Jobs
 from wormfs.workers.lifecycle import Lifecycle
+from wormfs.workers.old_inline import OldInline
 from wormfs.workers.packing import Packer
 from wormfs.workers.repair import Repair
 from wormfs.workers.retention import RetentionKeeper
@@ -238,6 +240,7 @@ class MasterRole:
         nursery.start_soon(cluster.snapshots.run)
         nursery.start_soon(RetentionKeeper(machine, master).run)
         nursery.start_soon(cluster.savings.run)
+        nursery.start_soon(OldInline(machine, master, partial(replica_digests, cluster)).run)
         nursery.start_soon(Lifecycle(machine, master, parts.config.s3.lifecycle_day_s).run)
         nursery.start_soon(Compactor(machine, master, parts.seeds).run, parts.config.fold_after_s)
         nursery.start_soon(Routine(machine, nodes, cluster.jobs).run)

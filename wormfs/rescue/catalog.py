@@ -12,6 +12,7 @@ from wormfs.codec.catalog_format import CatalogHead, CatalogKind
 from wormfs.core.errors import DataLossError, NewerProgramError, WormError
 from wormfs.core.placement.catalog import STRIPE_BYTES
 from wormfs.core.types import ChunkKey
+from wormfs.metadata.inline_checks import InlineDamageError
 from wormfs.metadata.log.segment import SEGMENT_HEADER_BYTES, scan
 from wormfs.metadata.state.entries import apply_entry, read_entry
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -105,7 +106,7 @@ def _replay(series: _Series, heads: dict[int, CatalogHead], state: SqliteState, 
                     apply_entry(state, read_entry(record.payload or b""))
         except NewerProgramError:
             raise
-        except (WormError, DecodeError, ValueError, sqlite3.IntegrityError) as error:
+        except (WormError, DecodeError, ValueError, sqlite3.IntegrityError, InlineDamageError) as error:
             state.rollback()
             report.note(f"the catalog has a gap, and its changes behind the gap are lost: {error}")
             report.catalog_has_gap = True

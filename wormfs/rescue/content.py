@@ -23,12 +23,15 @@ from wormfs.core.limits import CHECKSUM_BLOCK_BYTES, FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.patches import visible
 from wormfs.core.model.records import Inode
 from wormfs.core.model.stripes import StripeRange
+from wormfs.metadata.inline_checks import InlineDamageError
 from wormfs.metadata.operations.replies import map_reply
+from wormfs.metadata.state.convert import attributes_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rescue.disks import Disks
 from wormfs.rescue.report import add_range
 from wormfs.rescue.stripes import Shape, StoredStripe
 from wormfs.rpc.v1 import types_pb2
+from wormfs.rpc.v1.metadata_pb2 import FileMapReply
 from wormfs.security.cluster_keys import ClusterKeys, wrapped_by
 from wormfs.security.sealing import ShareKey
 
@@ -153,13 +156,14 @@ class RescuedContent:
         index = self._state.content.next_held_stripe(row, 0)
         while index is not None and index * row.stripe_size_bytes < row.size_bytes:
             if held is None or not held.has_map(index):
-                page = map_reply(self._state, row, index - index % FILE_MAP_PAGE_DEFAULT)
-                held, problem = InodeState(page.attributes), ""
+                first = index - index % FILE_MAP_PAGE_DEFAULT
+                held, problem = InodeState(attributes_message(row)), ""
                 try:
+                    page = map_reply(self._state, row, first)
                     held.adopt_map(page, self._keys.opened(page.extents, row.stripe_size_bytes))
-                except WormError as error:
-                    held.adopt_map(page, ())
-                    problem = error.message
+                except (WormError, InlineDamageError) as error:
+                    held.adopt_map(FileMapReply(first_index=first, count=FILE_MAP_PAGE_DEFAULT))
+                    problem = str(error)
             yield held, index, problem
             more = (index + 1) * row.stripe_size_bytes < row.size_bytes
             index = self._state.content.next_held_stripe(row, index + 1) if more else None

@@ -13,12 +13,13 @@ from wormfs.client.master.session import Session
 from wormfs.core.errors import UnavailableError
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, patches_end_bytes
 from wormfs.core.model.sealing import SEALED_EXTENT_MAX_BYTES
+from wormfs.rpc.extents import new_extent
 from wormfs.rpc.methods import METADATA_COMMIT_WRITE
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 from wormfs.security.sealing import ShareKey, seal_extent
 
 INLINE_PER_COMMIT_BYTES = 1 << 19  # even with one more piece far below the limit of etcd's log entries
-EXTENT_OVERHEAD_BYTES = 32  # at most, for the offset and lengths of an extent
+EXTENT_OVERHEAD_BYTES = 32  # at most, for the offset, lengths and checksum of an extent
 
 
 def sealed_extents(
@@ -31,11 +32,7 @@ def sealed_extents(
     for index, pieces in changed.items():
         for piece in pieces_to_seal(state.extents.get(index, ()), pieces):
             data = seal_extent(key, piece.start_bytes, piece.data)
-            yield types_pb2.Extent(
-                offset_bytes=index * state.stripe_size_bytes + piece.start_bytes,
-                data=data.sealed,
-                sealed_bytes=len(data),
-            )
+            yield new_extent(index * state.stripe_size_bytes + piece.start_bytes, data)
 
 
 class Commits:
@@ -59,10 +56,7 @@ class Commits:
                     batch_bytes += 2 * SEALED_EXTENT_MAX_BYTES
             size = state.stripe_size_bytes
             if key is None:
-                extents = [
-                    types_pb2.Extent(offset_bytes=index * size + piece.start_bytes, data=piece.data)
-                    for index, piece in batch
-                ]
+                extents = [new_extent(index * size + piece.start_bytes, piece.data) for index, piece in batch]
             else:
                 extents = list(sealed_extents(key, state, batch))
             await self.send(state, [], extents)

@@ -1,6 +1,6 @@
 """The maps of open files, which list stripes and extents: fetched by pages, trusted under read leases."""
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from math import inf
 
 import trio
@@ -9,10 +9,11 @@ from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.keyring import Keyring
 from wormfs.client.master.session import Session
-from wormfs.core.errors import NoKeyError, UnavailableError
+from wormfs.core.errors import InlineChecksumError, NoKeyError, UnavailableError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.records import Extent
 from wormfs.rpc import methods
+from wormfs.rpc.extents import extent_records
 from wormfs.rpc.stream_client import CallReply
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
@@ -70,20 +71,22 @@ class FileMaps:
         state.adopt_attributes(message.attributes)
         if not _same_stripes(state, message):
             extents = self.opened(message.attributes, message.extents)
-            if extents is not None:  # else the map stays unknown: `fetch` gets it together with the key
+            if extents is not None:  # else the map stays unknown: `fetch` gets it again, with the key
                 state.adopt_map(message, extents)
         cacheable_s = self._session.cacheable_s(reply.pushes_seen, state.inode)
         state.leases.read_granted(cacheable_s, trio.current_time())
 
     def opened(
-        self, attributes: types_pb2.Attributes, extents: Iterable[types_pb2.Extent]
-    ) -> Iterable[types_pb2.Extent | Extent] | None:
-        """The extents of a file, decrypted if need be. None: the key must be fetched first."""
-        if not attributes.share:
-            return extents
+        self, attributes: types_pb2.Attributes, extents: Sequence[types_pb2.Extent]
+    ) -> Sequence[Extent] | None:
+        """The extents of a file, checked and decrypted. None: they are damaged, or the key is missing."""
+        if not extents:
+            return ()
         try:
-            return self._keys.opened(extents, attributes.stripe_size_bytes)
-        except NoKeyError:
+            if not attributes.share:
+                return extent_records(extents[:])
+            return self._keys.opened(extents[:], attributes.stripe_size_bytes)
+        except (NoKeyError, InlineChecksumError):
             return None
 
     async def ensure(self, state: InodeState, index: int) -> None:
@@ -111,3 +114,5 @@ class FileMaps:
         while reply.message.attributes.share and not await self._keys.have_keys(reply.message.extents):
             reply = await self._session.query(methods.METADATA_GET_FILE_MAP, request)
         self.adopt(state, reply)
+        if not state.has_map(index):
+            extent_records(reply.message.extents)  # raises if damage is the reason

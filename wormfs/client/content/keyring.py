@@ -9,6 +9,7 @@ from wormfs.client.master.session import Session
 from wormfs.core.errors import NoKeyError, UnavailableError
 from wormfs.core.model.records import Extent
 from wormfs.core.model.sealing import SealedBytes
+from wormfs.rpc.extents import extent_records
 from wormfs.rpc.methods import METADATA_GET_SHARE_KEYS
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 from wormfs.security.sealing import ShareKey, open_extent
@@ -94,20 +95,16 @@ class Keyring:
         return not missing
 
     def opened(self, extents: Iterable[types_pb2.Extent], stripe_size_bytes: int) -> Sequence[Extent]:
-        """The extents with their bytes decrypted. Raises NoKeyError, SealBrokenError."""
+        """The extents, checked and decrypted. Raises InlineChecksumError, NoKeyError, SealBrokenError."""
         return [
             Extent(
-                extent.offset_bytes,
-                self._open(extent, extent.offset_bytes % stripe_size_bytes)
-                if extent.sealed_bytes
-                else extent.data,
+                offset,
+                open_extent(self._known(data.key), offset % stripe_size_bytes, data)
+                if isinstance(data, SealedBytes)
+                else data,
             )
-            for extent in extents
+            for offset, data, _ in extent_records(extents)
         ]
-
-    def _open(self, extent: types_pb2.Extent, start_bytes: int) -> bytes:
-        data = _sealed(extent)
-        return open_extent(self._known(data.key), start_bytes, data)
 
 
 def _sealed(extent: types_pb2.Extent) -> SealedBytes:

@@ -38,6 +38,7 @@ from wormfs.core.namespace import changes
 from wormfs.core.namespace.renaming import RENAME_WHITEOUT, decide_rename
 from wormfs.core.state import At, Decision, State, Touch
 from wormfs.metadata.state.convert import attributes_message
+from wormfs.rpc.extents import extent_checksum
 from wormfs.rpc.v1 import metadata_pb2
 
 T = TypeVar("T")
@@ -284,7 +285,14 @@ class DelegatedOperations:
     def _extents(self, state: InodeState, pieces: list[Piece]) -> list[Any]:
         share = state.attributes.share
         if self._keys.is_plain(share):
-            return [{"offset_bytes": piece.start_bytes, "data": piece.data} for piece in pieces]
+            return [
+                {
+                    "offset_bytes": piece.start_bytes,
+                    "data": piece.data,
+                    "checksum": extent_checksum(piece.start_bytes, piece.data),
+                }
+                for piece in pieces
+            ]
         return list(sealed_extents(self._keys.newest(share), state, [(0, piece) for piece in pieces]))
 
     # --- the steps of every change --------------------------------------------------------------

@@ -47,6 +47,7 @@ class _RangeEdit:
         self._inode = inode
         self.old: dict[int, int] = dict(spans)  # rows that stay: their lengths by offset
         self.new: dict[int, ExtentBytes] = {}
+        self.given: dict[int, Extent] = {}  # as the writer sent them
         self.removed: list[Span] = []
         self._offsets = sorted(self.old)  # offsets of `old` and `new`; there may be tens of thousands
 
@@ -170,6 +171,7 @@ def plan_write(
             empty = not before.allocated_bytes or index in wiped  # a new file's first write looks for none
             spans = () if empty else view.content.extent_spans(before.inode, index * size, (index + 1) * size)
             edit = edits[index] = _RangeEdit(view.content, before.inode, spans)
+        edit.given[extent.offset_bytes] = extent
         edit.lay(extent.offset_bytes, extent.data)
     put: list[Extent] = []
     scattered = False
@@ -177,7 +179,8 @@ def plan_write(
         scattered = scattered or edit.total_bytes > INLINE_MAX_BYTES
         removed += edit.removed
         for offset, data in sorted(edit.new.items()):
-            put.append(Extent(offset, data))
+            whole = edit.given.get(offset)  # it keeps its writer's checksum, unless it was cut or merged
+            put.append(whole if whole is not None and whole.data is data else Extent(offset, data))
             allocated += len(data)
     if scattered and limited:
         _check_inline_data_left(view, before, event, edits)
@@ -243,7 +246,7 @@ def check_inline_data(before: Inode, extents: Sequence[Extent]) -> int:
     """
     end = 0
     size = before.stripe_size_bytes
-    for offset, data in extents:
+    for offset, data, _ in extents:
         last = offset + len(data)
         if not data:
             raise InvalidError(f"inode {before.inode}: an empty extent at {offset}")

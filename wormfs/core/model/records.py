@@ -126,6 +126,16 @@ class Extent(NamedTuple):
 
     offset_bytes: int
     data: ExtentBytes
+    checksum: int = 0  # of offset and data (rpc/extents.py); 0: none was made yet
+
+
+class InlineChecksum(NamedTuple):
+    """The checksum for a stored extent that has none."""
+
+    inode: int
+    offset_bytes: int
+    snapshot: int  # the one that the extent is kept for; 0: the file has it now
+    checksum: int
 
 
 class RangePatches(NamedTuple):

@@ -170,6 +170,6 @@ def _parts(state: SqliteState, row: Inode, first: int, end: int) -> set[tuple[Sp
     for index, packed in content.patches(row.inode, first, end).items():
         overlays = [content.stripe(row.inode, overlay_index(page_of(index), n)) for n in overlays_in(packed)]
         parts.add((Span(index * size, size), (packed, *[each.stripe_id for each in overlays if each])))
-    for offset, data in content.extents(row.inode, first * size, end * size):
+    for offset, data, _ in content.extents(row.inode, first * size, end * size):
         parts.add((Span(offset, len(data)), data))
     return parts

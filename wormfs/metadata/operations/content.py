@@ -22,8 +22,9 @@ from wormfs.core.placement.moving import Move, decide_adopt_chunks, decide_move_
 from wormfs.core.state import At, Decision
 from wormfs.metadata.operations.record import Operation
 from wormfs.metadata.operations.replies import changed_attributes, map_reply, opened_file
-from wormfs.metadata.state.convert import attributes_message, extent_records, hole_records, patch_records
+from wormfs.metadata.state.convert import attributes_message, hole_records, patch_records
 from wormfs.rpc import methods as m
+from wormfs.rpc.extents import extent_records
 from wormfs.rpc.v1 import metadata_pb2 as md
 from wormfs.rpc.v1 import types_pb2
 

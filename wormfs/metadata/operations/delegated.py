@@ -10,8 +10,8 @@ from wormfs.core.namespace.changes import Granted
 from wormfs.core.state import At, Decision
 from wormfs.metadata.operations import attributes, content, names
 from wormfs.metadata.operations.record import Operation
-from wormfs.metadata.state.convert import extent_records
 from wormfs.rpc import methods as m
+from wormfs.rpc.extents import extent_records
 from wormfs.rpc.v1 import metadata_pb2 as md
 
 if TYPE_CHECKING:

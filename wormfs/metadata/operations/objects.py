@@ -32,9 +32,10 @@ from wormfs.core.state import At, Decision, StateView
 from wormfs.metadata.operations.content import written_stripe
 from wormfs.metadata.operations.record import Operation
 from wormfs.metadata.operations.replies import map_reply
-from wormfs.metadata.state.convert import extent_records, fill_attributes, policy_message
+from wormfs.metadata.state.convert import fill_attributes, policy_message
 from wormfs.rpc import methods as m
 from wormfs.rpc.errors_wire import to_reply
+from wormfs.rpc.extents import extent_records
 from wormfs.rpc.retention_messages import mode_record
 from wormfs.rpc.v1 import objects_pb2 as pb
 

@@ -10,18 +10,23 @@ from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.model.records import Extent, FileStripe, Inode, RangePatches, Span, Stripe
 from wormfs.core.model.sealing import ExtentBytes, SealedBytes
 from wormfs.core.model.stripes import with_parity_bytes
+from wormfs.metadata.inline_checks import ROW, InlineDamageError, row_checksum
 from wormfs.metadata.state.columns import pack_disks, pack_holes, unpack_disks, unpack_holes
+from wormfs.metadata.state.features import SqliteFeatures
 from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.schema import NEW_FORMAT_VERSION
 from wormfs.metadata.state.stripe_index import Key, StripeIndex
 from wormfs.metadata.state.undo_records import SqliteUndoRecords
-from wormfs.metadata.state.undo_tables import EXTENTS, PATCHES, STRIPES
+from wormfs.metadata.state.undo_tables import CHECKED_EXTENTS, EXTENTS, IN_CHECKED_SNAPSHOT, PATCHES, STRIPES
+from wormfs.rpc.extents import checksum_of
 
 _STRIPE_COLUMNS = (
     "stripe_index, stripe_id, codec, k, m, chunk_length_bytes, length_bytes, valid_bytes, disks, holes, "
     "policy, file, seal, "
     "coalesce((SELECT compressed_bytes FROM compressed_stripes c WHERE c.stripe_id = stripes.stripe_id), 0)"
 )
+_IN_RANGE = "FROM extents WHERE inode = ? AND offset_bytes >= ? AND offset_bytes < ? ORDER BY offset_bytes"
+_EXTENTS, _CHECKED_EXTENTS = f"SELECT {ROW}, NULL {_IN_RANGE}", f"SELECT {ROW}, checksum {_IN_RANGE}"
 _make_span = partial(tuple.__new__, Span)  # as Span._make, without a call of Python
 
 
@@ -34,8 +39,14 @@ class SqliteContent:
     """Implements wormfs.core.state.ContentTable."""
 
     def __init__(
-        self, connection: sqlite3.Connection, head: StateHead, kept: SqliteUndoRecords, index: StripeIndex
+        self,
+        connection: sqlite3.Connection,
+        head: StateHead,
+        kept: SqliteUndoRecords,
+        index: StripeIndex,
+        features: SqliteFeatures,
     ) -> None:
+        self._features = features
         self._note = index.note
         self._select = kept.select  # for queries about one inode, which may be in a snapshot
         self._keep = kept.keep
@@ -265,16 +276,19 @@ class SqliteContent:
             yield Span._make(row)
 
     def extents(self, inode: int, start_bytes: int, end_bytes: int) -> list[Extent]:
-        """Extents that begin in [start, end), in order, with their bytes."""
-        rows = self._select(
-            "SELECT offset_bytes, data, length_bytes, sealed_start FROM extents "
-            "WHERE inode = ? AND offset_bytes >= ? AND offset_bytes < ? ORDER BY offset_bytes",
-            (inode, start_bytes, end_bytes),
-        )
-        return [
-            Extent(offset, data if start is None else SealedBytes(data, start, length))
-            for offset, data, length, start in rows
-        ]
+        """Extents that begin in [start, end), in order, with their bytes. Raises InlineDamageError."""
+        if self._features.has_inline_checksums:
+            rows = self._select(_CHECKED_EXTENTS, (inode, start_bytes, end_bytes), IN_CHECKED_SNAPSHOT)
+        else:
+            rows = self._select(_EXTENTS, (inode, start_bytes, end_bytes))
+        found = []
+        for offset, data, length, start, checksum in rows.fetchall():
+            if checksum is not None and checksum != row_checksum(offset, data, length, start):
+                raise InlineDamageError(inode, offset)
+            found.append(
+                Extent(offset, data if start is None else SealedBytes(data, start, length), checksum or 0)
+            )
+        return found
 
     def inline_files(self, after: int, least_bytes: int, limit: int) -> tuple[list[int], int | None]:
         """Files behind the inode `after` with at least so many bytes in extents, and the next call's `after`.
@@ -292,21 +306,21 @@ class SqliteContent:
         ], last
 
     def extent_data(self, inode: int, offset_bytes: int) -> ExtentBytes:
-        """The bytes of the extent that begins there."""
-        row = self._select(
-            "SELECT data, length_bytes, sealed_start FROM extents WHERE inode = ? AND offset_bytes = ?",
-            (inode, offset_bytes),
-        ).fetchone()
-        data, length_bytes, start = row
-        return data if start is None else SealedBytes(data, start, length_bytes)
+        """The bytes of the extent that begins there. Raises InlineDamageError."""
+        return self.extents(inode, offset_bytes, offset_bytes + 1)[0].data
 
-    def put_extent(self, inode: int, offset_bytes: int, data: ExtentBytes) -> None:
-        """Make; none begins there."""
+    def put_extent(self, inode: int, offset_bytes: int, data: ExtentBytes, checksum: int = 0) -> None:
+        """Make; none begins there. Bytes that were cut, merged or moved come without a checksum."""
         stored, start = (data, None) if isinstance(data, bytes) else (data.sealed, data.start_bytes)
         values = (inode, offset_bytes, len(data), stored, start)
+        is_checked = self._features.has_inline_checksums
         if self._snapshots.by_name:
-            self._keep(EXTENTS, inode, [offset_bytes])
-        self._execute("INSERT INTO extents VALUES (?, ?, ?, ?, ?)", values)
+            self._keep(CHECKED_EXTENTS if is_checked else EXTENTS, inode, [offset_bytes])
+        if is_checked:
+            checksum = checksum or checksum_of(offset_bytes, data)
+            self._execute("INSERT INTO extents VALUES (?, ?, ?, ?, ?, ?)", (*values, checksum))
+        else:
+            self._execute("INSERT INTO extents VALUES (?, ?, ?, ?, ?)", values)
         self._count("extents", 1)
         self._count("inline_bytes", len(data))
 
@@ -314,7 +328,8 @@ class SqliteContent:
         """Remove extents that exist."""
         gone = list(spans)
         rows = [(inode, span.offset_bytes) for span in gone]
-        self._keep(EXTENTS, inode, [offset_bytes for _, offset_bytes in rows])
+        table = CHECKED_EXTENTS if self._features.has_inline_checksums else EXTENTS
+        self._keep(table, inode, [offset_bytes for _, offset_bytes in rows])
         self._executemany("DELETE FROM extents WHERE inode = ? AND offset_bytes = ?", rows)
         self._count("extents", -len(rows))
         self._count("inline_bytes", -sum(span.length_bytes for span in gone))

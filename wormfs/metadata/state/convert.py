@@ -10,8 +10,7 @@ from wormfs.core.features import stored_features
 from wormfs.core.model.bookings import HourItem
 from wormfs.core.model.inode_flags import shown_flags
 from wormfs.core.model.jobs import Job
-from wormfs.core.model.records import Extent, HostedDay, Inode, RangePatches, Span, Stripe
-from wormfs.core.model.sealing import ExtentBytes, SealedBytes
+from wormfs.core.model.records import Extent, HostedDay, InlineChecksum, Inode, RangePatches, Span, Stripe
 from wormfs.core.types import Codec, Policy
 from wormfs.rpc.access_messages import api_key_message, api_key_record, rights_message, rights_record
 from wormfs.rpc.account_messages import account_message, account_record, login_message, login_record
@@ -21,6 +20,7 @@ from wormfs.rpc.enrollment_messages import (
     token_message,
     token_record,
 )
+from wormfs.rpc.extents import extent_message, extent_records
 from wormfs.rpc.v1 import event_pb2, job_pb2, types_pb2
 
 
@@ -105,29 +105,7 @@ def stripe_record(message: types_pb2.Stripe) -> Stripe:
 
 def extent_messages(extents: Iterable[Extent]) -> list[types_pb2.Extent]:
     """Extents with their bytes."""
-    return [
-        types_pb2.Extent(offset_bytes=offset, data=data)
-        if isinstance(data, bytes)
-        else types_pb2.Extent(
-            offset_bytes=offset,
-            data=data.sealed,
-            sealed_bytes=data.length_bytes,
-            sealed_start=data.start_bytes,
-        )
-        for offset, data in extents
-    ]
-
-
-def extent_bytes(message: types_pb2.Extent) -> ExtentBytes:
-    """An extent's bytes from its message. Raises InvalidError."""
-    if message.sealed_bytes:
-        return SealedBytes(message.data, message.sealed_start, message.sealed_bytes)
-    return message.data
-
-
-def extent_records(messages: Iterable[types_pb2.Extent]) -> tuple[Extent, ...]:
-    """Extents from their messages."""
-    return tuple([Extent(message.offset_bytes, extent_bytes(message)) for message in messages])
+    return [extent_message(*extent) for extent in extents]
 
 
 def patch_messages(patches: Iterable[tuple[int, bytes]]) -> list[types_pb2.RangePatches]:
@@ -186,6 +164,7 @@ _FILL: dict[str, Callable[[Any, Any], object]] = {
     "stripes": lambda messages, stripes: messages.extend([stripe_message(stripe) for stripe in stripes]),
     "extents": lambda messages, extents: messages.extend(extent_messages(extents)),
     "patches": lambda messages, patches: messages.extend(patch_messages(patches)),
+    "checksums": lambda messages, checksums: [messages.add(**each._asdict()) for each in checksums],
     "gaps": lambda messages, gaps: [messages.add(**gap._asdict()) for gap in gaps],
     "lengths_bytes": lambda messages, lengths_bytes: messages.extend(lengths_bytes),
     "addresses": lambda messages, addresses: messages.extend(addresses),
@@ -215,6 +194,9 @@ _TO_RECORD: dict[str, Callable[[Any], Any]] = {
     "stripes": lambda messages: tuple(map(stripe_record, messages[:])),
     "extents": lambda messages: extent_records(messages[:]),
     "patches": patch_records,
+    "checksums": lambda messages: tuple(
+        map(InlineChecksum._make, map(attrgetter(*InlineChecksum._fields), messages))
+    ),
     "gaps": hole_records,
     "lengths_bytes": tuple,
     "addresses": tuple,

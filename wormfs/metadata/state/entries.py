@@ -66,7 +66,8 @@ def pack_entry(entry: LogEntry) -> bytes:
 def read_entry(payload: bytes) -> LogEntry:
     """An entry from its bytes.
 
-    Raises NewerProgramError when it holds an event of a newer program, DecodeError and ValueError for damage.
+    Raises NewerProgramError when it holds an event of a newer program; DecodeError, ValueError and
+    InlineChecksumError for damage.
     """
     message = event_pb2.LogEntry.FromString(payload)
     done = message.operation

@@ -177,7 +177,7 @@ def _rebuild_on(log: EmbeddedLog, disk: Path, source: EventLog | None) -> Sqlite
     path = _fresh_folder(disk)
     try:
         if log.checkpoint is not None:
-            _extract_any(log, path)
+            extract_checkpoint(log, path)
     except BaseException:
         shutil.rmtree(path.parent, ignore_errors=True)
         raise
@@ -226,7 +226,8 @@ def _catch_up(path: Path, log: EmbeddedLog, source: EventLog | None) -> SqliteSt
     return state
 
 
-def _extract_any(log: EmbeddedLog, path: Path) -> None:
+def extract_checkpoint(log: EmbeddedLog, path: Path) -> None:
+    """Write the database in any sound copy of the checkpoint to a file. Raises OSError, DataLossError."""
     error: Exception | None = None
     for source in log.copy_disks():
         if log.checkpoint is not None:

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from google.protobuf.message import DecodeError
 
 from wormfs.core import events as ev
-from wormfs.core.errors import DataLossError, NewerProgramError
+from wormfs.core.errors import DataLossError, InlineChecksumError, NewerProgramError
 from wormfs.core.leases.ordering import is_maintenance
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.metadata.state.entries import LogEntry, apply_entry, read_entry
@@ -59,7 +59,7 @@ def read_kept(payload: bytes) -> LogEntry:
     """The entry, if it is an operation of a session, or maintenance. Raises UnusableEntryError."""
     try:
         entry = read_entry(payload)
-    except (DecodeError, ValueError) as error:
+    except (DecodeError, ValueError, InlineChecksumError) as error:
         raise UnusableEntryError(f"bytes that are no log entry ({error})") from error
     except NewerProgramError as error:
         raise UnusableEntryError("an entry of a newer program: upgrade WormFS on this node") from error

@@ -560,6 +560,13 @@ INLINE_XATTRS_VERSION = RETENTION_VERSION + 1
 """After InlineXattrsUsed, `inodes.target` also holds ACLs and file capabilities (core/model/records.py)."""
 FEATURES_VERSION = INLINE_XATTRS_VERSION + 1
 """After FeaturesEnabled, the head names the features that a program must know (features.py)."""
+INLINE_CHECKSUMS_VERSION = FEATURES_VERSION + 1
+INLINE_CHECKSUMS = (
+    "ALTER TABLE extents ADD COLUMN checksum INTEGER",  # as in types.proto; NULL: see old_inline.py
+    "ALTER TABLE kept_extents ADD COLUMN checksum INTEGER",
+    f"INSERT INTO migrations VALUES ({INLINE_CHECKSUMS_VERSION})",
+)
+"""These run when the feature is enabled: release 0.5.0 cannot write to the tables afterwards."""
 DERIVED: tuple[str, ...] = (SCHEMA_STRIPE_INDEX,)
 """Tables that belong to no version, because they can be computed from the others. These run at each start."""
 
@@ -659,9 +666,10 @@ def migrate(connection: sqlite3.Connection) -> None:
     )
     row = connection.execute("SELECT coalesce(max(version), 0) FROM migrations").fetchone()
     version = int(row[0])
-    if version > FEATURES_VERSION:
+    if version > INLINE_CHECKSUMS_VERSION:
         raise NewerProgramError(
-            f"metadata schema {version} is newer than this program's {FEATURES_VERSION}: upgrade WormFS"
+            f"metadata schema {version} is newer than this program's {INLINE_CHECKSUMS_VERSION}: "
+            "upgrade WormFS"
         )
     for step in range(version, len(MIGRATIONS)):
         connection.executescript(

@@ -28,6 +28,7 @@ from wormfs.metadata.state.inodes import SqliteInodes
 from wormfs.metadata.state.jobs import JobRows
 from wormfs.metadata.state.ledger import LedgerRows
 from wormfs.metadata.state.names import SqliteNames
+from wormfs.metadata.state.old_inline import OldInlineRows
 from wormfs.metadata.state.policies import SqlitePolicies
 from wormfs.metadata.state.quotas import QuotaRows
 from wormfs.metadata.state.retention import RetentionRows
@@ -129,7 +130,10 @@ class SqliteState:
         )
         self.inodes: SqliteInodes = SqliteInodes(connection, self.head, self.kept)
         self.names = SqliteNames(connection, self.inodes, self.kept)
-        self.content: SqliteContent = SqliteContent(connection, self.head, self.kept, self.stripe_index)
+        self.content: SqliteContent = SqliteContent(
+            connection, self.head, self.kept, self.stripe_index, self.features
+        )
+        self.old_inline = OldInlineRows(connection, self.head)
         self.allocations = SqliteAllocations(connection, self.head)
         self.garbage = SqliteGarbage(connection, self.head)
         self.stripe_notes = StripeNoteRows(connection, self.head)

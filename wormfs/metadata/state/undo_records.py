@@ -18,7 +18,7 @@ from wormfs.metadata.state.stripe_index import StripeIndex
 from wormfs.metadata.state.undo_tables import INODES, STRIPES, UndoTable
 
 CACHED_INODES = 16_384
-_KEEP = {table: table.keep for table in undo_tables.TABLES}
+_KEEP = {table: table.keep for table in (*undo_tables.TABLES, undo_tables.CHECKED_EXTENTS)}
 _ROW = f"SELECT inode, {', '.join(INODES.values)} FROM kept_inodes WHERE inode = ?"
 _KEEP_INODE = (
     f"INSERT INTO kept_inodes SELECT ?2, ?1, {', '.join('?' * len(INODES.values))} "
@@ -52,7 +52,9 @@ class SqliteUndoRecords:
 
     # --- reading ------------------------------------------------------------------------------
 
-    def select(self, query: str, parameters: Sequence[Any]) -> sqlite3.Cursor:
+    def select(
+        self, query: str, parameters: Sequence[Any], prefix: str = undo_tables.IN_SNAPSHOT
+    ) -> sqlite3.Cursor:
         """Run a query about one inode, which is the first parameter, and may be in a snapshot."""
         if parameters[0] < MADE_UP:
             return self._execute(query, parameters)
@@ -60,7 +62,7 @@ class SqliteUndoRecords:
         snapshot = self.snapshots.by_slot.get(shown.slot)
         if snapshot is None:
             return self._execute(query, parameters)
-        return self._execute(undo_tables.IN_SNAPSHOT + query, (snapshot.number, shown.inode, *parameters[1:]))
+        return self._execute(prefix + query, (snapshot.number, shown.inode, *parameters[1:]))
 
     def row_in(self, snapshot: Snapshot, inode: int) -> Inode | None:
         """A real inode's row as a snapshot has it; None if the inode has no name there."""

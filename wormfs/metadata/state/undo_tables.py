@@ -74,12 +74,15 @@ ENTRIES = UndoTable("entries", ("parent", "name"), ("inode",))
 XATTRS = UndoTable("xattrs", ("inode", "name"), ("value",))
 STRIPES = UndoTable("stripes", ("inode", "stripe_index"), ("kept_index",))
 EXTENTS = UndoTable("extents", ("inode", "offset_bytes"), ("length_bytes", "data", "sealed_start"))
+CHECKED_EXTENTS = EXTENTS._replace(values=(*EXTENTS.values, "checksum"))
+"""The same table with the feature `inline-checksums`."""
 PATCHES = UndoTable("patches", ("inode", "stripe_index"), ("packed",))
 TABLES = (STRIPES, EXTENTS, PATCHES, XATTRS, ENTRIES, INODES)
 """In the order of a purge. Inodes are last: they tell which snapshots need the other rows."""
 
 IN_SNAPSHOT = f"WITH {', '.join(table.shown for table in TABLES if table is not INODES)} "
 """Put before a query, it makes the query read a snapshot, whose number is one more, first parameter."""
+IN_CHECKED_SNAPSHOT = IN_SNAPSHOT.replace(EXTENTS.shown, CHECKED_EXTENTS.shown)
 
 COPY_STRIPE = (
     f"INSERT INTO stripes SELECT inode + {MADE_UP}, ?3, {_NAMING_FILE} FROM stripes s "

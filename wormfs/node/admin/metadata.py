@@ -23,6 +23,17 @@ async def verify_metadata(
     cluster: Cluster, _: Principal, __: pb.VerifyMetadataRequest
 ) -> pb.VerifyMetadataReply:
     """Compare the state of all reachable replicas at one log entry."""
+    return await _compare(cluster)
+
+
+async def replica_digests(cluster: Cluster) -> list[str]:
+    """The digest of each replica at one log entry, the master's first; empty if it has given none."""
+    master = next(node.name for node in cluster.nodes.trusted() if node.master)
+    found = {each.name: "" if each.problem else each.digest for each in (await _compare(cluster)).replicas}
+    return [found.pop(master, ""), *found.values()]
+
+
+async def _compare(cluster: Cluster) -> pb.VerifyMetadataReply:
     master = next(node.name for node in cluster.nodes.trusted() if node.master)
     if cluster.replication is None:  # the embedded engine: fsck compares the copies on the master's disks
         only = pb.ReplicaDigest(name=master)

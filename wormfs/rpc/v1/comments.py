@@ -113,6 +113,7 @@ COMMENTS = {
     'Extent.data': 'never crosses a stripe border; never empty',
     'Extent.sealed_bytes': 'above 0: `data` is encrypted (docs/use/encryption.md), and so many bytes of it are visible',
     'Extent.sealed_start': 'where the visible bytes begin; the others were cut off',
+    'Extent.checksum': 'the low 32 bits of XXH3-64 of `data`, or 1 if they are 0. The seed is offset_bytes ^',
     'RangePatches': "Bytes of overlays that lie over one stripe, and under its extents. An overlay is a Stripe with the index 2^62 + page * 2^32 + number; it holds scattered writes to the 256 stripes of that page of the file's map.",
     'RangePatches.index': 'of the stripe',
     'RangePatches.packed': 'for each patch four 32-bit numbers, big endian: start in the stripe, length, number of the',

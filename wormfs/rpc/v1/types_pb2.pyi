@@ -111,16 +111,18 @@ class Hole(_message.Message):
     def __init__(self, offset_bytes: _Optional[int] = ..., length_bytes: _Optional[int] = ...) -> None: ...
 
 class Extent(_message.Message):
-    __slots__ = ("offset_bytes", "data", "sealed_bytes", "sealed_start")
+    __slots__ = ("offset_bytes", "data", "sealed_bytes", "sealed_start", "checksum")
     OFFSET_BYTES_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
     SEALED_BYTES_FIELD_NUMBER: _ClassVar[int]
     SEALED_START_FIELD_NUMBER: _ClassVar[int]
+    CHECKSUM_FIELD_NUMBER: _ClassVar[int]
     offset_bytes: int
     data: bytes
     sealed_bytes: int
     sealed_start: int
-    def __init__(self, offset_bytes: _Optional[int] = ..., data: _Optional[bytes] = ..., sealed_bytes: _Optional[int] = ..., sealed_start: _Optional[int] = ...) -> None: ...
+    checksum: int
+    def __init__(self, offset_bytes: _Optional[int] = ..., data: _Optional[bytes] = ..., sealed_bytes: _Optional[int] = ..., sealed_start: _Optional[int] = ..., checksum: _Optional[int] = ...) -> None: ...
 
 class RangePatches(_message.Message):
     __slots__ = ("index", "packed")

@@ -1,0 +1,180 @@
+"""Inline data that has changed anywhere between its writer and its reader is never served or stored."""
+
+import os
+from unittest.mock import AsyncMock
+
+import pytest
+
+from tests.unit.node.space_world import STRIPE_BYTES, space_world
+from wormfs.core.errors import DataLossError, UnavailableError
+from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
+from wormfs.core.model.snapshot_inodes import Shown, slot_of
+from wormfs.fs.objects import inline_extents
+from wormfs.master.snapshots.keeper import SnapshotKeeper
+from wormfs.metadata.operations import content, delegated, replies
+from wormfs.metadata.state.kept_entry import UnusableEntryError, read_kept
+from wormfs.rpc.extents import extent_checksum
+from wormfs.workers import old_inline
+
+pytestmark = pytest.mark.timeout(120)
+DATA = bytes(range(200)) * 50
+
+
+def flipped(data):
+    return data[:-1] + bytes([data[-1] ^ 1])
+
+
+def flip_stored(machine, inode, table="extents"):
+    """As a bit that flips in SQLite's cache: the page's checksum is right."""
+    state = machine.keeper.state
+    state.begin()
+    state.connection.create_function("flipped", 1, flipped)
+    query = f"UPDATE {table} SET data = flipped(data) WHERE inode = ? AND data IS NOT NULL"
+    assert state.connection.execute(query, (inode,)).rowcount
+    state.commit()
+
+
+async def punch(world, inode):
+    handle = await world.one.open(inode, os.O_WRONLY)
+    await world.one.allocate(handle, PUNCH_HOLE | KEEP_SIZE, 0, 4096)
+    await world.one.release(handle)
+    world.files[inode] = bytes(4096) + DATA[4096:]
+
+
+async def clone(world, inode):
+    copy = await world.make(b"")
+    source, target = await world.one.open(inode, os.O_RDONLY), await world.one.open(copy, os.O_WRONLY)
+    assert await world.one.copy_range(source, 0, target, 0, len(DATA)) == len(DATA)
+    await world.one.release(target)
+    world.files[copy] = DATA
+
+
+MOVES = {
+    "read": lambda world, inode: world.read(inode),
+    "split": lambda world, inode: world.write(inode, 100, b"between"),
+    "truncate": lambda world, inode: world.truncate(inode, len(DATA) - 1),
+    "stripe": lambda world, inode: world.write(inode, len(DATA), bytes(3 * STRIPE_BYTES)),
+    "pack": lambda world, _: world.pack(),
+    "punch": punch,
+    "clone": clone,
+}
+
+
+@pytest.mark.parametrize(("move", "encrypted"), [*((each, False) for each in MOVES), ("truncate", True)])
+async def test_a_flipped_bit_in_the_state_is_mended_before_it_moves(tmp_path, move, encrypted):
+    async with space_world(tmp_path) as world:
+        folder = await world.share(await world.directory(b"d"), encrypted=True) if encrypted else 1
+        inode = await world.make(DATA, folder)
+        await world.make_many(20 * (move == "pack"))
+        await world.closed()
+        damaged = world.node.machine.keeper.state
+        flip_stored(world.node.machine, inode)
+        await MOVES[move](world, inode)
+        await world.one.sync()
+        assert world.node.machine.keeper.state is not damaged
+        await world.check()
+
+
+async def snapshot_of(world, inode):
+    """The file's number in a new snapshot; the file itself is then overwritten."""
+    await SnapshotKeeper(world.node.machine, world.node.master).take("before")
+    await world.write(inode, 0, bytes(len(DATA)))
+    await world.closed()
+    return Shown(inode, slot_of(1)).number
+
+
+async def test_a_snapshot_keeps_the_checksum(tmp_path):
+    async with space_world(tmp_path) as world:
+        inode = await world.make(DATA)
+        shown = await snapshot_of(world, inode)
+        flip_stored(world.node.machine, inode, "kept_extents")
+        assert await world.read(shown) == DATA
+
+
+def flip_messages(messages):
+    for each in messages:
+        each.data = flipped(each.data)
+    return messages
+
+
+async def test_a_reader_refuses_what_has_changed_on_its_way(tmp_path, monkeypatch):
+    async with space_world(tmp_path) as world:
+        inode = await world.make(DATA)
+        await world.closed()
+        with monkeypatch.context() as faulty:
+            sound = replies.extent_messages
+            faulty.setattr(replies, "extent_messages", lambda each: flip_messages(sound(each)))
+            with pytest.raises(DataLossError, match="checksum"):
+                await world.read(inode)
+        assert await world.read(inode) == DATA
+
+
+async def test_the_master_refuses_what_has_changed_on_its_way(tmp_path, monkeypatch):
+    async with space_world(tmp_path) as world:
+        handle = await world.one.open(await world.make(DATA), os.O_WRONLY)
+        await world.one.sync()
+        sound = content.extent_records
+        with monkeypatch.context() as faulty:
+            for module in (content, delegated):
+                faulty.setattr(module, "extent_records", lambda each: sound(flip_messages(each)))
+            await world.one.write(handle, 0, b"new")
+            with pytest.raises(DataLossError, match="checksum"):
+                await world.one.fsync(handle)
+        assert await world.read(handle.inode) in (DATA, b"new" + DATA[3:])
+
+
+def test_the_checksum_is_a_stored_format():
+    assert (extent_checksum(4096, b"wormfs"), extent_checksum(4096, b"wormfs", 3, 1)) == (
+        2530749172,
+        1046889817,
+    )
+
+
+async def test_the_log_and_objects_carry_the_checksum_of_the_writer(tmp_path):
+    async with space_world(tmp_path) as world:
+        await world.make(DATA)
+        await world.closed()
+        (entry,) = [
+            bytes(each.payload) for each in world.node.machine.log.read(0) if DATA in bytes(each.payload)
+        ]
+        with pytest.raises(UnusableEntryError, match="checksum"):
+            read_kept(entry.replace(DATA, flipped(DATA)))
+        assert (await inline_extents(world.one, 0, DATA))[0].checksum == extent_checksum(0, DATA)
+
+
+def unchecked_count(machine):
+    query = "SELECT count(data) FROM {} WHERE checksum IS NULL"
+    return [
+        machine.keeper.state.connection.execute(query.format(each)).fetchone()[0]
+        for each in old_inline.TABLES
+    ]
+
+
+@pytest.mark.parametrize("digests", [[""], ["odd", "same", "same"]], ids=["alone", "outvoted"])
+async def test_old_rows_get_the_checksums_of_the_agreed_bytes(
+    tmp_path, formed_by_older_release, monkeypatch, digests
+):
+    monkeypatch.setattr(old_inline, "PAGE", 2)
+    async with space_world(tmp_path) as world:
+        machine, inode = world.node.machine, await world.make(DATA)
+        shown = await snapshot_of(world, inode)
+        await machine.keeper.checkpoint()
+        await world.make_many(4)
+        await world.closed()
+        flip_stored(machine, inode)
+        machine.cluster.enable_features()
+        ask = AsyncMock()
+        work = old_inline.OldInline(machine, world.node.master, ask)
+        for ask.return_value in (["a", "", ""], ["a", "b", ""], ["a", "b"], ["", "a", "a"]):
+            with pytest.raises(UnavailableError, match="majority"):
+                await work.look()
+        ask.return_value = digests
+        await work.look()
+        assert unchecked_count(machine) == [5, 1]
+        ask.return_value = digests[::-1]
+        await work.look()
+        assert unchecked_count(machine) == [0, 0]
+        assert not machine.keeper.state.old_inline.are_left
+        flip_stored(machine, inode, "kept_extents")
+        assert await world.read(shown) == DATA
+        await world.check()
