@@ -6,6 +6,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from wormfs.metadata import page_checksums
+from wormfs.metadata.inline_checks import inline_damage
 
 CHECKED_AT_START_MAX_BYTES = 64 << 20
 
@@ -18,6 +19,8 @@ def is_checked_at_start(length_bytes: int) -> bool:
 def corruption(connection: sqlite3.Connection) -> str:
     """Read a whole database; returns what is wrong with its pages, or nothing. Raises sqlite3.Error."""
     found = connection.execute("PRAGMA quick_check(1)").fetchone()[0]
+    if found == "ok" and (damage := next(inline_damage(connection), None)):
+        raise damage
     return "" if found == "ok" else f"corrupt: {found}"
 
 
@@ -53,10 +56,14 @@ def copy_compact(source: Path, target: Path) -> None:
     with closing(connect(source)) as connection:
         connection.execute("PRAGMA synchronous=OFF")
         connection.execute("VACUUM INTO CAST(? AS TEXT)", (os.fsencode(target.absolute()),))
+    with closing(connect(target)) as copied:  # checkpoints and the catalog would keep wrong bytes for good
+        if damage := next(inline_damage(copied), None):
+            page_checksums.mark_damaged(source, str(damage))
+            raise damage
 
 
 def remove(path: Path) -> None:
     """Remove a database and its side files, as far as the disk allows."""
-    for suffix in ("", "-wal", "-shm", "-journal", "-sums"):
+    for suffix in ("", "-wal", "-shm", "-journal", "-sums", "-damaged"):
         with suppress(OSError):
             path.with_name(path.name + suffix).unlink()

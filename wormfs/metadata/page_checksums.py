@@ -66,8 +66,20 @@ def prepare(database: Path) -> None:
         raise error
 
 
+def mark_damaged(database: Path, problem: str) -> None:
+    """Have `found_damage` report wrong rows in sound pages. The mark goes with the database's folder."""
+    with suppress(OSError):
+        _mark_path(database).write_text(problem, encoding="utf-8")
+
+
+def _mark_path(database: Path) -> Path:
+    return database.with_name(database.name + "-damaged")
+
+
 def found_damage(database: Path) -> str:
     """The damage that any connection of any process has met; empty if there is none."""
+    with suppress(OSError):
+        return _mark_path(database).read_text(encoding="utf-8", errors="replace") or "it has wrong rows"
     with suppress(OSError), sums_path(database).open("rb", buffering=0) as file:
         header = file.read(_HEADER.size)
         if len(header) < _HEADER.size:

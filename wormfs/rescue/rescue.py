@@ -11,6 +11,7 @@ import outcome
 import trio
 
 from wormfs.core.errors import DataLossError, DiskError
+from wormfs.metadata.inline_checks import inline_damage
 from wormfs.metadata.log import checkpoints
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rescue import target
@@ -47,7 +48,12 @@ def rescue(
             state = load_state(disks, work / "state.db", report)
             if state is not None:
                 stack.callback(state.close)
-                _write_backup(work / "state.db", folder / target.RESCUED_BACKUP)
+                if (damage := next(inline_damage(state.connection), None)) is None:
+                    _write_backup(work / "state.db", folder / target.RESCUED_BACKUP)
+                elif files:
+                    report.note(f"no backup of the metadata is written: in the catalog, {damage}")
+                else:
+                    raise DataLossError(f"in the catalog, {damage}: rescue the files instead")
                 _note_absent_disks(state, disks, report)
                 if files:
                     trio.run(_write_tree, state, disks, keys, top, report)

@@ -1,19 +1,24 @@
 """Inline data that has changed anywhere between its writer and its reader is never served or stored."""
 
 import os
+import sqlite3
 from unittest.mock import AsyncMock
 
 import pytest
 
 from tests.unit.node.space_world import STRIPE_BYTES, space_world
-from wormfs.core.errors import DataLossError, UnavailableError
+from tests.unit.rescue.catalogued import catalogued
+from tests.waiting import until
+from wormfs.core.errors import DataLossError, UnavailableError, WormError
 from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
 from wormfs.fs.objects import inline_extents
 from wormfs.master.snapshots.keeper import SnapshotKeeper
+from wormfs.metadata import database
 from wormfs.metadata.operations import content, delegated, replies
 from wormfs.metadata.state.kept_entry import UnusableEntryError, read_kept
-from wormfs.rpc.extents import extent_checksum
+from wormfs.rpc.extents import extent_checksum, new_extent
+from wormfs.rpc.v1.metadata_pb2 import CommitWriteRequest
 from wormfs.workers import old_inline
 
 pytestmark = pytest.mark.timeout(120)
@@ -178,3 +183,38 @@ async def test_old_rows_get_the_checksums_of_the_agreed_bytes(
         flip_stored(machine, inode, "kept_extents")
         assert await world.read(shown) == DATA
         await world.check()
+
+
+@pytest.mark.parametrize("finder", ["fsck", "checkpoint"])
+async def test_damage_that_nobody_reads_is_found_and_mended(tmp_path, finder):
+    async with space_world(tmp_path) as world:
+        keeper, inode = world.node.machine.keeper, await world.make(DATA)
+        await world.closed()
+        flip_stored(world.node.machine, inode)
+        if finder == "fsck":
+            assert await world.node.fsck(verify_data=True) == ["damaged-inline"]
+        else:
+            with pytest.raises((WormError, sqlite3.Error), match="checksum"):
+                await keeper.checkpoint()
+        await keeper.care()
+        assert await world.node.fsck(verify_data=True) == []
+        await world.check()
+
+
+async def test_the_catalog_takes_no_wrong_byte_and_a_rescue_writes_none(tmp_path, monkeypatch):
+    async with catalogued(tmp_path) as made:
+        machine = made.node.machine
+        for name in (b"good", b"bad"):
+            inode, _ = made.node.make_file(name)
+            machine.execute(
+                CommitWriteRequest(inode=inode, size_bytes=len(DATA), extents=[new_extent(0, DATA)])
+            )
+        flip_stored(machine, inode)
+        made.start()
+        await until(lambda: "checksum" in made.catalog.status().problem, "the catalog refuses the state")
+        monkeypatch.setattr(database, "inline_damage", lambda _: iter(()))  # as if it flipped after the check
+        made.start()
+        await made.current()
+        folder, report = await made.rescue()
+        assert [(each.inode, each.fate) for each in report.findings] == [(inode, "lost")]
+        assert [each.read_bytes() for each in folder.rglob("good")] == [DATA]

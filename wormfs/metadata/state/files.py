@@ -15,6 +15,7 @@ from pathlib import Path
 
 from wormfs.core.errors import DataLossError, UnavailableError
 from wormfs.metadata.database import copy_compact, corruption, is_checked_at_start, is_damage
+from wormfs.metadata.inline_checks import InlineDamageError
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log.checkpoints import extract
 from wormfs.metadata.log.disks import state_path as state_path  # noqa: PLC0414
@@ -163,6 +164,8 @@ def rebuild(
     for disk in disks:
         try:
             state = _rebuild_on(log, disk, source)
+        except InlineDamageError as error:  # another disk would not help
+            raise DataLossError(f"the metadata checkpoint is damaged: {error}") from error
         except (OSError, sqlite3.Error) as error:
             logger.debug("disk %s takes no metadata state: %s", disk, error)
             problem = f"{disk}: {error}"

@@ -46,7 +46,7 @@ class HoledWorld(FileWorld):
             out[base : base + stripe.valid_bytes] = bytes([stripe.stripe_id % 256]) * stripe.valid_bytes
             for start, length in stripe.holes:
                 out[base + start : base + start + length] = bytes(length)
-        for offset, data in self.extents():
+        for offset, data, _ in self.extents():
             assert isinstance(data, bytes)
             out[offset : offset + len(data)] = data
         assert len(out) == row.size_bytes

@@ -144,7 +144,7 @@ class SharingWorld(FileWorld):
             out[base : base + stripe.valid_bytes] = bytes([self.fill[stripe.stripe_id]]) * stripe.valid_bytes
             for start, length in stripe.holes:
                 out[base + start : base + start + length] = bytes(length)
-        for offset, data in self.state.content.extents(inode, 0, 1 << 40):
+        for offset, data, _ in self.state.content.extents(inode, 0, 1 << 40):
             assert isinstance(data, bytes)
             out[offset : offset + len(data)] = data
         return bytes(out)
