@@ -1,6 +1,7 @@
 """Replaces the process of a mount, while programs use it."""
 
 import ctypes
+import errno
 import json
 import mmap
 import os
@@ -74,30 +75,59 @@ def _line(writer, number):
     return (b"%d %d " % (writer, number)).ljust(LINE_BYTES - 1, b"%d" % writer) + b"\n"
 
 
-@contextmanager
-def appending(paths, flags=os.O_WRONLY):
-    """During the block a thread appends lines through each path of one file. All must be there, and whole."""
-    stop = Event()
+def _append_during(paths, flags, action):
+    """Append lines through each path of one file, before, during and after an action. Returns the lines."""
+    stop, lines = Event(), [[] for _ in paths]
 
     def append(writer, path):
-        lines, descriptor = [], os.open(path, flags | os.O_APPEND)
+        descriptor, own = os.open(path, flags | os.O_APPEND), lines[writer]
         try:
             while not stop.is_set():
-                lines.append(_line(writer, len(lines)))
-                assert os.write(descriptor, lines[-1]) == LINE_BYTES
+                own.append(_line(writer, len(own)))
+                assert os.write(descriptor, own[-1]) == LINE_BYTES
         finally:
             os.close(descriptor)
-        return lines
+
+    def wait_for_lines():
+        for own, writer in zip(lines, writers, strict=True):
+            wanted = len(own) + 3
+            wait_until(lambda: len(own) > wanted or writer.done(), "lines are appended")  # noqa: B023
 
     paths[0].touch()
     with ThreadPoolExecutor(len(paths)) as pool:
         writers = [pool.submit(append, *each) for each in enumerate(paths)]
         try:
-            yield
+            wait_for_lines()
+            action()
+            wait_for_lines()
         finally:
             stop.set()
-    written = {line for each in writers for line in each.result()}
-    found = paths[-1].read_bytes().splitlines(keepends=True)
-    torn = len(written.difference(found))
-    print(f"{torn} of {len(written)} lines are torn")
-    assert (torn, len(found)) == (0, len(written))
+    for writer in writers:
+        writer.result()
+    return set().union(*lines)
+
+
+def check_appends(cluster, points, replace, count, flags=os.O_WRONLY):
+    """Replace the first mount's process `count` times, while all mounts append to one file. No line may tear.
+
+    On a busy machine a lease may expire before the takeover. Only then may a program get EIO instead.
+    """
+
+    def expiries():
+        return sum(log.read_text().count("its leases are gone") for log in cluster.folder.glob("node-*/log"))
+
+    torn = total = late = 0
+    for number in range(count):
+        paths, before = [each / f"{replace.__name__}-{flags}-{number}" for each in points], expiries()
+        try:
+            written = _append_during(paths, flags, lambda: replace(points[0]))
+        except OSError as error:
+            if error.errno != errno.EIO or expiries() == before:
+                raise
+            late += 1
+            continue
+        torn += len(written.difference(paths[-1].read_bytes().splitlines(keepends=True)))
+        total += len(written)
+        assert paths[-1].stat().st_size == len(written) * LINE_BYTES
+    print(f"{torn} of {total} lines are torn; {late} of {count} takeovers were late, and reported a loss")
+    assert torn == 0

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from tests.net_cluster import lent, net_cluster
-from tests.takeovers import appending, kill, upgrade
+from tests.takeovers import check_appends, kill, upgrade
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(600)]
 
@@ -28,13 +28,11 @@ def net(running):
 @pytest.mark.unsampled
 @pytest.mark.parametrize("flags", [os.O_WRONLY, os.O_RDWR | os.O_SYNC], ids=["buffered", "synced"])
 @pytest.mark.parametrize("replace", [upgrade, kill])
-def test_appends_of_two_mounts_stay_whole(net, replace, flags):
-    with appending([each / f"{replace.__name__}-{flags}" for each in net.mounts], flags):
-        for _ in range(30):
-            replace(net.mounts[0])
+def test_appends_of_two_mounts_stay_whole(net, replace, flags, rounds):
+    check_appends(net, net.mounts, replace, rounds(1, 30), flags)
 
 
-def test_a_takeover_needs_not_the_server_that_the_mount_was_given(net, monkeypatch):
+def test_a_takeover_works_without_the_server_that_the_mount_was_given(net, monkeypatch):
     given = net.master() % 3 + 1
     with monkeypatch.context() as patch:
         patch.setattr(net, "addresses", net.addresses.split(",")[given - 1])

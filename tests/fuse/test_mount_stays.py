@@ -19,7 +19,7 @@ from benches.stay.loads import Appends, Names, RandomWrites
 from fuse_client.notify import KernelNotifier, kernel_version
 from fuse_client.syncfs import FIRST_KERNEL
 from tests.harness import last_mount_pid, run, run_well, wait_until
-from tests.takeovers import appending, kill, mapped_page, sync_folder, upgrade, without_process
+from tests.takeovers import check_appends, kill, mapped_page, sync_folder, upgrade, without_process
 from wormfs.cli.mount_socket import ask_mount
 from wormfs.core.errors import UnavailableError
 from wormfs.system.mounts import find_kernel_mount, read_record, unmount
@@ -236,11 +236,8 @@ def test_busy_programs_see_no_error(mount, other, rounds):
 @pytest.mark.unsampled
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("replace", [upgrade, kill])
-def test_appends_of_two_mounts_stay_whole(mount, other, replace):
-    point = mount()
-    with appending([each / f"lines-{replace.__name__}" for each in (point, other)]):
-        for _ in range(10):
-            replace(point)
+def test_appends_of_two_mounts_stay_whole(served, mount, other, replace, rounds):
+    check_appends(served, (mount(), other), replace, rounds(1, 30))
 
 
 def test_a_late_takeover_writes_mapped_stores_or_reports_their_loss(mount, other):
