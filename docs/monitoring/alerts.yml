@@ -61,7 +61,7 @@ groups:
           description: "Start wormfs-node there. If its server is lost, use `wormfs members remove`."
 
       - alert: WormFSMetadataProblem
-        expr: max by (job, problem) (wormfs_cluster_problems{problem=~"FewMetadataCopies|ReplicaBehind|EtcdSpaceLow|KeyMissing"}) > 0
+        expr: max by (job, problem) (wormfs_cluster_problems{problem=~"FewMetadataCopies|MetadataDamaged|ReplicaBehind|EtcdSpaceLow|KeyMissing"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:

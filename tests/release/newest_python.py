@@ -34,6 +34,7 @@ def test_files_survive_a_killed_master(short_folder):
         NEWEST.ask(cluster, "node", "ready", "--wait", "120")
         with logged_in(cluster, NEWEST) as client:
             assert client.get("/api/v1/files/content?path=/journal").content == (one / "journal").read_bytes()
+        assert len(list(cluster.folder.glob("*/*/metadata/state/state.db-sums"))) == 3
         NEWEST.ask(cluster, "fsck", "--verify-data")
         NEWEST.run("wormfs", "dev", "stop", "--dir", cluster.folder, "--node", master)  # signals its etcd
         assert not [line for line in cluster.log_tails(100_000) if "Traceback" in line or "Warning:" in line]

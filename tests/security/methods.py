@@ -58,7 +58,7 @@ FOR_OTHERS = {
     "Retention": "Adopt ChangeLock GetRetention ListRules ListSealed SetRule",
     "Rebuilds": "ReadChunks RebuildChunks",
     "Relays": "Attach DialBack",
-    "Replication": "Acknowledge Digest Follow GetDurable GetSnapshot",
+    "Replication": "Acknowledge Digest Follow GetDurable GetSnapshot ScrubMetadata",
     "Space": "GetUsage ListSettings SetSettings",
 }
 """Only machines with a role, administrators or nodes may call these."""

@@ -30,7 +30,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         ],
     )
     add_cluster_options(parser)
-    parser.add_argument("--verify-data", action="store_true", help="read every chunk and check its bytes")
+    parser.add_argument("--verify-data", action="store_true", help="read and check all chunks and metadata")
     parser.add_argument(
         "--collect-unknown",
         action="store_true",

@@ -21,6 +21,7 @@ AlertName = Literal[
     "FewMetadataCopies",
     "JobStuck",
     "KeyMissing",
+    "MetadataDamaged",
     "NoMaster",
     "NoRedundancy",
     "NodeOffline",

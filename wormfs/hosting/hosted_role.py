@@ -16,6 +16,7 @@ from wormfs.hosting.proof_service import register_proofs
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.service import ChunkService
+from wormfs.node.own_files import OwnFiles
 from wormfs.node.parts import node_info
 from wormfs.node.registration import NodeRegistration
 from wormfs.node.trust.maintenance import IdentityMaintenance
@@ -80,6 +81,7 @@ class HostedRole:
             nursery.start_soon(self._serve, services)
             maintenance = IdentityMaintenance(self._config, known=lambda: self._registration.map)
             nursery.start_soon(maintenance.run, lambda: self._access.table.trusted)
+            nursery.start_soon(OwnFiles(self._config, self._disks.disks).run)
             nursery.start_soon(self._disks.watch, lambda: self._store)
             try:
                 await trio.sleep_forever()

@@ -118,6 +118,8 @@ class Nodes:
         """By node, the machines that are connected to it without encryption."""
         self.access_versions: dict[int, int] = {}
         """By node, the version of the access table that it had at its last heartbeat."""
+        self.metadata_damage: dict[int, str] = {}
+        """What each node has found in its own files, by its number."""
         self.shortages: dict[int, tuple[cluster_pb2.Shortage, ...]] = {}
         """By node, what was running out at its last heartbeat."""
         self.failing_workers: dict[int, tuple[cluster_pb2.FailingWorker, ...]] = {}
@@ -247,6 +249,7 @@ class Nodes:
         self.authorities[request.node] = request.authority
         self.plain[request.node] = tuple(request.plain)
         self.access_versions[request.node] = request.access_version
+        self.metadata_damage[request.node] = request.metadata_damage
         self.shortages[request.node] = tuple(request.shortages)
         self.failing_workers[request.node] = tuple(request.failing_workers)
         self.s3_gateways[request.node] = request.s3

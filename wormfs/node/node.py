@@ -21,6 +21,7 @@ from wormfs.node.children.supervision import keep_admin_running
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.hosting_port import NO_HOSTING, NodeHosting
 from wormfs.node.master_role import MasterRole
+from wormfs.node.own_files import restore_small_files
 from wormfs.node.parts import NodeParts
 from wormfs.node.registration import NodeRegistration
 from wormfs.node.replica.checkpoint_service import CheckpointService
@@ -37,7 +38,7 @@ from wormfs.node.trust.waiting import READY_S, tell_waiting
 from wormfs.rpc.registry import Registry
 from wormfs.security.credentials import Credentials, use
 from wormfs.settings.node import NodeConfig
-from wormfs.system import descriptors
+from wormfs.system import damage, descriptors
 from wormfs.system.service_manager import tell_ready, tell_stopping
 from wormfs.system.worker import listing_workers
 
@@ -54,7 +55,7 @@ async def run_node(config: NodeConfig, hosting: NodeHosting = NO_HOSTING) -> Non
     """
     while True:
         try:
-            with listing_workers({}):
+            with listing_workers({}), damage.remembered():
                 return await _run_once(config, hosting)
         except BaseException as error:
             # Any part may open a file. The reserve of descriptors makes this rare, but cannot rule it out.
@@ -68,6 +69,7 @@ async def run_node(config: NodeConfig, hosting: NodeHosting = NO_HOSTING) -> Non
 
 
 async def _run_once(config: NodeConfig, hosting: NodeHosting) -> None:
+    restore_small_files(config)
     given, config = config, await with_found_cluster(config)
     disks = NodeDisks(config)
     trail = open_trail(config)
@@ -240,6 +242,7 @@ class _Node:
             await role.register_self()
             async with trio.open_nursery() as nursery:
                 await nursery.start(machine.keeper.run)
+                parts.own_files.add_replica(lambda: machine.keeper)
                 parts.keep_past(nursery, lambda: machine.keeper)
                 nursery.start_soon(reserve_for_metadata, lambda: machine.keeper, self.disks)
                 await parts.start_store(nursery, machine.cluster.id)

@@ -24,6 +24,7 @@ from wormfs.node.chunks.service import ChunkService
 from wormfs.node.gateways import Gateways
 from wormfs.node.hosting_port import NO_HOSTING, NodeHosting
 from wormfs.node.monitoring.service import MonitoringService
+from wormfs.node.own_files import OwnFiles
 from wormfs.node.people import People
 from wormfs.node.people_service import PeopleService
 from wormfs.node.trust.first_start import note_formed
@@ -84,6 +85,8 @@ class NodeParts:
         CatalogService(self.disks, self.pool).register(self.registry)
         self.disk_records = DiskRecords(self.disks, config.disk_health, config.home)
         self.disk_records.register(self.registry)
+        self.own_files = OwnFiles(config, self.disks)
+        self.own_files.register(self.registry)
         self.monitoring = MonitoringService(config, self.registry, self.access, chunks.counts, self.disks)
         self.s3 = s3 or S3Figures(config)
         self.s3.register(self.registry)
@@ -134,6 +137,7 @@ class NodeParts:
             nursery.start_soon(self.log_members.run)
         await self.monitoring.start(nursery)
         self.disk_records.start(nursery)
+        nursery.start_soon(self.own_files.run)
         streams = partial(serve_streams, admission=self.admission, threads=self.config.link_threads)
         addresses = await nursery.start(streams, self.registry, self.config.stream_addresses())
         if self.config.grpc_listen:

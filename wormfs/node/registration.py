@@ -44,6 +44,7 @@ from wormfs.rpc.v1.enrollment_pb2 import AddEnrolledRequest
 from wormfs.rpc.v1.s3_gateways_pb2 import S3Gateway
 from wormfs.security.cluster_keys import ClusterKeys
 from wormfs.store.disk import Disk
+from wormfs.system import damage
 from wormfs.system.machine import kernel_id
 from wormfs.system.retry import retry
 from wormfs.system.worker import NodeWorker
@@ -105,6 +106,7 @@ def heartbeat_message(
         cluster_id=cluster_id,
         node=own.number,
         load=_load(),
+        metadata_damage=damage.latest(),
         version=own.version,
         features=list(Feature),
         s3=s3,

@@ -14,6 +14,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from wormfs.core.errors import ConfigError, InvalidError, NoKeyError
+from wormfs.system import spares
 from wormfs.system.durable import write_file
 
 _FILE = "sealing.json"
@@ -41,7 +42,7 @@ class ClusterKeys:
         if self._file is None:
             return
         try:
-            stored = json.loads(self._file.read_bytes())
+            stored = json.loads(spares.read(self._file))
             self._keys = {int(number): bytes.fromhex(key) for number, key in stored["keys"].items()}
         except FileNotFoundError:
             self._keys = {}

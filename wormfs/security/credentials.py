@@ -25,6 +25,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_pem_priv
 from wormfs.core.auth.identities import Identity
 from wormfs.core.errors import ConfigError, NotFoundError
 from wormfs.security.ca import CertificateAuthority, PrivateKey, identity_in, key_pem, new_key, pinned
+from wormfs.system import spares
 from wormfs.system.durable import write_file
 
 _TRUSTED = "trusted.pem"
@@ -60,6 +61,8 @@ class Credentials:
         file = self.folder / _IDENTITY
         if not has_identity(self.folder):
             raise NotFoundError(f"this machine has no identity in {self.folder}: join a cluster with a token")
+        spares.restore(file)
+        spares.restore(self.trusted_file)
         server, client = _context(ssl.PROTOCOL_TLS_SERVER), _context(ssl.PROTOCOL_TLS_CLIENT)
         # A machine that joins has no certificate yet. Its requests are refused, except those to join.
         server.verify_mode = ssl.CERT_OPTIONAL
@@ -156,7 +159,7 @@ def split_pem(certificates_pem: bytes) -> list[bytes]:
 
 def _ca_in(folder: Path) -> CertificateAuthority | None:
     try:
-        both = (folder / _CA_FILE).read_bytes()
+        both = spares.read(folder / _CA_FILE)
     except FileNotFoundError:
         return None
     return CertificateAuthority(both, both)
@@ -277,7 +280,7 @@ def save_identity(
     (folder / _JOINING).unlink(missing_ok=True)
     ca = _ca_in(folder)
     if ca is not None and pinned(split_pem(trusted_pem), ca.fingerprint) is None:
-        (folder / _CA_FILE).unlink()
+        spares.remove(folder / _CA_FILE)
 
 
 def save_ca(folder: Path, ca: CertificateAuthority) -> None:

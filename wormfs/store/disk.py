@@ -20,7 +20,8 @@ from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES
 from wormfs.core.placement.slow_disks import expected_s
 from wormfs.store import layout
 from wormfs.store.io_meter import IoMeter
-from wormfs.system.durable import new_name, sync_file_system, write_file
+from wormfs.system import spares
+from wormfs.system.durable import new_name, spare_name, sync_file_system, write_file
 
 logger = logging.getLogger(__name__)
 
@@ -387,7 +388,7 @@ def read_identity(path: Path) -> DiskIdentity | None:
     """The identity of the disk at `path`; None when it is no WormFS disk. Raises DiskError, OSError."""
     source = path / layout.IDENTITY_NAME
     try:
-        found = json.loads(source.read_bytes())
+        found = json.loads(spares.read(source))
     except FileNotFoundError:
         return None
     except ValueError:
@@ -443,6 +444,8 @@ def _refuse_foreign_files(path: Path) -> None:
         layout.TEMPORARY_NAME,
         "metadata",
         new_name(layout.IDENTITY_NAME),
+        spare_name(layout.IDENTITY_NAME),
+        spare_name(layout.HEALTH_NAME),
         "lost+found",
     }
     foreign = sorted(set(os.listdir(path)) - ours)

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from wormfs.core.placement.disk_health import HISTORY_DAYS, Day
+from wormfs.system import spares
 from wormfs.system.durable import write_file
 
 log = logging.getLogger(__name__)
@@ -33,7 +34,7 @@ class DiskHistory:
         """Take the highest values of all files that are sound. Blocks."""
         for file in files:
             try:
-                found = json.loads(file.read_bytes())
+                found = json.loads(spares.read(file))
                 days = [Day(*[min(abs(int(value)), _COUNT_MAX) for value in each]) for each in found["days"]]
                 if found["uuid"] == self._uuid:
                     self.kept_ns = max(self.kept_ns, int(found["kept_ns"]) % (1 << 63))

@@ -37,6 +37,11 @@ def new_name(name: str) -> str:
     return f".{name}.new"
 
 
+def spare_name(name: str) -> str:
+    """The name of a file's spare copy; see spares.py."""
+    return f"{name}.spare"
+
+
 def write_file(path: Path, data: bytes, *, mode: int = 0o666, keep_owner: bool = False) -> None:
     """Make or replace a file atomically and durably. OSError when the disk fails.
 
@@ -51,5 +56,6 @@ def write_file(path: Path, data: bytes, *, mode: int = 0o666, keep_owner: bool =
         file.write(data)
         file.flush()
         os.fsync(file.fileno())
+    path.with_name(spare_name(path.name)).unlink(missing_ok=True)  # it is out of date
     temporary.replace(path)
     fsync_folder(path.parent)

@@ -29,6 +29,7 @@ from wormfs.rpc.v1 import chunk_pb2
 from wormfs.system.worker import item
 from wormfs.workers.fsck import Fsck
 from wormfs.workers.fsck_names import paths_of, shown, unnamed
+from wormfs.workers.metadata_scrub import scrub_metadata
 from wormfs.workers.name_walk import NameWalk
 from wormfs.workers.parity_check import ParityCheck
 from wormfs.workers.repair import Repair
@@ -93,6 +94,8 @@ class Scrub:
                 tally.cursor = page[-1].inode, page[-1].stripe.index
             if not save():
                 return
+        for found in await scrub_metadata(self._nodes, self._links) if job.deep else ():
+            self._add(tally, f"{found.kind}: {found.problem}")
         await self._compare(tally)
 
     async def _check_or_skip(self, page: Page, job: Job, tally: JobTally) -> None:

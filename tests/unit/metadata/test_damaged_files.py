@@ -10,8 +10,10 @@ import trio
 from tests.unit.metadata.test_machine import Owner
 from wormfs.core.errors import DataLossError, DiskError
 from wormfs.metadata.log import disks as files
+from wormfs.metadata.page_checksums import sums_path, wal_path
 from wormfs.metadata.state.files import state_path
-from wormfs.metadata.state.sqlite_state import move_wal, wal_path
+from wormfs.metadata.state.sqlite_state import move_wal
+from wormfs.system import damage
 
 NAME = b"file-00007"
 
@@ -79,6 +81,16 @@ def test_a_flipped_name_is_neither_served_nor_copied(owner, place, first_reader)
     assert owner.names() == owner.before
     keeper.rebuild_state("test")
     assert owner.names() == owner.before
+
+
+def test_a_flipped_stripe_id_gets_no_other_chunk_deleted(owner):
+    state, stripe_id = owner.machine.keeper.state, int.from_bytes(b"stripe-2")
+    state.garbage.add(9, stripe_id, (1,))
+    trio.run(owner.machine.keeper.checkpoint)
+    wal = wal_path(owner.database)
+    overwrite(wal, 0, wal.read_bytes().replace(b"stripe-2", b"stripe-3"))
+    forget_pages(owner)
+    assert [chunk.stripe_id for chunk in owner.machine.garbage.page(1)] == [stripe_id]
 
 
 def test_damage_that_only_a_checkpoint_meets_is_repaired(owner):
@@ -154,3 +166,17 @@ def test_without_any_good_copy_the_node_refuses_to_serve_an_older_state(owner, h
     with pytest.raises(DataLossError, match="were durable"), closing(owner.opened()):
         pass
     assert path.read_bytes() == damaged
+
+
+@pytest.mark.parametrize("history", ["upgrade", "downgrade and upgrade"])
+def test_the_state_of_an_earlier_release_gets_checksums_without_an_alert(owner, history):
+    owner.machine.close()
+    files.checksums_mark(owner.disks[0]).unlink()
+    with closing(sqlite3.connect(owner.database)) as older:
+        older.execute("VACUUM")
+    if history == "upgrade":
+        sums_path(owner.database).unlink()
+    with damage.remembered():
+        owner.machine = owner.opened()
+        assert (owner.names(), damage.latest()) == (owner.before, "")
+    test_a_flipped_name_is_not_served_after_a_start(owner)

@@ -25,6 +25,7 @@ from pathlib import Path
 
 from wormfs.core.errors import DataLossError, NewerProgramError, WrongClusterError
 from wormfs.metadata.log.segment import SEGMENT_HEADER_BYTES, segment_header
+from wormfs.system import spares
 from wormfs.system.descriptors import is_shortage
 from wormfs.system.durable import fsync_folder, sync_file_system_of, write_file
 
@@ -60,7 +61,7 @@ def read_copy_list(disk: Path) -> CopyList | None:
     Raises NewerProgramError when a newer program wrote it.
     """
     try:
-        found = json.loads((disk / "metadata" / "members.json").read_bytes())
+        found = json.loads(spares.read(disk / "metadata" / "members.json"))
         if found.pop("checksum", "") != _checksum(found):
             raise ValueError("its checksum does not match: it is damaged")  # noqa: TRY301
         copy_list = CopyList(
@@ -134,7 +135,7 @@ def make_space_to_start(disk: Path) -> None:
 
 def remove_copy(disk: Path) -> None:
     """Delete log and checkpoints of a disk whose copy is not a current one. Raises OSError."""
-    (disk / "metadata" / "members.json").unlink(missing_ok=True)
+    spares.remove(disk / "metadata" / "members.json")
     for name in ("log", "snapshots"):
         with suppress(FileNotFoundError):
             shutil.rmtree(disk / "metadata" / name)

@@ -20,6 +20,7 @@ from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.store import layout
 from wormfs.workers.fsck import Fsck
+from wormfs.workers.metadata_scrub import scrub_metadata
 from wormfs.workers.moved_chunks import MovedChunks
 
 LOCATE_DEFAULT = 256
@@ -118,6 +119,8 @@ async def fsck(
             await comparison.settled(with_hosts=True)
     if request.collect_unknown:
         comparison.check_done()
+    for reply in await scrub_metadata(cluster.nodes, cluster.links) if request.verify_data else ():
+        yield reply
     check = Fsck(
         cluster.machine,
         cluster.nodes,

@@ -15,6 +15,7 @@ from wormfs.core.placement.survival import ANY, Part, new_stripes, survival
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
 from wormfs.metadata.state.convert import policy_message
+from wormfs.node.admin.damaged_metadata import damaged_metadata
 from wormfs.node.admin.disk_care import add_disk_care
 from wormfs.node.admin.jobs import job_reports
 from wormfs.node.admin.log_members import LogMembers
@@ -97,6 +98,7 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str) -> None:
     problems += cluster.hosting.problems()
     problems += _narrowed(cluster)
     problems += _without_keys(cluster, reply)
+    problems += damaged_metadata(cluster.nodes)
     problems += gateway_problems(reply.s3_gateways)
     problems += worker_problems(cluster.nodes)
     problems += running_out(cluster, reply)

@@ -16,6 +16,7 @@ from wormfs.core.errors import DiskError
 from wormfs.metadata.log.disks import read_copy_list
 from wormfs.store.disk import Disk, read_identity
 from wormfs.store.mounting import is_mount_point
+from wormfs.system import spares
 from wormfs.system.durable import write_file
 
 log = logging.getLogger(__name__)
@@ -90,7 +91,7 @@ class Home:
         """Delete the record of `path`."""
         file = self._file(path)
         if file is not None:
-            file.unlink(missing_ok=True)
+            spares.remove(file)
 
     def _file(self, path: Path) -> Path | None:
         if self._folder is None:

@@ -7,12 +7,14 @@ from pathlib import Path
 import trio
 
 from wormfs.core.auth.access import Permission
-from wormfs.core.errors import InvalidError, NotFoundError, UnavailableError
+from wormfs.core.errors import DataLossError, InvalidError, NotFoundError, UnavailableError
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log import disks as files
+from wormfs.metadata.log.checkpoints import verify
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import Answer, DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import replication_pb2 as pb
+from wormfs.system import damage
 
 PIECE_MAX_BYTES = 4 << 20
 _CHECKPOINT_PAUSE_S = 0.2
@@ -53,13 +55,27 @@ class CheckpointService:
                 return path
         raise NotFoundError(f"there is no checkpoint of entry {sequence}; ask for a newer one")
 
+    async def _is_sound(self, sequence: int) -> bool:
+        """The receiver would refuse a damaged checkpoint, but get the same one at each try."""
+        path = self._path(sequence)
+        try:
+            await trio.to_thread.run_sync(verify, path, abandon_on_cancel=True)
+        except DataLossError as error:
+            damage.note(path, error.message)
+            return False
+        except FileNotFoundError:  # a newer one has replaced it
+            return False
+        except OSError as error:
+            raise UnavailableError(f"{path} cannot be read: {error.strerror}") from error
+        return True
+
     async def _newest(self, at_least: int) -> int:
         """The sequence of a checkpoint of `at_least` or later; takes one now if there is none."""
         async with self._taking:
             while True:
                 keeper = self._keeper()
                 found = keeper.log.checkpoint
-                if found is not None and found.sequence >= at_least:
+                if found is not None and found.sequence >= at_least and await self._is_sound(found.sequence):
                     return found.sequence
                 if keeper.state.head.applied < max(at_least, 1):
                     raise UnavailableError(

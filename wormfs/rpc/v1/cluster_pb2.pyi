@@ -126,7 +126,7 @@ class RegisterNodeReply(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
-    __slots__ = ("cluster_id", "node", "disks", "damaged", "load", "version", "features", "missing", "may_be_master", "cluster_keys", "identity", "knows_identities", "authority", "plain", "access_version", "shortages", "s3", "failing_workers")
+    __slots__ = ("cluster_id", "node", "disks", "damaged", "load", "version", "features", "missing", "may_be_master", "cluster_keys", "identity", "knows_identities", "authority", "plain", "metadata_damage", "access_version", "shortages", "s3", "failing_workers")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     DISKS_FIELD_NUMBER: _ClassVar[int]
@@ -141,6 +141,7 @@ class HeartbeatRequest(_message.Message):
     KNOWS_IDENTITIES_FIELD_NUMBER: _ClassVar[int]
     AUTHORITY_FIELD_NUMBER: _ClassVar[int]
     PLAIN_FIELD_NUMBER: _ClassVar[int]
+    METADATA_DAMAGE_FIELD_NUMBER: _ClassVar[int]
     ACCESS_VERSION_FIELD_NUMBER: _ClassVar[int]
     SHORTAGES_FIELD_NUMBER: _ClassVar[int]
     S3_FIELD_NUMBER: _ClassVar[int]
@@ -159,11 +160,12 @@ class HeartbeatRequest(_message.Message):
     knows_identities: bool
     authority: str
     plain: _containers.RepeatedScalarFieldContainer[str]
+    metadata_damage: str
     access_version: int
     shortages: _containers.RepeatedCompositeFieldContainer[Shortage]
     s3: _s3_gateways_pb2.S3Gateway
     failing_workers: _containers.RepeatedCompositeFieldContainer[FailingWorker]
-    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., damaged: _Optional[_Iterable[_Union[DamagedChunk, _Mapping]]] = ..., load: _Optional[float] = ..., version: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ..., missing: _Optional[_Iterable[_Union[MissingDisk, _Mapping]]] = ..., may_be_master: _Optional[bool] = ..., cluster_keys: _Optional[_Iterable[int]] = ..., identity: _Optional[str] = ..., knows_identities: _Optional[bool] = ..., authority: _Optional[str] = ..., plain: _Optional[_Iterable[str]] = ..., access_version: _Optional[int] = ..., shortages: _Optional[_Iterable[_Union[Shortage, _Mapping]]] = ..., s3: _Optional[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]] = ..., failing_workers: _Optional[_Iterable[_Union[FailingWorker, _Mapping]]] = ...) -> None: ...
+    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., damaged: _Optional[_Iterable[_Union[DamagedChunk, _Mapping]]] = ..., load: _Optional[float] = ..., version: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ..., missing: _Optional[_Iterable[_Union[MissingDisk, _Mapping]]] = ..., may_be_master: _Optional[bool] = ..., cluster_keys: _Optional[_Iterable[int]] = ..., identity: _Optional[str] = ..., knows_identities: _Optional[bool] = ..., authority: _Optional[str] = ..., plain: _Optional[_Iterable[str]] = ..., metadata_damage: _Optional[str] = ..., access_version: _Optional[int] = ..., shortages: _Optional[_Iterable[_Union[Shortage, _Mapping]]] = ..., s3: _Optional[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]] = ..., failing_workers: _Optional[_Iterable[_Union[FailingWorker, _Mapping]]] = ...) -> None: ...
 
 class Shortage(_message.Message):
     __slots__ = ("subject", "text", "remedy")

@@ -806,6 +806,7 @@ COMMENTS = {
     'HeartbeatRequest.knows_identities': 'false: its program is older than identities',
     'HeartbeatRequest.authority': 'SHA-256 of the CA whose key it has; empty: it has none',
     'HeartbeatRequest.plain': 'machines that are connected to it without encryption: names or IP addresses',
+    'HeartbeatRequest.metadata_damage': 'the last damage found in its own files within a day, for people',
     'HeartbeatRequest.access_version': 'of the access table that it has',
     'HeartbeatRequest.shortages': 'what is running out there, apart from the bytes of disks',
     'HeartbeatRequest.s3': 'absent: the node serves no S3',

@@ -208,6 +208,7 @@ REPLICATION_ACKNOWLEDGE = Method("wormfs.v1.Replication/Acknowledge", replicatio
 REPLICATION_GET_SNAPSHOT = Method("wormfs.v1.Replication/GetSnapshot", replication_pb2.GetSnapshotRequest, replication_pb2.GetSnapshotReply)
 REPLICATION_DIGEST = Method("wormfs.v1.Replication/Digest", replication_pb2.DigestRequest, replication_pb2.DigestReply)
 REPLICATION_GET_DURABLE = Method("wormfs.v1.Replication/GetDurable", replication_pb2.GetDurableRequest, replication_pb2.GetDurableReply)
+REPLICATION_SCRUB_METADATA = Method("wormfs.v1.Replication/ScrubMetadata", replication_pb2.ScrubMetadataRequest, replication_pb2.ScrubMetadataReply)
 S3KEYS_CREATE_S3_KEY = Method("wormfs.v1.S3Keys/CreateS3Key", s3_keys_pb2.CreateS3KeyRequest, s3_keys_pb2.CreateS3KeyReply)
 S3KEYS_LIST_S3_KEYS = Method("wormfs.v1.S3Keys/ListS3Keys", types_pb2.Empty, s3_keys_pb2.ListS3KeysReply)
 S3KEYS_REVOKE_S3_KEY = Method("wormfs.v1.S3Keys/RevokeS3Key", s3_keys_pb2.RevokeS3KeyRequest, types_pb2.Empty)

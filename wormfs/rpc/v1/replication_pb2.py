@@ -24,45 +24,49 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bwormfs/v1/replication.proto\x12\twormfs.v1\"\x13\n\x11GetDurableRequest\"9\n\x0fGetDurableReply\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x18\n\x10\x64urable_sequence\x18\x02 \x01(\x04\"\x1d\n\rFollowRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x1f\n\x0b\x46ollowReply\x12\x10\n\x08sequence\x18\x01 \x01(\x04\"1\n\x06\x45vents\x12\x16\n\x0e\x66irst_sequence\x18\x01 \x01(\x04\x12\x0f\n\x07\x65ntries\x18\x02 \x03(\x0c\"~\n\x12\x41\x63knowledgeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x18\n\x10\x61pplied_sequence\x18\x02 \x01(\x04\x12\x18\n\x10\x64urable_sequence\x18\x03 \x01(\x04\x12&\n\x05space\x18\x04 \x01(\x0b\x32\x17.wormfs.v1.ReplicaSpace\"F\n\x0cReplicaSpace\x12\x0f\n\x07warning\x18\x01 \x01(\t\x12\x10\n\x08is_short\x18\x02 \x01(\x08\x12\x13\n\x0bis_outgrown\x18\x03 \x01(\x08\"7\n\x10\x41\x63knowledgeReply\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x11\n\tfollowing\x18\x02 \x01(\x08\"d\n\x12GetSnapshotRequest\x12\x10\n\x08\x61t_least\x18\x01 \x01(\x04\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x14\n\x0coffset_bytes\x18\x03 \x01(\x04\x12\x14\n\x0clength_bytes\x18\x04 \x01(\r\"F\n\x10GetSnapshotReply\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x12\n\nfile_bytes\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\"5\n\rDigestRequest\x12\x0f\n\x07\x63opy_id\x18\x01 \x01(\x04\x12\x13\n\x0b\x61t_sequence\x18\x02 \x01(\x04\"@\n\x0b\x44igestReply\x12\x0f\n\x07\x63opy_id\x18\x01 \x01(\x04\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x03 \x01(\t\"*\n\x07LogHead\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\"F\n\x08LogBatch\x12\x16\n\x0e\x66irst_sequence\x18\x01 \x01(\x04\x12\x0f\n\x07\x65ntries\x18\x02 \x03(\x0c\x12\x11\n\x08\x63hecksum\x18\xd2\x01 \x01(\x0c\"R\n\x0cLeaderRecord\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x11\n\taddresses\x18\x03 \x03(\t\x12\x12\n\nmachine_id\x18\x04 \x01(\t\"D\n\rReplicaRecord\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\taddresses\x18\x02 \x03(\t\x12\x12\n\nmachine_id\x18\x03 \x01(\t2\xe3\x02\n\x0bReplication\x12:\n\x06\x46ollow\x12\x18.wormfs.v1.FollowRequest\x1a\x16.wormfs.v1.FollowReply\x12I\n\x0b\x41\x63knowledge\x12\x1d.wormfs.v1.AcknowledgeRequest\x1a\x1b.wormfs.v1.AcknowledgeReply\x12I\n\x0bGetSnapshot\x12\x1d.wormfs.v1.GetSnapshotRequest\x1a\x1b.wormfs.v1.GetSnapshotReply\x12:\n\x06\x44igest\x12\x18.wormfs.v1.DigestRequest\x1a\x16.wormfs.v1.DigestReply\x12\x46\n\nGetDurable\x12\x1c.wormfs.v1.GetDurableRequest\x1a\x1a.wormfs.v1.GetDurableReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bwormfs/v1/replication.proto\x12\twormfs.v1\"\x16\n\x14ScrubMetadataRequest\"$\n\x12ScrubMetadataReply\x12\x0e\n\x06\x64\x61mage\x18\x01 \x03(\t\"\x13\n\x11GetDurableRequest\"9\n\x0fGetDurableReply\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x18\n\x10\x64urable_sequence\x18\x02 \x01(\x04\"\x1d\n\rFollowRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x1f\n\x0b\x46ollowReply\x12\x10\n\x08sequence\x18\x01 \x01(\x04\"1\n\x06\x45vents\x12\x16\n\x0e\x66irst_sequence\x18\x01 \x01(\x04\x12\x0f\n\x07\x65ntries\x18\x02 \x03(\x0c\"~\n\x12\x41\x63knowledgeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x18\n\x10\x61pplied_sequence\x18\x02 \x01(\x04\x12\x18\n\x10\x64urable_sequence\x18\x03 \x01(\x04\x12&\n\x05space\x18\x04 \x01(\x0b\x32\x17.wormfs.v1.ReplicaSpace\"F\n\x0cReplicaSpace\x12\x0f\n\x07warning\x18\x01 \x01(\t\x12\x10\n\x08is_short\x18\x02 \x01(\x08\x12\x13\n\x0bis_outgrown\x18\x03 \x01(\x08\"7\n\x10\x41\x63knowledgeReply\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x11\n\tfollowing\x18\x02 \x01(\x08\"d\n\x12GetSnapshotRequest\x12\x10\n\x08\x61t_least\x18\x01 \x01(\x04\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x14\n\x0coffset_bytes\x18\x03 \x01(\x04\x12\x14\n\x0clength_bytes\x18\x04 \x01(\r\"F\n\x10GetSnapshotReply\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x12\n\nfile_bytes\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\"5\n\rDigestRequest\x12\x0f\n\x07\x63opy_id\x18\x01 \x01(\x04\x12\x13\n\x0b\x61t_sequence\x18\x02 \x01(\x04\"@\n\x0b\x44igestReply\x12\x0f\n\x07\x63opy_id\x18\x01 \x01(\x04\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x03 \x01(\t\"*\n\x07LogHead\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\"F\n\x08LogBatch\x12\x16\n\x0e\x66irst_sequence\x18\x01 \x01(\x04\x12\x0f\n\x07\x65ntries\x18\x02 \x03(\x0c\x12\x11\n\x08\x63hecksum\x18\xd2\x01 \x01(\x0c\"R\n\x0cLeaderRecord\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x11\n\taddresses\x18\x03 \x03(\t\x12\x12\n\nmachine_id\x18\x04 \x01(\t\"D\n\rReplicaRecord\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\taddresses\x18\x02 \x03(\t\x12\x12\n\nmachine_id\x18\x03 \x01(\t2\xb4\x03\n\x0bReplication\x12:\n\x06\x46ollow\x12\x18.wormfs.v1.FollowRequest\x1a\x16.wormfs.v1.FollowReply\x12I\n\x0b\x41\x63knowledge\x12\x1d.wormfs.v1.AcknowledgeRequest\x1a\x1b.wormfs.v1.AcknowledgeReply\x12I\n\x0bGetSnapshot\x12\x1d.wormfs.v1.GetSnapshotRequest\x1a\x1b.wormfs.v1.GetSnapshotReply\x12:\n\x06\x44igest\x12\x18.wormfs.v1.DigestRequest\x1a\x16.wormfs.v1.DigestReply\x12\x46\n\nGetDurable\x12\x1c.wormfs.v1.GetDurableRequest\x1a\x1a.wormfs.v1.GetDurableReply\x12O\n\rScrubMetadata\x12\x1f.wormfs.v1.ScrubMetadataRequest\x1a\x1d.wormfs.v1.ScrubMetadataReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'wormfs.v1.replication_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_GETDURABLEREQUEST']._serialized_start=42
-  _globals['_GETDURABLEREQUEST']._serialized_end=61
-  _globals['_GETDURABLEREPLY']._serialized_start=63
-  _globals['_GETDURABLEREPLY']._serialized_end=120
-  _globals['_FOLLOWREQUEST']._serialized_start=122
-  _globals['_FOLLOWREQUEST']._serialized_end=151
-  _globals['_FOLLOWREPLY']._serialized_start=153
-  _globals['_FOLLOWREPLY']._serialized_end=184
-  _globals['_EVENTS']._serialized_start=186
-  _globals['_EVENTS']._serialized_end=235
-  _globals['_ACKNOWLEDGEREQUEST']._serialized_start=237
-  _globals['_ACKNOWLEDGEREQUEST']._serialized_end=363
-  _globals['_REPLICASPACE']._serialized_start=365
-  _globals['_REPLICASPACE']._serialized_end=435
-  _globals['_ACKNOWLEDGEREPLY']._serialized_start=437
-  _globals['_ACKNOWLEDGEREPLY']._serialized_end=492
-  _globals['_GETSNAPSHOTREQUEST']._serialized_start=494
-  _globals['_GETSNAPSHOTREQUEST']._serialized_end=594
-  _globals['_GETSNAPSHOTREPLY']._serialized_start=596
-  _globals['_GETSNAPSHOTREPLY']._serialized_end=666
-  _globals['_DIGESTREQUEST']._serialized_start=668
-  _globals['_DIGESTREQUEST']._serialized_end=721
-  _globals['_DIGESTREPLY']._serialized_start=723
-  _globals['_DIGESTREPLY']._serialized_end=787
-  _globals['_LOGHEAD']._serialized_start=789
-  _globals['_LOGHEAD']._serialized_end=831
-  _globals['_LOGBATCH']._serialized_start=833
-  _globals['_LOGBATCH']._serialized_end=903
-  _globals['_LEADERRECORD']._serialized_start=905
-  _globals['_LEADERRECORD']._serialized_end=987
-  _globals['_REPLICARECORD']._serialized_start=989
-  _globals['_REPLICARECORD']._serialized_end=1057
-  _globals['_REPLICATION']._serialized_start=1060
-  _globals['_REPLICATION']._serialized_end=1415
+  _globals['_SCRUBMETADATAREQUEST']._serialized_start=42
+  _globals['_SCRUBMETADATAREQUEST']._serialized_end=64
+  _globals['_SCRUBMETADATAREPLY']._serialized_start=66
+  _globals['_SCRUBMETADATAREPLY']._serialized_end=102
+  _globals['_GETDURABLEREQUEST']._serialized_start=104
+  _globals['_GETDURABLEREQUEST']._serialized_end=123
+  _globals['_GETDURABLEREPLY']._serialized_start=125
+  _globals['_GETDURABLEREPLY']._serialized_end=182
+  _globals['_FOLLOWREQUEST']._serialized_start=184
+  _globals['_FOLLOWREQUEST']._serialized_end=213
+  _globals['_FOLLOWREPLY']._serialized_start=215
+  _globals['_FOLLOWREPLY']._serialized_end=246
+  _globals['_EVENTS']._serialized_start=248
+  _globals['_EVENTS']._serialized_end=297
+  _globals['_ACKNOWLEDGEREQUEST']._serialized_start=299
+  _globals['_ACKNOWLEDGEREQUEST']._serialized_end=425
+  _globals['_REPLICASPACE']._serialized_start=427
+  _globals['_REPLICASPACE']._serialized_end=497
+  _globals['_ACKNOWLEDGEREPLY']._serialized_start=499
+  _globals['_ACKNOWLEDGEREPLY']._serialized_end=554
+  _globals['_GETSNAPSHOTREQUEST']._serialized_start=556
+  _globals['_GETSNAPSHOTREQUEST']._serialized_end=656
+  _globals['_GETSNAPSHOTREPLY']._serialized_start=658
+  _globals['_GETSNAPSHOTREPLY']._serialized_end=728
+  _globals['_DIGESTREQUEST']._serialized_start=730
+  _globals['_DIGESTREQUEST']._serialized_end=783
+  _globals['_DIGESTREPLY']._serialized_start=785
+  _globals['_DIGESTREPLY']._serialized_end=849
+  _globals['_LOGHEAD']._serialized_start=851
+  _globals['_LOGHEAD']._serialized_end=893
+  _globals['_LOGBATCH']._serialized_start=895
+  _globals['_LOGBATCH']._serialized_end=965
+  _globals['_LEADERRECORD']._serialized_start=967
+  _globals['_LEADERRECORD']._serialized_end=1049
+  _globals['_REPLICARECORD']._serialized_start=1051
+  _globals['_REPLICARECORD']._serialized_end=1119
+  _globals['_REPLICATION']._serialized_start=1122
+  _globals['_REPLICATION']._serialized_end=1558
 # @@protoc_insertion_point(module_scope)

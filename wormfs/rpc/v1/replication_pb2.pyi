@@ -6,6 +6,16 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class ScrubMetadataRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ScrubMetadataReply(_message.Message):
+    __slots__ = ("damage",)
+    DAMAGE_FIELD_NUMBER: _ClassVar[int]
+    damage: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, damage: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class GetDurableRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...

@@ -60,6 +60,11 @@ class ReplicationStub:
                 request_serializer=wormfs_dot_v1_dot_replication__pb2.GetDurableRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_replication__pb2.GetDurableReply.FromString,
                 _registered_method=True)
+        self.ScrubMetadata = channel.unary_unary(
+                '/wormfs.v1.Replication/ScrubMetadata',
+                request_serializer=wormfs_dot_v1_dot_replication__pb2.ScrubMetadataRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_replication__pb2.ScrubMetadataReply.FromString,
+                _registered_method=True)
 
 
 class ReplicationServicer:
@@ -101,6 +106,13 @@ class ReplicationServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ScrubMetadata(self, request, context):
+        """nodes without a replica answer too
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ReplicationServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -128,6 +140,11 @@ def add_ReplicationServicer_to_server(servicer, server):
                     servicer.GetDurable,
                     request_deserializer=wormfs_dot_v1_dot_replication__pb2.GetDurableRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_replication__pb2.GetDurableReply.SerializeToString,
+            ),
+            'ScrubMetadata': grpc.unary_unary_rpc_method_handler(
+                    servicer.ScrubMetadata,
+                    request_deserializer=wormfs_dot_v1_dot_replication__pb2.ScrubMetadataRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_replication__pb2.ScrubMetadataReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -266,6 +283,33 @@ class Replication:
             '/wormfs.v1.Replication/GetDurable',
             wormfs_dot_v1_dot_replication__pb2.GetDurableRequest.SerializeToString,
             wormfs_dot_v1_dot_replication__pb2.GetDurableReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ScrubMetadata(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Replication/ScrubMetadata',
+            wormfs_dot_v1_dot_replication__pb2.ScrubMetadataRequest.SerializeToString,
+            wormfs_dot_v1_dot_replication__pb2.ScrubMetadataReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -1,0 +1,105 @@
+"""With etcd, a replica applies nothing that is damaged, and gets from others what it cannot repair."""
+
+import shutil
+from dataclasses import replace
+
+import pytest
+
+from tests.unit.metadata.test_damaged_files import NAME, flip_name
+from tests.unit.metadata.test_etcd_log import client, keys, make, members, nodes  # noqa: F401
+from wormfs.core.errors import NotMasterError, UnavailableError
+from wormfs.etcd.types import prefix_end, put
+from wormfs.metadata.log.batches import DamagedBatchError, pack_batch, read_batch
+from wormfs.metadata.log.disks import checkpoint_path, state_path
+from wormfs.metadata.log.port import LogRecord
+from wormfs.metadata.page_checksums import wal_path
+from wormfs.metadata.replica import Replica, TrimmedError
+from wormfs.rpc.v1.replication_pb2 import LogBatch
+
+pytestmark = pytest.mark.process
+
+
+@pytest.fixture
+async def pair(nodes):  # noqa: F811
+    """A replica with a file and a checkpoint, and an empty one."""
+    async with nodes[0].leading() as machine:
+        make(machine, NAME.decode())
+        await machine.keeper.checkpoint()
+    return nodes[:2]
+
+
+def checkpoint_of(node):
+    return checkpoint_path(node.disks[0], node.replica.log.checkpoint.sequence)
+
+
+def damage_state(node):
+    node.replica.keeper.state.connection.execute("PRAGMA shrink_memory")
+    flip_name(wal_path(state_path(node.disks[0])))
+
+
+def test_every_flip_and_cut_of_a_batch_is_noticed():
+    value = pack_batch([LogRecord(7, b"one"), LogRecord(8, b"two")])
+    older = LogBatch(first_sequence=7, entries=[b"one", b"two"])
+    assert read_batch(value).entries == read_batch(older.SerializeToString()).entries == older.entries
+    for bit in range(8 * len(value)):
+        for damaged in ((int.from_bytes(value) ^ 1 << bit).to_bytes(len(value)), value[: bit // 8]):
+            with pytest.raises(DamagedBatchError):
+                read_batch(damaged)
+
+
+async def test_a_batch_that_one_member_has_damaged_is_read_from_another(pair, monkeypatch):
+    one, two = pair
+    sound_range = two.client.range
+
+    async def damaged_range(*arguments, **options):
+        page = await sound_range(*arguments, **options)
+        return replace(page, kvs=[replace(kv, value=kv.value.replace(NAME, NAME.title())) for kv in page.kvs])
+
+    monkeypatch.setattr(two.client, "range", damaged_range)
+    await two.catch_up()
+    assert (two.names(), two.digest()) == ([NAME], one.digest())
+
+
+async def test_a_batch_that_all_members_have_damaged_is_never_applied(pair):
+    _, two = pair
+    for kv in (await two.client.range(two.keys.log, prefix_end(two.keys.log))).kvs:
+        await two.client.txn([], [put(kv.key, kv.value.replace(NAME, NAME.title()))])
+    with pytest.raises(TrimmedError, match="damaged in etcd"):
+        await two.catch_up()
+
+
+async def test_a_master_with_a_damaged_state_steps_down(pair):
+    one, _ = pair
+    async with one.leading() as machine:
+        await machine.keeper.commit_when_settled()
+        damage_state(one)
+        with pytest.raises(UnavailableError, match="damaged"):
+            one.names()
+        with pytest.raises(NotMasterError):
+            await machine.log.confirm()
+    await one.replica.keeper.care()
+    assert one.names() == [NAME]
+
+
+@pytest.mark.parametrize("moment", ["running", "stopped"])
+async def test_a_replica_without_a_sound_state_or_checkpoint_gets_them_from_others(pair, moment):
+    one, two = pair
+    two.replica.close()
+    two.replica = Replica.open(two.disks, has_peers=True)
+    await two.catch_up()
+    await two.replica.keeper.checkpoint()
+    flip_name(checkpoint_of(two))
+    damage_state(two)
+    if moment == "stopped":
+        two.replica.close()
+        two.replica = Replica.open(two.disks, has_peers=True)
+        assert list(two.disks[0].glob("metadata/damaged/*.snapshot"))
+    else:
+        with pytest.raises(UnavailableError):
+            two.names()
+        with pytest.raises(TrimmedError):
+            await two.catch_up()
+        await two.replica.install(shutil.copy(checkpoint_of(one), two.replica.incoming()))
+    await two.catch_up()
+    assert (two.names(), two.digest()) == ([NAME], one.digest())
+    assert not (two.disks[0] / "metadata" / "damaged").exists()

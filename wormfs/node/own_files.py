@@ -1,0 +1,98 @@
+"""Looks after the files that a node keeps besides chunks: spares of the small ones, and the scrub of all."""
+
+import logging
+import time
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import trio
+
+from wormfs.core.auth.access import Permission
+from wormfs.core.errors import UnavailableError
+from wormfs.metadata import page_checksums
+from wormfs.metadata.keeper import StateKeeper
+from wormfs.rpc import methods as m
+from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
+from wormfs.rpc.v1.replication_pb2 import ScrubMetadataReply, ScrubMetadataRequest
+from wormfs.settings.node import NodeConfig
+from wormfs.store import layout
+from wormfs.store.disk import Disk
+from wormfs.system import damage, spares
+from wormfs.system.worker import NodeWorker
+
+KEEP_S = 5.0
+_ON_DISKS = (layout.IDENTITY_NAME, layout.HEALTH_NAME, "metadata/members.json")
+_CERTIFICATES = ("identity.pem", "trusted.pem", "authority.pem", "web-authority.pem", "web.pem", "s3.pem")
+_OF_SECURITY = (*_CERTIFICATES, "sealing.json", "access", "enrolled", "joined-with", "found-nearby")
+log = logging.getLogger(__name__)
+
+
+def _outside_disks(config: NodeConfig) -> Iterator[Path]:
+    if config.security_folder is not None:
+        yield from (config.security_folder / name for name in _OF_SECURITY)
+    if config.home is not None:
+        yield from config.home.glob("disks/*.json")
+        yield from config.home.glob("health-*.json")
+    if config.audit_folder is not None:
+        yield config.audit_folder / "monitoring"
+    if config.metadata.managed and config.metadata.folder is not None:
+        yield from (config.metadata.folder / name for name in ("member.pem", "trusted.pem"))
+
+
+def restore_small_files(config: NodeConfig) -> None:
+    """Call this before the node reads any. Those on disks are restored when they are read."""
+    for path in _outside_disks(config):
+        spares.restore(path)
+
+
+class OwnFiles:
+    """The files of one node."""
+
+    def __init__(self, config: NodeConfig, disks: list[Disk]) -> None:
+        self._config = config
+        self._disks = disks
+        self._keeper: Callable[[], StateKeeper] | None = None
+        self._scrubbing = trio.Lock()
+
+    def add_replica(self, keeper: Callable[[], StateKeeper]) -> None:
+        """Have scrubs read this node's copy of the metadata, too."""
+        self._keeper = keeper
+        if page_checksums.VFS is None:
+            log.warning(
+                "the metadata state has no page checksums, so damage to it may go unnoticed: install WormFS "
+                "with a C compiler, on a Python that uses SQLite as a shared library"
+            )
+
+    def register(self, registry: Registry) -> None:
+        """Add the handler."""
+        registry.add(m.REPLICATION_SCRUB_METADATA, self._scrub, permission=Permission.OPERATE)
+
+    async def run(self) -> None:
+        """Keep the spares until cancelled."""
+        worker = NodeWorker("spare-files", "keeps spare copies of identities and keys", log)
+        await worker.run(self._keep_spares, KEEP_S, at_once=True)
+
+    async def _keep_spares(self) -> None:
+        on_disks = [disk.path / name for disk in self._disks if disk.online for name in _ON_DISKS]
+
+        def keep() -> None:
+            for path in (*_outside_disks(self._config), *on_disks):
+                with suppress(OSError):  # full and failed disks are reported elsewhere
+                    spares.keep(path)
+
+        await trio.to_thread.run_sync(keep, abandon_on_cancel=True)
+
+    async def _scrub(
+        self, _: RequestContext, __: ScrubMetadataRequest, ___: DataBuffer | None
+    ) -> ScrubMetadataReply:
+        began_s = time.monotonic()
+        async with self._scrubbing:
+            await self._keep_spares()
+            try:
+                if self._keeper is not None:
+                    await self._keeper().scrub()
+            except UnavailableError:
+                if not damage.found_since(began_s):
+                    raise
+        return ScrubMetadataReply(damage=damage.found_since(began_s))
