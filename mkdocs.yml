@@ -22,6 +22,7 @@ nav:
   - Reference: [reference/commands.md, reference/settings.md, reference/python.md, reference/rest.md, reference/s3.md, reference/api.md,
                 reference/durability.md, reference/posix.md, monitoring/metrics.md, reference/values.md,
                 reference/on-disk-format.md, reference/performance.md, reference/scale.md, reference/healing.md,
+                reference/metadata-damage.md,
                 reference/glossary.md]
   - Design: [design/architecture.md, design/internals.md, design/many-servers.md, design/delegated-operations.md, design/mount.md, design/s3.md,
              design/mount-journal.md, design/measured-choices.md]
