@@ -9,8 +9,8 @@ raises UnavailableError, the log still takes entries, and a care round rebuilds 
 import logging
 import sqlite3
 import time
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from itertools import chain
 from pathlib import Path
 from typing import TypeVar
@@ -228,9 +228,21 @@ class StateKeeper:
         After a failure SQLite may have rolled back uncommitted changes: such a state must not be read.
         """
         try:
-            self.state.commit()
+            with self._rebuilt_after_bug():
+                self.state.commit()
         except sqlite3.Error as error:
             self.rebuild_state(error)
+
+    @contextmanager
+    def _rebuilt_after_bug(self) -> Iterator[None]:
+        """Workers go on after a bug, so a state that the body has left half written must not stay."""
+        try:
+            yield
+        except (sqlite3.Error, WormError):
+            raise
+        except Exception as error:
+            self.rebuild_state(repr(error))
+            raise
 
     def rebuild_state(self, reason: Exception | str) -> None:
         """Discard the state, and rebuild it from checkpoint and log.
@@ -594,7 +606,8 @@ class StateKeeper:
     ) -> bool:
         def step(state: SqliteState) -> None:
             state.begin()
-            do_page(state)
+            with self._rebuilt_after_bug():
+                do_page(state)
 
         until_s = trio.current_time() + limit_s
         while not is_done(self.state):

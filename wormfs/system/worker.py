@@ -15,7 +15,7 @@ only its item if the round marks its items:
 import logging
 import sqlite3
 from collections.abc import Callable, Hashable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from contextvars import ContextVar
 from inspect import isawaitable
 from math import inf
@@ -177,20 +177,23 @@ class Worker:
         self._listing[self.name] = self
         least_s, most_s = 0.0, 0.0 if at_once else _seconds(every_s)
         try:
-            with suppress(*self._ends_on):
-                while await self._pause(least_s, most_s):
-                    before_s = self.busy_s
-                    with self.round():
-                        if isawaitable(working := work()):
-                            await working
-                    least_s = max(_seconds(rest_s), (self.busy_s - before_s) * (1 / share - 1))
-                    most_s = _seconds(every_s)
-                    if self._failure.times:
-                        least_s = max(least_s, retry_s)
-                        if self._failure.is_bug or (most_s in (0, inf) and not least_s):
-                            least_s = max(least_s, self._failure.backoff_s(BACKOFF_MIN_S, backoff_max_s))
-                    if most_s == inf and (self._failure.times or self._failed_items):  # nobody may wake it
-                        most_s = least_s if self._failure.times else BACKOFF_MAX_S
+            while await self._pause(least_s, most_s):
+                before_s = self.busy_s
+                with self.round():
+                    if isawaitable(working := work()):
+                        await working
+                least_s = max(_seconds(rest_s), (self.busy_s - before_s) * (1 / share - 1))
+                most_s = _seconds(every_s)
+                if self._failure.times:
+                    least_s = max(least_s, retry_s)
+                    if self._failure.is_bug or (most_s in (0, inf) and not least_s):
+                        least_s = max(least_s, self._failure.backoff_s(BACKOFF_MIN_S, backoff_max_s))
+                if most_s == inf and (self._failure.times or self._failed_items):  # nobody may wake it
+                    most_s = least_s if self._failure.times else BACKOFF_MAX_S
+        except self._ends_on as error:
+            if isinstance(error, self._fatal):
+                raise
+            self._log.info("%s ends: %s", self.name, error)
         except BaseException:
             self._unlist()  # its role has ended, and so must its alert
             raise

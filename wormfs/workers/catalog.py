@@ -27,7 +27,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.files import state_path
 from wormfs.rpc.v1.disk_care_pb2 import CatalogStatus
 from wormfs.store.layout import TEMPORARY_NAME
-from wormfs.system.worker import NodeWorker, Worker
+from wormfs.system.worker import Worker
 from wormfs.workers.catalog_stripes import CatalogStripes, Written
 
 log = logging.getLogger(__name__)
@@ -98,7 +98,7 @@ class Catalog:
     async def _repeat(self, name: str, what: str, duty: Callable[[], Awaitable[None]]) -> None:
         errors = (OSError, sqlite3.Error, WormError)
         purpose = f"stores {what} in the catalog"
-        self._workers[what] = NodeWorker(name, purpose, log, errors=errors, fatal=(NotMasterError,))
+        self._workers[what] = Worker(name, purpose, log, errors=errors, fatal=(NotMasterError,))
         await self._workers[what].run(duty, 0.0, self.every_s)
 
     @property

@@ -14,6 +14,7 @@ The rebuilder and the mover do the work. When the mastership ends, so does repai
 import logging
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from random import Random
@@ -35,7 +36,7 @@ from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import cluster_pb2
-from wormfs.system.worker import Worker
+from wormfs.system.worker import Worker, item
 from wormfs.workers.comparison import Comparison
 from wormfs.workers.marked_out import MarkedOutDisks
 from wormfs.workers.mover import Mover
@@ -98,7 +99,14 @@ class Repair:
         self._after_s = after_s
         self._marked_out = MarkedOutDisks(nodes, after_s)
         self._rate_bytes = rate_bytes
-        self._changed = trio.Event()
+        self._worker = Worker(
+            "repair",
+            "rebuilds lost and damaged chunks",
+            log,
+            progress=self._progress_text,
+            level=logging.WARNING,
+        )
+        self._retry_s = self._pause_s = RETRY_MIN_S
         self._changed_s = trio.current_time()
         self._next_start_s = 0.0
         self._failed = 0  # stripes of this round
@@ -140,13 +148,13 @@ class Repair:
 
     def _note_change(self) -> None:
         self._changed_s = trio.current_time()
-        self._changed.set()
+        self._wake()
 
     def _note_hosted_change(self) -> None:
         """A host that flaps delays the widening of stripes half of the time at most."""
         if trio.current_time() >= self._changed_s + 2 * self._settle_s():
             self._changed_s = trio.current_time()
-        self._changed.set()
+        self._wake()
 
     def note_damaged(self, disk: int, key: ChunkKey, index: int = -1, *, is_forged: bool = False) -> None:
         """A chunk was found missing or damaged; ignored unless a file needs it.
@@ -165,7 +173,7 @@ class Repair:
         self.bad_chunks[disk] += 1
         self.on_damaged(disk, is_forged)
         log.warning("chunk %d of stripe %d on disk %d is to be rebuilt", key.index, key.stripe_id, disk)
-        self._changed.set()
+        self._wake()
 
     def status(self) -> cluster_pb2.RepairStatus:
         """For GetStatus."""
@@ -193,7 +201,7 @@ class Repair:
         disks = self._marked_out.give_up_now()
         if disks:
             log.warning("marked out now, as asked: disk %s", ", ".join(map(str, disks)))
-            self._changed.set()
+            self._wake()
         return disks
 
     async def mend(self, chunks: Iterable[tuple[int, ChunkKey, int]]) -> None:
@@ -225,47 +233,36 @@ class Repair:
 
     async def run(self) -> None:
         """Repair until cancelled, or until this node is no longer master."""
-        try:
-            await self._run()
-        except NotMasterError as error:
-            log.info("repair ends: %s", error.message)
+        with suppress(NotMasterError):
+            self.mover.begin()
+            await self._master.wait_kept_entries()
+            self._rested.set()
+            self._rebuilt.set()
+            await self._worker.run(self._look, lambda: self._pause_s, at_once=True)
 
     def _progress_text(self) -> str:
         now = self.progress
         return f"{now.rebuilt:,} stripes rebuilt, {now.waiting:,} left" if now.rebuilt or now.waiting else ""
 
-    async def _run(self) -> None:
-        worker = Worker(
-            "repair",
-            "rebuilds lost and damaged chunks",
-            log,
-            progress=self._progress_text,
-            level=logging.WARNING,
-        )
-        self.mover.begin()
-        retry_s = RETRY_MIN_S
-        await self._master.wait_kept_entries()
-        self._rested.set()
-        self._rebuilt.set()
-        while True:
-            await self.comparison.settled()
-            self._changed = trio.Event()
-            self._rounds += 1
-            self._failed, self._failure = 0, ""
-            began_s = trio.current_time()
-            left = True
-            with worker.round():
-                left = await self._round()
+    async def _look(self) -> None:
+        await self.comparison.settled()
+        self._rounds += 1
+        self._failed, self._failure = 0, ""
+        began_s, left = trio.current_time(), True
+        try:
+            left = await self._round()
+        finally:
             self._rounds_ended = self._rounds
-            self.round_ended()
             self._round_over.set()
             self._round_over = trio.Event()
-            retry_s = min(2 * retry_s, RETRY_MAX_S) if left else RETRY_MIN_S
+            self._retry_s = min(2 * self._retry_s, RETRY_MAX_S) if left else RETRY_MIN_S
             # Look again even when nothing is left: a late write may use a disk that was forgotten meanwhile.
-            pause_s = min(self._next_look_s(began_s), retry_s if left else AGAIN_S)
-            with trio.move_on_after(pause_s):
-                await self._changed.wait()
-                retry_s = RETRY_MIN_S
+            self._pause_s = min(self._next_look_s(began_s), self._retry_s if left else AGAIN_S)
+            self.round_ended()
+
+    def _wake(self) -> None:
+        self._retry_s = RETRY_MIN_S
+        self._worker.wake()
 
     def _settle_s(self) -> float:
         return min(SETTLE_S, self._after_s)
@@ -430,7 +427,10 @@ class Repair:
                         need_of(each.stripe, situation, damaged) == need
                         and spare_chunks(each.stripe, situation, damaged) <= spare
                     ):
-                        if moves := () if damaged else self._replacements(each.stripe, levels, situation):
+                        moves: Sequence[Move] = ()
+                        with item(f"the plan for stripe {each.stripe.stripe_id}"):
+                            moves = () if damaged else self._replacements(each.stripe, levels, situation)
+                        if moves:
                             yield ChunkReplacement(each, moves)
                         else:
                             anew.append(each)
@@ -459,8 +459,10 @@ class Repair:
         """Rebuild the lost chunks alone. A stripe where this fails is written anew."""
         await self._keep_rate(sum(each.stripe.length_bytes for each, _ in batch))
         began_s = trio.current_time()
+        problems = {each.stripe.stripe_id: "an unexpected error" for each, _ in batch}
         try:
-            problems = await self._rebuilder.rebuild(batch)
+            with item(f"the batch of stripe {min(problems)}", passes=(WormError,)):
+                problems = await self._rebuilder.rebuild(batch)
         except NotMasterError:
             raise
         except WormError as error:
@@ -480,7 +482,14 @@ class Repair:
 
     async def _rewrite_all(self, stripes: Sequence[FileStripe], need: Need) -> None:
         """Write stripes anew, side by side: short ones then share the syncs of log and disks."""
-        await side_by_side([partial(self._rewrite, each, need) for each in stripes])
+
+        async def rewrite(each: FileStripe) -> None:
+            with item(f"stripe {each.stripe.stripe_id}"):
+                return await self._rewrite(each, need)
+            self._failed += 1
+            self._failure = "an unexpected error, which `wormfs workers` shows"
+
+        await side_by_side([partial(rewrite, each) for each in stripes])
 
     async def _rewrite(self, each: FileStripe, need: Need) -> None:
         stripe = each.stripe

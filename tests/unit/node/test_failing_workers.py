@@ -115,3 +115,13 @@ async def test_a_half_applied_entry_is_never_read_and_ends_the_node(tmp_path, mo
     with pytest.raises(UnavailableError):
         machine.digest()
     machine.close()
+
+
+async def test_a_half_committed_state_is_rebuilt(tmp_path, monkeypatch):
+    machine = open_machine(tmp_path)
+    before = machine.digest()
+    monkeypatch.setattr(machine.keeper.state.sessions, "flush", bug)
+    with pytest.raises(KeyError):
+        machine.keeper.commit()
+    assert machine.digest() == before
+    machine.close()
