@@ -5,7 +5,6 @@
 # It downloads from this machine's mirror, checks Debian's signatures, needs no root, and leaves apt's lists alone.
 set -euo pipefail
 target=${1:-$(dirname "$0")/../.venv/bin/etcd}
-keyring=/usr/share/keyrings/debian-archive-keyring.gpg
 own_release=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release 2>/dev/null || true)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -13,33 +12,11 @@ trap 'rm -rf "$work"' EXIT
 say() { printf 'setup: %s\n' "$*" >&2; }
 version_of() { "$1" --version 2>/dev/null | sed -n 's/^etcd Version: //p' || true; }
 
-# Print this machine's sources of Debian packages, with the release $1 instead of its own.
-sources_for() {
-  # shellcheck disable=SC2016  # apt expands these
-  apt-get indextargets --no-release-info --format '$(REPO_URI) $(RELEASE) $(COMPONENT)' 'Created-By: Packages' |
-    sed -nE "s,^(\S+) ($own_release|(old)*stable)(-security)? main$,deb [signed-by=$keyring] \1 $1\4 main,p" | sort -u
-}
-
 # Unpack the package of the release $1, or without one that of this machine's own sources. Fails unless etcd runs here,
 # and its version begins with $2: after a newer series has run, there is no way back to the last release.
 unpack() (
-  cd "$(mktemp -d -p "$work")" && mkdir -p lists/partial || exit
-  cat >apt.conf <<CONF
-Dir::State::lists "$PWD/lists"; Dir::State::status "/dev/null"; Dir::Cache "$PWD";
-Acquire::Retries "2"; Acquire::http::Timeout "20"; Acquire::Languages "none";
-Acquire::AllowInsecureRepositories "false"; APT::Get::AllowUnauthenticated "false";
-#clear APT::Update;
-CONF
-  if [ -n "$1" ]; then
-    sources_for "$1" >sources.list
-    cat >>apt.conf <<CONF
-Dir::Etc::sourcelist "$PWD/sources.list"; Dir::Etc::sourceparts "-";
-Dir::Etc::preferences "-"; Dir::Etc::preferencesparts "-"; APT::Default-Release "";
-CONF
-  fi
-  apt-get -c apt.conf -q update || true  # one source may fail while another has the package
-  apt-get -c apt.conf -q download etcd-server && dpkg -x ./*.deb . && usr/bin/etcd --version &&
-    [[ $(version_of usr/bin/etcd) == "${2:-}"* ]] && mv usr/bin/etcd "$work"
+  folder=$(mktemp -d -p "$work")
+  "$(dirname "$0")/unpack_debian.sh" "$folder" "$1" etcd-server && "$folder/usr/bin/etcd" --version && mv "$folder/usr/bin/etcd" "$work"
 ) >"$work/log" 2>&1 </dev/null
 
 why() { grep -m 1 '^E:' "$work/log" || tail -n 1 "$work/log"; }
