@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.."
 unset VIRTUAL_ENV PYTHONPATH PYTHONHOME PYTHONSTARTUP PIP_REQUIRE_VIRTUALENV PIP_TARGET PIP_PREFIX PIP_USER
 export PYTHONNOUSERSITE=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 
-packages=(build-essential e2fsprogs fuse3 git iproute2 libfuse3-dev make nftables openssl pkg-config procps rsync
+packages=(build-essential e2fsprogs fuse3 git iproute2 kmod libfuse3-dev make nftables openssl pkg-config procps rsync
           python3 python3-dev python3-venv util-linux xfsprogs)
 option=${1:-}  # --browser: also the browser, the file servers, the login provider and the S3 clients of `make test`; --all: also what only `make test-all` needs
 [ -z "$option" ] || packages+=(chromium-headless-shell curl fonts-inter rclone restic)

@@ -26,6 +26,7 @@ _DESCRIPTORS_MAX = 16
 _HIGH_DESCRIPTOR = 200
 _CLONE_NEWNET = 0x40000000  # linux/sched.h
 _PR_SET_MM, _PR_SET_MM_MAP = 35, 14  # linux/prctl.h, which also has the layout: struct prctl_mm_map
+_PR_SET_MM_ARG_START = 8  # then ARG_END, ENV_START and ENV_END
 _LIBC = ctypes.CDLL(None, use_errno=True)
 _LIBC.sbrk.argtypes, _LIBC.sbrk.restype = [ctypes.c_long], ctypes.c_ulong
 _LIBC.prctl.argtypes = [ctypes.c_int, ctypes.c_ulong, ctypes.c_char_p, ctypes.c_ulong, ctypes.c_ulong]
@@ -108,7 +109,10 @@ def _show(*lists):
     fields = ["", "", "", *Path("/proc/self/stat").read_text(encoding="utf-8").rpartition(")")[2].split()]
     *code_and_data, heap, stack = (int(fields[number]) for number in (26, 27, 45, 46, 47, 28))  # proc(5)
     layout = struct.pack("12QIi", *code_and_data, heap, _LIBC.sbrk(0), stack, *bounds, 0, 0, -1)
-    _call(_LIBC.prctl, _PR_SET_MM, _PR_SET_MM_MAP, layout, len(layout), 0)
+    if _LIBC.prctl(_PR_SET_MM, _PR_SET_MM_MAP, layout, len(layout), 0) != 0:
+        # A kernel without CONFIG_CHECKPOINT_RESTORE takes only single fields, which needs CAP_SYS_RESOURCE.
+        for field, address in enumerate(bounds, _PR_SET_MM_ARG_START):
+            _call(_LIBC.prctl, _PR_SET_MM, field, ctypes.c_char_p(address), 0, 0)
 
 
 def _call(function, *arguments):

@@ -20,6 +20,7 @@ _KINDS = {"r": fcntl.F_RDLCK, "w": fcntl.F_WRLCK, "u": fcntl.F_UNLCK}
 _LETTERS = {value: letter for letter, value in _KINDS.items()}
 _FLOCKS = {"r": fcntl.LOCK_SH, "w": fcntl.LOCK_EX, "u": fcntl.LOCK_UN}
 _IN_LOCK_CALLS = ("72", "73")  # fcntl and flock on x86-64
+SHOWS_SYSTEM_CALLS = Path("/proc/self/syscall").exists()  # user-mode Linux does not
 _mappings: dict[str, mmap.mmap] = {}
 
 
@@ -103,9 +104,15 @@ class LockProgram:
     def wait_blocked(self, limit_s: float = 30.0) -> None:
         """Return when the process sleeps in a call that locks."""
         until_s = time.monotonic() + limit_s
-        while Path(f"/proc/{self.pid}/syscall").read_text().split()[0] not in _IN_LOCK_CALLS:
+        while not self._is_in_lock_call():
             assert time.monotonic() < until_s, "it does not wait for a lock"
             time.sleep(0.005)
+
+    def _is_in_lock_call(self) -> bool:
+        if SHOWS_SYSTEM_CALLS:
+            return Path(f"/proc/{self.pid}/syscall").read_text().split()[0] in _IN_LOCK_CALLS
+        place = Path(f"/proc/{self.pid}/wchan").read_text()
+        return any(word in place for word in ("lock", "setlk", "request"))
 
     def kill(self) -> None:
         """Kill the process with SIGKILL."""

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ClusterFactory
-from tests.lock_program import LockProgram, next_to_answer
+from tests.lock_program import SHOWS_SYSTEM_CALLS, LockProgram, next_to_answer
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(180)]
 
@@ -71,6 +71,8 @@ CASES = {
 
 def answers(folders: dict[str, Path], case: str) -> list[str]:
     """The answers that the programs of a case get, each program in its own folder."""
+    if case == CASES["a circle of ofd locks waits"] and not SHOWS_SYSTEM_CALLS:
+        pytest.skip("without /proc/PID/syscall a mount takes OFD locks for POSIX locks")
     for folder in set(folders.values()):
         (folder / "f").unlink(missing_ok=True)
     (folders["a"] / "f").touch()
