@@ -8,7 +8,7 @@ from typing import NoReturn
 
 import trio
 
-from fuse_client import counters
+from fuse_client import counters, threads
 from fuse_client.supervised import Supervised
 from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import ConfigError
@@ -79,6 +79,11 @@ class Insight:
         page.counter("mount_read_bytes_total", "Bytes of files that the kernel read.", traffic.read_bytes)
         page.counter(
             "mount_written_bytes_total", "Bytes of files that the kernel wrote.", traffic.written_bytes
+        )
+        page.counter(
+            "mount_hidden_callers_total",
+            "Requests that needed a caller that /proc does not show.",
+            threads.hidden_callers.total(),
         )
         page.gauge(
             "mount_connected", "1 if the master renews the mount's leases.", session.lease_left_s() > 0

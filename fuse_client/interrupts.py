@@ -6,6 +6,7 @@ Only signals that ask the program to end (^C, kill) do:
 - The program does not handle the signal and is killed: the call ends at once.
 - The program handles the signal: a call that changes nothing ends after END_AFTER_S. A change continues,
   because the program would take EINTR for "not done" and repeat the change.
+- /proc hides the program, and so the signal: a call that changes nothing ends after HIDDEN_END_AFTER_S.
 
 The pyfuse3 handler of an ended call runs on until it is done. But it sends no new change to the master
 (CallerGoneError), because the kernel may already let other programs change the same file or directory. The
@@ -16,15 +17,16 @@ import errno
 import signal
 from collections.abc import Callable
 from contextvars import ContextVar
-from pathlib import Path
 
 import trio
 from pyfuse3 import FUSEError
 
-from fuse_client import native
+from fuse_client import native, threads
 from fuse_client.opcodes import CHANGES, RESENT
 
 END_AFTER_S = 1.0
+HIDDEN_END_AFTER_S = 60.0
+"""Longer than a failover and a call's default deadline. A killed program must not wait for ever."""
 _FIRST_LOOK_S = 0.02  # most calls have ended by then
 _LOOK_MAX_S = 0.25
 _ENDING = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM)
@@ -103,18 +105,22 @@ async def ends_call(thread: int, is_running: Callable[[], bool], *, may_be_repea
         await trio.sleep(pause_s)
         if not is_running():
             return False
-        killed, ending = _pending_signals(thread)
-        if killed or (ending and may_be_repeated and trio.current_time() >= begun_s + END_AFTER_S):
+        pending = _pending_signals(thread)
+        if pending is None and pause_s == _FIRST_LOOK_S:
+            threads.note_hidden(f"no signal ends a waiting call within {HIDDEN_END_AFTER_S:.0f} s")
+        killed, ending = pending or (False, True)
+        end_s = begun_s + (END_AFTER_S if pending else HIDDEN_END_AFTER_S)
+        if killed or (ending and may_be_repeated and trio.current_time() >= end_s):
             return True
         pause_s = min(2 * pause_s, _LOOK_MAX_S)
 
 
-def _pending_signals(thread: int) -> tuple[bool, bool]:
-    """Return two answers for a thread: is SIGKILL pending, and is any signal pending that ends programs."""
-    try:
-        lines = Path(f"/proc/{thread}/status").read_text(encoding="ascii", errors="replace").splitlines()
-    except OSError:
-        return False, True  # the thread is in another PID namespace, or hidden
+def _pending_signals(thread: int) -> tuple[bool, bool] | None:
+    """Whether SIGKILL is pending, and whether any signal is that ends programs. None for a hidden thread."""
+    status = threads.read(thread, "status")
+    if status is None:
+        return None
+    lines = status.decode("ascii", "replace").splitlines()
     sets = {
         name: int(value, 16) for name, _, value in (line.partition(":") for line in lines) if name in _SETS
     }

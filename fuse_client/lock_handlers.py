@@ -3,7 +3,7 @@
 The kernel's requests look the same for POSIX locks and open-file-description (OFD) locks. The difference
 matters only for deadlocks: a POSIX lock that would close a circle of waiters is refused (EDEADLK), an OFD
 lock waits. So before a lock waits, /proc/<thread>/syscall shows which fcntl command the caller used. Where
-that file may not be read, no deadlock is detected.
+that file may not be read, the lock counts as a POSIX lock: a needless error is better than a hang.
 """
 
 import fcntl
@@ -24,7 +24,7 @@ _LOCK_OUT = struct.Struct("=QQII")  # struct fuse_file_lock: start, end, type, p
 _FLUSH_IN = struct.Struct("=QIIQ")  # struct fuse_flush_in: fh, unused, padding, lock_owner
 _FLOCK = 1  # FUSE_LK_FLOCK: of flock(2), not fcntl(2)
 _SETLKW_64 = 14  # F_SETLKW64 of 32-bit programs
-_LOOKS, _LOOK_PAUSE_S = 20, 0.0005  # while /proc shows the thread as running
+_LOOKS, _LOOK_PAUSE_S = 1000, 0.0005  # while /proc shows the thread as running: it may wait for a processor
 
 
 class LockHandlers:
@@ -97,10 +97,13 @@ def _wanted(body: bytes) -> tuple[int, Lock, int]:
 
 
 async def _waits_for_posix_lock(thread_id: int) -> bool:
-    """Whether a thread is in fcntl(F_SETLKW), not F_OFD_SETLKW."""
+    """Whether a thread is in fcntl(F_SETLKW), not F_OFD_SETLKW. True if /proc does not tell."""
     for _ in range(_LOOKS):
         call = threads.system_call(thread_id)
+        if call:
+            return call[2] in (fcntl.F_SETLKW, _SETLKW_64)
         if call is not None:
-            return bool(call) and call[2] in (fcntl.F_SETLKW, _SETLKW_64)
+            threads.note_hidden("OFD locks that wait for each other fail with EDEADLK, as POSIX locks do")
+            break
         await trio.sleep(_LOOK_PAUSE_S)
-    return False
+    return True

@@ -24,9 +24,17 @@ Caller = RequestContext | RawRequest
 """Who sent a request. Its `pid` is the id of the thread."""
 
 
-def _user(caller: Caller) -> User:
-    """Requests have only the main group. If /proc does not show the others, the caller has none."""
-    return User(caller.uid, caller.gid, frozenset((caller.gid, *threads.groups(caller.pid))))
+def _user(caller: Caller, found: Owned) -> User:
+    """The caller who changes `found`. Requests have only the main group, and /proc may hide the others.
+
+    A file then loses set-gid, which is a privilege. On a directory it is none, and so it stays.
+    """
+    groups = [] if caller.uid == 0 else threads.groups(caller.pid)
+    if groups is None:
+        groups = [found.gid] if stat.S_ISDIR(found.mode) else []
+        if caller.gid != found.gid:
+            threads.note_hidden("its groups are unknown: changed files lose set-gid, and directories keep it")
+    return User(caller.uid, caller.gid, frozenset((caller.gid, *groups)))
 
 
 def _changed(found: Owned, mode: int) -> int | None:
@@ -40,7 +48,7 @@ def mode_after_write(found: Owned, caller: Caller | None = None) -> int | None:
     """
     if not found.mode & SET_ID:
         return None
-    user = User(-1, found.gid, frozenset((found.gid,))) if caller is None else _user(caller)
+    user = User(-1, found.gid, frozenset((found.gid,))) if caller is None else _user(caller, found)
     return _changed(found, permissions.mode_after_write(user, found))
 
 
@@ -53,7 +61,7 @@ def mode_after_setattr(
     without_set_uid = stat.S_IMODE(found.mode) & ~stat.S_ISUID if found.mode & stat.S_ISUID else None
     if mode not in (None, without_set_uid):
         return mode  # a chmod, or the kernel has removed set-gid itself
-    user = _user(caller)
+    user = _user(caller, found)
     if sets_owner:
         return _changed(found, permissions.mode_after_chown(user, found))
     if mode is not None:
@@ -65,7 +73,11 @@ def mode_after_setattr(
 
 def mode_with_acl(found: Owned, caller: Caller, access_acl: bytes) -> int | None:
     """The permission bits to set together with an access ACL; None if set-gid stays as it is."""
-    return permissions.mode_with_acl(_user(caller), found, access_acl) if found.mode & stat.S_ISGID else None
+    return (
+        permissions.mode_with_acl(_user(caller, found), found, access_acl)
+        if found.mode & stat.S_ISGID
+        else None
+    )
 
 
 def _may_change(user: User, found: Owned) -> bool:

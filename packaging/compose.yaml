@@ -61,7 +61,8 @@ services:
     restart: unless-stopped
     stop_grace_period: 90s
     devices: [/dev/fuse]
-    cap_add: [SYS_ADMIN]
+    pid: host  # with SYS_PTRACE: the mount reads the groups, signals and lock calls of programs from /proc
+    cap_add: [SYS_ADMIN, SYS_PTRACE]
     security_opt: [apparmor=unconfined]
     volumes: ["home-mount:/var/lib/wormfs", "/mnt/wormfs-compose:/mnt:rshared"]
     healthcheck:

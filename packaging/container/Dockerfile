@@ -33,5 +33,6 @@ COPY packaging/container/wormfs-container /usr/local/bin/
 ENV LANG=C.UTF-8
 # Streams, gRPC, the web page; etcd's clients and peers.
 EXPOSE 7400 7401 7443 7480 2379 2380
-ENTRYPOINT ["tini", "--", "wormfs-container"]
+# -s: tini also reaps orphans where it is not process 1, as with --pid host.
+ENTRYPOINT ["tini", "-s", "--", "wormfs-container"]
 CMD ["node"]

@@ -17,6 +17,7 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 120
+      shareProcessNamespace: true  # the mount reads the groups, signals and lock calls of programs from /proc
       initContainers:
         - name: mount
           image: wormfs

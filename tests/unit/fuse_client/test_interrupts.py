@@ -193,10 +193,10 @@ async def test_a_file_opened_for_an_interrupted_call_is_closed(mounting: MountFa
         assert len(mounted.tables.files) == 0
 
 
-async def test_a_caller_that_is_hidden_waits_a_moment(
+async def test_a_caller_that_is_hidden_waits_longer_than_a_failover(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     """The caller runs in a container, so the mount cannot know whether the signal ends it."""
     nobody = 0
     assert await interrupts.ends_call(nobody, lambda: True, may_be_repeated=True)
-    assert trio.current_time() >= interrupts.END_AFTER_S
+    assert 60 <= trio.current_time() < 61

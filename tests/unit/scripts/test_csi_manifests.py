@@ -28,3 +28,11 @@ def test_each_pod_runs_a_command_that_exists_and_only_the_controller_has_a_secre
     assert pods["wormfs-csi-mounter"]["updateStrategy"] == {"type": "OnDelete"}
     assert OBJECTS["StorageClass", "wormfs"].get("parameters") != {}  # it would fail every `helm upgrade`
     assert OBJECTS["CSIDriver", DRIVER_NAME]["spec"]["attachRequired"]
+
+
+def test_each_shipped_mount_shares_the_pid_namespace_of_its_callers():
+    sidecar = yaml.safe_load((PACKAGING / "kubernetes/mount-example.yaml").read_text())
+    service = yaml.safe_load((PACKAGING / "compose.yaml").read_text())["services"]["mount"]
+    assert OBJECTS["DaemonSet", "wormfs-csi-mounter"]["spec"]["template"]["spec"]["hostPID"]
+    assert sidecar["spec"]["template"]["spec"]["shareProcessNamespace"]
+    assert (service["pid"], "SYS_PTRACE" in service["cap_add"]) == ("host", True)

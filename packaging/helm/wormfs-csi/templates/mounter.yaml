@@ -16,6 +16,7 @@ spec:
       enableServiceLinks: false
       priorityClassName: system-node-critical
       terminationGracePeriodSeconds: 120  # to flush dirty data
+      hostPID: true  # a mount reads the groups, signals and lock calls of programs from /proc
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
