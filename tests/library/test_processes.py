@@ -1,5 +1,7 @@
 """The library in whole programs: forks, signals, ends without `close`, and ordinary users."""
 
+import gzip
+import lzma
 import signal
 
 import pytest
@@ -164,3 +166,40 @@ def test_unpickled_copies_share_one_connection(program, other, top):
     """)
     assert printed == "True 1\n"
     assert other.read_bytes(f"{top}/left") == b"flushed at exit"
+
+
+def test_files_that_fsspec_has_wrapped_are_complete_after_an_exit_without_close(program, other, top):
+    program("""
+        import fsspec, io
+        fs = fsspec.filesystem("wormfs")
+        files = [
+            fs.open(f"{top}/text", "w"),
+            fsspec.open(f"wormfs://{top}/url", "w").open(),
+            fs.open(f"{top}/gzip", "w", compression="gzip"),
+            fsspec.open(f"wormfs://{top}/xz", "w", compression="xz").open(),
+            io.TextIOWrapper(fs.client.open(f"{top}/own", "wb")),
+        ]
+        for file in files:
+            file.write("line")
+    """)
+    decoders = {"text": bytes, "url": bytes, "gzip": gzip.decompress, "xz": lzma.decompress, "own": bytes}
+    assert [decode(other.read_bytes(f"{top}/{name}")) for name, decode in decoders.items()] == [b"line"] * 5
+
+
+def test_a_program_that_holds_the_gil_past_its_lease_keeps_what_it_has_flushed(program, other, top):
+    program("""
+        import ctypes, logging, sys
+        logging.disable(logging.WARNING)  # about the lost connection
+        if sys.argv[1:]:
+            with wormfs.connect() as fs:
+                for name in fs.listdir(top):
+                    with fs.open(f"{top}/{name}", "a") as file:  # waits until the lease has expired
+                        file.write("other ")
+            sys.exit()
+        fs = wormfs.connect()
+        with fs, fs.open(f"{top}/text", "a") as text, fs.open(f"{top}/raw", "ab", 0) as raw:
+            text.write("first "), text.flush(), raw.write(b"first "), raw.flush()
+            assert ctypes.PyDLL(None).system(f"'{sys.executable}' '{__file__}' other".encode()) == 0
+            text.write("last"), raw.write(b"last")
+    """)
+    assert [other.read_bytes(f"{top}/{name}") for name in ("text", "raw")] == [b"first other last"] * 2

@@ -43,7 +43,8 @@ def os_errors(path: str | None, other: str | None = None, *, prefers_own: bool =
 class AsyncFile:
     """A binary file. Tasks may share `pread` and `pwrite`; the other methods are for one task at a time.
 
-    Written data is visible to every client at once, is committed by `aclose`, and is durable after `fsync`.
+    Written data is visible to every client at once, is committed by `flush` or `aclose`, and is durable
+    after `fsync`.
     """
 
     def __init__(
@@ -64,6 +65,7 @@ class AsyncFile:
         self.flags = flags
         self.position = 0
         self.closed = False
+        self._writes = self._flushed_writes = 0
 
     async def __aenter__(self) -> Self:
         return self
@@ -137,6 +139,7 @@ class AsyncFile:
             for start in range(0, len(view), WRITE_STEP_BYTES):
                 step = view[start : start + WRITE_STEP_BYTES].tobytes()
                 await self._backend.write(self._handle, offset + start, step)
+                self._writes += 1
             return len(view)
 
     async def write(self, data: "ReadableBuffer") -> int:
@@ -181,6 +184,19 @@ class AsyncFile:
         with os_errors(self.name):
             await self._backend.setattr(self.inode, size_bytes=size)
         return size
+
+    @property
+    def needs_flush(self) -> bool:
+        """Whether the file is open, and was written since the last `flush`."""
+        return self._writes != self._flushed_writes and not self.closed
+
+    async def flush(self) -> None:
+        """Commit what was written: it outlasts a pause or the end of this process."""
+        self._check()
+        writes = self._writes
+        with os_errors(self.name):
+            await self._backend.flush(self._handle)
+        self._flushed_writes = writes
 
     async def fsync(self) -> None:
         """Return when all written data is durable."""

@@ -15,7 +15,7 @@ from weakref import WeakValueDictionary
 
 from wormfs.fs.async_file import os_errors
 from wormfs.fs.async_filesystem import AsyncFileSystem, flags_of
-from wormfs.fs.blocking_file import BinaryFile, Loop, RawFile, TextFile, buffered
+from wormfs.fs.blocking_file import BinaryFile, Loop, RawFile, TextFile, buffered, with_wrappers
 from wormfs.fs.connecting import ConnectOptions, open_library
 from wormfs.fs.entries import DirEntry
 from wormfs.fs.event_loop import EventLoopThread, has_other_calls
@@ -105,7 +105,7 @@ class BlockingFileSystem:
         atexit.unregister(self.close)
         with ExitStack() as steps:  # each step runs, also after an error
             steps.callback(self._disconnect, connection)
-            for file in list(connection.files.values()):
+            for file in with_wrappers(connection.files.values()):
                 steps.callback(_close, file)
 
     def _disconnect(self, connection: _Connection) -> None:

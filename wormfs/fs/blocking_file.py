@@ -1,10 +1,11 @@
 """The library's open files as objects of Python's `io` module."""
 
 import errno
+import gc
 import io
 import os
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -35,6 +36,7 @@ class RawFile(io.RawIOBase):
         self._position_lock = threading.Lock()
         self._last_call: object = None  # of those that use the position
         self._unreported = b""  # appended by a call that then raised
+        self._committers: list[int] = []  # threads within `committing`
         self.name, self.mode = file.name, mode
         self.outermost = id(self)
         """The object that the program has. Only its finalizer closes the file, or buffers would be lost."""
@@ -146,6 +148,21 @@ class RawFile(io.RawIOBase):
         """As os.fstat."""
         return self._call(AsyncFile.stat)
 
+    def flush(self) -> None:
+        """Commit what was written. A program that holds the GIL for long loses its leases, but not this."""
+        super().flush()
+        is_due = self._file.needs_flush and threading.get_ident() not in self._committers
+        if is_due and self._pid == os.getpid():
+            self._call(AsyncFile.flush)
+
+    def committing(self, function: Callable[[], None]) -> None:
+        """Empty buffers for an fsync or a close. That commits anyway, so `flush` saves its round trip."""
+        self._committers.append(thread := threading.get_ident())
+        try:
+            function()
+        finally:
+            self._committers.remove(thread)
+
     def fsync(self) -> None:
         """Return when all written data is durable."""
         self._call(AsyncFile.fsync)
@@ -159,7 +176,7 @@ class RawFile(io.RawIOBase):
                 else:  # nothing can fail that the program needs to know
                     self._loop.defer(self._file.aclose)
         finally:
-            super().close()
+            self.committing(super().close)
 
     def finalize(self, outer: io.IOBase) -> None:
         """Close a file that the program has forgotten. The garbage collector may run in the loop's thread."""
@@ -181,7 +198,7 @@ class _Buffered:
 
     def fsync(self) -> None:
         """Flush the buffer, and return when all written data is durable."""
-        self.flush()  # type: ignore[attr-defined]
+        self.raw.committing(self.flush)  # type: ignore[attr-defined]
         self.raw.fsync()
 
     def __del__(self) -> None:
@@ -190,15 +207,28 @@ class _Buffered:
                 self.raw.finalize(self)
 
 
+class _Writing(_Buffered):
+    """The writers of `io` do not pass `flush` on to their raw file."""
+
+    def flush(self) -> None:
+        super().flush()  # type: ignore[misc]
+        self.raw.flush()
+
+    def close(self) -> None:
+        if self.raw is None:
+            raise ValueError("raw stream has been detached")
+        self.raw.committing(super().close)  # type: ignore[misc]
+
+
 class BufferedReader(_Buffered, io.BufferedReader):
     """A binary file that is open for reading."""
 
 
-class BufferedWriter(_Buffered, io.BufferedWriter):
+class BufferedWriter(_Writing, io.BufferedWriter):
     """A binary file that is open for writing."""
 
 
-class BufferedRandom(_Buffered, io.BufferedRandom):
+class BufferedRandom(_Writing, io.BufferedRandom):
     """A binary file that is open for reading and writing."""
 
 
@@ -212,7 +242,7 @@ class TextFile(io.TextIOWrapper):
 
     def fsync(self) -> None:
         """Flush the buffers, and return when all written data is durable."""
-        self.flush()
+        self.buffer.raw.committing(self.flush)
         self.buffer.fsync()
 
     def __del__(self) -> None:
@@ -228,3 +258,32 @@ def buffered(raw: RawFile, buffering: int) -> BinaryFile:
     file = kind(raw, size)
     raw.outermost = id(file)
     return file
+
+
+def with_wrappers(files: Iterable[io.IOBase]) -> list[io.IOBase]:
+    """The files, followed by the text layers and compressors that write to them, from the inside out.
+
+    fsspec and programs wrap a file without telling it, and Python finalizes such a wrapper only after the
+    connection has ended. Only the garbage collector can find it in time to save its buffer.
+    """
+    found = {id(each): each for each in files}
+    layer = [each for each in found.values() if _is_writing(each)]
+    while layer:
+        holders = gc.get_referrers(*layer)
+        holders += gc.get_referrers(
+            *(each for each in holders if type(each) is dict)
+        )  # an object's attributes
+        wrappers = {id(each): each for each in holders if _is_wrapper(type(each)) and id(each) not in found}
+        layer = [each for each in wrappers.values() if _is_writing(each)]
+        found |= {id(each): each for each in layer}
+    return list(found.values())
+
+
+def _is_wrapper(kind: type) -> bool:
+    return issubclass(kind, io.TextIOWrapper | io.BufferedIOBase)
+
+
+def _is_writing(file: io.IOBase) -> bool:
+    with suppress(ValueError):  # detached
+        return not file.closed and file.writable()
+    return False
