@@ -75,6 +75,7 @@ class MountOperations(pyfuse3.Operations):
         self._cookies = tables.cookies
         self._directories = tables.directories
         self._pages = tables.pages
+        self._copies = tables.copies
         self._acls = tables.acls
         self._stale_names = tables.stale_names
         self._invalidated = tables.invalidated
@@ -133,6 +134,8 @@ class MountOperations(pyfuse3.Operations):
                 self._acls.dropped(inode)
             for inode in self._last_changed.keys() & gone:
                 del self._last_changed[inode]
+            for inode in self._copies.counts.keys() & gone:
+                del self._copies.counts[inode]
             if self._first_pages is not None:
                 self._first_pages.forget(gone)
             try:
@@ -355,10 +358,10 @@ class MountOperations(pyfuse3.Operations):
         flags = flags_of_write()
         opened = self._files.get(fh)
         inode = opened.handle.inode
-        if opened.take_set_id:
-            await take_set_id(self._filesystem, inode)
-            opened.take_set_id = False
-        with self._pages.hold(inode), self._changing(inode):
+        with self._pages.hold(inode), self._changing(inode), self._copies.handling(inode, flags):
+            if opened.take_set_id:
+                await take_set_id(self._filesystem, inode)
+                opened.take_set_id = False
             written_bytes = await self._filesystem.write(opened.handle, off, buf, flags)
         traffic.written_bytes += written_bytes
         return written_bytes
@@ -454,7 +457,10 @@ class MountOperations(pyfuse3.Operations):
     @answers_errno
     async def fsyncdir(self, fh: int, datasync: bool) -> None:
         """Every change of names answered so far is durable on return."""
-        await self._filesystem.fsync_directory(self._listings.get(fh).inode)
+        inode = self._listings.get(fh).inode
+        if inode == ROOT_INODE:  # as by `wormfs mount --flush`, after its syncfs(2)
+            await self._copies.wait_all()
+        await self._filesystem.fsync_directory(inode)
 
     # --- extended attributes
 

@@ -28,6 +28,7 @@ from fuse_client.threads import is_blocked
 from fuse_client.used_inodes import UsedInodes
 from wormfs.client.content.entries import WHOLE_FILE
 from wormfs.rpc.v1.metadata_pb2 import WantedDirectory
+from wormfs.system.mounts import write_back_pages
 
 _log = logging.getLogger(__name__)
 _LOCKED_WAIT_S = 0.1
@@ -61,6 +62,7 @@ class MountKernelCache:
     def __init__(self, tables: KernelTables, point: Path) -> None:
         """`point`: the mount point."""
         self._tables = tables
+        self._point = point
         self._notifier: KernelNotifier | None = None
         self._threads = trio.CapacityLimiter(_THREADS)
         self._page_threads = trio.CapacityLimiter(_PAGE_THREADS)
@@ -71,7 +73,8 @@ class MountKernelCache:
     def attach(self, notifier: KernelNotifier | None) -> None:
         """The kernel is connected. None: the mount has ended, and the kernel has dropped its cache."""
         before, self._notifier = self._notifier, notifier
-        limiters = (self._threads, self._page_threads, self._size_threads)
+        self._tables.copies.notifier = notifier
+        limiters = (self._threads, self._page_threads, self._size_threads, self._tables.copies.threads)
         if before is not None and not any(each.borrowed_tokens for each in limiters):
             before.close()
 
@@ -138,6 +141,15 @@ class MountKernelCache:
             await trio.to_thread.run_sync(run, abandon_on_cancel=True, limiter=self._page_threads)
         except OSError:
             _log.exception("the kernel refused an invalidation")
+
+    async def wait_for_copies(self, inode: int) -> bool:
+        """As KernelCache."""
+        return await self._tables.copies.wait(inode)
+
+    async def write_all_pages(self) -> None:
+        """Write back the changed pages of all files. Raises OSError."""
+        await trio.to_thread.run_sync(write_back_pages, self._point, abandon_on_cancel=True)
+        await self._tables.copies.wait_all()
 
     async def invalidate_written(self, inode: int) -> None:
         """As `invalidate_inode`, from within a WRITE of the inode: returns once it is done or surely begun.

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 
 from fuse_client.cookies import Cookies
 from fuse_client.kernel_acls import KernelAcls
+from fuse_client.page_copies import PageCopies
 from fuse_client.stale_names import StaleNames
 from fuse_client.tables import HeldInodes, LookupCounts, OpenDirectory, OpenFile, OpenTable, RecentLookups
 
@@ -20,6 +21,7 @@ class KernelTables:
         self.cookies = Cookies()
         self.directories = HeldInodes()
         self.pages = HeldInodes()
+        self.copies = PageCopies(self.pages)
         self.stale_names = StaleNames(self.directories)
         self.last_changed: dict[int, Sequence[tuple[int, bytes]]] = {}
         """By directory: the names of this mount's last removal or rename there."""

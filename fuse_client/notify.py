@@ -52,6 +52,10 @@ class KernelNotifier:
         self._descriptor = os.dup(fuse_descriptor)
         self._has_prune = True
 
+    def fileno(self) -> int:
+        """The FUSE device."""
+        return self._descriptor
+
     def close(self) -> None:
         """No notification may be under way."""
         os.close(self._descriptor)
@@ -89,6 +93,13 @@ class KernelNotifier:
     def invalidate_entry(self, parent: int, name: bytes) -> bool:
         """Drop a name; False when the kernel does not know it. Blocks while the directory is locked."""
         return self._send(_INVAL_ENTRY, _ENTRY.pack(parent, len(name), 0) + name + b"\0")
+
+    def pass_lock(self, file: int) -> None:
+        """Take and release the lock of a file's inode.
+
+        The kernel locks the parent of a dropped name before it checks its type (fuse_reverse_inval_entry).
+        """
+        self.invalidate_entry(file, b"-")
 
     def expire_entry(self, parent: int, name: bytes) -> bool:
         """As `invalidate_entry`, but submounts and working directories stay. Needs `can_expire`."""

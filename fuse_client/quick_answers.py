@@ -48,6 +48,7 @@ class QuickAnswers:
         self._pack = ReplyPacker(filesystem.access_times)
         self._lacks = filesystem.known_missing
         self._keeps_cache = operations.keeps_cache
+        self._write_backs = tables.copies.counts
         self._may_fill = filesystem.pages.may_fill
         self._is_current = operations.sizes.is_current
         self._may_open = operations.sizes.may_open
@@ -132,6 +133,8 @@ class QuickAnswers:
         if not self._filesystem.known_write(opened.handle, offset_bytes, data, flags):
             return None
         self._changed((inode,))
+        if not flags:
+            self._write_backs[inode] += 1
         traffic.written_bytes += len(data)
         return _WRITE_OUT.pack(len(data), 0)
 

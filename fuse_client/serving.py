@@ -43,7 +43,7 @@ from wormfs.core.errors import DeadlineError, UnavailableError, WormError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.settings.metrics import MetricsConfig
 from wormfs.system.mount_channel import Message, Word
-from wormfs.system.mounts import KernelMount, find_kernel_mount, unmount, write_back_pages
+from wormfs.system.mounts import KernelMount, find_kernel_mount, unmount
 from wormfs.system.service_manager import tell_stopping
 
 _log = logging.getLogger(__name__)
@@ -203,7 +203,7 @@ async def _serve(
         mount = None
     try:
         async with trio.open_nursery() as nursery:
-            await nursery.start(_stop_on_signal, mount, nursery.cancel_scope)
+            await nursery.start(_stop_on_signal, mount, kernel, nursery.cancel_scope)
             if takes_over:
                 nursery.start_soon(_announce_takeover, on_ready)
             else:
@@ -244,7 +244,11 @@ async def _announce_takeover(on_ready: Callable[[], None]) -> None:
 
 
 async def _stop_on_signal(
-    mount: KernelMount | None, serving: trio.CancelScope, *, task_status: trio.TaskStatus[None]
+    mount: KernelMount | None,
+    kernel: MountKernelCache,
+    serving: trio.CancelScope,
+    *,
+    task_status: trio.TaskStatus[None],
 ) -> None:
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         task_status.started()
@@ -252,19 +256,20 @@ async def _stop_on_signal(
             _log.info("%s: unmounting %s", signal.Signals(number).name, mount.point if mount else "it")
             break
         if mount is not None and find_kernel_mount(mount.point) == mount:
-            await _detach(mount.point)
+            await _detach(mount.point, kernel)
         pyfuse3.terminate()  # for programs that still have files open here
         await trio.sleep(_LAST_ANSWERS_S)
         _log.warning("requests that are still without an answer are given up")
         serving.cancel()
 
 
-async def _detach(point: Path) -> None:
+async def _detach(point: Path, kernel: MountKernelCache) -> None:
     """Make the kernel write back pages changed through mmap, then unmount lazily."""
-    for step in (write_back_pages, _unmount_lazily):
+    detach = partial(trio.to_thread.run_sync, _unmount_lazily, point, abandon_on_cancel=True)
+    for step in (kernel.write_all_pages, detach):
         with trio.move_on_after(_DETACH_S) as waiting:
             try:
-                await trio.to_thread.run_sync(step, point, abandon_on_cancel=True)
+                await step()
             except (OSError, WormError) as error:
                 _log.warning("%s: %s", point, error)
         if waiting.cancelled_caught:

@@ -323,6 +323,10 @@ class HeldInodes:
     def __contains__(self, inode: object) -> bool:
         return inode in self._counts
 
+    def total(self) -> int:
+        """The number of holds on all inodes."""
+        return sum(self._counts.values())
+
     def hold(self, *inodes: int) -> "_Hold":
         """Count these inodes as locked in a `with` block."""
         return _Hold(self._counts, self._waiters, inodes)

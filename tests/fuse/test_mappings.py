@@ -9,6 +9,7 @@ import signal
 import sqlite3
 import subprocess
 import sys
+import threading
 from contextlib import ExitStack, closing, contextmanager
 
 import pytest
@@ -18,6 +19,7 @@ from wormfs.client.leases.page_leases import TAKEOVERS
 
 pytestmark = [pytest.mark.fuse, pytest.mark.timeout(900)]
 PAGE = mmap.PAGESIZE
+SYNC_FILE_RANGE_WRITE = 2
 
 # Takes turns with another program through one byte, and changes a byte of its own in each page. No locks.
 TURNS = """
@@ -30,6 +32,26 @@ for _ in range(count):
     while mapped[0] != me:
         time.sleep(0.001)
     mapped[0] = 1 - me
+"""
+# Counts in a byte of its own in every other page, without locks. The file's name says how each pass ends.
+COUNTS = """
+import mmap, os, sys
+me, count = int(sys.argv[2]), int(sys.argv[3])
+descriptor = os.open(sys.argv[1], os.O_RDWR)
+mapped = mmap.mmap(descriptor, 0)
+print(flush=True)
+sys.stdin.read()
+for _ in range(count):
+    for page in range(0, len(mapped), 2 * mmap.PAGESIZE):  # each needs a request of its own
+        mapped[page + me] += 1
+    if sys.argv[1].endswith("msync"):
+        mapped.flush()
+    elif sys.argv[1].endswith("close"):
+        os.close(os.dup(descriptor))
+    else:
+        mapped.close()
+        mapped = mmap.mmap(descriptor, 0)
+os.fsync(descriptor)
 """
 INSERTS = """
 import sqlite3, sys, time
@@ -71,6 +93,13 @@ def programs(code, paths, count):
             stack.callback(program.kill)
         yield started
         assert [each.wait(timeout=90 + count) for each in started] == [0] * len(started)
+
+
+def start_together(started):
+    for program in started:
+        program.stdout.readline()
+    for program in started:
+        program.stdin.close()
 
 
 @pytest.mark.parametrize("cached", [False, True], ids=["cold", "read before"])
@@ -173,16 +202,38 @@ def test_programs_on_two_mounts_take_turns_through_shared_memory(mounts, rounds)
     assert content[1::PAGE] == content[2::PAGE] == bytes([count % 256]) * pages
 
 
+@pytest.mark.parametrize("ending", ["msync", "close", "munmap"])
+def test_no_store_is_lost_while_the_kernel_writes_pages_back(mounts, rounds, ending):
+    count, pages = rounds(4, 100), 200
+    (mounts[0] / ending).write_bytes(bytes(2 * pages * PAGE))
+    with programs(COUNTS, [mount / ending for mount in mounts], count) as counters:
+        start_together(counters)
+    content = (mounts[1] / ending).read_bytes()
+    assert (sum(content[0::PAGE]), sum(content[1::PAGE])) == (count * pages, count * pages)
+
+
+def test_a_recall_waits_for_pages_whose_write_back_has_begun(mounts):
+    here, there = (mount / "begun" for mount in mounts)
+    here.write_bytes(bytes(600 * PAGE))
+    with there.open("rb") as reader, mapping(here) as (descriptor, mapped):
+        mapped[:: 2 * PAGE] = b"A" * 300  # more requests than the kernel sends at a time
+        stopped, whole = mount_pid(mounts[0]), ctypes.c_int64(0)
+        resume = threading.Timer(0.5, os.kill, (stopped, signal.SIGCONT))
+        os.kill(stopped, signal.SIGSTOP)
+        resume.start()
+        assert ctypes.CDLL(None).sync_file_range(descriptor, whole, whole, SYNC_FILE_RANGE_WRITE) == 0
+        assert os.pread(reader.fileno(), 1, 598 * PAGE) == b"A"
+        mapped.flush()
+    assert there.read_bytes().count(b"A") == 300
+
+
 def test_sqlite_in_wal_mode_keeps_the_commits_of_two_mounts(mounts, rounds):
     count = rounds(25, 300)
     with closing(sqlite3.connect(mounts[0] / "wal.db", isolation_level=None)) as database:
         assert database.execute("PRAGMA journal_mode=WAL").fetchone() == ("wal",)
         database.execute("CREATE TABLE rows (writer, number)")
     with programs(INSERTS, [mount / "wal.db" for mount in mounts], count) as writers:
-        for writer in writers:
-            writer.stdout.readline()
-        for writer in writers:
-            writer.stdin.close()
+        start_together(writers)
     with closing(sqlite3.connect(mounts[1] / "wal.db")) as database:
         assert database.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
         found = database.execute("SELECT * FROM rows ORDER BY 1, 2").fetchall()

@@ -73,6 +73,10 @@ class SimKernel:
     async def invalidate_written(self, inode: int) -> None:
         """As KernelCache."""
 
+    async def wait_for_copies(self, inode: int) -> bool:
+        """There are none."""
+        return True
+
     async def write_pages(self, inode: int, ranges: Sequence[tuple[int, int]] = ()) -> None:
         """As KernelCache."""
 

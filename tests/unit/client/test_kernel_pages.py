@@ -1,12 +1,16 @@
 """Which pages an invalidation leaves out, and when pages that outlived their lease are stale."""
 
+import os
+from contextlib import nullcontext
 from mmap import PAGESIZE
 from types import SimpleNamespace
 
 import pytest
 
+from tests.unit.client.masters import masters
 from wormfs.client.content.kernel_pages import KernelPages
-from wormfs.core.limits import FILE_SIZE_MAX_BYTES
+from wormfs.core.errors import DataLossError
+from wormfs.core.limits import FILE_SIZE_MAX_BYTES, ROOT_INODE
 
 
 def test_an_invalidation_leaves_out_exactly_the_pages_of_waiting_reads():
@@ -37,3 +41,29 @@ def test_a_write_during_the_invalidation_leaves_pages_behind(refilled, leftovers
     pages.dropped, pages.refilled = True, refilled
     pages.lease_ended(7)
     assert pages.leftovers == leftovers
+
+
+@pytest.mark.parametrize("is_changed", [False, True])
+async def test_a_page_that_arrives_after_its_recall_overwrites_nothing_newer(tmp_path, is_changed):
+    async def no(*_):
+        return False
+
+    async with masters(tmp_path) as made, made.mount("one") as one, made.mount("two") as two:
+        one.kernel.wait_for_copies = no  # as an old kernel that is never idle
+        _, handle = await one.fs.create(ROOT_INODE, b"f", 0o100644, 0, 0, os.O_RDWR)
+        one.fs.pages.opened(handle)
+        await one.fs.write(handle, 0, b"-" * 3 * PAGESIZE)
+        other = await two.fs.open(handle.inode, os.O_RDWR)
+        if is_changed:
+            await two.fs.write(other, 0, b"B")
+        await two.fs.read(other, 0, 1)
+
+        async with one.fs.pages.filling(handle, PAGESIZE, PAGESIZE, os.O_RDWR, no):
+            await one.fs.read(handle, PAGESIZE, PAGESIZE)
+        await one.fs.write(handle, 2 * PAGESIZE, b"w" * PAGESIZE)
+        await one.fs.write(handle, PAGESIZE, b"A" * 2 * PAGESIZE, 0)  # the kernel has got these pages again
+        assert not one.fs.known_write(handle, 0, b"A" * PAGESIZE, 0)
+        with pytest.raises(DataLossError) if is_changed else nullcontext():
+            await one.fs.write(handle, 0, b"A" * PAGESIZE, 0)
+        content = bytes(await two.fs.read(other, 0, 3 * PAGESIZE))
+        assert content[::PAGESIZE] == (b"BAA" if is_changed else b"AAA")

@@ -123,6 +123,9 @@ class KernelCache(Protocol):
         Returns when that is done. The caller sets a time limit.
         """
 
+    async def wait_for_copies(self, inode: int) -> bool:
+        """Wait for write-backs that began before `write_pages`. False: some may still arrive."""
+
     async def invalidate_entry(self, parent: int, name: bytes) -> None:
         """Drop a directory entry."""
 
@@ -187,6 +190,10 @@ class NoKernelCache:
 
     async def write_pages(self, inode: int, ranges: Sequence[tuple[int, int]] = WHOLE_FILE) -> None:
         """Nothing to write."""
+
+    async def wait_for_copies(self, inode: int) -> bool:
+        """There are none."""
+        return True
 
     async def invalidate_entry(self, parent: int, name: bytes) -> None:
         """Nothing to drop."""

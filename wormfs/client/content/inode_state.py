@@ -210,10 +210,13 @@ class InodeState:
             return
         leases, pages = self.leases, self.kernel_pages
         change, is_held = self.attributes.change, leases.can_write
-        if pages is not None and pages.stale:
+        late = None if pages is None else pages.late
+        if (pages is not None and pages.stale) or (late is not None and late.stale):
             change, is_held = 0, False
         elif leases.in_doubt:
             change = leases.base_change
+        elif late is not None and not is_held:
+            change = max(late.base_change, leases.own_change)
         elif pages is not None and pages.leftovers and not is_held:
             change = max(pages.base_change, leases.own_change)
         self.kept_lease.replace(change, is_held=is_held)

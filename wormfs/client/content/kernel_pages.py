@@ -11,6 +11,7 @@ from typing import Protocol
 
 import trio
 
+from wormfs.client.content.late_pages import LatePages
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES
 
 
@@ -26,6 +27,7 @@ class KernelPages:
 
     __slots__ = (
         "_changed",
+        "_drops",
         "_handles",
         "_on_leftovers",
         "_waiting",
@@ -34,6 +36,7 @@ class KernelPages:
         "filled_s",
         "fills",
         "is_mapped",
+        "late",
         "leftovers",
         "refilled",
         "returns",
@@ -59,9 +62,13 @@ class KernelPages:
         self.leftovers = 0  # leases that ended while the kernel had pages, until these are dropped
         self.base_change = 0  # the file's `change` when the last of these leases ended
         self.stale = False  # another mount has changed the file since: these pages must not be written
+        self.late: LatePages | None = None  # while copies of dropped pages may still arrive
+        self._drops: list[LatePages] = []  # one for each drop under way
 
     def add(self, handle: _OpenFile) -> None:
         """Programs can map the file through this handle. A mapping keeps its handle open."""
+        if self.late is not None and not self.may_be_mapped:  # so does a copy
+            self.late = None
         self._handles = [*(each for each in self._handles if each.open), handle]
 
     @property
@@ -71,6 +78,8 @@ class KernelPages:
 
     def lease_ended(self, change: int) -> None:
         """The write lease ended when the file was at `change`."""
+        if self.late is not None:
+            self.late.base_change = change
         if self.may_be_mapped and (self.refilled or not self.dropped):
             self._leave(change)
 
@@ -91,6 +100,35 @@ class KernelPages:
         self.shared = False
         if self.leftovers and change != max(self.base_change, own_change):
             self.stale = True
+        if self.late is not None and change != max(self.late.base_change, own_change):
+            self.late.stale = True
+
+    @contextmanager
+    def dropping(self) -> Iterator[LatePages]:
+        """A block in which the kernel drops all pages. After it, copies of them count as `late`."""
+        late = LatePages()
+        self._drops.append(late)
+        try:
+            yield late
+        finally:
+            self._drops.remove(late)
+        earlier = self.late or self
+        late.base_change, late.stale = earlier.base_change, earlier.stale or self.stale
+        self.late = late
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether reads and writes may skip `refill` and `refuses`."""
+        return not (self.returns or self.leftovers or self.late)
+
+    def refill(self, offset_bytes: int, length_bytes: int) -> None:
+        """The kernel gets these pages, by a read or by write(2)."""
+        for late in filter(None, (self.late, *self._drops)):
+            late.refill(offset_bytes, length_bytes)
+
+    def refuses(self, offset_bytes: int, length_bytes: int) -> bool:
+        """Whether a write-back of this range could overwrite newer bytes of another mount."""
+        return self.stale or (self.late is not None and self.late.refuses(offset_bytes, length_bytes))
 
     @contextmanager
     def waiting(self, offset_bytes: int, length_bytes: int) -> Iterator[None]:

@@ -30,6 +30,7 @@ import trio
 from wormfs.client.content.entries import Handle, KernelCache, locked_for_writing
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.kernel_pages import KernelPages
+from wormfs.client.content.late_pages import LatePages
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.core.errors import DataLossError, DeadlineError, UnavailableError, WormError
@@ -48,6 +49,7 @@ FILL_S = 2.0
 """The same for the first of these reads, which may have to wait for disks."""
 DROP_S = RECALL_LIMIT_S / 2
 """Pages that the kernel has not dropped in this time become leftovers: the recall must be answered."""
+LATE_POLL_S = 1.0
 
 
 class PageLeases:
@@ -84,7 +86,7 @@ class PageLeases:
         pages = state.kernel_pages
         if pages is None:
             return True
-        if state.leases.can_write and not (state.leases.recalls or pages.leftovers):
+        if state.leases.can_write and not (state.leases.recalls or pages.leftovers or pages.late):
             return True
         return not pages.may_be_mapped
 
@@ -117,6 +119,7 @@ class PageLeases:
                 await self._wait_for_lease(state, pages)
         is_shared = not state.leases.can_write
         pages.shared |= is_shared
+        pages.refill(offset_bytes, length_bytes)
         pages.fills += 1
         try:
             yield
@@ -186,7 +189,7 @@ class PageLeases:
             if state.leases.can_write:
                 pages.dropped = pages.refilled = False
                 with trio.move_on_after(DROP_S):
-                    await self._drop(state.inode, pages)
+                    await self._drop(state, pages)
                     pages.dropped = True
             await self._leases.give_back(state)
             return pages.dropped and not pages.leftovers
@@ -199,7 +202,8 @@ class PageLeases:
         """Have the kernel write back what programs have stored into mapped pages."""
         pages = state.kernel_pages
         if pages is not None and pages.may_be_mapped:
-            await self._drop(state.inode, pages)
+            await self._invalidate(state.inode, pages)
+            await self._kernel.wait_for_copies(state.inode)
 
     async def wait_for_leftovers(self, state: InodeState) -> None:
         """Wait until the pages of a lease that has ended are written back, or refused."""
@@ -212,13 +216,32 @@ class PageLeases:
 
     async def _clean(self, state: InodeState, pages: KernelPages) -> None:
         while leftovers := pages.leftovers:
-            await self._drop(state.inode, pages)
+            await self._drop(state, pages)
             pages.leftovers -= leftovers
         pages.stale = False
         state.keep_lease()
         pages.wake()
 
-    async def _drop(self, inode: int, pages: KernelPages) -> None:
+    async def _drop(self, state: InodeState, pages: KernelPages) -> None:
+        """Take all pages from the kernel. Those that it still writes back afterwards are known as late."""
+        with pages.dropping() as late:
+            await self._invalidate(state.inode, pages)
+            has_all = await self._kernel.wait_for_copies(state.inode)
+        if has_all:
+            pages.late = None
+        else:
+            self._nursery.start_soon(self._outwait, state, pages, late)
+
+    async def _outwait(self, state: InodeState, pages: KernelPages, late: LatePages) -> None:
+        while pages.late is late:
+            await trio.sleep(LATE_POLL_S)
+            if pages.late is late:
+                has_all = not pages.may_be_mapped or await self._kernel.wait_for_copies(state.inode)
+                if has_all and pages.late is late:
+                    pages.late = None
+                    state.keep_lease()
+
+    async def _invalidate(self, inode: int, pages: KernelPages) -> None:
         """Make the kernel write back and drop all pages, except those of waiting reads."""
         is_done = False
         while not is_done:

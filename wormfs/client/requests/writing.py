@@ -42,16 +42,17 @@ def _check_writable(handle: Handle, offset_bytes: int) -> None:
         check_writable(state.inode, state.attributes.flags, appends=appends)
 
 
-def _note_pages(state: InodeState, *, written_back: bool) -> None:
+def _note_pages(state: InodeState, offset_bytes: int, length_bytes: int, *, written_back: bool) -> None:
     """Note that write(2) may have put pages into the kernel's cache. Raises DataLossError for stale pages."""
     pages = state.kernel_pages
     if pages is None:
         return
     if not written_back:
         pages.refilled = True
+        pages.refill(offset_bytes, length_bytes)
         return
     pages.is_mapped = True
-    if pages.stale:
+    if pages.refuses(offset_bytes, length_bytes):
         raise DataLossError(
             f"inode {state.inode}: the write lease was lost while mapped pages were dirty, "
             "and the file has changed since; these pages are dropped"
@@ -122,7 +123,7 @@ class WriteRequests:
                 self._locks.check(handle)
                 if flags:  # 0 for pages that the kernel writes back: they were allowed before
                     _check_writable(handle, offset_bytes)
-                _note_pages(handle.state, written_back=not flags)
+                _note_pages(handle.state, offset_bytes, len(data), written_back=not flags)
                 await self._take(handle.state, offset_bytes, data, synced)
         return len(data)
 
@@ -136,7 +137,7 @@ class WriteRequests:
             return False
         if gate.lock.locked() or gate.returning is not None or not state.leases.can_write:
             return False
-        if state.kernel_pages is not None and (state.kernel_pages.returns or state.kernel_pages.stale):
+        if state.kernel_pages is not None and not state.kernel_pages.is_settled:
             return False
         if not self._maps.trusted(state) or not state.has_map(offset_bytes // state.stripe_size_bytes):
             return False
@@ -165,7 +166,7 @@ class WriteRequests:
                 check_open_for_writing(handle)
                 self._locks.check(handle)
                 _check_writable(handle, end_bytes)
-                _note_pages(state, written_back=False)
+                _note_pages(state, kernel_offset_bytes, len(data), written_back=False)
                 if due_bytes not in (0, end_bytes):
                     self._refuse_rest(state)
                 if has_rest:
