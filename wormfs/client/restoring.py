@@ -57,7 +57,7 @@ def restore(filesystem: FileSystem, journal: Journal, files: list[Record]) -> Re
     for commit in commits:
         found = filesystem.inodes.states.get(commit.value)
         if found is not None and found.has_dirty:
-            found.unanswered[commit.key] = None
+            found.unanswered[commit.key] = 0
         else:
             filesystem.session.answered(commit.key)
     filesystem.locks.keep_in(journal, handles)

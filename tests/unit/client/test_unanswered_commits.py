@@ -135,10 +135,10 @@ async def test_a_file_changed_since_an_unanswered_commit_is_not_written_over(tmp
 
 
 @pytest.mark.unsampled
-async def test_bytes_are_given_up_when_the_reply_is_forgotten(
+async def test_no_loss_is_reported_when_only_the_reply_is_forgotten(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nobody knows then who changed the file. A master need not remember all that came behind."""
+    """The file's times still show who changed it. A master need not remember all that came behind."""
     monkeypatch.setattr(operations, "KEPT_BACK_MAX", 0)
     stripes = Stripes()
     async with masters(tmp_path) as made, mounted(made, stripes) as one:
@@ -146,10 +146,28 @@ async def test_bytes_are_given_up_when_the_reply_is_forgotten(
         for name in (b"d", b"e"):
             await one.fs.make_node(ROOT_INODE, name, 0o40755, 0, 0)
         await change_masters(made, one)
-        with pytest.raises(DataLossError, match="changed since"):
-            await one.fs.fsync(handle)
         await one.fs.fsync(handle)
         assert await content(made, stripes, 5) == b"mine."
+
+
+@pytest.mark.parametrize("is_changed", [False, True], ids=["untouched", "changed with the same mtime"])
+async def test_a_commit_whose_reply_ended_with_the_session_is_recognised(tmp_path, is_changed):
+    """As for a program that holds the GIL for minutes, while a commit is under way."""
+    stripes = Stripes()
+    async with masters(tmp_path) as made, mounted(made, stripes) as one, made.mount("two") as two:
+        handle = await unanswered(made, one, b"mine.")
+        made.answer_all()
+        made.service.sessions.end(one.fs.session.session_id)
+        if is_changed:
+            other = await two.fs.open(handle.inode, os.O_RDWR)
+            mtime_ns = other.state.attributes.mtime_ns
+            await two.fs.write(other, 0, b"other")
+            await two.fs.flush(other)
+            await two.fs.setattr(handle.inode, mtime_ns=mtime_ns)
+            with pytest.raises(DataLossError, match="changed since"):
+                await one.fs.fsync(handle)
+        await one.fs.fsync(handle)
+        assert await content(made, stripes, 5) == (b"other" if is_changed else b"mine.")
 
 
 @pytest.mark.unsampled

@@ -91,7 +91,7 @@ class Commits:
         try:
             reply = await self._session.command(METADATA_COMMIT_WRITE, request)
         except (UnavailableError, trio.Cancelled):
-            state.unanswered[request.caller.operation] = None
+            state.unanswered[request.caller.operation] = request.mtime_ns
             raise
         attributes = reply.message.attributes
         state.leases.own_commit(attributes.change)

@@ -149,7 +149,8 @@ class InodeState:
         self.pages: set[int] = set()  # map pages present, FILE_MAP_PAGE_DEFAULT stripes each
         self.dirty: dict[int, DirtyStripe] = {}
         self.storing: dict[int, StripeInFlight] = {}
-        self.unanswered: dict[int, None] = {}  # operations: commits that may have been done, and no later one
+        # Commits that may have been done, and no later one: by operation, the mtime that each sets, or 0.
+        self.unanswered: dict[int, int] = {}
         self.pack_kind: PackKind | None = None  # of a new file whose bytes may go into a pack
         self.version = 0
         self.map_version = 0

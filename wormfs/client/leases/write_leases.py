@@ -13,10 +13,17 @@ from wormfs.client.content.inode_state import InodeState
 from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
-from wormfs.core.errors import DataLossError, RetainedError, StaleError, UnavailableError, WormError
+from wormfs.core.errors import (
+    DataLossError,
+    RetainedError,
+    SessionExpiredError,
+    StaleError,
+    UnavailableError,
+    WormError,
+)
 from wormfs.rpc import methods
 from wormfs.rpc.stream_client import CallReply
-from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
+from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 
 log = logging.getLogger(__name__)
 
@@ -76,7 +83,7 @@ class WriteLeases:
                     continue  # the lease was lost just now: commits under way must end first
                 if state.unanswered:
                     with suppress(StaleError):  # the lease was lost again
-                        await self._settle_unanswered(state)
+                        await self._settle_unanswered(state, reply.message.attributes)
                     continue
                 raise self._drop_dirty(
                     state,
@@ -136,7 +143,7 @@ class WriteLeases:
                 for index in list(state.dirty):
                     await self._maps.ensure(state, index)
                 await self._writer.flush(state)
-            except StaleError:  # the lease was lost meanwhile: get it again, the file may be unchanged
+            except (StaleError, SessionExpiredError):  # get the lost lease again: the file may be unchanged
                 if trio.current_time() > deadline_s:
                     raise
                 state.write_lease_ended()
@@ -199,7 +206,7 @@ class WriteLeases:
                 return None
             if not state.unanswered:
                 break
-            await self._settle_unanswered(state)
+            await self._settle_unanswered(state, message.attributes)
         # Perhaps the master has already done this very commit, and the reply was lost.
         done = await self._session.commit_done(request.inode, request.caller.operation)
         if done is None:
@@ -212,11 +219,14 @@ class WriteLeases:
         state.leases.read_ended()  # other mounts may have changed the file since
         return done
 
-    async def _settle_unanswered(self, state: InodeState) -> None:
+    async def _settle_unanswered(self, state: InodeState, found: types_pb2.Attributes) -> None:
         """Ask the master which commits without a reply were done: their changes are this mount's own.
 
-        If a commit was not done, or the master has forgotten it, no change counts as this mount's own.
+        The master forgets its replies when a session ends. Then the file's present attributes, `found`, tell:
+        a commit sets mtime and ctime to the nanosecond of its last write, and any later change moves ctime.
         """
+        if 0 < found.ctime_ns == found.mtime_ns and found.mtime_ns in state.unanswered.values():
+            state.leases.own_commit(found.change)
         for operation in list(state.unanswered):
             done = await self._session.commit_done(state.inode, operation)
             if done is not None:
