@@ -67,3 +67,5 @@ async def test_a_page_that_arrives_after_its_recall_overwrites_nothing_newer(tmp
             await one.fs.write(handle, 0, b"A" * PAGESIZE, 0)
         content = bytes(await two.fs.read(other, 0, 3 * PAGESIZE))
         assert content[::PAGESIZE] == (b"BAA" if is_changed else b"AAA")
+        with pytest.raises(DataLossError) if is_changed else nullcontext():
+            await one.fs.sync()
