@@ -40,6 +40,7 @@ help:
 	@echo 'make image     the container image wormfs:VERSION, with docker or podman'
 	@echo 'make test-release  the wheel in a new venv; upgrade from the last release and back (2 minutes)'
 	@echo 'make test-python  nodes, mounts, a kill and fsck on Python 3.14 (needs micromamba or python3.14)'
+	@echo 'make test-kernels  the FUSE tests and the quick start on the kernels of Debian 12 and 13 (x86-64)'
 	@echo 'make screenshots  pictures of the web page, into docs/screenshots (root)'
 	@echo 'make test-deb  install, use and purge the Debian package, in namespaces (root)'
 	@echo 'make proto     generate the stubs in wormfs/rpc/v1 from proto/'
@@ -161,6 +162,24 @@ test-release: setup
 test-python: setup
 	@packaging/install_newest_python.sh
 	@$(python) scripts/run_tests.py --limit 600 -- tests/release/newest_python.py
+
+KERNELS ?= bookworm trixie
+two_mounts := tests/cluster/test_two_mounts.py
+coherence := tests/fuse/test_mappings.py $(two_mounts) -k '(mappings and not (sqlite or close or munmap)) or seen or sees'
+.PHONY: test-kernels test-old-kernel
+test-kernels: setup
+	@$(python) -m compileall -q wormfs fuse_client  # else each guest would
+	@failed=0; for release in $(KERNELS); do \
+	  tests/kernels/run.sh $$release $(python) -m pytest $(or $(PYTEST),tests/fuse $(two_mounts)) || failed=1; \
+	  $(if $(PYTEST),,tests/kernels/run.sh $$release tests/kernels/quick_start.sh || failed=1;) \
+	done; exit $$failed
+
+test-old-kernel:
+ifeq ($(shell uname -m),x86_64)
+	@WORMFS_KERNEL_LIMIT=900 $(MAKE) --no-print-directory test-kernels KERNELS=bookworm PYTEST="$(coherence)"
+else
+	@echo 'not tested on Linux 6.1: user-mode Linux needs an x86-64 machine'
+endif
 
 clean:
 	@rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache .coverage* build dist bench-results *.egg-info fuse_client/native/*.so* wormfs/*/*.so*
