@@ -120,10 +120,11 @@ class LinkProbe:
                 await self._prepare()
                 self._refresh_s = now_s + _REFRESH_S
 
-    async def revoke_lease(self, lease: int, timeout_s: float) -> None:
-        """As EtcdClient, on the connection that no lost packet blocks."""
+    @property
+    def small(self) -> EtcdClient:
+        """A client whose connection no lost packet blocks. Only for short requests and replies."""
         self._small = self._small or self._connect()
-        await self._small.revoke_lease(lease, timeout_s=timeout_s)
+        return self._small
 
     def close(self) -> None:
         """End the connections."""
@@ -138,8 +139,7 @@ class LinkProbe:
     async def _prepare(self) -> None:
         """Connect for small reads now, because a TLS handshake has large packets."""
         assert self._large is not None
-        if self._small is not None:
-            self._small.use_tls(self._options().tls)
+        self.small.use_tls(self._options().tls)
         await self._read_small()
         if self._lacks_key:
             await self._large.txn([], [put(self._key, bytes(self._packet_bytes))])
@@ -150,8 +150,7 @@ class LinkProbe:
         self._lacks_key = not (await self._large.range(self._key, end, serializable=True)).kvs
 
     async def _read_small(self) -> None:
-        self._small = self._small or self._connect()
-        await self._small.range(self._key, keys_only=True, serializable=True)
+        await self.small.range(self._key, keys_only=True, serializable=True)
 
     def _connect(self) -> EtcdClient:
         return EtcdClient(

@@ -117,9 +117,12 @@ class LogTrimmer:
         found = await self._client.range(self._keys.replicas, prefix_end(self._keys.replicas))
         registered = set(self._members())
         names = {replication_pb2.ReplicaRecord.FromString(kv.value).name for kv in found.kvs}
-        own, applied, durable = self._own()
         # A replica whose node never joined, or was forgotten, does not count.
-        self._table.set_known((names & registered) | {own})
+        self._table.set_known((names & registered) | {self._own()[0]})
+        self._note_own()
+
+    def _note_own(self) -> None:
+        own, applied, durable = self._own()
         self._table.acknowledge(own, applied=applied, durable=durable)
         self._table.sample(applied)
 
@@ -133,6 +136,7 @@ class LogTrimmer:
                 after = kv.key + b"\0"
             if not page.more:
                 break
+            self._note_own()  # a long log takes seconds, and `status` would blame this replica
         self.floor = await read_floor(self._client, self._keys)
         self._sizes = dict(sorted(self._sizes.items()))
 

@@ -28,7 +28,6 @@ from wormfs.etcd.consistency import diverged
 from wormfs.etcd.leader import keep_leader_away
 from wormfs.etcd.member.changes import options_of
 from wormfs.etcd.member.managed import START_WAIT_S, ManagedMember
-from wormfs.etcd.member.replacement import being_replaced
 from wormfs.etcd.types import EtcdFullError, EtcdOptions, put
 from wormfs.metadata.etcd_quota import QuotaGuard
 from wormfs.metadata.etcd_seed import refuse_other_history
@@ -128,10 +127,8 @@ class ReplicaRole:
     def _watch_etcd(self, member: ManagedMember | None) -> None:
         self._health = EtcdHealth(self._parts.config.metadata, self._client, self._keys, member)
         self._nursery.start_soon(self._health.run)
-        if (shown := self._parts.log_members) is not None:
-            shown.complaints = self._health.complaints
-            if member is not None:
-                shown.replaced = partial(being_replaced, self._client, self._keys.cluster_name)
+        if self._parts.log_members is not None:
+            self._parts.log_members.diagnoses = self._health.diagnoses
 
     async def _take_turns(self, member: ManagedMember | None) -> NoReturn:
         silent = False

@@ -13,26 +13,16 @@ from pathlib import Path
 import trio
 
 from wormfs.core.errors import DiskError, NotFoundError, UnavailableError, WormError
+from wormfs.etcd import notices
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.member import changes
-from wormfs.etcd.types import prefix_end, put
 from wormfs.settings.node import MetadataConfig, peer_address
 from wormfs.system.durable import fsync_folder, write_file
 
+_NOTICE = "its data was damaged, and its node replaces it"
 _NOTICE_S = 120
 """The notice in etcd outlives a server that is lost during the replacement by this time."""
 log = logging.getLogger(__name__)
-
-
-def _notices(cluster_name: str) -> bytes:
-    return f"wormfs/{cluster_name}/replacing/".encode()
-
-
-async def being_replaced(client: EtcdClient, cluster_name: str) -> list[str]:
-    """The addresses of members that are being replaced: for a moment etcd lists no member there."""
-    prefix = _notices(cluster_name)
-    found = await client.range(prefix, prefix_end(prefix), keys_only=True, serializable=True)
-    return [kv.key.removeprefix(prefix).decode(errors="replace") for kv in found.kvs]
 
 
 class Replacement:
@@ -41,7 +31,7 @@ class Replacement:
     def __init__(self, metadata: MetadataConfig, cluster_name: str, data: Path) -> None:
         self._metadata = metadata
         self._others = [each for each in metadata.endpoints if each != metadata.member]
-        self._notice = _notices(cluster_name) + metadata.member.encode()
+        self._cluster_name = cluster_name
         self._data = data
         self._old_data = data.with_name("data.damaged")
         self._mark = data.with_name("replacing")
@@ -100,7 +90,7 @@ class Replacement:
             await trio.to_thread.run_sync(shutil.rmtree, self._old_data, True)
             with suppress(WormError):  # the notice expires anyway
                 async with self._client() as client:
-                    await client.delete_range(self._notice, b"")
+                    await notices.withdraw(client, self._cluster_name, self._metadata.member)
 
     def _client(self) -> EtcdClient:
         return EtcdClient(changes.options_of(self._metadata, endpoints=self._others))
@@ -111,8 +101,7 @@ class Replacement:
     async def _post_notice(self) -> None:
         """The commit also proves that the others have a quorum."""
         async with self._client() as client:
-            lease = await client.grant_lease(_NOTICE_S)
-            await client.txn([], [put(self._notice, b"", lease=lease.id)])
+            await notices.post(client, self._cluster_name, self._metadata.member, _NOTICE, _NOTICE_S)
 
     def _set_data_aside(self) -> None:
         shutil.rmtree(self._old_data, ignore_errors=True)

@@ -1,13 +1,13 @@
 """The state of etcd's members, for `status` and to explain why there is no master."""
 
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 import trio
 
 from wormfs.core.auth.access import Permission
 from wormfs.core.errors import UnavailableError, WormError
-from wormfs.etcd.member.changes import member_states, quorum
+from wormfs.etcd.member.changes import MemberState, member_states, quorum
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import cluster_pb2 as pb
@@ -27,10 +27,8 @@ class LogMembers:
     def __init__(self, metadata: MetadataConfig) -> None:
         self.metadata = metadata
         self._worker = NodeWorker("etcd-members", "asks etcd's members for their state", log)
-        self.complaints: Callable[[], Mapping[str, str]] = dict
-        """What this node has found wrong with members that run, by address."""
-        self.replaced: Callable[[], Awaitable[list[str]]] | None = None
-        """Finds the addresses of the members that are being replaced."""
+        self.diagnoses: Callable[[], Awaitable[Mapping[str, str]]] | None = None
+        """Tells what the nodes have found wrong with members, by address."""
         self._looked = trio.Event()
         self._looked_s = float("-inf")
         self._found = pb.LogMembersReply()
@@ -66,7 +64,6 @@ class LogMembers:
     async def _look(self) -> pb.LogMembersReply:
         try:
             states = await member_states(self.metadata)
-            replaced = await self.replaced() if self.replaced else []
         except UnavailableError as error:
             return pb.LogMembersReply(
                 members=[
@@ -78,24 +75,30 @@ class LogMembers:
         except WormError as error:  # such as a user without permission
             log.debug("etcd's members are not known: %s", error.message)
             return pb.LogMembersReply()
-        voters = [state for state in states if state.votes]
-        sick = self.complaints()
-        sound = {state.address for state in voters if not state.problem}
-        joining = {
-            each: "its data was damaged, and its node replaces it" for each in replaced if each not in sound
-        }
-        for state in states:
-            if not state.votes and not any(state.known_as(peer_address(each)) for each in replaced):
-                joining[state.address] = state.problem or "it catches up with the others"
-        return pb.LogMembersReply(
-            members=[
-                pb.LogMember(
-                    address=state.address,
-                    answers=state.address in sick or not state.status.problem,
-                    problem=sick.get(state.address, state.problem),
-                )
-                for state in voters
-            ],
-            needed=quorum(len(voters)),
-            joining=[pb.LogMember(address=address, problem=why) for address, why in joining.items()],
+        return _describe(states, await self.diagnoses() if self.diagnoses else {})
+
+
+def _describe(states: Sequence[MemberState], diagnoses: Mapping[str, str]) -> pb.LogMembersReply:
+    reply, unlisted = pb.LogMembersReply(), dict(diagnoses)
+    for state in states:
+        address = next(
+            (
+                each
+                for each in diagnoses
+                if each == state.status.endpoint or state.known_as(peer_address(each))
+            ),
+            state.address,
         )
+        problem = unlisted.pop(
+            address, state.problem or ("" if state.votes else "it catches up with the others")
+        )
+        (reply.members if state.votes else reply.joining).add(
+            address=address,
+            answers=not state.status.problem,
+            problem=problem,
+            is_diagnosed=address in diagnoses,
+        )
+    for address, problem in unlisted.items():  # the old member is removed, and the new one not yet added
+        reply.joining.add(address=address, problem=problem, is_diagnosed=True)
+    reply.needed = quorum(len(reply.members))
+    return reply

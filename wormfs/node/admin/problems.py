@@ -151,20 +151,18 @@ def _log_members(reply: pb.StatusReply) -> Iterator[Problem]:
     running = {host_of(node) for node in reply.map.nodes if node.online}
     running -= {host_of(node) for node in reply.map.nodes if not node.online}
     for member in reply.log_members.joining:
-        told.add(member.address)
         text = f"the etcd member {member.address} has no vote now ({member.problem}){_last_reserve(reply)}"
         yield Problem(Grade.DEGRADED, text, "", "EtcdMemberDown", member.address)
     for member in reply.log_members.members:
         if member.problem and member.address not in told:
-            state = f"is not well ({member.problem})" if member.answers else "does not answer"
+            is_known = member.answers or member.is_diagnosed
+            state = f"is not well ({member.problem})" if is_known else "does not answer"
             text = f"the etcd member {member.address} {state}{_last_reserve(reply)}"
             remove = f"wormfs members remove {member.address}"
             remedy = f"start wormfs-node there; if its server is lost, `{remove}`"
             if member.address.rpartition(":")[0] in running:
                 remedy = "wormfs-node runs there: see its log, and check the network"
-            yield Problem(
-                Grade.DEGRADED, text, "" if member.answers else remedy, "EtcdMemberDown", member.address
-            )
+            yield Problem(Grade.DEGRADED, text, "" if is_known else remedy, "EtcdMemberDown", member.address)
 
 
 def _last_reserve(reply: pb.StatusReply) -> str:
@@ -177,7 +175,7 @@ def _dead_member(reply: pb.StatusReply, node: pb.NodeInfo) -> str:
     hosts = [host_of(each) for each in reply.map.nodes]
     if hosts.count(host_of(node)) > 1:
         return ""
-    dead = (member.address for member in reply.log_members.members if not member.answers)
+    dead = (each.address for each in reply.log_members.members if not each.answers and not each.is_diagnosed)
     return next((address for address in dead if address.rpartition(":")[0] == host_of(node)), "")
 
 

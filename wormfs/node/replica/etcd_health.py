@@ -12,6 +12,7 @@ from math import inf
 import trio
 
 from wormfs.core.errors import WormError
+from wormfs.etcd import notices
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.leader import relief
 from wormfs.etcd.links import LOSES_LARGE, LinkProbe, Outcome
@@ -27,13 +28,14 @@ from wormfs.system.worker import NodeWorker
 _AGAIN_S = 15.0
 """The least time between two resignations, or two stops of the member: all servers may have the fault."""
 _ELECTION_S = 5.0
+_NOTICE_S = 5
 _CALL_S = 0.3
 # Pauses between two samples of the disks
 _CALM_S = 5.0
 _SICK_S = 2.0
 _SUSPECT_S = 0.3
-_ALERT_S = 3.0
-"""After a slow call the disks are watched closely for this long, and then not for as long."""
+_ALERT_S = 1.5
+"""After a slow call the disks are watched closely for this long."""
 log = logging.getLogger(__name__)
 
 
@@ -73,6 +75,13 @@ class EtcdHealth:
             link.endpoint: LOSES_LARGE for link in self._links if link.loses_large
         }
 
+    async def diagnoses(self) -> dict[str, str]:
+        """The complaints, and what other nodes say about their own members."""
+        if self._metadata.managed:
+            with suppress(WormError):
+                return self.complaints() | await notices.read(self._client, self._keys.cluster_name)
+        return self.complaints()
+
     async def run(self) -> None:
         """Watch until cancelled."""
         with ExitStack() as stack:
@@ -111,6 +120,10 @@ class EtcdHealth:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._resign)
                 await self._stop_leader()
+            if self._member is not None:  # after its restart, the others cannot even connect to it
+                await notices.post(
+                    link.small, self._keys.cluster_name, self._metadata.member, LOSES_LARGE, _NOTICE_S
+                )
 
     async def _resign(self) -> None:
         mastership, now_s = self.mastership, trio.current_time()
@@ -122,7 +135,7 @@ class EtcdHealth:
             while True:
                 for link in self._links:
                     with suppress(WormError):
-                        await link.revoke_lease(mastership.lease_id, _CALL_S)
+                        await link.small.revoke_lease(mastership.lease_id, timeout_s=_CALL_S)
                         return
 
     async def _stop_leader(self) -> None:
@@ -138,9 +151,10 @@ class EtcdHealth:
     # --- disks --------------------------------------------------------------------------------
 
     def _be_alert(self) -> None:
-        if (now_s := trio.current_time()) >= self._alert_until_s + _ALERT_S:
-            self._alert_until_s = now_s + _ALERT_S
+        now_s = trio.current_time()
+        if now_s >= self._alert_until_s:
             self._sampler.wake()
+        self._alert_until_s = now_s + _ALERT_S
 
     def _sample_pause_s(self) -> float:
         if self._disks.has_suspect or trio.current_time() < self._alert_until_s:

@@ -406,14 +406,16 @@ class LogMemberRequest(_message.Message):
     def __init__(self, address: _Optional[str] = ...) -> None: ...
 
 class LogMember(_message.Message):
-    __slots__ = ("address", "answers", "problem")
+    __slots__ = ("address", "answers", "problem", "is_diagnosed")
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
     ANSWERS_FIELD_NUMBER: _ClassVar[int]
     PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    IS_DIAGNOSED_FIELD_NUMBER: _ClassVar[int]
     address: str
     answers: bool
     problem: str
-    def __init__(self, address: _Optional[str] = ..., answers: _Optional[bool] = ..., problem: _Optional[str] = ...) -> None: ...
+    is_diagnosed: bool
+    def __init__(self, address: _Optional[str] = ..., answers: _Optional[bool] = ..., problem: _Optional[str] = ..., is_diagnosed: _Optional[bool] = ...) -> None: ...
 
 class ReplicaStatus(_message.Message):
     __slots__ = ("name", "online", "applied_sequence", "durable_sequence", "lags")

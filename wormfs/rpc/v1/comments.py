@@ -917,6 +917,7 @@ COMMENTS = {
     'LogMember.address': '"host:port" for its clients',
     'LogMember.answers': 'the member runs and can be reached',
     'LogMember.problem': 'why the member is not healthy; empty if it is',
+    'LogMember.is_diagnosed': '`problem` is the cause that a node has found, and not only a failed call',
     'ReplicaStatus': 'A replica as the master knows it.',
     'ReplicaStatus.name': "the node's",
     'ReplicaStatus.online': 'the master got a report from it lately',
