@@ -114,8 +114,8 @@ class EtcdClient:
         """Ask these endpoints last from now on."""
         self._endpoints.avoided = frozenset(endpoints)
 
-    def on_slow_call(self, listener: Callable[[], None]) -> None:
-        """Have `listener` called after each try that took long."""
+    def on_slow_call(self, listener: Callable[[float], None]) -> None:
+        """Have `listener` called with the seconds of each try that took long."""
         self._endpoints.on_slow_call = listener
 
     async def explained(self, error: UnavailableError) -> str:
@@ -307,7 +307,7 @@ class EtcdClient:
             return EtcdStatus(address, problem=str(error))
         status = etcd_types.status_of(address, reply)
         if status.leader == status.member_id:
-            self._endpoints.note_leader(endpoint)
+            self._endpoints.note_leader(endpoint, status.raft_term)
         return status
 
     async def syncs(self) -> dict[str, queries.Syncs]:

@@ -39,9 +39,10 @@ class EtcdEndpoints:
         self._renewing = trio.Lock()
         self._last_failure: CallFailedError | None = None
         self._leader: tuple[EtcdEndpoint, float] | None = None  # and when it said so
+        self._term = 0
         self.closed = False
         self.avoided: frozenset[str] = frozenset()
-        self.on_slow_call: Callable[[], None] = lambda: None
+        self.on_slow_call: Callable[[float], None] = lambda _: None
 
     def close(self) -> None:
         """End calls, streams and connections."""
@@ -63,9 +64,10 @@ class EtcdEndpoints:
 
         return sorted(self.all, key=rank)
 
-    def note_leader(self, endpoint: EtcdEndpoint) -> None:
+    def note_leader(self, endpoint: EtcdEndpoint, term: int = 0) -> None:
         """A member says that it leads. Others would only pass writes on to it."""
-        self._leader = endpoint, trio.current_time()
+        if term >= self._term:  # a leader whose disk hangs does not notice its successor
+            self._leader, self._term = (endpoint, trio.current_time()), term
 
     async def call_directly(self, method: EtcdMethod[Reply], request: Any, timeout_s: float) -> Reply | None:
         """One try at the leader, as EtcdEndpoint.call_directly. Raises UncertainError."""
@@ -82,8 +84,8 @@ class EtcdEndpoints:
             self._note_time(began_s)
 
     def _note_time(self, began_s: float) -> None:
-        if trio.current_time() - began_s > _SLOW_S:
-            self.on_slow_call()
+        if (took_s := trio.current_time() - began_s) > _SLOW_S:
+            self.on_slow_call(took_s)
 
     async def call(self, method: EtcdMethod[Reply], request: Any, timeout_s: float | None) -> Reply:
         """One request, one reply, within `timeout_s` (None: the options'). Raises as EtcdClient says."""

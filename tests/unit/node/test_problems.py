@@ -60,6 +60,10 @@ def dead_member(reply: pb.StatusReply) -> None:
     reply.log_members.members[1].problem = "refused"
 
 
+def replaced_member(reply: pb.StatusReply) -> None:
+    reply.log_members.joining.add(address=reply.log_members.members.pop().address, problem="damaged")
+
+
 def lost_server(reply: pb.StatusReply) -> None:
     offline_node(reply)
     reply.log_members.members[2].answers = False
@@ -119,6 +123,12 @@ def opened(reply: pb.StatusReply) -> None:
             "degraded",
             "the etcd member 10.0.0.2:2379 does not answer: with one more gone nothing works",
             "wormfs-node runs there: see its log, and check the network",
+        ),
+        (
+            replaced_member,
+            "degraded",
+            "the etcd member 10.0.0.3:2379 has no vote now (damaged): with one more gone nothing works",
+            "",
         ),
         (
             lost_server,

@@ -44,7 +44,7 @@ CROWD = 3
 RETRY_S = 0.1
 APPEND_TIMEOUT_S = 1.0
 """For one try. etcd never answers a request that a member passed on to a leader that died: send it again."""
-PATIENT_AFTER_S = 4.0
+PATIENT_AFTER_S = 6.0
 """After this time each try may take as long: otherwise no reply of a very slow etcd would come in time."""
 STUCK_S = 20.0
 """A master that cannot commit for this long, for whatever reason, lets another node try."""

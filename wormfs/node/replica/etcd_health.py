@@ -28,6 +28,7 @@ from wormfs.system.worker import NodeWorker
 _AGAIN_S = 15.0
 """The least time between two resignations, or two stops of the member: all servers may have the fault."""
 _ELECTION_S = 5.0
+_HANGS_S = 0.9
 _NOTICE_S = 5
 _CALL_S = 0.3
 # Pauses between two samples of the disks
@@ -57,6 +58,7 @@ class EtcdHealth:
             "etcd-disks", "compares the disks of etcd's members", log, level=logging.DEBUG
         )
         self._alert_until_s = self._resigned_s = self._stopped_s = -inf
+        self._alerted_by_s = 0.0
         self._logged: set[str] = set()
         self.mastership: Mastership | None = None
         """Set it while this node is master."""
@@ -150,8 +152,12 @@ class EtcdHealth:
 
     # --- disks --------------------------------------------------------------------------------
 
-    def _be_alert(self) -> None:
+    def _be_alert(self, took_s: float) -> None:
+        """Samples cost processor time. So in a busy cluster only a call much slower than others counts."""
         now_s = trio.current_time()
+        if now_s < self._alert_until_s + _AGAIN_S and took_s < min(2 * self._alerted_by_s, _HANGS_S):
+            return
+        self._alerted_by_s = took_s
         if now_s >= self._alert_until_s:
             self._sampler.wake()
         self._alert_until_s = now_s + _ALERT_S
@@ -168,7 +174,10 @@ class EtcdHealth:
         self._publish()
         if self._disks.complaints and self._member is not None:
             await self._relieve_leader()
-        if self._disks.complaints or self._disks.has_suspect:  # an idle member shows nothing
+        may_be_idle = trio.current_time() >= self._alert_until_s
+        if may_be_idle and (
+            self._disks.complaints or self._disks.has_suspect
+        ):  # an idle member shows nothing
             with trio.move_on_after(_CALL_S), suppress(WormError):
                 await self._client.txn([], [put(self._keys.probes, b"")])
 
