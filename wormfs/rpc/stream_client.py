@@ -576,7 +576,11 @@ async def connect(
             connection = _kind(address, tls)(sock, text, on_push)
             if isinstance(sock, socket.socket) and (isinstance(address, TcpAddress) or own() is None):
                 _plain[connection] = 0
-            await nursery.start(connection.run)
+            try:
+                await nursery.start(connection.run)
+            except RuntimeError:  # the nursery has ended meanwhile, as when a node's role changes
+                sock.close()
+                raise UnavailableError(f"{text}: the connection is no longer needed") from None
             return connection
     raise UnavailableError(f"no connection: {'; '.join(reasons) or 'no address given'}")
 

@@ -177,3 +177,13 @@ async def test_a_member_is_restarted_to_trust_another_authority(
         newer.trusted_file.write_bytes(credentials.trusted_file.read_bytes())
         newer.reload()
         assert answer(node.metadata.member, newer.client_context()).startswith(b"HTTP/1.0 200")
+
+
+def test_a_damaged_certificate_or_key_is_issued_again(tmp_path: Path, credentials: Credentials) -> None:
+    metadata, file = settings(tmp_path, free_endpoints(1)), tmp_path / "member.pem"
+    assert certify(metadata, tmp_path, NOW, first=True)
+    sound = file.read_bytes()
+    for offset in range(0, len(sound), 7):
+        file.write_bytes(sound[:offset] + bytes([sound[offset] ^ 4]) + sound[offset + 1 :])
+        certify(metadata, tmp_path, NOW, first=False)
+        member_files(metadata, tmp_path).context()

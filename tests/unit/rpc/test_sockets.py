@@ -12,7 +12,9 @@ import pytest
 import trio
 
 from tests.etcd_members import make_certificates
+from wormfs.core.errors import UnavailableError
 from wormfs.rpc.sockets import adopt, dial, listen, principal_of
+from wormfs.rpc.stream_client import connect
 
 pytestmark = pytest.mark.timeout(20)
 
@@ -96,3 +98,10 @@ def test_a_nearby_peer_gets_no_bbr():
         with adopt(trio.socket.from_stdlib_socket(sock)) as tuned:
             chosen = tuned.getsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, 16)
     assert chosen.rstrip(b"\0") in (b"cubic", b"reno")
+
+
+async def test_a_connection_whose_nursery_has_ended_is_unavailable() -> None:
+    async with trio.open_nursery() as ended:
+        pass
+    with socket.create_server(("127.0.0.1", 0)) as server, pytest.raises(UnavailableError):
+        await connect(ended, [f"127.0.0.1:{server.getsockname()[1]}"], timeout_s=30)
