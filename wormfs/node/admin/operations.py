@@ -21,6 +21,7 @@ import pkgutil
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import cache
 from typing import Any
 
 from google.protobuf.message import Message
@@ -168,6 +169,7 @@ def stream_operation(
     return add
 
 
+@cache
 def _all_operations() -> dict[int, _Operation]:
     """By number of the method, after the import of all modules of this package: their decorators add them."""
     package = __name__.rpartition(".")[0]
