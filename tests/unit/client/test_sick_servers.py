@@ -145,6 +145,18 @@ async def test_a_writer_avoids_paused_disks_but_not_their_servers(
     assert await sick.write() == (0, set(NODE_OF) - paused)
 
 
+async def test_the_waits_for_one_stripe_stay_below_five_seconds(sick: Cluster, autojump_clock: Clock) -> None:
+    async def pause_in_turn() -> None:
+        for disk, after_s in ((3, 1), (5, 1.5)):
+            await trio.sleep(after_s)
+            sick.delays_s[disk] = 40
+
+    sick.delays_s[1] = 40
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(pause_in_turn)
+        assert await sick.write() == (4, {2, 4, 6})
+
+
 async def test_a_writer_waits_for_a_server_behind_a_slow_link(sick: Cluster, autojump_clock: Clock) -> None:
     sick.delays_s, sick.is_sending = {5: 7, 6: 7}, True
     assert await sick.write() == (7, set(NODE_OF))

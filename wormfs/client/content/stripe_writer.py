@@ -88,6 +88,7 @@ class StripeWriter:
         self._doubts = Doubts()
         self._stored_s: dict[int, float] = {}  # when each disk last stored a chunk
         self._needed: set[int] = set()  # suspect disks that the master has chosen all the same
+        self._retried: set[int] = set()  # stripes under way whose bytes have failed on other disks
         self._abandoned: list[int] = []
         self._allocating: defaultdict[_Purpose, trio.Lock] = defaultdict(trio.Lock)
 
@@ -170,11 +171,15 @@ class StripeWriter:
             stripe.length_bytes = stripe.valid_bytes = length_bytes
             ahead = self._ahead.get(purpose)
             put = self._put_compressed if ahead and ahead.compress and may_compress else self._put_payload
+            if pause_s and suspects.isdisjoint(stripe.disks):
+                self._retried.add(stripe.stripe_id)
             try:
                 failures = await put(inode, stripe, stripe_size_bytes, buffer, key)
             except trio.Cancelled:
                 self._abandoned.append(stripe.stripe_id)
                 raise
+            finally:
+                self._retried.discard(stripe.stripe_id)
             if not failures.disks:
                 return stripe
             self._abandoned.append(stripe.stripe_id)
@@ -326,9 +331,9 @@ class StripeWriter:
             self._convoy.joined(stripe_size_bytes) if is_full else nullcontext(),
             trio.open_nursery() as nursery,
         ):
-            stragglers = Stragglers(
-                stripe, self._peers, self._options.straggler_s, self._stored_s, self._needed
-            )
+            # A stripe that is written again may meet further disks that hang, and the waits add up.
+            straggler_s = self._options.straggler_s / (2 if stripe.stripe_id in self._retried else 1)
+            stragglers = Stragglers(stripe, self._peers, straggler_s, self._stored_s, self._needed)
             put = partial(self._put, inode, stripe, stripe_size_bytes, failures, stragglers)
             for index, chunk in enumerate(chunks):
                 nursery.start_soon(put, index, chunk, checksums[index])
