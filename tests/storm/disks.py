@@ -64,6 +64,11 @@ class LoopDisk:
         finally:
             tool("fsfreeze", "--unfreeze", self.path)
 
+    @staticmethod
+    def can_throttle() -> bool:
+        """Whether `paused` and `slowed` work on this machine."""
+        return os.access(_THROTTLES / "blkio.throttle.write_iops_device", os.W_OK)
+
     def paused(self) -> AbstractContextManager[None]:
         """The device completes no read and no write. The page cache still works."""
         return self._throttled("bps", 2)
@@ -74,7 +79,7 @@ class LoopDisk:
 
     @contextmanager
     def _throttled(self, unit: str, limit: int) -> Iterator[None]:
-        assert _THROTTLES.is_dir(), f"a slow disk needs the blkio controller of cgroup v1 at {_THROTTLES}"
+        assert self.can_throttle(), f"a slow disk needs the blkio controller of cgroup v1 at {_THROTTLES}"
         device = self.path.stat().st_dev
 
         def set_limit(value: int) -> None:

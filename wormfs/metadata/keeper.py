@@ -9,8 +9,9 @@ raises UnavailableError, the log still takes entries, and a care round rebuilds 
 import logging
 import sqlite3
 import time
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import TypeVar
@@ -30,6 +31,7 @@ from wormfs.metadata import late_checks
 from wormfs.metadata.database import is_checked_at_start
 from wormfs.metadata.log import spare_disks
 from wormfs.metadata.log.checkpoints import Taken, take
+from wormfs.metadata.log.disk_guard import DiskHangError
 from wormfs.metadata.log.disks import checksums_mark
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.port import EventLog
@@ -38,6 +40,7 @@ from wormfs.metadata.page_checksums import found_damage, wal_path
 from wormfs.metadata.space import NO_PLACES, NodeFolders
 from wormfs.metadata.space_keeper import REMEDY, SpaceKeeper
 from wormfs.metadata.state import files as state_files
+from wormfs.metadata.state import guarded
 from wormfs.metadata.state.sqlite_state import SqliteState, move_wal, wal_reaches
 from wormfs.system import damage, descriptors
 from wormfs.system.worker import NodeWorker
@@ -89,6 +92,8 @@ class StateKeeper:
         self.has_peers = has_peers
         self.needs_peer = False  # state and log are both damaged: only another replica's checkpoint helps
         self._log = log
+        self._guard = log.guard
+        self._must_leave = False  # the disk of the state hung, or is slow
         self.source: EventLog = log  # the log that the state follows; on a master with etcd, the EtcdLog
         self._spare_disks = SpareDisks(log, disks)
         self.space = SpaceKeeper(self, self._spare_disks, places)
@@ -150,6 +155,8 @@ class StateKeeper:
     def _install(self, state: SqliteState, disk: Path) -> None:
         if self._problem:
             logger.warning("there is a metadata state again, on %s", disk)
+        guarded.prepare(state)
+        self._must_leave = False
         self._state = self._last = state
         self._problem = ""
         left, self.disk = self.disk, disk
@@ -171,10 +178,10 @@ class StateKeeper:
         if state is not None:
             try:
                 if self._is_settled(state):
-                    state.commit()
-            except sqlite3.Error as error:
+                    guarded.write(self._guard, self.disk, state, state.commit)
+            except (sqlite3.Error, DiskHangError) as error:
                 logger.warning("metadata state not committed, it will be rebuilt: %s", error)
-            state.close()
+            guarded.close(self._guard, self.disk, state)
         self._log.close()
 
     @property
@@ -227,10 +234,14 @@ class StateKeeper:
 
         After a failure SQLite may have rolled back uncommitted changes: such a state must not be read.
         """
+        state = self.state
         try:
             with self._rebuilt_after_bug():
-                self.state.commit()
-        except sqlite3.Error as error:
+                if state.connection.in_transaction:
+                    guarded.write(self._guard, self.disk, state, state.commit)
+                else:
+                    state.commit()  # it writes nothing, but fails if SQLite has rolled back
+        except (sqlite3.Error, DiskHangError) as error:
             self.rebuild_state(error)
 
     @contextmanager
@@ -238,7 +249,7 @@ class StateKeeper:
         """Workers go on after a bug, so a state that the body has left half written must not stay."""
         try:
             yield
-        except (sqlite3.Error, WormError):
+        except (sqlite3.Error, DiskHangError, WormError):
             raise
         except Exception as error:
             self.rebuild_state(repr(error))
@@ -252,9 +263,14 @@ class StateKeeper:
         """
         logger.warning("metadata state on %s is rebuilt: %s", self.disk, reason)
         state, self._state = self._state, None
-        if state is not None:
-            state.close()
-        if state_files.note_damage(self.disk, reason) and self.on_loss is not None:
+        has_closed = state is None or guarded.close(self._guard, self.disk, state)
+        if isinstance(reason, DiskHangError) or not has_closed:
+            self._drop_if_others(self.disk, "it does not answer")
+            if self.has_peers:  # another node leads, and this one serves its chunks, while a thread rebuilds
+                self._must_leave = True
+                self._lost(f"{self.disk} does not answer, and the metadata state is rebuilt on another disk")
+                raise UnavailableError(self._problem)
+        elif state_files.note_damage(self.disk, reason) and self.on_loss is not None:
             self._lost(f"the metadata state on {self.disk} is damaged, and is rebuilt")
             raise UnavailableError(self._problem)
         try:
@@ -313,14 +329,17 @@ class StateKeeper:
         """
         if self._state is None:
             return
-        problem = f"it holds {self._state.head.applied} entries, the log {self._log.last_sequence}"
+        problem: Exception | str = (
+            f"it holds {self._state.head.applied} entries, the log {self._log.last_sequence}"
+        )
         try:
             self._state.rollback()
             if self._state.head.applied <= self._log.last_sequence:
-                state_files.replay(self._state, self._log)
+                replay = partial(state_files.replay, self._state, self._log)
+                guarded.write(self._guard, self.disk, self._state, replay)
                 return
-        except sqlite3.Error as error:
-            problem = str(error)
+        except (sqlite3.Error, DiskHangError) as error:
+            problem = error
         with suppress(UnavailableError):
             self.rebuild_state(problem)
 
@@ -348,7 +367,7 @@ class StateKeeper:
             return True
         moved = state_files.move_live(before, disks)
         if moved is not None:
-            before.close()
+            guarded.close(self._guard, self.disk, before)
             self._install(*moved)
         return moved is not None
 
@@ -378,12 +397,34 @@ class StateKeeper:
         self.is_copying = True  # no checkpoint trims the entries that the copy lacks
         try:
             await self.commit_when_settled()
-            await trio.to_thread.run_sync(state_files.stage, self.disk, disk)
+            await self._guard.in_thread([self.disk, disk], state_files.stage, self.disk, disk)
         finally:
             self.is_copying = False
+        self._take_staged(disk)
+
+    async def _leave_disk(self) -> None:
+        """Rebuild the state on another disk, in a thread. A state that is only slow is used meanwhile."""
+        others = self._guard.others(self.disk)
+        if self.is_copying or time.monotonic() < self._no_rebuild_before_s:
+            return
+        self._must_leave = False  # after a failure, a lost state is rebuilt in the usual way
+        if not others:
+            return
+        self.is_copying, begun_s = True, time.monotonic()
+        try:
+            await self._guard.in_thread(others[:1], state_files.stage_from_log, self._log, others[0])
+        finally:
+            self.is_copying = False
+            self._no_rebuild_before_s = time.monotonic() + 4 * (time.monotonic() - begun_s)
+        self._take_staged(others[0])
+
+    def _take_staged(self, disk: Path) -> None:
         left, state, self._state = self.disk, self._state, None
-        if state is not None:
-            state.close()
+        is_sick = left != disk and left not in self._log.used_disks() and not self.space.is_spilled
+        if state is not None and is_sick and disk in self._guard.others(left):
+            guarded.abandon(self._guard, left, state)
+        elif state is not None:
+            guarded.close(self._guard, left, state)
         try:
             moved = state_files.take_staged(self._log, disk, self.source)
         except (OSError, sqlite3.Error, WormError) as error:
@@ -391,8 +432,9 @@ class StateKeeper:
             return
         self._install(moved, disk)
         if left != disk:
-            logger.warning("metadata state left %s for %s, which has more space", left, disk)
-            state_files.discard([left])
+            logger.warning("metadata state left %s for %s", left, disk)
+            with suppress(DiskHangError):
+                self._guard.call(left, state_files.discard, [left])
 
     # --- disks --------------------------------------------------------------------------------
 
@@ -403,6 +445,19 @@ class StateKeeper:
         if self.disk == path and self._state is not None and self._log.used_disks():
             with suppress(UnavailableError):  # then there is no state, and a care round rebuilds it
                 self.move_state("its disk failed")
+
+    def avoid(self, slow: Collection[Path]) -> None:
+        """Move log and state off these disks, as long as another disk has a copy; stop avoiding the rest."""
+        self._spare_disks.slow = slow
+        for disk in slow:
+            self._drop_if_others(disk, "its disk is slow")
+        self._must_leave |= (
+            self._state is not None and self.disk in slow and bool(self._guard.others(self.disk))
+        )
+
+    def _drop_if_others(self, disk: Path, reason: str) -> None:
+        if self._guard.others(disk):
+            self._log.drop([disk], reason)
 
     def disk_usable(self, path: Path) -> None:
         """A disk may be used (again)."""
@@ -458,7 +513,8 @@ class StateKeeper:
                     self.commit()
                 await self._log.close_sealed()
                 database = state_files.state_path(self.disk)
-                taken = await trio.to_thread.run_sync(take, database, self._folders(), self._log_end)
+                disks = [self.disk, *self._log.used_disks()]
+                taken = await self._guard.in_thread(disks, take, database, self._folders(), self._log_end)
             except (sqlite3.Error, OSError, WormError):
                 self._log.drop(joining, "no checkpoint could be stored")
                 raise
@@ -492,7 +548,9 @@ class StateKeeper:
                 "metadata-scrub",
                 "verifies the metadata's files",
             )
-            task_status.started()
+            with guarded.reading(self._guard, lambda: self.disk):
+                task_status.started()
+                await trio.sleep_forever()
 
     async def _every(
         self, interval_s: float, duty: Callable[[], Awaitable[None]], name: str, purpose: str
@@ -522,10 +580,12 @@ class StateKeeper:
         """One round: lost files, missing copies, checkpoints, the length of the write-ahead log."""
         _require_descriptors()
         self._log.copies.check()
-        if self._state is None:
-            self._make_again()
-        elif problem := found_damage(state_files.state_path(self.disk)):  # another connection has met it
+        if self._state is not None and (problem := self._state_problem()):
             self.rebuild_state(problem)
+        if self._must_leave:
+            await self._leave_disk()
+        elif self._state is None:
+            self._make_again()
         if self._state is None:
             return
         joining = self._begin_joins()
@@ -547,6 +607,13 @@ class StateKeeper:
         await self.mind_space()
         if await self.count_totals(COUNTING_S) and not self.space.shortage:  # the index takes space
             await self.index_stripes(COUNTING_S)
+
+    def _state_problem(self) -> Exception | str:
+        """Its disk hangs, or another connection has met damage."""
+        try:
+            return self._guard.call(self.disk, found_damage, state_files.state_path(self.disk))
+        except DiskHangError as error:
+            return error
 
     async def _store_changes(self) -> None:
         """Store increments, or a checkpoint; see CHECKPOINT_LOG_BYTES."""
@@ -583,7 +650,7 @@ class StateKeeper:
         if problem and self._state is state:
             self.rebuild_state(problem)
         if not log_problem and self._state is state:
-            late_checks.note_passed(disk)
+            self._guard.call(disk, late_checks.note_passed, disk)
 
     async def count_totals(self, limit_s: float) -> bool:
         """Go on counting the totals, if an older program has used the state. True: they are complete."""
@@ -620,18 +687,24 @@ class StateKeeper:
 
     async def _move_wal(self) -> None:
         """Move the write-ahead log into the database: the bulk in a thread, the rest here."""
-        path = state_files.state_path(self.disk)
+        disk, path = self.disk, state_files.state_path(self.disk)
         space = self.space.budget.space_of(self.disk)
         is_tight = space is not None and space.headroom_bytes < 8 * self._log.segment_bytes
         if is_tight:  # the file itself takes space that writers need
             if wal_path(path).stat().st_size < self._log.segment_bytes // 8:
                 return
-        elif self.state.head.applied == self._wal_moved_at or not wal_reaches(path, WAL_MAX_BYTES):
+        elif self.state.head.applied == self._wal_moved_at or not self._guard.call(
+            disk, wal_reaches, path, WAL_MAX_BYTES
+        ):
             return
         for _ in range(WAL_PASSES):
             await self.commit_when_settled()
-            await trio.to_thread.run_sync(move_wal, path)
+            await self._guard.in_thread([disk], move_wal, path)
         async with self.source.settled():
             self.commit()
-        self.state.restart_write_ahead_log(truncate=is_tight)
+        restart = partial(self.state.restart_write_ahead_log, truncate=is_tight)
+        try:
+            guarded.write(self._guard, self.disk, self.state, restart)
+        except DiskHangError as error:
+            self.rebuild_state(error)
         self._wal_moved_at = self.state.head.applied

@@ -73,7 +73,7 @@ async def log_problem(log: EmbeddedLog) -> str:
                 await trio.to_thread.run_sync(increments.verify, listed[first], disks, abandon_on_cancel=True)
             elif following - 1 > (checkpoint.sequence if checkpoint else 0):
                 for disk in disks:
-                    await increments.read_segment(disk, log.log_id, first, following - 1)
+                    await increments.read_segment(log.guard, disk, log.log_id, first, following - 1)
         for path in [checkpoint_path(disk, checkpoint.sequence) for disk in disks] if checkpoint else ():
             await trio.to_thread.run_sync(checkpoints.verify, path, abandon_on_cancel=True)
     except (OSError, DataLossError) as error:

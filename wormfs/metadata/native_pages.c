@@ -3,7 +3,7 @@
  * page_checksums.py describes the file of checksums. A database without that file is not checked.
  *
  * The VFS is SQLite's default one with a few methods replaced. It registers with the very library that Python's
- * sqlite3 has loaded, so it needs no SQLite headers to build. It never takes the GIL.
+ * sqlite3 has loaded, so it needs no SQLite headers to build. Only `guarded_pread` takes the GIL.
  */
 
 #define PY_SSIZE_T_CLEAN
@@ -14,6 +14,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <sys/mman.h>
+#include <sys/uio.h>
 #include <unistd.h>
 
 enum { PAGE_BYTES = 4096, DATABASE_HEADER_BYTES = 100, WAL_HEADER_BYTES = 32, FRAME_HEADER_BYTES = 24 };
@@ -53,6 +54,47 @@ typedef struct Vfs { /* version 2 */
     int (*open)(struct Vfs *, const char *, File *, int, int *);
     void *others[12];
 } Vfs;
+
+typedef struct {
+    Vfs version_2;
+    int (*set_system_call)(Vfs *, const char *, void *);
+} VfsVersion3;
+
+/* --- reads that do not wait for the disk: state/guarded.py ------------------------------------------------ */
+
+static __thread PyObject *read_uncached;
+static __thread int disk_hangs;
+
+static ssize_t guarded_pread(int descriptor, void *buffer, size_t length, int64_t offset)
+{
+    if (read_uncached) {
+        ssize_t found = preadv2(descriptor, &(struct iovec){buffer, length}, 1, offset, RWF_NOWAIT);
+        if (found == (ssize_t)length)
+            return found;
+        if (found >= 0 || errno == EAGAIN) {
+            PyGILState_STATE gil = PyGILState_Ensure();
+            int collected = PyGC_Disable(); /* a finalizer must not use the connection in the midst of a read */
+            PyObject *result = PyObject_CallFunction(read_uncached, "inL", descriptor, length, (long long)offset);
+            disk_hangs = result == Py_False;
+            if (!result)
+                PyErr_Clear();
+            Py_XDECREF(result);
+            if (collected)
+                PyGC_Enable();
+            PyGILState_Release(gil);
+            if (disk_hangs)
+                return errno = ETIMEDOUT, -1;
+        }
+    }
+    return pread(descriptor, buffer, length, offset);
+}
+
+/* A new access time would make a read wait for the file system's journal. Only a file's owner may omit it. */
+static int open_without_atime(const char *path, int flags, int mode)
+{
+    int descriptor = open(path, flags | O_NOATIME, mode);
+    return descriptor < 0 && errno == EPERM ? open(path, flags, mode) : descriptor;
+}
 
 /* --- XXH64 of one page, with seed 0 ----------------------------------------------------------------------- */
 
@@ -132,11 +174,12 @@ static int read_page(File *file, char *page, int64_t offset)
     static const char zeros[PAGE_BYTES];
     Checked *self = checked(file);
     uint64_t stored = 0;
+    disk_hangs = 0;
     int result = self->plain->read(file, page, PAGE_BYTES, offset);
     if (result != OK && result != IOERR_SHORT_READ)
-        return result;
-    if (TEMP_FAILURE_RETRY(pread(self->sums, &stored, sizeof stored, checksum_at(self, offset))) < 0)
-        return IOERR_READ;
+        return disk_hangs ? CORRUPT : result; /* see `damaged` */
+    if (TEMP_FAILURE_RETRY(guarded_pread(self->sums, &stored, sizeof stored, checksum_at(self, offset))) < 0)
+        return disk_hangs ? CORRUPT : IOERR_READ;
     if (stored == checksum_of(page))
         return OK;
     int was_never_written = !stored && !self->is_wal && !memcmp(page, zeros, PAGE_BYTES);
@@ -238,7 +281,7 @@ static int checked_open(Vfs *vfs, const char *name, File *file, int flags, int *
     if (name && flags & (OPEN_MAIN_DB | OPEN_WAL)) {
         char path[PATH_MAX];
         snprintf(path, sizeof path, "%.*s-sums", (int)(strlen(name) - is_wal * strlen("-wal")), name);
-        if ((sums = TEMP_FAILURE_RETRY(open(path, O_RDWR | O_CLOEXEC))) < 0 && errno != ENOENT)
+        if ((sums = TEMP_FAILURE_RETRY(open_without_atime(path, O_RDWR | O_CLOEXEC, 0))) < 0 && errno != ENOENT)
             return CANTOPEN;
     }
     int result = plain_vfs->open(plain_vfs, name, file, flags, opened_flags);
@@ -279,8 +322,17 @@ static PyObject *register_vfs(PyObject *module, PyObject *arguments)
         checked_vfs.name = "wormfs";
         checked_vfs.open = checked_open;
         add(&checked_vfs, 0);
+        ((VfsVersion3 *)plain_vfs)->set_system_call(plain_vfs, "open", open_without_atime);
     }
     return PyUnicode_FromString(checked_vfs.name);
+}
+
+static PyObject *read_uncached_with(PyObject *module, PyObject *function)
+{
+    Py_XSETREF(read_uncached, Py_NewRef(function));
+    ((VfsVersion3 *)plain_vfs)->set_system_call(plain_vfs, "pread", guarded_pread);
+    ((VfsVersion3 *)plain_vfs)->set_system_call(plain_vfs, "pread64", guarded_pread);
+    Py_RETURN_NONE;
 }
 
 static PyObject *wal_checksum(PyObject *module, PyObject *arguments)
@@ -300,6 +352,7 @@ static PyObject *wal_checksum(PyObject *module, PyObject *arguments)
 
 static PyMethodDef module_methods[] = {
     {"register_vfs", register_vfs, METH_VARARGS, "See native_pages.pyi."},
+    {"read_uncached_with", read_uncached_with, METH_O, "See native_pages.pyi."},
     {"wal_checksum", wal_checksum, METH_VARARGS, "See native_pages.pyi."},
     {NULL},
 };

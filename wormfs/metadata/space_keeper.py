@@ -13,6 +13,7 @@ from wormfs.core.errors import NoSpaceError, UnavailableError
 from wormfs.core.wording import human_bytes
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log import spare_disks
+from wormfs.metadata.log.disk_guard import DiskHangError
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.spare_disks import SpareDisks
 from wormfs.metadata.space import ETCD_LOG_BYTES, FileSystemSpace, NodeFolders, SpaceBudget
@@ -151,7 +152,9 @@ class SpaceKeeper:
 
     def _measure(self) -> None:
         self._measure_at_bytes = self._log.written_bytes + self._log.segment_bytes // MEASURES_PER_SEGMENT
-        self.budget.measure(self._keeper.state.size(), self._keeper.disk)
+        size, disk = self._keeper.state.size(), self._keeper.disk
+        with suppress(DiskHangError):  # the keeper is leaving that disk
+            self._log.guard.call_on([*self._log.used_disks(), disk], self.budget.measure, size, disk)
 
     def _judge(self) -> None:
         """A master with etcd whose disk was filled by others gives way once; if elected again, it refuses."""
@@ -181,7 +184,7 @@ class SpaceKeeper:
         tight = filter(self._is_tight, self._log.copy_disks())
         paths = [files.past_path(disk, first) for disk in tight for first in files.past_segments(disk)]
         for path in paths:
-            path.unlink(missing_ok=True)
+            self._log.guard.call(path.parents[2], path.unlink, True)
         return bool(paths)
 
     async def _shorten_log(self) -> bool:
@@ -240,5 +243,5 @@ class SpaceKeeper:
                 await self._keeper.relocate_state(spares[0])
             log.drop([leaving], f"it is nearly full, and {spares[0]} has taken its place")
             if len(log.copy_disks()) >= len(disks) and self._keeper.disk != leaving:
-                files.remove_copy(leaving)
+                log.guard.call(leaving, files.remove_copy, leaving)
         return True

@@ -25,15 +25,19 @@ def places_of(config: NodeConfig) -> NodeFolders:
 
 
 async def reserve_for_metadata(keeper: Callable[[], StateKeeper], disks: Sequence[Disk]) -> None:
-    """Tell each disk how much of its file system the metadata need, until cancelled."""
+    """Tell each disk how much of its file system the metadata need, and the keeper which disks are slow."""
 
     def reserve() -> None:
         spaces = keeper().space.budget.spaces
         for disk in disks:
             space = spaces.get(disk.status().device)
             disk.metadata_bytes = space.needed_bytes if space is not None else 0
+            disk.holds_up_metadata = keeper().log.guard.hangs(disk.path)
+        keeper().avoid([disk.path for disk in disks if disk.is_slow])
 
-    worker = NodeWorker("metadata-reserve", "reserves disk space for the metadata", log)
+    worker = NodeWorker(
+        "metadata-reserve", "reserves space for the metadata, on disks that are not slow", log
+    )
     await worker.run(reserve, LOOK_S, at_once=True)
 
 

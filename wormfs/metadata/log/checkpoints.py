@@ -8,6 +8,7 @@ those; zeros; then the SQLite database.
 import os
 import sqlite3
 import struct
+import threading
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
@@ -107,11 +108,16 @@ def take(database: Path, folders: Sequence[Path], log_end: Callable[[], int] | N
         remove(copy)
 
 
+def _of_this_thread(path: Path) -> Path:
+    """A temporary name. A thread that hung on a disk may go on while another one takes a checkpoint."""
+    return path.with_name(f"{path.name}.{threading.get_ident():x}.new")
+
+
 def _copy_state(database: Path, folders: Sequence[Path]) -> tuple[Path, dict[str, object]]:
     """Copy the state into the first folder that takes it; returns the copy and its table `head`."""
     problem = "there is none"
     for folder in folders:
-        copy = folder / "checkpoint.db"
+        copy = _of_this_thread(folder / "checkpoint.db")
         try:
             copy_compact(database, copy)
             with closing(connect(copy)) as copied:
@@ -175,7 +181,7 @@ def _convert(copy: Path, header: bytes, final: Path) -> None:
 
 def copy_checkpoint(source: Path, target: Path, header: bytes = b"") -> None:
     """Copy a checkpoint, or a database behind its `header`, to a metadata disk, durably. Raises OSError."""
-    temporary = target.with_name(target.name + ".new")
+    temporary = _of_this_thread(target)
     try:
         with source.open("rb") as reader, temporary.open("wb") as writer:
             writer.write(header)

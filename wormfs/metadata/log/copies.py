@@ -2,28 +2,32 @@
 
 A copy whose disk fails is dropped: the other disks first get a new members.json without it (fsynced), so that
 no restart takes the dropped copy for a current one. Not thread safe: called from the trio thread; most syncs
-run in threads.
+run in threads. Each use of a disk goes through the guard, for which a disk that hangs has failed.
 """
 
 import errno
 import logging
 import os
 import uuid
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 
 import trio
 
 from wormfs.core.errors import NoSpaceError, UnavailableError
 from wormfs.metadata.log import disks as files
+from wormfs.metadata.log.disk_guard import DiskGuard, DiskHangError
 from wormfs.metadata.log.disks import LogCopy, SegmentFile
 from wormfs.metadata.log.recovery import RecoveredLog
 from wormfs.metadata.log.segment import SEGMENT_HEADER_BYTES
 from wormfs.metadata.log.sync_threads import SyncThreads
 from wormfs.system import descriptors
 
+_Failed = dict[Path, OSError]
+"""Errors by disk."""
 logger = logging.getLogger(__name__)
 
 
@@ -35,6 +39,7 @@ class LogCopies:
         self.segment_bytes = segment_bytes
         self.all: list[LogCopy] = []
         self.syncing: trio.Event | None = None  # set when the running sync ends
+        self.guard = DiskGuard()
         self._threads = SyncThreads()
         self._generation = 0
         self._doomed: list[SegmentFile] = []  # of dropped copies, closed when no sync uses them
@@ -67,6 +72,7 @@ class LogCopies:
                 continue
             self.all.append(copy)
         self.need_any()
+        self._tell_guard()
         if {copy.id for copy in self.all} != recovered.copy_list.copies.keys():
             self._write_copy_lists()
 
@@ -85,14 +91,33 @@ class LogCopies:
 
     def close(self) -> None:
         """Sync and close every file."""
-        failed: dict[str, OSError] = {}
-        _sync_group([(copy, copy.open_files()) for copy in self.all], failed)
+        self._on_each(self.all, _sync_copy)
         for copy in self.all:
             self._doomed += copy.open_files()
         self.all = []
         if self.syncing is None:
             self._threads.close()
         self._close_doomed()
+        self.guard.close()
+
+    def _tell_guard(self) -> None:
+        self.guard.set_copies({copy.disk: copy.open_files()[-1].device for copy in self.all if copy.joined})
+
+    def _on_each(self, copies: Sequence[LogCopy], call: Callable[..., object], *arguments: object) -> _Failed:
+        """Call `call(copy, *arguments)` for each of these copies."""
+        disks = [copy.disk for copy in copies]
+        return self.guard.each(disks, [partial(call, copy, *arguments) for copy in copies])
+
+    def _have_all_failed(self, failed: _Failed) -> bool:
+        return not any(copy.joined for copy in self.all if copy.disk not in failed)
+
+    def _drop_hung(self, failed: _Failed) -> None:
+        """Their calls take effect later, whatever the other copies have done by then."""
+        self._drop_failed({disk: each for disk, each in failed.items() if isinstance(each, DiskHangError)})
+
+    def _drop_failed(self, failed: _Failed) -> None:
+        if failed:
+            self.drop(list(failed), str(_first(failed)))
 
     # --- current copies -----------------------------------------------------------------------
 
@@ -109,15 +134,11 @@ class LogCopies:
             joined = [copy for copy in self.all if copy.joined]
             self._generation += 1
             listed = {copy.id: str(copy.disk) for copy in joined}
-            failed = {}
-            for copy in joined:
-                try:
-                    copy.write_copy_list(self._generation, listed)
-                except OSError as error:
-                    failed[copy.id] = error
+            self._tell_guard()
+            failed = self._on_each(joined, LogCopy.write_copy_list, self._generation, listed)
             if not failed:
                 return
-            self._forget([copy for copy in joined if copy.id in failed], str(next(iter(failed.values()))))
+            self._forget([copy for copy in joined if copy.disk in failed], str(_first(failed)))
 
     def _forget(self, dropped: Sequence[LogCopy], reason: str) -> None:
         joined = [copy for copy in self.all if copy.joined]
@@ -127,14 +148,19 @@ class LogCopies:
             logger.warning("metadata copy on %s dropped: %s", copy.disk, reason)
             self.all.remove(copy)
             self._doomed += copy.open_files()
+        self._tell_guard()
         if self.syncing is None:
             self._close_doomed()
 
     def _close_doomed(self) -> None:
-        for segment in self._doomed:
-            with suppress(OSError):
-                os.close(segment.fd)
-        self._doomed = []
+        doomed, self._doomed = self._doomed, []
+        for segment in doomed:
+            disk = segment.path.parents[2]
+            if self.guard.hangs(disk):  # a call that hangs may still use the descriptor's number
+                self.guard.later(disk, partial(os.close, segment.fd))
+            else:
+                with suppress(OSError):
+                    self.guard.call(disk, os.close, segment.fd)
 
     def drop(self, disks: Sequence[Path], reason: str) -> None:
         """Stop using the copies on these disks. Does nothing for disks without one."""
@@ -146,10 +172,16 @@ class LogCopies:
 
     def check(self) -> bool:
         """Drop copies whose files vanished (deleted or replaced while running); True if any was."""
-        broken = [(copy, problem) for copy in self.all if (problem := copy.problem())]
+        broken = [(copy, problem) for copy in self.all if (problem := self._problem(copy))]
         for copy, problem in broken:
             self.drop([copy.disk], problem)
         return bool(broken)
+
+    def _problem(self, copy: LogCopy) -> str:
+        try:
+            return self.guard.call(copy.disk, copy.problem)
+        except DiskHangError as error:
+            return str(error)
 
     def begin_join(self, disk: Path, first_sequence: int) -> bool:
         """Start a copy on one more disk: delete stale metadata there, and send it every append from now on.
@@ -158,7 +190,7 @@ class LogCopies:
         """
         try:
             self.begin_segment(first_sequence)
-            self.all.append(self._new_copy(disk, first_sequence))
+            self.all.append(self.guard.call(disk, self._new_copy, disk, first_sequence))
         except (OSError, NoSpaceError) as error:
             logger.warning("disk %s takes no metadata: %s", disk, error)
             return False
@@ -168,8 +200,7 @@ class LogCopies:
         """Make the copy on this disk a current one: its checkpoint is stored."""
         for copy in [copy for copy in self.all if copy.disk == disk and not copy.joined]:
             try:
-                for segment in copy.open_files():
-                    segment.sync()
+                self.guard.call(disk, _sync_copy, copy)
             except OSError as error:
                 self._forget([copy], str(error))
                 continue
@@ -190,39 +221,26 @@ class LogCopies:
         Raises NoSpaceError or UnavailableError with nothing appended.
         """
         self.need_any()
-        failed: list[LogCopy] = []
-        reason: OSError | None = None
-        for copy in self.all:
-            try:
-                if not copy.append(data):
-                    reason = OSError(errno.ENOSPC, f"{copy.disk}: no space for the metadata log")
-                    failed.append(copy)
-            except OSError as error:
-                reason = error
-                failed.append(copy)
-        if reason is not None:
-            self._append_failed(failed, reason, len(data))
+        if failed := self._on_each(self.all, _append, data):
+            self._append_failed(failed, len(data))
         for copy in self.all:
             copy.advance(len(data))
 
     def write_early(self) -> None:
         """If a lone writer syncs each entry, let the disks write the last one while the master applies it."""
         if self._threads.expects_sync():
-            for copy in self.all:
-                copy.open_files()[-1].begin_writing()
+            self._on_each(self.all, lambda copy: copy.open_files()[-1].begin_writing())
 
-    def _append_failed(self, failed: list[LogCopy], reason: OSError, length_bytes: int) -> None:
-        if not any(copy.joined for copy in self.all if copy not in failed):
+    def _append_failed(self, failed: _Failed, length_bytes: int) -> None:
+        if self._have_all_failed(failed):
+            reason = _first(failed)
             # No current copy took the bytes, and no copy's end moved. A short write may have left whole
             # records: recovery must not find them behind the entries that are appended in their place.
-            for copy in self.all:
-                with suppress(OSError):
-                    copy.append(bytes(length_bytes))
+            self._drop_hung(self._on_each(self.all, _append, bytes(length_bytes)))
             if reason.errno in (errno.ENOSPC, errno.EDQUOT):
                 raise NoSpaceError(f"the metadata log: {reason}") from reason
             raise UnavailableError(f"the metadata log: {reason}") from reason
-        self._forget(failed, str(reason))
-        self._write_copy_lists()
+        self._drop_failed(failed)
         self.need_any()
 
     def can_open_segments(self) -> bool:
@@ -236,19 +254,13 @@ class LogCopies:
         """Begin a new segment on every metadata disk. Disks that cannot are dropped, unless no disk can."""
         if not descriptors.can_open(len(self.all)):
             raise NoSpaceError("the node has no file descriptor left for a new log segment")
-        failed: list[LogCopy] = []
-        reason: OSError | None = None
-        for copy in self.all:
-            try:
-                copy.open_segment(first_sequence, self.segment_bytes)
-            except OSError as error:
-                failed.append(copy)
-                reason = error
-        if reason is not None:
-            if not any(copy.joined for copy in self.all if copy not in failed):
-                raise NoSpaceError(f"no metadata disk takes a new log segment: {reason}") from reason
-            self._forget(failed, str(reason))
-            self._write_copy_lists()
+        failed = self._on_each(self.all, LogCopy.open_segment, first_sequence, self.segment_bytes)
+        if failed and self._have_all_failed(failed):
+            self._drop_hung(failed)
+            raise NoSpaceError(f"no metadata disk takes a new log segment: {_first(failed)}") from _first(
+                failed
+            )
+        self._drop_failed(failed)
 
     def begin_segment(self, first_sequence: int) -> None:
         """Begin a new segment on every copy, unless the open ones have no records yet."""
@@ -257,25 +269,11 @@ class LogCopies:
 
     def remove_checkpoints(self, before: int) -> None:
         """Remove checkpoints of earlier entries than `before`."""
-        for copy in list(self.all):
-            try:
-                for sequence in files.checkpoints(copy.disk):
-                    if sequence < before:
-                        files.checkpoint_path(copy.disk, sequence).unlink()
-            except OSError as error:
-                if not descriptors.is_shortage(error):  # then the next checkpoint removes them
-                    self.drop([copy.disk], str(error))
+        self._drop_failed(self._on_each(self.all, _remove_checkpoints, before))
 
     def trim(self, through: int) -> None:
         """Remove segments whose every entry is at or before `through`."""
-        for copy in list(self.all):
-            firsts = files.segments(copy.disk)
-            try:
-                for at, first in enumerate(firsts[:-1]):
-                    if firsts[at + 1] <= through + 1:
-                        files.retire_segment(copy.disk, first)
-            except OSError as error:
-                self.drop([copy.disk], str(error))
+        self._drop_failed(self._on_each(self.all, _trim, through))
 
     async def sync(self) -> bool:
         """Sync all that was appended so far. Returns False when no current copy could be synced.
@@ -293,10 +291,10 @@ class LogCopies:
             by_device: dict[int, list[tuple[LogCopy, list[SegmentFile]]]] = {}
             is_small = True
             for copy, open_files in work:
-                is_small &= open_files[-1].prepare_sync(self.segment_bytes) and not copy.unsynced
+                is_small &= self._prepare_sync(copy.disk, open_files[-1]) and not copy.unsynced
                 by_device.setdefault(open_files[-1].device, []).append((copy, open_files))
             # One thread for each device: on one device syncs queue up anyway.
-            jobs = [partial(_sync_group, group, failed) for group in by_device.values()]
+            jobs = [partial(self._sync_device, group, failed) for group in by_device.values()]
             await self._threads.run(jobs, is_small=is_small)
             for copy, whole in sealed:
                 if whole and copy in self.all and copy.id not in failed:
@@ -311,6 +309,55 @@ class LogCopies:
             self.syncing.set()
             self.syncing = None
             self._close_doomed()
+
+    def _prepare_sync(self, disk: Path, segment: SegmentFile) -> bool:
+        if segment.zeroed_bytes > segment.used_bytes:  # it writes nothing
+            return segment.prepare_sync(self.segment_bytes)
+        with suppress(DiskHangError):  # the sync fails, too
+            return self.guard.call(disk, segment.prepare_sync, self.segment_bytes)
+        return False
+
+    def _sync_device(
+        self, group: list[tuple[LogCopy, list[SegmentFile]]], failed: dict[str, OSError]
+    ) -> None:
+        try:
+            self.guard.call(group[0][0].disk, _sync_group, group, failed)
+        except DiskHangError as error:
+            failed.update({copy.id: error for copy, _ in group})
+
+
+def _first(failed: _Failed) -> OSError:
+    return next(iter(failed.values()))
+
+
+def _append(copy: LogCopy, data: bytes) -> None:
+    if not copy.append(data):
+        raise OSError(errno.ENOSPC, f"{copy.disk}: no space for the metadata log")
+
+
+def _remove_checkpoints(copy: LogCopy, before: int) -> None:
+    try:
+        for sequence in files.checkpoints(copy.disk):
+            if sequence < before:
+                files.checkpoint_path(copy.disk, sequence).unlink()
+    except OSError as error:
+        if not descriptors.is_shortage(error):  # then the next checkpoint removes them
+            raise
+
+
+def _trim(copy: LogCopy, through: int) -> None:
+    try:
+        for first, following in pairwise(files.segments(copy.disk)):
+            if following <= through + 1:
+                files.retire_segment(copy.disk, first)
+    except OSError as error:
+        if not descriptors.is_shortage(error):
+            raise
+
+
+def _sync_copy(copy: LogCopy) -> None:
+    for segment in copy.open_files():
+        segment.sync()
 
 
 def _sync_group(group: list[tuple[LogCopy, list[SegmentFile]]], failed: dict[str, OSError]) -> None:

@@ -32,6 +32,7 @@ class EmbeddedLog:
 
     def __init__(self, copies: LogCopies, copies_wanted: int) -> None:
         self.copies = copies
+        self.guard = copies.guard
         self.copies_wanted = copies_wanted
         self.checkpoint: CheckpointInfo | None = None
         self.increments: list[Increment] = []  # behind the checkpoint
@@ -129,7 +130,10 @@ class EmbeddedLog:
         """
         self.copies.need_any()
         checkpoint, known = self.checkpoint, {each.first for each in self.increments}
-        closed = [pair for pair in pairwise(files.segments(self.copy_disks()[0])) if pair[0] not in known]
+        disk = self.copy_disks()[0]
+        closed = [
+            pair for pair in pairwise(self.guard.call(disk, files.segments, disk)) if pair[0] not in known
+        ]
         if not closed:
             return
         await self.close_sealed()
@@ -137,7 +141,7 @@ class EmbeddedLog:
         disks = self.copy_disks()
         try:
             made = [
-                await increments.of_segment(disks, self.log_id, first, following - 1)
+                await increments.of_segment(self.guard, disks, self.log_id, first, following - 1)
                 for first, following in closed[:INCREMENTS_AT_ONCE]
             ]
         except DataLossError:
@@ -146,7 +150,7 @@ class EmbeddedLog:
             return  # the segment was trimmed meanwhile, or its disk dropped
         if self.checkpoint is checkpoint:
             self.increments = sorted(self.increments + made)
-            await trio.to_thread.run_sync(increments.write_lists, disks, self.log_id, self.increments)
+            await self.guard.in_thread(disks, increments.write_lists, disks, self.log_id, self.increments)
 
     # --- the port -----------------------------------------------------------------------------
 
@@ -255,13 +259,13 @@ class EmbeddedLog:
         raise DataLossError(f"the metadata log behind {after} cannot be read: {error}")
 
     def _read_copy(self, disk: Path, after: int) -> Iterator[LogRecord]:
-        firsts = files.segments(disk)
+        firsts = self.guard.call(disk, files.segments, disk)
         for at, first in enumerate(firsts):
             if at + 1 < len(firsts) and firsts[at + 1] <= after + 1:
                 continue
             if first > after + 1:
                 break
-            for record in scan(files.segment_path(disk, first).read_bytes()):
+            for record in scan(self.guard.call(disk, files.segment_path(disk, first).read_bytes)):
                 if record.sequence <= after:
                     continue
                 if record.sequence > self.last_sequence:

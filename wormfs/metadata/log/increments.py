@@ -20,6 +20,7 @@ import trio
 import xxhash
 
 from wormfs.core.errors import DataLossError
+from wormfs.metadata.log.disk_guard import DiskGuard
 from wormfs.metadata.log.disks import segment_path
 from wormfs.metadata.log.segment import header_matches, scan
 from wormfs.system.descriptors import is_shortage
@@ -90,10 +91,10 @@ def verify(increment: Increment, disks: Iterable[Path]) -> None:
             raise DataLossError(f"{path}: the segment's checksum does not match")
 
 
-async def read_segment(disk: Path, log_id: str, first: int, last: int) -> bytes:
+async def read_segment(guard: DiskGuard, disk: Path, log_id: str, first: int, last: int) -> bytes:
     """One copy of a segment, checked up to entry `last`. Raises as `verify`."""
     path = segment_path(disk, first)
-    data = await trio.to_thread.run_sync(_read, path)
+    data = await guard.in_thread([disk], _read, path)
     wanted = first
     for record in scan(data) if header_matches(data, first, bytes.fromhex(log_id)) else ():
         if record.payload is None or record.sequence != wanted:
@@ -106,11 +107,13 @@ async def read_segment(disk: Path, log_id: str, first: int, last: int) -> bytes:
     return data
 
 
-async def of_segment(disks: Sequence[Path], log_id: str, first: int, last: int) -> Increment:
+async def of_segment(
+    guard: DiskGuard, disks: Sequence[Path], log_id: str, first: int, last: int
+) -> Increment:
     """Check a closed and synced segment on all disks, and describe it. Raises as `verify`."""
-    data = await read_segment(disks[0], log_id, first, last)
+    data = await read_segment(guard, disks[0], log_id, first, last)
     increment = Increment(first, last, len(data), await trio.to_thread.run_sync(xxhash.xxh3_128_digest, data))
-    await trio.to_thread.run_sync(verify, increment, disks[1:])
+    await guard.in_thread(disks[1:], verify, increment, disks[1:])
     return increment
 
 

@@ -1,10 +1,11 @@
 """Disks of a node that may take one more copy of the metadata log."""
 
 import os
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from wormfs.metadata.log.disk_guard import DiskHangError
 from wormfs.metadata.log.disks import free_inodes
 from wormfs.metadata.log.embedded import EmbeddedLog
 
@@ -31,6 +32,7 @@ class SpareDisks:
         self._log = log
         self._disks = list(disks)
         self._failed: set[Path] = set()
+        self.slow: Collection[Path] = ()
 
     def note_failed(self, disk: Path) -> None:
         """Put no copy on this disk any more."""
@@ -53,7 +55,7 @@ class SpareDisks:
         # A full disk would fail at the checkpoint, round after round.
         spares = self.with_space(state_bytes + self._log.segment_bytes // 16)
         joining: list[Path] = []
-        for disk in sorted(spares, key=lambda disk: _space_bytes(disk) < ample_bytes):
+        for disk in sorted(spares, key=lambda disk: self._space_bytes(disk) < ample_bytes):
             if len(self._log.used_disks()) < self._log.copies_wanted and self._log.begin_join(disk):
                 joining.append(disk)
         return joining
@@ -62,7 +64,13 @@ class SpareDisks:
         """Working disks without a copy that have so much space."""
         used = self._log.used_disks()
         spares = [disk for disk in self._disks if disk not in used and disk not in self._failed]
-        return [disk for disk in spares if _space_bytes(disk) >= needed_bytes]
+        spares = [disk for disk in spares if disk not in self.slow or not used]
+        return [disk for disk in spares if self._space_bytes(disk) >= needed_bytes]
+
+    def _space_bytes(self, disk: Path) -> int:
+        with suppress(DiskHangError):
+            return self._log.guard.call(disk, _space_bytes, disk)
+        return 0
 
 
 def _space_bytes(disk: Path) -> int:

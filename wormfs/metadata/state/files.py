@@ -10,7 +10,7 @@ import shutil
 import sqlite3
 from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
-from itertools import chain
+from itertools import chain, islice
 from pathlib import Path
 
 from wormfs.core.errors import DataLossError, UnavailableError
@@ -29,6 +29,8 @@ from wormfs.system import damage
 
 REPLAY_BATCH = 10_000
 REPLAY_BATCH_BYTES = 4 << 20
+STAGING_PASSES = 3
+"""Each pass applies what came during the one before, so little is left for the event loop."""
 logger = logging.getLogger(__name__)
 
 
@@ -55,10 +57,10 @@ def apply_all(state: SqliteState, log: EventLog) -> None:
         apply_record(state, record)
 
 
-def replay(state: SqliteState, log: EmbeddedLog) -> None:
-    """Apply the log's entries behind the state, and commit."""
+def replay(state: SqliteState, log: EmbeddedLog, count: int | None = None) -> None:
+    """Apply the log's entries behind the state, or `count` of them, and commit."""
     batch_bytes = 0
-    for record in log.read(state.head.applied):
+    for record in islice(log.read(state.head.applied), count):
         apply_record(state, record)
         batch_bytes += len(record.payload)
         if record.sequence % REPLAY_BATCH == 0 or batch_bytes > REPLAY_BATCH_BYTES:
@@ -198,6 +200,22 @@ def stage(source: Path, disk: Path) -> None:
         copy_compact(state_path(source), path)
         with path.open("rb") as file:
             os.fsync(file.fileno())
+    except BaseException:
+        shutil.rmtree(path.parent, ignore_errors=True)
+        raise
+
+
+def stage_from_log(log: EmbeddedLog, disk: Path) -> None:
+    """As `stage`, from checkpoint and log. They must not be trimmed meanwhile. Also raises DataLossError."""
+    path = staged_path(disk)
+    shutil.rmtree(path.parent, ignore_errors=True)
+    try:
+        path.parent.mkdir()
+        if log.checkpoint is not None:
+            extract_checkpoint(log, path)
+        with closing(SqliteState.at(path)) as state:
+            for _ in range(STAGING_PASSES):
+                replay(state, log, log.last_sequence - state.head.applied)
     except BaseException:
         shutil.rmtree(path.parent, ignore_errors=True)
         raise
