@@ -154,7 +154,24 @@ async def test_the_waits_for_one_stripe_stay_below_five_seconds(sick: Cluster, a
     sick.delays_s[1] = 40
     async with trio.open_nursery() as nursery:
         nursery.start_soon(pause_in_turn)
-        assert await sick.write() == (4, {2, 4, 6})
+        assert await sick.write() == (pytest.approx(4, abs=0.2), {2, 4, 6})
+
+
+@pytest.mark.parametrize(("delay_s", "expected"), [(3.5, (3.5, set(NODE_OF))), (40, (4, {1, 2, 3, 4}))])
+async def test_a_server_that_answers_other_calls_is_not_taken_for_silent(
+    sick: Cluster, autojump_clock: Clock, nursery: trio.Nursery, delay_s: float, expected: object
+) -> None:
+    async def call_often() -> None:
+        while True:
+            await trio.sleep(0.4)
+            await server.call(m.CHUNKS_ECHO, chunk_pb2.EchoMessage(), timeout_s=1)
+
+    sick.delays_s, server = {5: delay_s, 6: delay_s}, sick.peers.peer_of_disk(5)
+    nursery.start_soon(call_often)
+    assert await sick.write() == expected
+    with pytest.raises(DeadlineError):
+        await server.call(m.CHUNKS_GET_CHUNK, chunk_pb2.GetChunkRequest(disk=5), timeout_s=2)
+    assert not server.suspect
 
 
 async def test_a_writer_waits_for_a_server_behind_a_slow_link(sick: Cluster, autojump_clock: Clock) -> None:

@@ -5,7 +5,7 @@ from math import inf
 
 import trio
 
-from wormfs.client.master.peers import PeerTable
+from wormfs.client.master.peers import Peer, PeerTable
 from wormfs.rpc.v1 import types_pb2
 
 _LOOKS = 4
@@ -16,7 +16,8 @@ class Stragglers:
     """The puts of one stripe. The last ones get `straggler_s`, or as long as the others have taken.
 
     That time runs once k+1 chunks are durable. With fewer, it runs only while the missing disks stand still,
-    and if these are at most half of the stripe, or belong to one server.
+    and if these are at most half of the stripe, or belong to one server. A server that answers other calls
+    meanwhile is probably only busy, and gets twice the time.
     """
 
     def __init__(
@@ -36,6 +37,7 @@ class Stragglers:
         self._stored_s = stored_s
         self._needed = needed
         self._durable = 0
+        self._replies: dict[Peer, int] = {}  # of each node, at the first look
         self._began_s = self._moved_s = trio.current_time()
         self._scope = trio.CancelScope()
 
@@ -75,13 +77,16 @@ class Stragglers:
             before, sent[disk] = sent.get(disk), peer.sent_bytes
             if before is not None and sent[disk] > before and peer.has_unsent:  # the link is only slow
                 self._moved_s = trio.current_time()
-        are_few = 2 * len(peers) <= len(self._stripe.disks) or len(set(peers.values())) == 1
+            self._replies.setdefault(peer, peer.reply_count)
+        is_one_server = len(set(peers.values())) == 1
+        is_busy = is_one_server and any(peer.reply_count > self._replies[peer] for peer in peers.values())
+        are_few = 2 * len(peers) <= len(self._stripe.disks) or is_one_server
         # The traffic to a hosted node may be that of its relay.
         is_excused = any(disk in self._needed or peer.owner for disk, peer in peers.items())
         if not self._durable or not are_few or is_excused:
             return inf
         stored_s = min((self._stored_s.get(disk, -inf) for disk in peers), default=-inf)
-        return max(self._moved_s, stored_s) + self.grace_s - trio.current_time()
+        return max(self._moved_s, stored_s) + self.grace_s * (1 + is_busy) - trio.current_time()
 
     def _are_of_one_host(self) -> bool:
         """Whether all missing chunks are those of one owner, who then counts as one slow disk."""

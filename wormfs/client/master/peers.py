@@ -52,7 +52,7 @@ class Peer:
         self.is_silent = False
         """It has not answered the last echo in time; see `probe`."""
         self._is_probed = False
-        self._reply_count = 0
+        self.reply_count = 0
         self._tries = 0  # to connect, in vain
         self._failed: UnavailableError | None = None
         self._direct_pause_s = self._direct_at_s = 0.0
@@ -197,7 +197,7 @@ class Peer:
         A router that restarts loses connections without a word. So the connection to a hosted node is given
         up when it has brought no reply for `chunk_read_s`. A `repeatable` call is then made once more.
         """
-        old, reply_count = self._connection, self._reply_count
+        old, reply_count = self._connection, self.reply_count
         if old is not None and old.closed.is_set():
             old = None
         try:
@@ -206,10 +206,12 @@ class Peer:
                 method, request, timeout_s=timeout_s, data=data, into=into, longest_s=longest_s
             )
         except UnavailableError as error:
-            # A node that misses the short timeout of a hedged read is slow, not failed.
-            if not isinstance(error, DeadlineError) or timeout_s > self._options.hedge_s:
+            # A node that misses the short timeout of a hedged read is slow, not failed. If a trusted node has
+            # answered other calls meanwhile, only a disk is at fault.
+            answers = reply_count != self.reply_count and not self.owner
+            if not isinstance(error, DeadlineError) or (timeout_s > self._options.hedge_s and not answers):
                 self.mark_suspect()
-            is_silent = reply_count == self._reply_count and timeout_s >= self._options.chunk_read_s
+            is_silent = reply_count == self.reply_count and timeout_s >= self._options.chunk_read_s
             if not self.owner or old is None or not is_silent:
                 raise
             await old.aclose()
@@ -218,7 +220,7 @@ class Peer:
             return await self.call(
                 method, request, timeout_s=timeout_s, data=data, into=into, longest_s=longest_s
             )
-        self._reply_count += 1
+        self.reply_count += 1
         if (
             connection.is_relayed
             and connection is self._connection
