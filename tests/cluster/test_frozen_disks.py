@@ -113,6 +113,7 @@ async def test_a_page_that_is_not_cached_is_not_waited_for(machine, disks) -> No
 
 
 async def test_the_metadata_leave_a_slow_disk_but_never_the_last_one(machine, disks) -> None:
+    await machine.keeper.checkpoint()
     machine.keeper.avoid([disk.path for disk in disks])
     await work(machine, b"during")
     assert machine.keeper.copy_disks() == [machine.keeper.disk] == [disks[1].path]

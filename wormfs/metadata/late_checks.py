@@ -14,9 +14,10 @@ from pathlib import Path
 
 import trio
 
-from wormfs.core.errors import DataLossError
+from wormfs.core.errors import DataLossError, UnavailableError
 from wormfs.metadata.database import connect, corruption, is_checked_at_start
 from wormfs.metadata.log import checkpoints, increments
+from wormfs.metadata.log.disk_guard import DiskHangError
 from wormfs.metadata.log.disks import checkpoint_path, segments
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.state.files import state_path
@@ -66,7 +67,7 @@ async def log_problem(log: EmbeddedLog) -> str:
     disks, checkpoint, last = log.copy_disks(), log.checkpoint, log.last_sequence
     listed = {each.first: each for each in log.increments}
     try:
-        firsts = sorted({first for disk in disks for first in segments(disk)})
+        firsts = sorted({first for disk in disks for first in log.guard.call(disk, segments, disk)})
         await trio.to_thread.run_sync(_drop_cached, disks, abandon_on_cancel=True)
         for first, following in pairwise([*firsts, last + 1]):
             if first in listed:
@@ -76,6 +77,8 @@ async def log_problem(log: EmbeddedLog) -> str:
                     await increments.read_segment(log.guard, disk, log.log_id, first, following - 1)
         for path in [checkpoint_path(disk, checkpoint.sequence) for disk in disks] if checkpoint else ():
             await trio.to_thread.run_sync(checkpoints.verify, path, abandon_on_cancel=True)
+    except DiskHangError as error:  # that is no damage
+        raise UnavailableError(str(error)) from error
     except (OSError, DataLossError) as error:
         if log.checkpoint is checkpoint and log.copy_disks() == disks:  # else the file is no longer needed
             return str(error)

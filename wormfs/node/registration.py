@@ -350,13 +350,13 @@ def take_number(disk: Disk, cluster_id: str, node: int, given: pb.DiskInfo) -> N
     """Record the master's answer about a disk. A disk that the master has forgotten goes offline.
 
     So does a disk that cannot be written; a full one comes back when it has space. The other disks are
-    served.
+    served. A disk whose numbers stay is not touched: it may hang.
     """
     try:
         disk.check_cluster(cluster_id)
         if disk.number and not given.number:
             disk.fail(given.problem)
-        elif disk.online:
+        elif disk.online and (disk.cluster_id, disk.node, disk.number) != (cluster_id, node, given.number):
             disk.assign(cluster_id=cluster_id, node=node, number=given.number)
     except WormError as error:
         disk.fail(error.message, may_return=isinstance(error, NoSpaceError))
