@@ -14,7 +14,6 @@ from tests.unit.metadata.test_metadata_copies import formed, make, names_on
 from tests.waiting import until
 from wormfs.core.errors import UnavailableError
 from wormfs.metadata.machine.machine import Machine
-from wormfs.metadata.state import guarded
 from wormfs.metadata.state.files import state_path
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 
@@ -100,12 +99,13 @@ async def test_a_master_with_peers_steps_down_when_its_commit_hangs(machine, dis
 @needs_throttles
 async def test_a_page_that_is_not_cached_is_not_waited_for(machine, disks) -> None:
     keeper = machine.keeper
+    await keeper.care()
     keeper.commit()
     keeper.state.connection.execute("PRAGMA shrink_memory")
     with open(f"{state_path(keeper.disk)}-wal", "rb") as wal:  # noqa: ASYNC230
         os.fsync(wal.fileno())
         os.posix_fadvise(wal.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-    with guarded.reading(keeper.log.guard, lambda: keeper.disk), during(disks[0].paused()) as is_over:
+    with during(disks[0].paused()) as is_over:
         reply = machine.execute(fs.ReadDirRequest(inode=1, limit=10)).reply
         assert not is_over.is_set()
     assert [entry.name for entry in reply.entries] == [b"before"]

@@ -548,9 +548,7 @@ class StateKeeper:
                 "metadata-scrub",
                 "verifies the metadata's files",
             )
-            with guarded.reading(self._guard, lambda: self.disk):
-                task_status.started()
-                await trio.sleep_forever()
+            task_status.started()
 
     async def _every(
         self, interval_s: float, duty: Callable[[], Awaitable[None]], name: str, purpose: str
@@ -579,6 +577,7 @@ class StateKeeper:
     async def care(self) -> None:
         """One round: lost files, missing copies, checkpoints, the length of the write-ahead log."""
         _require_descriptors()
+        guarded.guard_reads(self._guard, self.disk)
         self._log.copies.check()
         if self._state is not None and (problem := self._state_problem()):
             self.rebuild_state(problem)

@@ -5,8 +5,8 @@ only from the page cache; a helper reads what is not there.
 """
 
 import os
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from wormfs.metadata import page_checksums
@@ -15,7 +15,6 @@ from wormfs.metadata.state.files import discard
 from wormfs.metadata.state.sqlite_state import SqliteState
 
 _DIRTY_PAGES_MAX = 60_000
-_readers: list[tuple[DiskGuard, Callable[[], Path]]] = []
 
 
 def prepare(state: SqliteState) -> None:
@@ -56,26 +55,19 @@ def abandon(guard: DiskGuard, disk: Path, state: SqliteState) -> None:
     guard.later(disk, remove)
 
 
-@contextmanager
-def reading(guard: DiskGuard, disk: Callable[[], Path]) -> Iterator[None]:
-    """In the block, this thread's statements fail when they need a page from the disk, and the disk hangs."""
-    if page_checksums.VFS is not None:
+def guard_reads(guard: DiskGuard, disk: Path) -> None:
+    """From now on this thread's statements fail when they need a page from this disk, and the disk hangs."""
+    if page_checksums.VFS is not None and guard.others(disk):
         from wormfs.metadata import native_pages  # noqa: PLC0415 - missing without a compiler
 
-        native_pages.read_uncached_with(_read)
-    _readers.append((guard, disk))
-    try:
-        yield
-    finally:
-        _readers.remove((guard, disk))
+        native_pages.read_uncached_with(partial(_read, guard, disk))
 
 
-def _read(descriptor: int, length_bytes: int, offset: int) -> bool:
+def _read(guard: DiskGuard, disk: Path, descriptor: int, length_bytes: int, offset: int) -> bool:
     """Bring a range into the page cache. False: the disk hangs. SQLite meets any other error itself."""
-    for guard, disk in _readers:
-        if guard.others(disk()) and os.fstat(descriptor).st_dev == disk().stat().st_dev:
-            try:
-                guard.call(disk(), os.pread, descriptor, length_bytes, offset)
-            except DiskHangError:
-                return False
+    try:
+        if os.fstat(descriptor).st_dev == disk.stat().st_dev:
+            guard.call(disk, os.pread, descriptor, length_bytes, offset)
+    except DiskHangError:
+        return False
     return True
