@@ -298,7 +298,7 @@ class ReplicaRole:
             await self._rescue(error.floor, None)
             return
         self._check_cluster()
-        if not await self._may_begin():
+        if replica.keeper.is_lost or not await self._may_begin():
             return
         if own() is None and parts.access.table.closing:
             await trio.sleep(_HEAD_START_S)  # only a master with the CA can finish the closing
