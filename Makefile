@@ -23,11 +23,8 @@ help:
 	@echo 'make sim       simulated clusters under faults: a minute of new seeds (SIM="--seed N": one again)'
 	@echo 'make sim-year  a simulated year of twelve hosted nodes, with cheats (docs/hosting/hosting.md)'
 	@echo 'make storm     10,000 real faults against eight nodes under load (STORM="--seed N --faults N"; root)'
-<<<<<<< ours
 	@echo 'make damage    1,000 bit flips, zeroed sectors and truncations in the files of a server (FAULTS=N SEED=N; root)'
-=======
 	@echo 'make storm-sick  one slow or silent disk, server or link at a time (STORM="FAULT ..."; root)'
->>>>>>> theirs
 	@echo 'make fuzz      send nonsense to the ports of a node for a minute (FUZZ="--seconds 3600"; root)'
 	@echo 'make bench     figures, beside GlusterFS: bench-results/*.json (root)'
 	@echo 'make bench-peers  three servers and two clients, beside GlusterFS, MooseFS and SeaweedFS (root)'
@@ -108,14 +105,12 @@ sim: setup
 storm: setup
 	@$(python) -m tests.storm $(STORM)
 
-<<<<<<< ours
 .PHONY: damage
 damage: setup
 	@WORMFS_ROUNDS=$(or $(FAULTS),1000) WORMFS_SEED=$(or $(SEED),0) $(python) scripts/run_tests.py --limit 14400 -- -s tests/damage $(PYTEST)
-=======
+
 storm-sick: setup
 	@$(python) -m tests.storm.sick $(STORM)
->>>>>>> theirs
 
 fuzz: setup
 	@$(python) -m tests.security.fuzz $(FUZZ)
