@@ -25,6 +25,8 @@ _FIRST = ("tests/web/", "tests/storm/", "tests/sim/test_seeds")
 """The longest files: at the end they would run alone."""
 _LAST = ("tests/unit/codec/", "tests/unit/core/", "tests/unit/settings/", "tests/unit/store/")
 """Short tests that never wait: they keep all workers busy to the end."""
+_SLOWDOWN = int(os.environ.get("WORMFS_TEST_SLOWDOWN", "1"))
+"""Multiplies the time limit of each test, in an emulated machine."""
 _NOT_TRACED = re.compile(
     r"tests/((library|rest|web|cluster|csi|storm|fuse|property|unit/(client|etcd|fuse_client|rpc|store))/|sim/test_year)"
 )
@@ -71,6 +73,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if _NOT_TRACED.match(item.nodeid):
             item.add_marker(pytest.mark.no_cover)
+        if _SLOWDOWN > 1:
+            limit = item.get_closest_marker("timeout")
+            limit_s = limit.args[0] if limit else float(item.config.getini("timeout"))
+            item.add_marker(pytest.mark.timeout(limit_s * _SLOWDOWN), append=False)
         if item.get_closest_marker("unsampled") and not sampling.runs_unsampled():
             item.add_marker(pytest.mark.skip(reason="a long one: WORMFS_ROUNDS=1, or make test-all"))
 

@@ -111,8 +111,8 @@ class LockProgram:
     def _is_in_lock_call(self) -> bool:
         if SHOWS_SYSTEM_CALLS:
             return Path(f"/proc/{self.pid}/syscall").read_text().split()[0] in _IN_LOCK_CALLS
-        place = Path(f"/proc/{self.pid}/wchan").read_text()
-        return any(word in place for word in ("lock", "setlk", "request"))
+        stack = Path(f"/proc/{self.pid}/stack").read_text()
+        return "sys_fcntl" in stack or "sys_flock" in stack
 
     def kill(self) -> None:
         """Kill the process with SIGKILL."""

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from fuse_client.notify import kernel_version
 from tests.harness import drop_caches, is_on_ext4
 
 Case = Callable[[Path], object]
@@ -276,6 +277,8 @@ CASES: dict[Case, object] = {
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.__name__)
 def test_a_mount_does_as_ext4(folder: Path, case: Case) -> None:
+    if case is time_of_birth and kernel_version() < (6, 6):
+        pytest.skip("before Linux 6.6 the kernel does not pass statx(2) on")
     assert case(folder) == CASES[case]
 
 

@@ -4,6 +4,7 @@
 set -eu
 . "$1"
 export HOME=/root LANG=C.UTF-8 TMPDIR=/scratch TERM=dumb
+export WORMFS_TEST_SLOWDOWN=5  # each system call and page fault goes through ptrace
 mount -t proc proc /proc
 trap 'echo o >/proc/sysrq-trigger; sleep 60' EXIT  # power off
 

@@ -6,4 +6,4 @@ cd "$(dirname "$0")/../.."
 commands=$(sed -n '/^## Quick start/,/^```$/p' README.md | sed '1,/^```bash/d; $d')
 grep -q '^diff ' <<<"$commands" || { echo "the quick start in README.md compares nothing" >&2; exit 1; }
 rm -rf /tmp/worm  # a guest sees the one of its host
-bash -evc "$commands"
+bash -ec "$commands"

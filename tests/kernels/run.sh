@@ -17,7 +17,7 @@ root=$(cd "$(dirname "$0")/../.." && pwd -P)
 kernel=$root/.venv/kernels/$release
 work=$(mktemp -d /tmp/wormfs-kernel.XXXXXX)  # the kernel's command line takes no path with spaces
 guest=
-# The guest's processes and threads are processes of this machine, all in one session.
+# The guest's processes and threads are processes of this machine, all in the session of the first one.
 end_guest() { [ -z "$guest" ] || ps -o pid= --sid "$guest" | xargs -r kill -KILL 2>/dev/null || true; }
 trap 'end_guest; rm -rf "$work" "$kernel.$$"' EXIT
 
@@ -43,12 +43,14 @@ cat "$work/console" &
 # Each system call of the guest switches between processes, which is much quicker on one processor.
 processor=$(cut -d ' ' -f 39 /proc/self/stat)
 # TMPDIR holds the guest's memory.
-TMPDIR=${WORMFS_KERNEL_MEMORY:-/dev/shm} setsid timeout -s KILL "$limit" taskset -c "$processor" setarch -R \
+TMPDIR=${WORMFS_KERNEL_MEMORY:-/dev/shm} setsid setpriv --pdeathsig TERM taskset -c "$processor" setarch -R \
   env -C "$kernel" LD_LIBRARY_PATH=libc usr/bin/linux.uml \
   mem=3G rootfstype=hostfs ro "ubd0=$work/disk" "uml_dir=$work" con=null ssl=null con0=null,fd:1 con1=null,fd:3 \
   init=/bin/bash -- "$work/init.sh" "$work/job" </dev/null >"$work/log" 2>&1 3>"$work/console" &
 guest=$!
-wait $guest 2>/dev/null || true
+disown $guest
+timeout "$limit" tail --pid=$guest -s 0.2 -f /dev/null &
+wait $! || true
 end_guest
 guest=
 wait
