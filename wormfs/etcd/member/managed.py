@@ -395,7 +395,8 @@ class ManagedMember:
                 delay_s = _BACK_OFF_MIN_S
             await trio.sleep(delay_s)
             delay_s = min(2 * delay_s, _BACK_OFF_MAX_S)
-            await self._start_again()
+            if not self._replacement.is_pending:  # a comparison may have ended meanwhile
+                await self._start_again()
 
     async def _judge_death(self) -> None:
         """Give the member up when it has died of its data twice in a row."""

@@ -195,5 +195,5 @@ def _add_metadata(page: MetricsPage, status: StatusReply) -> None:
     if status.engine == "etcd":
         page.gauge("etcd_log_bytes", "Size of the log entries that etcd keeps.", status.log_bytes)
         page.gauge("etcd_members_needed", "Members that must answer.", status.log_members.needed)
-    for member in status.log_members.members:
+    for member in (*status.log_members.members, *status.log_members.joining):
         page.gauge("etcd_member_healthy", "1 if the member works.", not member.problem, member=member.address)
